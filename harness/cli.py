@@ -73,7 +73,7 @@ def parser(names: Sequence[str] = tuple(COMMANDS)) -> argparse.ArgumentParser:
     top = _Parser(
         prog="splitbrain",
         usage="%(prog)s COMMAND [OPTION ...]",
-        description=DESCRIPTION + "".join(map(_listing, GROUPS)),
+        description=DESCRIPTION + "".join(map(_group_help, GROUPS)),
         epilog=textwrap.fill(
             f"`splitbrain COMMAND --help` lists a command's options. {EXIT_CODES_HELP}", HELP_WIDTH
         ),
@@ -86,7 +86,7 @@ def parser(names: Sequence[str] = tuple(COMMANDS)) -> argparse.ArgumentParser:
         action=completion.PrintScript,
         help="print a shell completion script",
     )
-    subs = top.add_subparsers(
+    subparsers = top.add_subparsers(
         dest="command",
         metavar="COMMAND",
         required=True,
@@ -94,21 +94,23 @@ def parser(names: Sequence[str] = tuple(COMMANDS)) -> argparse.ArgumentParser:
         prog="splitbrain",
         help=argparse.SUPPRESS,
     )
-    only = names if len(names) == 1 and names[0] in COMMANDS else COMMANDS
-    for name in only:
+    # If one known command is requested, leave out the others, which saves time.
+    listed = names if len(names) == 1 and names[0] in COMMANDS else COMMANDS
+    for name in listed:
         summary = COMMANDS[name]
-        sub = subs.add_parser(name, description=summary, epilog=EXIT_CODES_HELP)
+        subparser = subparsers.add_parser(name, description=summary, epilog=EXIT_CODES_HELP)
         if name in names:
             command = load(name)
-            command.add_arguments(sub)
-            sub.set_defaults(main=command.main)
+            command.add_arguments(subparser)
+            subparser.set_defaults(main=command.main)
     return top
 
 
 def _parser_of_command(names: Sequence[str], *, owns_process: bool) -> argparse.ArgumentParser:
     """Build the parser without the garbage collector: imports make many objects and little garbage.
 
-    In a process of its own, the command freezes those objects, so that no later collection visits them.
+    If the command owns the process (it was not called from Python), also freeze the imported objects, so that no later
+    collection visits them.
     """
     was_enabled = gc.isenabled()
     gc.disable()
@@ -132,23 +134,24 @@ def _collect_garbage_rarely() -> None:
     atexit.register(gc.freeze)
 
 
-def _listing(group: str) -> str:
+def _group_help(group: str) -> str:
     return f"\n{group}:\n" + "".join(f"    {name:<11}{summary}\n" for name, summary in GROUPS[group].items())
 
 
 def main(argv: Sequence[str] | None = None) -> int:
     """Run a command and return its exit code."""
-    given = sys.argv[1:] if argv is None else list(argv)
+    arguments = sys.argv[1:] if argv is None else list(argv)
     for stream in (sys.stdout, sys.stderr):
         if isinstance(stream, io.TextIOWrapper):  # escape characters that the terminal cannot encode
             stream.reconfigure(errors="backslashreplace")
     try:
         with terminated_as_interrupted():
-            if given and given[0] in COMMANDS and given[0] not in PORTABLE_COMMANDS:
-                require_unix(f"the command `{given[0]}`")
-            if (typed := completion.typed_words()) is not None:
+            if arguments and arguments[0] in COMMANDS and arguments[0] not in PORTABLE_COMMANDS:
+                require_unix(f"the command `{arguments[0]}`")
+            if (typed := completion.typed_words()) is not None:  # the shell is asking for tab completion
+                # The words are the program, the command, and so on. Load the command only once its name is complete.
                 completion.complete(parser(typed[1:2] if len(typed) > 2 else ()))
-            args = _parser_of_command(given[:1], owns_process=argv is None).parse_args(given)
+            args = _parser_of_command(arguments[:1], owns_process=argv is None).parse_args(arguments)
             if getattr(args, "run_dir", None) == LATEST and not LATEST.exists():
                 args.run_dir = Path("store") / LATEST
             with escaped_output():
@@ -157,14 +160,14 @@ def main(argv: Sequence[str] | None = None) -> int:
         return _report_error(str(error), error.exit_code)
     except KeyboardInterrupt:
         return _report_error(
-            NOT_BEGUN if _SINGLE_RUN_COMMANDS.intersection(given[:1]) else "interrupted", EXIT_UNKNOWN
+            NOT_BEGUN if _SINGLE_RUN_COMMANDS.intersection(arguments[:1]) else "interrupted", EXIT_UNKNOWN
         )
     except BrokenPipeError:
         # The reader of our output has gone (`splitbrain bugs | head`): there is no way to report it.
         os.dup2(os.open(os.devnull, os.O_WRONLY), sys.stdout.fileno())
         return EXIT_INTERNAL
     except Exception as error:  # noqa: BLE001 - our own bug: print the traceback
-        return _on_unexpected(error, as_json="--json" in given)
+        return _on_unexpected(error, as_json="--json" in arguments)
     return code
 
 
@@ -174,7 +177,8 @@ def _on_unexpected(error: Exception, *, as_json: bool) -> int:
         if as_json:
             sys.stdout.write(out_of_memory.JSON_LINE)
         return _report_error(out_of_memory.MESSAGE, EXIT_UNKNOWN)
-    if isinstance(error, splitbrain.HistoryError):  # here, since importing it takes longer than `--help`
+    # This is not an `except` clause of `main`, because importing `HistoryError` takes longer than all of `--help`.
+    if isinstance(error, splitbrain.HistoryError):
         return _report_error(str(error), EXIT_BAD_INPUT)
     EscapingStream(sys.stderr).write(_masked(traceback.format_exc()))
     return _report_error(

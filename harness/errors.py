@@ -15,7 +15,7 @@ EXIT_UNKNOWN = 2
 EXIT_BAD_INPUT = 254
 EXIT_INTERNAL = 255
 
-Valid = Literal["valid", "invalid", "unknown"]
+Valid = Literal["valid", "invalid", "unknown"]  # a verdict
 EXIT_CODES: dict[Valid, int] = {"valid": EXIT_VALID, "invalid": EXIT_INVALID, "unknown": EXIT_UNKNOWN}
 #: How a verdict is written in JSON.
 JSON_VALID: dict[Valid, bool | Literal["unknown"]] = {"valid": True, "invalid": False, "unknown": "unknown"}
@@ -55,7 +55,7 @@ class CutShort(SplitbrainError):
 
 
 class NodeCrash(CutShort):
-    """An unexpected exit of a node, without which the run cannot continue."""
+    """An unexpected exit of a node, without which the run cannot continue. `incarnation` counts the node's starts."""
 
     def __init__(self, message: str, node: str = "", incarnation: int = 1) -> None:
         super().__init__(message)
@@ -85,7 +85,7 @@ class Interrupted(SplitbrainError):
 
 
 def unknown_name(thing: str, name: str, known: Iterable[str]) -> str:
-    """Return the message for a name that the command `splitbrain THINGs` does not list.
+    """Return the message for an unknown name. `thing` is its kind; for "bug", `splitbrain bugs` lists the known names.
 
     >>> unknown_name("bug", "stale-reed", ["stale-read", "vote-twice"])
     "unknown bug 'stale-reed'; did you mean 'stale-read'? See `splitbrain bugs`"

@@ -28,6 +28,7 @@ def export(run_dirs: Sequence[Path], file: Path) -> int:
             for run_dir in run_dirs:
                 name = run_dir.resolve().name  # follows the link `latest`
                 for member in files_of(run_dir.resolve()):
+                    # A file that is already compressed is stored as it is.
                     compression = zipfile.ZIP_STORED if member.suffix == PACKED else zipfile.ZIP_DEFLATED
                     archive.write(
                         member, f"{name}/{member.relative_to(run_dir.resolve()).as_posix()}", compression

@@ -1,4 +1,8 @@
-"""List and find the runs in a store. A cached index avoids reading every run's results each time."""
+"""List and find the runs in a store, which is a folder with one directory for each run.
+
+Each run is summarized as a `Row`. An index caches the rows, so that a listing reads the results only of the runs that
+have changed. A run's files may be compressed, and then have the suffix `PACKED`.
+"""
 
 from __future__ import annotations
 
@@ -19,9 +23,10 @@ from splitbrain.harness.record.results import read_results
 
 INDEX = ".index.json"
 VERSION = 2  # of the index format
-WHY_CHARS = 200
-_STARTED = re.compile(r"(\d{4})(\d\d)(\d\d)T(\d\d)(\d\d)(\d\d)(?=-|\Z)")
-_RUN_FILES = frozenset({files.PLAN, files.PLAN + PACKED, files.RESULTS})
+WHY_CHARS_MAX = 200  # the maximum length of `Row.why`
+# The timestamp that begins a run's name.
+_START_TIME = re.compile(r"(\d{4})(\d\d)(\d\d)T(\d\d)(\d\d)(\d\d)(?=-|\Z)")
+_RUN_FILES = frozenset({files.PLAN, files.PLAN + PACKED, files.RESULTS})  # any of these marks a run directory
 
 State = Literal["valid", "invalid", "unknown", "running", "unfinished", "damaged"]
 STATES: tuple[State, ...] = ("valid", "invalid", "unknown", "running", "unfinished", "damaged")
@@ -35,7 +40,7 @@ class Row(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
         state: its verdict; or `running`, `unfinished` (it was killed), or `damaged` (its results are unreadable).
         started: a Unix timestamp.
         signature: the failure signature, which failures of the same kind share.
-        why: the first line of the message of the check that decided a verdict other than valid.
+        why: unless the run is valid, the first line of the message of the check that decided its verdict.
         size: the total size of its files, in bytes.
     """
 
@@ -66,7 +71,7 @@ _Stamp = tuple[int, int, int]
 
 
 #: An in-memory index, keyed by the run's name.
-Memory = dict[str, tuple[_Stamp, Row]]
+MemoryIndex = dict[str, tuple[_Stamp, Row]]
 
 
 class _Index(msgspec.Struct):
@@ -91,7 +96,7 @@ def folder_of(directory: Path) -> Path:
     return runs if runs.is_dir() and (directory / "nightly.json").is_file() else directory
 
 
-def rows(directory: Path, memory: Memory | None = None) -> list[Row]:
+def rows(directory: Path, memory: MemoryIndex | None = None) -> list[Row]:
     """Return all runs in a store, newest first.
 
     Args:
@@ -113,12 +118,15 @@ def rows(directory: Path, memory: Memory | None = None) -> list[Row]:
         run_dir = f"{directory}/{name}"
         try:
             stamp = _stamp(run_dir)
-        except OSError:
+        except OSError:  # there is no results file
             if (row := _incomplete_row(directory / name)) is not None:
                 incomplete.append(row)
             continue
-        old = cached.get(name)
-        index[name] = old if old is not None and old[0] == stamp else (stamp, _read_row(directory / name))
+        cached_stamp, cached_row = cached.get(name, (None, None))
+        if cached_row is not None and cached_stamp == stamp:
+            index[name] = (stamp, cached_row)
+        else:
+            index[name] = (stamp, _read_row(directory / name))
     if memory is not None:
         memory.clear()
         memory.update(index)
@@ -172,20 +180,23 @@ def _read_row(run_dir: Path) -> Row:
 
             signature = "" if verdict == "valid" else stored.signature_of(run_dir)
     except ConfigError as error:
-        return Row(name=run_dir.name, state="damaged", started=started, size=size, why=str(error)[:WHY_CHARS])
+        return Row(
+            name=run_dir.name, state="damaged", started=started, size=size, why=str(error)[:WHY_CHARS_MAX]
+        )
+    # Only a run that is not valid has a signature. Explain it by the first check that has the run's verdict.
     deciding = (check for check in results.checks.values() if check.valid == results.valid and signature)
-    worst = next((check for check in deciding if check.lines), None)
+    explaining_check = next((check for check in deciding if check.lines), None)
     return Row(
         name=run_dir.name, state=verdict, started=started, size=size, seed=results.seed, system=results.system,
         workload=results.workload, cluster=results.cluster, bug=results.bug, ops=results.ops, faults=results.faults,
         sim_seconds=results.sim_seconds, wall_seconds=results.wall_seconds, signature=signature,
-        why=worst.lines[0][:WHY_CHARS] if worst is not None else "",
+        why=explaining_check.lines[0][:WHY_CHARS_MAX] if explaining_check is not None else "",
     )  # fmt: skip
 
 
 def _started(run_dir: Path) -> float:
     """Return the start time from the directory's name, or else its modification time."""
-    match = _STARTED.match(run_dir.name)
+    match = _START_TIME.match(run_dir.name)
     if match is not None:
         with contextlib.suppress(ValueError):
             year, month, day, hour, minute, second = map(int, match.groups())

@@ -1,6 +1,6 @@
 """Compress a run directory file by file, to about a tenth of its size.
 
-The files that listings and users read first (`PLAIN`) stay uncompressed. An original is removed only after its
+The files that listings and users read first (`NEVER_PACKED`) stay uncompressed. An original is removed only after its
 compressed copy is complete, synced, and has the same modification time. If the process is killed in between, both
 files remain, and readers use the original.
 """
@@ -18,11 +18,12 @@ from splitbrain.harness.errors import SetupError
 from splitbrain.harness.record import files
 from splitbrain.harness.record.files import PACKED
 
-PLAIN = frozenset({files.RESULTS, files.REPORT, files.STORY, files.PAGE})
-PACKED_SUFFIXES = (PACKED, ".zst", ".xz", ".bz2", ".png")
+NEVER_PACKED = frozenset({files.RESULTS, files.REPORT, files.STORY, files.PAGE})
+PACKED_SUFFIXES = (PACKED, ".zst", ".xz", ".bz2", ".png")  # files that are already compressed
 SIZE_MIN = 4096  # a smaller file already fits in one block of the file system
-LEVEL = 6
-_COLUMNS = ".columns"  # a cache that earlier releases wrote; it is deleted instead
+GZIP_LEVEL = 6
+# The suffix of a cache that earlier releases wrote; it is deleted instead of compressed.
+_COLUMNS = ".columns"
 
 
 def files_to_pack(run_dir: Path) -> list[Path]:
@@ -33,7 +34,11 @@ def files_to_pack(run_dir: Path) -> list[Path]:
 def _should_pack(file: Path) -> bool:
     if file.suffix == _COLUMNS:
         return True
-    return file.name not in PLAIN and file.suffix not in PACKED_SUFFIXES and file.stat().st_size > SIZE_MIN
+    return (
+        file.name not in NEVER_PACKED
+        and file.suffix not in PACKED_SUFFIXES
+        and file.stat().st_size > SIZE_MIN
+    )
 
 
 def pack(run_dir: Path) -> int:
@@ -62,15 +67,15 @@ def _pack_file(file: Path) -> int:
     """Replace a file with its compressed copy, and return the size of the copy."""
     packed = file.with_name(file.name + PACKED)
     temporary = file.with_name(f".{packed.name}.{os.getpid()}")
-    times = file.stat()
+    original_stat = file.stat()
     try:
-        temporary.unlink(missing_ok=True)  # it may be a link
-        with file.open("rb") as plain, temporary.open("wb") as raw:
-            with gzip.GzipFile(file.name, "wb", LEVEL, raw, times.st_mtime) as out:
-                shutil.copyfileobj(plain, out, 1 << 20)
-            raw.flush()
-            os.fsync(raw.fileno())
-        os.utime(temporary, ns=(times.st_atime_ns, times.st_mtime_ns))
+        temporary.unlink(missing_ok=True)  # if a symbolic link has this name, do not write through it
+        with file.open("rb") as source, temporary.open("wb") as target:
+            with gzip.GzipFile(file.name, "wb", GZIP_LEVEL, target, original_stat.st_mtime) as compressor:
+                shutil.copyfileobj(source, compressor, 1 << 20)
+            target.flush()
+            os.fsync(target.fileno())
+        os.utime(temporary, ns=(original_stat.st_atime_ns, original_stat.st_mtime_ns))
         temporary.replace(packed)
     finally:
         with contextlib.suppress(OSError):

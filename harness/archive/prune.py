@@ -1,10 +1,10 @@
-"""Remove and compress old runs in a store.
+"""Remove and compress old runs in a store, which is a folder of run directories. A `Row` summarizes one run.
 
-`tidy` never removes a failure or a run in progress. Of the other runs it keeps a given number of the newest that
+`tidy` never removes a failed run or a run in progress. Of the other runs it keeps a given number of the newest that
 passed, and the same number of those without a verdict. To meet a size limit it removes more of these, oldest first. If
-the failures alone exceed the limit they stay, and the result shows the remaining size.
+the failed runs alone exceed the limit they stay, and the result shows the remaining size.
 
-`fit` is stricter: it also removes failures that have the same signature as another.
+`fit` is stricter: it also removes failed runs that have the same signature (kind of failure) as one that it keeps.
 """
 
 from __future__ import annotations
@@ -54,29 +54,31 @@ def tidy(
     pack_after_s: float,
     dry_run: bool = False,
 ) -> Tidied:
-    """Remove all but the newest `passes` runs, compress the old ones, then remove more to meet `size_max`.
+    """Remove surplus runs, compress the runs older than `pack_after_s`, then remove more to meet `size_max` bytes.
+
+    `passes` is the number of valid runs to keep, and also the number of runs without a verdict to keep.
 
     Raises:
         SetupError: a run cannot be compressed or removed.
     """
     rows = listing.rows(directory)
     size_before = sum(row.size for row in rows)
-    gone = _remove(directory, _surplus_by_count(rows, passes), dry_run=dry_run)
-    packed = [row for row in rows if row not in gone and _is_old(row, pack_after_s)]
+    removed = _remove(directory, _surplus_by_count(rows, passes), dry_run=dry_run)
+    packed = [row for row in rows if row not in removed and _is_old(row, pack_after_s)]
     packed = [row for row in packed if files_to_pack(directory / row.name)]
     if not dry_run:
         for row in packed:
             with contextlib.suppress(FileNotFoundError):
                 pack(directory / row.name)
         rows = listing.rows(directory)
-    kept = [row for row in rows if row not in gone]
+    kept = [row for row in rows if row not in removed]
     if size_max is not None:
-        more = _remove(directory, _surplus_by_size(kept, size_max), dry_run=dry_run)
-        kept = [row for row in kept if row not in more]
-        gone = [*gone, *more]
-    if gone and not dry_run:
+        removed_for_size = _remove(directory, _surplus_by_size(kept, size_max), dry_run=dry_run)
+        kept = [row for row in kept if row not in removed_for_size]
+        removed = [*removed, *removed_for_size]
+    if removed and not dry_run:
         store.link_newest(directory, kept[0].name if kept else None)
-    return Tidied(gone, packed, kept, size_before - sum(row.size for row in kept))
+    return Tidied(removed, packed, kept, size_before - sum(row.size for row in kept))
 
 
 def fit(directory: Path, size_max: int, chosen: Collection[str] = ()) -> int:
@@ -91,6 +93,7 @@ def fit(directory: Path, size_max: int, chosen: Collection[str] = ()) -> int:
     with contextlib.suppress(SetupError):  # on a full disk, this succeeds only after the removals below
         _pack_all(directory)
     rows = listing.rows(directory)
+    # The last run of each kind of failure represents it, so order the runs oldest first, with the chosen ones last.
     failures = [row for row in reversed(rows) if row.state == "invalid" or row.name in chosen]
     failures.sort(key=lambda row: row.name in chosen)
     representatives = {(row.system, row.workload, row.signature): row for row in failures}
@@ -120,7 +123,7 @@ def _pack_all(directory: Path) -> None:
 def _surplus_by_count(rows: Sequence[Row], passes: int) -> Iterator[Row]:
     """Yield the removable runs beyond the newest `passes` valid ones and the newest `passes` without a verdict."""
     for is_valid in (True, False):
-        group = [row for row in rows if not is_safe(row) and (row.state == "valid") is is_valid]
+        group = [row for row in rows if not is_protected(row) and (row.state == "valid") is is_valid]
         yield from group[passes:]
 
 
@@ -130,7 +133,7 @@ def _surplus_by_size(rows: Sequence[Row], size_max: int) -> Iterator[Row]:
     for row in reversed(rows):
         if size <= size_max:
             return
-        if not is_safe(row):
+        if not is_protected(row):
             size -= row.size
             yield row
 
@@ -140,7 +143,7 @@ def _is_old(row: Row, after_s: float) -> bool:
     return row.state != "running" and abs(time.time() - row.started) >= after_s
 
 
-def is_safe(row: Row) -> bool:
+def is_protected(row: Row) -> bool:
     """Whether the run is protected from removal by `tidy`."""
     return row.state in ("invalid", "running")
 
@@ -150,7 +153,7 @@ def _remove(directory: Path, rows: Iterable[Row], *, dry_run: bool) -> list[Row]
     rows = list(rows)
     if dry_run:
         return rows
-    gone = []
+    removed = []
     for row in rows:
         run_dir = directory / row.name
         if store.is_under_way(run_dir):  # it has started since the listing
@@ -158,8 +161,8 @@ def _remove(directory: Path, rows: Iterable[Row], *, dry_run: bool) -> list[Row]
         store.discard(run_dir)
         if run_dir.exists():
             raise SetupError(f"run {run_dir}: cannot be removed; make its directory writable")
-        gone.append(row)
-    return gone
+        removed.append(row)
+    return removed
 
 
 def bytes_of(text: str, what: str) -> int:
@@ -172,10 +175,11 @@ def bytes_of(text: str, what: str) -> int:
         ConfigError: the text is not a positive size.
     """
     match = re.fullmatch(r"(\d{1,30}(?:\.\d+)?)\s*([kmgt]?)(i?)b?", text.strip().lower())
-    factor = _UNITS[match[2]] if match else 0
-    if match and match[3]:
-        factor = 1024 ** " kmgt".index(match[2] or " ")
-    size = int(float(match[1]) * factor) if match else 0
+    size = 0
+    if match:
+        number, prefix, is_binary = match.groups()
+        factor = 1024 ** " kmgt".index(prefix or " ") if is_binary else _UNITS[prefix]
+        size = int(float(number) * factor)
     if size <= 0:
         raise ConfigError(f"{what} is {text!r}; give a size as in 500MB or 10GB")
     return size

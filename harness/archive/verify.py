@@ -1,7 +1,7 @@
 """Check a stored run for corruption: read every file, and compare the history with its recorded digest.
 
 The history is read line by line, so memory use does not grow with it. Each problem is a message that names the file,
-and at most `FAULTS_MAX` are reported for a run.
+and at most `PROBLEMS_MAX` are reported for a run.
 """
 
 from __future__ import annotations
@@ -25,13 +25,13 @@ from splitbrain.harness.record.results import (
     find_results,
 )
 
-FAULTS_MAX = 5
+PROBLEMS_MAX = 5
 _decode = msgspec.json.Decoder(Op).decode
 
 
-def faults(run_dir: Path) -> list[str]:
+def find_problems(run_dir: Path) -> list[str]:
     """Return a message for each problem in a run directory; an empty list if it is intact."""
-    return list(itertools.islice(_problems(run_dir), FAULTS_MAX))
+    return list(itertools.islice(_problems(run_dir), PROBLEMS_MAX))
 
 
 def _problems(run_dir: Path) -> Iterator[str]:
@@ -74,7 +74,7 @@ def _check_history(file: Path, results: Results | None) -> Iterator[str]:
         with unpack.open_lines(file) as lines:
             for number, line in enumerate(lines, 1):
                 digest.update(line)
-                if number == 1 and b'"splitbrain"' in line:
+                if number == 1 and b'"splitbrain"' in line:  # the header, which is not an operation
                     continue
                 if not line.endswith(b"\n"):
                     yield f"{file.name}: line {number} is cut off"

@@ -257,12 +257,12 @@ def _add_verify(parser: argparse.ArgumentParser) -> None:
 
 
 def _verify(args: argparse.Namespace) -> int:
-    from splitbrain.harness.archive.verify import faults  # noqa: PLC0415 - keeps `list` fast
+    from splitbrain.harness.archive.verify import find_problems  # noqa: PLC0415 - keeps `list` fast
 
     runs = _selected_runs(args, lambda row: row.state != "running")
     damaged = 0
     for run_dir in runs:
-        problems = faults(run_dir)
+        problems = find_problems(run_dir)
         damaged += bool(problems)
         _print(*[f"{run_dir}: {problem}" for problem in problems])
     _print(f"{counted(len(runs), 'run')}: {len(runs) - damaged} intact, {damaged} damaged or unfinished")

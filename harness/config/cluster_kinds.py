@@ -1,8 +1,8 @@
 """The kinds of cluster and their capabilities. All other code asks for a capability, and never tests a name.
 
-A new kind is a row of `CLUSTER_KINDS` and the folder `harness/clusters/NAME`, whose module `provider` is imported only
-when that kind is chosen. The table is here because a configuration is validated and a plan is drawn without any
-cluster.
+A new kind is an entry in `CLUSTER_KINDS` and the folder `harness/clusters/NAME`, whose module `provider` is imported
+only when that kind is chosen. The table is in this package because validating a configuration and generating a plan
+need the capabilities, and must not import any cluster.
 """
 
 from __future__ import annotations
@@ -19,11 +19,13 @@ class ClusterKind:
 
     Attributes:
         settings: the cluster-specific fields of `Config` that this kind accepts.
-        programs: where the server's programs come from: installed on this `machine`, `mounted` from it or built into
-            an image, installed on `remote` hosts, or `provided` with the nodes.
+        programs: where the server's executables come from. `machine`: they are installed on this machine. `mounted`:
+            they are mounted into containers from this machine, or built into an image. `remote`: they are installed on
+            remote hosts. `provided`: the nodes bring their own, as simulated nodes and Compose services do.
         is_simulated: the nodes are part of the simulator, so faults and operations happen exactly as planned.
         is_deterministic: the seed determines the whole run.
-        is_traced: real servers run on virtual time. A seed determines nearly every run, and a second run checks that.
+        is_traced: real servers run on virtual time, with their system calls intercepted. The seed nearly always
+            determines the run; a failure is run a second time to confirm that it repeats.
         is_parallel: concurrent runs do not disturb each other.
         names_nodes: the nodes take their names from `Config.hosts`, instead of n1, n2 and so on.
         needs_hosts: `Config.hosts` is required even to inspect the cluster.
@@ -45,8 +47,8 @@ class ClusterKind:
         return self.is_simulated or self.is_traced
 
 
-_PROGRAMS = ("binaries", "upgrade_to", "disk_backend")
-_RESOURCES = ("node_cpus", "node_memory_mb")
+_PROGRAM_SETTINGS = ("binaries", "upgrade_to", "disk_backend")
+_RESOURCE_SETTINGS = ("node_cpus", "node_memory_mb")
 
 CLUSTER_KINDS = {
     kind.name: kind
@@ -54,9 +56,9 @@ CLUSTER_KINDS = {
         ClusterKind(
             "sim", ("depth", "stop_when_broken"), is_simulated=True, is_deterministic=True, is_parallel=True
         ),
-        ClusterKind("local", (*_PROGRAMS, *_RESOURCES), programs="machine"),
-        ClusterKind("docker", (*_PROGRAMS, *_RESOURCES, "image"), programs="mounted"),
-        ClusterKind("ssh", (*_PROGRAMS, "hosts"), programs="remote", needs_hosts=True),
+        ClusterKind("local", (*_PROGRAM_SETTINGS, *_RESOURCE_SETTINGS), programs="machine"),
+        ClusterKind("docker", (*_PROGRAM_SETTINGS, *_RESOURCE_SETTINGS, "image"), programs="mounted"),
+        ClusterKind("ssh", (*_PROGRAM_SETTINGS, "hosts"), programs="remote", needs_hosts=True),
         ClusterKind("compose", ("hosts", "compose_file"), names_nodes=True),
         ClusterKind(
             "virtual",

@@ -33,6 +33,6 @@ def start_of(date: str) -> datetime:
     return start.astimezone(UTC) if start.tzinfo else start.replace(tzinfo=UTC)
 
 
-def fixed(date: str | None) -> str | None:
+def as_absolute(date: str | None) -> str | None:
     """Return the setting as an absolute time, so that a stored plan means the same on a later day."""
     return None if date is None else f"{start_of(date):%Y-%m-%dT%H:%M:%SZ}"

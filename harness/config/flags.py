@@ -1,6 +1,7 @@
 """Convert between settings and command-line flags: build the parser, and the command that reruns a seed.
 
-A `row` is a `Setting` from `harness.config.table`.
+A `row` is a `Setting`: one entry of the table in `harness.config.table`. A *scenario* is a user's async test that
+starts its own nodes, and is run with `splitbrain sim run`.
 """
 
 from __future__ import annotations
@@ -26,12 +27,17 @@ from splitbrain.harness.config.table import (
     Setting,
 )
 
-#: A run derives these from the failover and restart times unless they are explicit (`harness.subjects.fitting`).
+#: Unless the user sets them, a run derives these settings from the system's failover and restart times
+#: (`harness.subjects.fitting`).
 FITTED = ("time_limit_s", "fault_interval_s", "ops_per_key", "op_timeout_ms", "liveness_bound_s")
 
 
 def add_run_flags(parser: argparse.ArgumentParser, *, hidden: Collection[str] = ()) -> None:
-    """Add `--config` and the flags of a run, in groups. `hidden` ones are parsed only to explain their rejection."""
+    """Add `--config` and the flags of a run, in groups.
+
+    The flags of `hidden` settings are left out of the help. They are still parsed, so that the command can explain why
+    it does not accept them.
+    """
     parser.usage = "%(prog)s [OPTION ...]"
     parser.add_argument(
         "--config",
@@ -95,12 +101,14 @@ def command_of(
 ) -> str:
     """Return the command line that draws the same plan as this seed of a configuration.
 
-    A setting is omitted only if the command arrives at its value anyway. `pinned` ones are never omitted.
+    A setting is omitted only if the command would derive the same value without it. The settings named in `pinned` are
+    never omitted.
 
     >>> command_of(Config(nodes=3, faults=("kill",), require_effect=False, workload_options={"cas": False}), 8)
     'splitbrain run --seed 8 --option cas=false --nodes 3 --fault kill --no-require-effect'
     """
-    config = map_paths(concealed(config), lambda _row, path: from_here(path))  # valid in another checkout
+    # Hide secrets, and make paths relative so that the command also works in another checkout.
+    config = map_paths(concealed(config), lambda _row, path: from_here(path))
     scenario = config.scenario
     if scenario is not None and config.is_scenario:
         words, values = ["sim", "run", scenario.test], _scenario_values(config, scenario)
@@ -120,7 +128,7 @@ def _run_values(config: Config, pinned: Collection[str]) -> dict[str, Any]:
     names = {*changed_settings(config), *pinned} - {"seed", "store"}
     if config.failover_s is not None or config.restart_s is not None:
         names.update(name for name in FITTED if name != "liveness_bound_s" or config.liveness)
-    if "system" in names:  # an adapter may leave out default faults
+    if "system" in names:  # a system may have its own default faults, so always spell out the faults
         names.add("faults")
     return {name: getattr(config, name) for name in Config.__struct_fields__ if name in names}
 
@@ -165,5 +173,5 @@ def _arguments(row: Setting, value: Any) -> list[str]:
     if row.type is dict:
         return [f"{key}={json.dumps(item)}" for key, item in value.items()]
     if row.type is tuple:
-        return list(value) or ["none"] * (row.name == "faults")
+        return list(value) or (["none"] if row.name == "faults" else [])
     return [value if isinstance(value, str) else repr(value).removesuffix(".0")]

@@ -16,6 +16,7 @@ from splitbrain.harness.config.own_code import MAELSTROM
 from splitbrain.nemesis.old_order import accepts_old_order
 
 DEFAULT_FAULTS = ("partition", "latency", "kill", "pause")
+#: The default faults of an application: a system whose nodes have different roles; see docs/applications.md.
 APPLICATION_FAULTS = (*DEFAULT_FAULTS, "stop", "lost-response")
 Depth: TypeAlias = Literal["fast", "whole"]
 Repeatability = Literal["exact", "checked", "statistical"]
@@ -27,11 +28,11 @@ class ScenarioConfig(msgspec.Struct, frozen=True, forbid_unknown_fields=True, om
     Attributes:
         test: `FILE.py:NAME` or `MODULE:NAME`.
         on_cluster: whether the test drives a cluster of the configured system; the other fields do not apply then.
-        time_limit_s: virtual seconds of faults; None fits them to the length of the test.
+        time_limit_s: the virtual seconds during which faults are injected; None derives it from the test's length.
         arg: passed to the scenario as `Sim.arg`.
         search: explore every schedule in which at most this many events are delayed.
         search_time_s: the CPU time limit of that search.
-        late: the numbers of the events to delay.
+        late: the numbers of the events (timers or network reads) to delay, to reproduce what a search found.
         fault_plan: a file with the faults to inject instead of random ones.
     """
 
@@ -48,7 +49,7 @@ class ScenarioConfig(msgspec.Struct, frozen=True, forbid_unknown_fields=True, om
 class _ConfigMeta(msgspec.StructMeta):
     """A metaclass that records the keywords passed to `Config`, and accepts the positional order of 0.1.0.
 
-    A struct has no `__init__` in which to do this.
+    A msgspec struct has no `__init__` in which to do this. `explicit_settings` reads the recorded keywords.
     """
 
     @accepts_old_order(
@@ -82,13 +83,14 @@ class Config(msgspec.Struct, metaclass=_ConfigMeta, frozen=True, dict=True, forb
         fault_intensity: a factor for the frequency of faults; 2 doubles it.
         failover_s, restart_s: the time that the system needs to replace its leader (0: no failover), and to serve
             clients again after all nodes restart. Fault durations are scaled to these times; see docs/nemesis.md.
-        assume_fixed_primary: whether a `failover_s` of 0 is only an assumption, which an election refutes.
+        assume_fixed_primary: whether a `failover_s` of 0 is only an assumption. If the nodes then hold an election, the
+            verdict is unknown.
         require_effect: whether the verdict is unknown if some kind of fault had no effect. By default, only kinds that
             were requested explicitly must have an effect.
         require_failover: whether the verdict is unknown if faults hit the leader and no other node took over. Defaults
             to `require_effect`; if both are None, it is true unless a run is under 10 s and has no `failover_s`.
         seed: the seed of all random choices; if None, one is chosen when the plan is generated.
-        bug: the seeded bug to enable in the system, or None.
+        bug: the deliberate bug to enable in the system, or None; see `splitbrain bugs`.
         system_options: the options of the system's nodes, as in `--system-option`.
         binaries: a directory that contains the system's programs; it is prepended to the PATH of each node.
         image: for the cluster `docker`, an image that contains the system's programs.
@@ -101,9 +103,10 @@ class Config(msgspec.Struct, metaclass=_ConfigMeta, frozen=True, dict=True, forb
         attempt_timeout_ms: the timeout of one attempt, after which the client retries on another node if that is safe.
         session_ttl_ms: if the system has sessions, a session expires after this time without a write; 0 for no session.
         recovery_s: the pause between healing all faults and the final reads.
-        settle_s: the longest delay of an effect, which the final reads wait for; see docs/applications.md.
-        fault_length_s: the length of each fault; None to draw it.
-        spared: the roles and nodes that are never the target of a drawn fault.
+        settle_s: the longest time that an acknowledged operation may need to take effect. The final reads wait for it;
+            see docs/applications.md.
+        fault_length_s: the length of each fault; None for random lengths.
+        spared: the roles and nodes that are never the target of a random fault.
         liveness: whether a healed majority must make progress after the workload ends; see docs/sweeps.md.
         liveness_bound_s: the time limit for that progress.
         online: whether to check a register history while it is recorded, and stop at the first violation.
@@ -199,7 +202,7 @@ class Config(msgspec.Struct, metaclass=_ConfigMeta, frozen=True, dict=True, forb
     def cluster_kind(self) -> ClusterKind:
         """The capabilities of the chosen cluster."""
         kind = cluster_kind(self.cluster)
-        if kind.is_traced and self.has_containers:
+        if kind.is_traced and self.has_containers:  # only the cluster `virtual` is traced
             return VIRTUAL_WITH_DEPLOYMENT if self.compose_file else VIRTUAL_WITH_IMAGE
         return kind
 
@@ -212,8 +215,8 @@ class Config(msgspec.Struct, metaclass=_ConfigMeta, frozen=True, dict=True, forb
     def repeatability(self) -> Repeatability:
         """Whether a second run of a plan has the same history.
 
-        It is `exact` if that is guaranteed, `checked` if it nearly always holds and a failure is run twice to see, and
-        `statistical` on real time.
+        `exact`: it always does. `checked`: it nearly always does, and a failed run is repeated to confirm that.
+        `statistical`: the run uses real time, so only the probability of a failure is the same.
         """
         if self.system.startswith(MAELSTROM):
             return "statistical" if self.workload_options.get("clock") == "real" else "checked"

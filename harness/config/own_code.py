@@ -22,6 +22,8 @@ MAELSTROM = "maelstrom:"  # the prefix of a node's command line, or of a workloa
 def absolute(place: str, beside: Path | None = None) -> str:
     """Make the file in an import spec, or the program of a Maelstrom node, an absolute path.
 
+    A relative path is also looked up in the folder `beside`, which holds the configuration file that named it.
+
     >>> absolute("maelstrom:lin-kv"), absolute("maelstrom:/opt/node --fast")
     ('maelstrom:lin-kv', 'maelstrom:/opt/node --fast')
     """
@@ -55,7 +57,10 @@ def short(name: str) -> str:
 
 
 def load(option: str, place: str, what: str = "CLASS") -> Any:
-    """Import the object that `place` names, or raise a `ConfigError` that mentions the flag `option`."""
+    """Import the object that `place` names, or raise a `ConfigError` that mentions the flag `option`.
+
+    `what` is the placeholder for the object in that message, as in FILE.py:CLASS.
+    """
     try:
         return own_code.load(option, place, what)
     except OwnCodeError as error:

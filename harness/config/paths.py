@@ -11,6 +11,11 @@ parent folder or the current directory. So a replay tests the current checkout, 
     found at   /home/me/project/tests/mydb.py:MyDb
 
 Directory names such as `bin` are common, so a directory is made relative, and searched for, only within the project.
+
+A `row` is a `Setting` from `harness.config.table`. Its `path` is "file", "directory", "output", or "spec" for an import
+spec such as `FILE.py:CLASS` or the command line of a Maelstrom node. Its `owner` is "machine" if the setting describes
+this machine rather than the test, as an SSH key does. A *saved failure* is a run that is kept in the project as a
+regression test.
 """
 
 from __future__ import annotations
@@ -30,7 +35,7 @@ from splitbrain.harness.config.own_code import MAELSTROM, absolute, short
 from splitbrain.harness.config.table import SETTINGS, Setting
 
 DEFAULT_STORE = Config().store
-_INPUTS = {name: row for name, row in SETTINGS.items() if row.path not in (None, "output")}
+_INPUT_PATH_SETTINGS = {name: row for name, row in SETTINGS.items() if row.path not in (None, "output")}
 _PROJECT_MARKS = (".git", "splitbrain.toml", "pyproject.toml")
 
 
@@ -41,12 +46,12 @@ def is_image_archive(image: str) -> bool:
 
 def from_here(path: str | Path) -> Path:
     """Return a path below the current folder as a relative one, which also holds in another checkout."""
-    path, here = Path(path), Path.cwd()
-    return path.relative_to(here) if path.is_relative_to(here) and here != here.parent else path
+    path, cwd = Path(path), Path.cwd()
+    return path.relative_to(cwd) if path.is_relative_to(cwd) and cwd != cwd.parent else path
 
 
 def anchored(values: Mapping[str, Any], folders: Sequence[Path], cluster: Any) -> dict[str, Any]:
-    """Return a layer of settings with each relative path resolved against the first folder in which it exists."""
+    """Return these settings with each relative path resolved against the first of `folders` in which it exists."""
 
     def find(row: Setting, text: str) -> str:
         if row.path == "spec":
@@ -69,7 +74,8 @@ def _anchored_spec(spec: str, folders: Sequence[Path]) -> str:
         return _map_words(spec, find)
     module, _, member = spec.partition(":")
     if module.isidentifier() and member.isidentifier() and (file := Path(find(f"{module}.py"))).is_absolute():
-        # A variant of a built-in system, such as redis:Valkey, has the same form.
+        # MODULE:NAME looks like a variant of a built-in system, such as redis:Valkey. So take it for the file
+        # MODULE.py only if that file mentions NAME.
         is_defined = os.access(file, os.R_OK) and member.encode() in file.read_bytes()
         return f"{file}:{member}" if is_defined else spec
     return map_name(spec, lambda path: Path(find(str(path))))
@@ -81,7 +87,8 @@ def with_absolute_paths(config: Config) -> Config:
     def make_absolute(row: Setting, text: str) -> str:
         if row.path == "spec":
             return absolute(text)
-        if row.owner == "machine" and text.startswith("~"):  # valid for another user too
+        # Keep ~, so that the path works for another user too.
+        if row.owner == "machine" and text.startswith("~"):
             return text
         return os.path.abspath(os.path.expanduser(text))  # noqa: PTH100, PTH111 - keeps links, and never raises
 
@@ -98,7 +105,7 @@ def portable(config: Config, folder: Path) -> Config:
         real = path.parent.resolve() / path.name
         if row.path == "directory" or row.owner == "machine":
             is_in_checkout = any(map(real.is_relative_to, _projects_of(folder)))
-        else:  # a system program shares only the root with the folder
+        else:  # a file under another top-level directory, such as /usr, is not part of the checkout
             is_in_checkout = path.resolve().parts[:2] == folder.parts[:2]
         return Path(os.path.relpath(real, folder)) if is_in_checkout else path
 
@@ -120,7 +127,8 @@ def located(config: Config, plan_file: Path, *, is_saved_failure: bool = False) 
             return Path(os.path.normpath(folder / path))
         if path.is_file() and not has_moved:
             return path
-        # Only a file that is gone, or that of a saved failure, may be matched by its name alone.
+        # The last tail is the bare file name, which may match an unrelated file. Try it only if the stored file is
+        # gone, or the plan is a saved failure.
         tails = _tails(path) if is_saved_failure or not path.is_file() else _tails(path)[:-1]
         return _first_existing(row, (root / tail for tail in tails for root in roots)) or path
 
@@ -140,18 +148,21 @@ def _find_directory(row: Setting, path: Path, folder: Path) -> Path:
             _first_existing(row, (root / tail for tail in _tails(path) for root in (*projects, Path.cwd())))
             or path
         )
-    # Releases up to 0.4.0 stored absolute paths. One belongs to another checkout if that has our store or corpus too.
-    copies = (
-        root / path.relative_to(old)
-        for old in (path, *path.parents[:-1])
+    # Releases up to 0.4.0 stored absolute paths, so this directory may belong to another checkout. A parent of it is
+    # the root of such a checkout if it has a folder of runs or saved failures at the same relative path as our project
+    # does. In that case, prefer the same directory in our project.
+    counterparts = (
+        root / path.relative_to(old_root)
+        for old_root in (path, *path.parents[:-1])
         for root in projects
-        if root != folder.parent and (old / folder.parent.relative_to(root)).is_dir()
+        if root != folder.parent and (old_root / folder.parent.relative_to(root)).is_dir()
     )
-    return _first_existing(row, copies) or path
+    return _first_existing(row, counterparts) or path
 
 
 def _projects_of(folder: Path) -> list[Path]:
     """Return the directories above a run or a saved failure that may be its project, the nearest first."""
+    # Level 1 is the directory that contains the store, as in PROJECT/store/RUN.
     return [
         parent
         for level, parent in enumerate(folder.parents[:-1])
@@ -185,7 +196,10 @@ def _first_existing(row: Setting, candidates: Iterable[Path]) -> Path | None:
 
 
 def with_files_of(config: Config, source: Config) -> Config:
-    """Return the configuration with the paths of `source`. A different workload is kept: it planned the operations."""
+    """Return the configuration with the paths of `source`.
+
+    If `source` names a different workload, the workload is not replaced, because the plan's operations came from it.
+    """
     values = {name: value for name, value in _values_of(source).items() if SETTINGS[name].path}
     if short(source.workload) != short(config.workload):
         del values["workload"]
@@ -220,7 +234,7 @@ def _map_values(
     has_remote_programs = kind is not None and kind.programs == "remote"
     return {
         name: changed(row, values[name])
-        for name, row in _INPUTS.items()
+        for name, row in _INPUT_PATH_SETTINGS.items()
         if name in values and not (row.path == "directory" and has_remote_programs)
     }
 

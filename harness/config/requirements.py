@@ -7,7 +7,9 @@ Faults that hit the leader must also cause a failover (`harness.verdict.exercise
 `Config.require_effect` overrides both rules: True requires the effect in every run, False in none.
 `Config.require_failover` overrides only the failover rule, in the same way.
 
-A drawn plan stores these decisions, because its list of faults no longer shows whether the user named them.
+A plan stores these decisions, because its list of faults no longer shows whether the user named them.
+
+Throughout, `explicit` holds the names of the settings that the user gave.
 """
 
 from __future__ import annotations
@@ -21,8 +23,10 @@ from splitbrain.harness.config import DEFAULT_FAULTS, Config
 from splitbrain.harness.config.model import APPLICATION_FAULTS
 from splitbrain.nemesis.plan.composition import names_in
 
-#: A shorter run compresses its default faults; if the failover time is unknown, all of them may be too brief for one.
+#: A shorter run has shorter default faults, which may all end before a failover. So if the system's failover time is
+#: unknown, only a run of at least this length must show one.
 FAILOVER_RUN_S_MIN = 10.0
+#: The reason why a fault had no effect, if a user's test returned early.
 TEST_WAS_OVER = "the test ended before the fault was due; make the test longer"
 
 
@@ -55,33 +59,37 @@ class Requirements:
         failover = _failover_choice(config)
         if failover is None:
             failover = config.failover_s is not None or config.time_limit_s >= FAILOVER_RUN_S_MIN
-        return cls(bool(config.require_effect), bool(config.require_effect), failover)
+        requires_effect = bool(config.require_effect)
+        return cls(each_fault=requires_effect, any_fault=requires_effect, failover=failover)
 
     @classmethod
     def of_campaign(cls, config: Config, explicit: Collection[str]) -> Requirements:
         """Return the requirements that some seed of a campaign must meet."""
         any_fault = bool(config.faults) and config.require_effect is not False
         is_named = _names_faults(config, explicit) and not draws_failpoints(config, explicit)
-        return cls(any_fault and is_named, any_fault, not waives_failover(config))
+        return cls(
+            each_fault=any_fault and is_named, any_fault=any_fault, failover=not waives_failover(config)
+        )
 
 
 def draws_failpoints(config: Config, explicit: Collection[str]) -> bool:
-    """Return whether a campaign's seeds replace its faults with failpoints and a mix of their own.
+    """Return whether each seed of a campaign replaces the default faults with failpoints and its own mix of faults.
 
-    Failpoints kill and pause nodes, so a system whose default faults exclude those gets none.
+    A *failpoint* holds a thread, or kills or pauses a node, just before a system call. Only the cluster `virtual`
+    (`is_traced`) supports that. A system whose default faults exclude kills or pauses gets no failpoints.
     """
-    is_default = "faults" not in explicit and {"kill", "pause"} <= set(config.faults) <= set(
-        APPLICATION_FAULTS
-    )
+    faults = set(config.faults)
+    is_default = "faults" not in explicit and {"kill", "pause"} <= faults <= set(APPLICATION_FAULTS)
     return (
         is_default and config.cluster_kind.is_traced and not config.require_effect and config.scenario is None
     )
 
 
 def for_single_run(config: Config, explicit: Collection[str] = (), *, has_fault_plan: bool = False) -> Config:
-    """Decide `require_effect` for a run that stands alone. A composition may leave out kinds, so it requires none.
+    """Decide `require_effect` for a run that is not part of a campaign.
 
-    Where no kind is required it stays None, since False would also waive the failover.
+    A composition such as `mix(kill,pause)` may skip some of its kinds, so it requires no effect. If no effect is
+    required the setting stays None, since False would also turn off the failover rule.
     """
     if config.require_effect is not None:
         return config
@@ -91,7 +99,10 @@ def for_single_run(config: Config, explicit: Collection[str] = (), *, has_fault_
 
 
 def with_failover_decided(config: Config) -> Config:
-    """Record that a single run needs a failover, since drawing its plan waives whatever is undecided."""
+    """Set `require_failover` if a single run needs a failover.
+
+    Call this before `for_campaign`, which turns an undecided `require_effect` into False, disabling the rule.
+    """
     if config.require_effect is None and not config.is_scenario and Requirements.of_run(config).failover:
         return msgspec.structs.replace(config, require_failover=True)
     return config

@@ -1,5 +1,8 @@
 """Merge the layers of settings. From highest to lowest priority: flags, a TOML file, a test's decorator, defaults.
 
+The setting `scenario` names a user's async test. If the settings also name a system, it is a *test on a cluster*, which
+drives that system's nodes. Otherwise it is a *scenario* proper, which starts its own nodes in the simulator.
+
 >>> config, explicit = resolve(None, {"nodes": 5}, defaults={"rate_hz": 50})
 >>> config.rate_hz, explicit
 (50.0, ('nodes',))
@@ -28,12 +31,13 @@ from splitbrain.harness.errors import ConfigError
 SCENARIO_WORKLOAD = "scenario"
 CLUSTER_TEST_S = 20.0  # the default time limit of a test on a cluster
 FAULTS_OF_A_KIND = 5  # the approximate number of faults of each kind in such a test
-#: A test on a cluster decides its own length, and its faults must come before it ends: these are never fitted.
+#: Other runs derive these settings from the system's failover time. A test on a cluster decides its own length, and its
+#: faults must come before it ends, so there they count as explicit.
 FIXED_BY_TEST = ("faults", "time_limit_s", "fault_interval_s")
 
 
 class Resolved(NamedTuple):
-    """A configuration, and the sorted names of its explicit settings, which are neither fitted nor randomized."""
+    """A configuration, and the sorted names of the settings that the user gave, which the harness never overrides."""
 
     config: Config
     explicit: tuple[str, ...]
@@ -52,7 +56,7 @@ def resolve(
     Args:
         file: a TOML file of settings.
         options: override the file; a value of None is not set.
-        defaults: those of the entry point, where they differ from the defaults of `Config`.
+        defaults: the defaults of the calling command or function, where they differ from those of `Config`.
         decorator_of: returns the settings of the test that the setting `scenario` names.
         beside: the folder of the file from which the options come, if there is no `file`.
 
@@ -66,12 +70,14 @@ def resolve(
     try:
         values = overlay(
             anchored(canonical(in_file), folders, cluster),
+            # With a file, a relative path in the options is looked up in the current directory first.
             anchored(given, folders if file is None else folders[::-1], cluster),
         )
         if "scenario" in values:
             return _resolve_test(values, decorator_of)
         return Resolved(_build(overlay(defaults or {}, values)), tuple(sorted(values)))
     except ConfigError as error:
+        # Name the file and line only if the invalid value came from the file.
         if file is None or error.setting not in set(map(name_of, in_file)) or error.setting in given:
             raise
         raise ConfigError(f"{file}: {error}{line_of(file, error.setting)}") from None
@@ -83,7 +89,7 @@ def load(file: Path | None, options: Mapping[str, Any], *, beside: Path | None =
 
 
 def resolve_object(config: Config) -> Resolved:
-    """Resolve a `Config` that a program built. The caller warns of its `validation.mistakes`."""
+    """Resolve a `Config` that a program built. Limits are not enforced; the caller warns of `validation.mistakes`."""
     explicit, config = explicit_settings(config), located(config)
     return Resolved(config if "nodes" in explicit else _with_node_count(config), explicit)
 
@@ -102,18 +108,22 @@ def overlay(lower: Mapping[str, Any], upper: Mapping[str, Any]) -> dict[str, Any
         ("checkers", "workload"),
         ("system_options", "system"),
     ):
-        below, above = lower.get(name), upper.get(name)
+        lower_value, upper_value = lower.get(name), upper.get(name)
         if len({short(str(layer[owner])) for layer in (lower, upper) if owner in layer}) > 1:
-            continue
-        if isinstance(below, dict) and isinstance(above, dict):
-            merged[name] = below | above
-        elif isinstance(below, list | tuple) and isinstance(above, list | tuple) and above:
-            replaced = set(map(_checker_name, above))
-            merged[name] = [*(checker for checker in below if _checker_name(checker) not in replaced), *above]
+            continue  # the layers name different workloads or systems, so the upper value replaces the lower
+        if isinstance(lower_value, dict) and isinstance(upper_value, dict):
+            merged[name] = lower_value | upper_value
+        elif isinstance(lower_value, list | tuple) and isinstance(upper_value, list | tuple) and upper_value:
+            replaced = set(map(_checker_name, upper_value))
+            merged[name] = [
+                *(checker for checker in lower_value if _checker_name(checker) not in replaced),
+                *upper_value,
+            ]
     return merged
 
 
 def _checker_name(checker: object) -> str:
+    """Return a checker's name without its options: "answered" for "answered:share=1"."""
     name, has_options, _ = str(checker).partition("=")
     return absolute(name.rpartition(":")[0] if has_options else name, None)
 
@@ -178,6 +188,6 @@ def located(config: Config, beside: Path | None = None) -> Config:
         replace(
             config,
             faults=tuple(kind for kind in config.faults if kind != "none"),
-            date=dates.fixed(config.date),
+            date=dates.as_absolute(config.date),
         )
     )

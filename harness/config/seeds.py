@@ -62,13 +62,15 @@ def _lanes(*numbers: int) -> int:
     return sum(number << 128 * lane for lane, number in enumerate(numbers))
 
 
-# The 64-bit mask, and the multipliers of the time and of the draw count. Suffixes _2 and _4 count lanes.
+# The 64-bit mask, and the multipliers of the time and of the draw count in the hash's input. A constant with the
+# suffix _2 or _4 (other than `_MIX_2`) holds a value in each of 2 or 4 lanes.
 _MASK, _TIME, _STEP = 0xFFFFFFFFFFFFFFFF, 0x9E3779B97F4A7C15, 0xD1B54A32D192ED03
 _MIX_1, _MIX_2 = 0xBF58476D1CE4E5B9, 0x94D049BB133111EB  # the multipliers of SplitMix64
 _UNIT = 2.0**-53  # scales 53 random bits to [0, 1)
 _MASK_2, _TIME_2, _STEP_2 = (_lanes(value, value) for value in (_MASK, _TIME, _STEP))
 _MASK_4, _TIME_4, _STEP_4 = (_lanes(value, value, value, value) for value in (_MASK, _TIME, _STEP))
-_TAIL = 1 << 57  # a random 64-bit number is below this with probability 1/128
+# A skewed delay is ten times as long if a second random 64-bit number is below `_TAIL`, which has probability 1/128.
+_TAIL = 1 << 57
 _TAIL_2 = _lanes(0, _TAIL)
 _unpack_4 = struct.Struct("<" + "Q8x" * 4).unpack
 
@@ -77,8 +79,8 @@ class TimedRandom:
     """A generator whose numbers are hashes of a key, the virtual time, and the count of draws at that time.
 
     The hash is that of SplitMix64 (Steele, Lea, Flood: Fast splittable pseudorandom number generators, 2014). `random`
-    defines the sequence. The other methods compute several of its numbers at once in the lanes of one big integer,
-    which takes Python hardly longer than one.
+    defines the sequence. The other methods are faster equivalents of several calls of `random`. They pack the inputs
+    side by side (in *lanes*) into one big integer, and hash them all with the same few arithmetic operations.
     """
 
     __slots__ = ("__weakref__", "_at_us", "_clock", "_drawn", "_key", "_keys_2", "_keys_4")
@@ -122,12 +124,14 @@ class TimedRandom:
         x = ((x ^ x >> 27) & _MASK_2) * _MIX_2 & _MASK_2
         r = (((x ^ x >> 31) & _MASK) >> 11) * _UNIT
         delay = 2.78 * mean * r * r
-        return delay * 10.0 if x < _TAIL_2 else delay  # the last step of the mixing leaves the high bits
+        # Comparing `x` tests its upper lane. The final xor-shift is skipped there, since it keeps the high bits.
+        return delay * 10.0 if x < _TAIL_2 else delay
 
     def passage(self, loss: float, mean: float, duplicate: float) -> float | None:
         """Draw four numbers for a message: whether it is lost, its skewed delay, and whether it is duplicated.
 
-        Return the delay. If the message is lost or duplicated, return None and consume no numbers.
+        `loss` and `duplicate` are probabilities, and `mean` is the mean delay. Return the delay. If the message is lost
+        or duplicated, return None and consume no numbers, so that the caller can draw them again one by one.
         """
         loss_bits, delay_bits, tail_bits, duplicate_bits = self._next_four()
         if (loss_bits >> 11) * _UNIT < loss or (duplicate_bits >> 11) * _UNIT < duplicate:
@@ -186,7 +190,7 @@ class Streams:
         return generator
 
     def schedule(self, reseed: Reseed | None, post: Callable[[int, Callable[[], None]], object]) -> None:
-        """Reseed all generators later; `post` runs a function after so many microseconds."""
+        """Arrange for all generators to be reseeded at `reseed.at_us`. `post(delay_us, function)` sets the timer."""
         if reseed is not None:
             post(reseed.at_us, functools.partial(self._reseed, reseed.seed))
 
@@ -220,6 +224,7 @@ def skewed(rng: HasRandom, mean: float) -> float:
     It uses only multiplication, because a logarithm may differ in its last bit between machines.
     """
     r = rng.random()
+    # R * r averages 1/3, and the long tail adds 7%, so the result averages about `mean`.
     delay = 2.78 * mean * r * r
     return delay * 10.0 if rng.random() < 1 / 128 else delay
 
@@ -227,10 +232,10 @@ def skewed(rng: HasRandom, mean: float) -> float:
 def seed_range(text: str) -> tuple[int, int]:
     """Parse a count such as 20 or a range such as 0:1000, and return the first seed and the exclusive end."""
     match = re.fullmatch(r"(?:(\d+):)?(\d+)", text)
-    first, last = (int(match[1] or 0), int(match[2])) if match else (0, 0)
-    if not first < last <= MAX_SEED:
+    first, end = (int(match[1] or 0), int(match[2])) if match else (0, 0)
+    if not first < end <= MAX_SEED:
         raise ConfigError(
             f"{text!r} is not a valid choice of seeds; "
             "give a count such as 100, or an ascending range such as 0:100 (seeds 0 to 99)"
         )
-    return first, last
+    return first, end

@@ -16,6 +16,7 @@ from splitbrain.harness.errors import ConfigError
 
 #: The settings that are tables of options, each with the command or page that documents the options.
 OPTION_LISTS = {"workload_options": "splitbrain workloads", "system_options": "docs/raft.md"}
+#: The name of the setting for each accepted spelling: the name itself, and its flag with underscores.
 _NAMES = {
     spelling: name
     for name, row in SETTINGS.items()
@@ -30,11 +31,11 @@ def name_of(key: str) -> str:
 
 def canonical(values: Mapping[str, Any]) -> dict[str, Any]:
     """Return the settings by their names in `Config`; raise `ConfigError` if two keys mean the same one."""
-    keys: dict[str, str] = {}
+    keys: dict[str, str] = {}  # for each setting's name, the key under which it was given
     for key in values:
         if (other := keys.setdefault(name_of(key), key)) != key:
             raise ConfigError(f"{other} and {key} are the same setting; remove one", setting=name_of(key))
-    if "date" in keys and isinstance(values[keys["date"]], date):  # TOML needs no quotes around one
+    if "date" in keys and isinstance(values[keys["date"]], date):  # TOML parses an unquoted date as an object
         values = {**values, keys["date"]: values[keys["date"]].isoformat()}
     return {
         name: values[key] if key == name else _from_flag_value(name, values[key])
@@ -58,7 +59,7 @@ def option_table(name: str, words: Sequence[str]) -> dict[str, Any]:
     try:
         return dict(map(setting, words))
     except ValueError as error:
-        register_arguments(words)
+        register_arguments(words)  # so that any secret in them is masked in the error message
         raise ConfigError(
             f"{SETTINGS[name].flag} {error}; see `{OPTION_LISTS[name]}`", setting=name
         ) from None

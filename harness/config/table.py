@@ -1,7 +1,8 @@
 """The table of settings, from which come the flags, validation, the rerun command and docs/settings.md.
 
-A new setting is a field of `Config` or `ScenarioConfig`, which gives its type and default, and a row here. The clusters
-that take it are declared in `cluster_kinds`.
+A new setting is a field of `Config` or `ScenarioConfig`, which gives its type and default, and a row (a `Setting`)
+here. The clusters that take it are declared in `cluster_kinds`. A *scenario* is a user's async test that starts its own
+nodes in the simulator.
 """
 
 from __future__ import annotations
@@ -17,12 +18,12 @@ from splitbrain.harness.config.cluster_kinds import CLUSTER_KINDS
 from splitbrain.harness.config.model import Config, Depth, ScenarioConfig
 from splitbrain.harness.config.seeds import MAX_SEED
 
-OPERATIONS_MAX = 5_000_000
+OPERATIONS_MAX = 5_000_000  # in one run
 FILE_NAME_BYTES_MAX = 255
-LATE_MAX = 10  # the maximum of --search
-SCENARIO_S_MAX = 1_000_000
+LATE_MAX = 10  # the most events that --search may delay in one run
+SCENARIO_S_MAX = 1_000_000  # the longest time limit of a scenario
 SCENARIO_LIMITS_S = (1e-9, SCENARIO_S_MAX)
-VIA = ("nodes", "leader", "lb", "mixed", "own")
+VIA = ("nodes", "leader", "lb", "mixed", "own")  # the choices of --via
 DISK_BACKENDS = ("auto", "fuse", "shim")
 
 _FIELDS = {field.name: field for owner in (ScenarioConfig, Config) for field in msgspec.structs.fields(owner)}
@@ -41,8 +42,8 @@ class Setting:
         scope: whether it applies to a workload on a cluster, to a scenario, or to both.
         path: what the value names on disk (`harness.config.paths`): a file, a directory of programs, or user code
             by an import spec. An `output` is written and not read, so it is relative to the current directory.
-        owner: whether it describes the system, the machine or the test. A saved failure is rechecked with its saved
-            test settings, and with the current system and machine settings.
+        owner: whether it describes the system, the machine or the test. When a failure that was saved as a regression
+            test is run again, it keeps its own test settings, and takes the current system and machine settings.
     """
 
     name: str

@@ -16,7 +16,8 @@ from splitbrain.harness.errors import ConfigError
 CONFIG_BYTES_MAX = 1 << 20
 CONFIG_DEPTH_MAX = 100  # below the limit of a plan, which contains the configuration
 
-# The closing quotes are optional, so that no match fails and is tried again further on.
+# A TOML string of any of the four kinds, or a comment. The closing quotes are optional: otherwise each unclosed string
+# would be scanned to its end and then retried from the next quote, which takes quadratic time.
 _STRING_OR_COMMENT = re.compile(
     r'"""(?:[^"\\]|\\.|"(?!""))*+"{0,5}|"(?:[^"\\\n]|\\.)*+"?|'
     r"'''(?:[^']|'(?!''))*+'{0,5}|'[^'\n]*+'?|#[^\n]*+",
@@ -45,12 +46,14 @@ def read_toml(file: Path) -> dict[str, Any]:
         values = tomllib.loads(text)
     except ValueError as error:  # also an integer with more digits than Python reads
         raise ConfigError(f"{source}: not TOML: {error}; fix the file") from None
-    for name, value in values.items():  # headers, dotted keys and brackets add up
+    # Table headers, dotted keys and brackets may each be within the limit, and exceed it together.
+    for name, value in values.items():
         if _depth(value) > CONFIG_DEPTH_MAX:
             raise ConfigError(f"{source}: {name} {too_deep}{line_of(file, name)}")
-    if nul := next((name for name, value in values.items() if _has_nul({name: value})), None):
+    if name_with_nul := next((name for name, value in values.items() if _has_nul({name: value})), None):
         raise ConfigError(
-            f"{source}: {nul} has a NUL character, which no name or path can have{line_of(file, nul)}"
+            f"{source}: {name_with_nul} has a NUL character, which no name or path can have"
+            f"{line_of(file, name_with_nul)}"
         )
     return values
 
@@ -68,14 +71,17 @@ def _too_deep_line(text: str) -> int | None:
 
     This runs before parsing, because tomllib recurses on brackets and needs quadratic memory for a dotted key.
     """
-    bare = _STRING_OR_COMMENT.sub(_newlines, text)
-    dotted = next((key for key in _KEY_OR_VALUE.finditer(bare) if key[0].count(".") > CONFIG_DEPTH_MAX), None)
-    if dotted is not None:
-        return bare.count("\n", 0, dotted.start()) + 1
-    return too_deep_line(bare.encode(), CONFIG_DEPTH_MAX)
+    without_strings = _STRING_OR_COMMENT.sub(_newlines, text)
+    deep_key = next(
+        (key for key in _KEY_OR_VALUE.finditer(without_strings) if key[0].count(".") > CONFIG_DEPTH_MAX), None
+    )
+    if deep_key is not None:
+        return without_strings.count("\n", 0, deep_key.start()) + 1
+    return too_deep_line(without_strings.encode(), CONFIG_DEPTH_MAX)
 
 
 def _newlines(match: re.Match[str]) -> str:
+    """Return only the newlines of a match, so that replacing it preserves line numbers."""
     return "\n" * match[0].count("\n")
 
 
@@ -99,18 +105,18 @@ def line_of(file: Path, setting: str | None, table: str | None = None) -> str:
         return ""
     in_table = table is None
     text = read_document(file, str(file), CONFIG_BYTES_MAX).decode()
-    # A string on one line may be a quoted key, so it stays.
+    # Blank out multi-line strings, whose lines may look like settings. Keep one-line strings: they may be quoted keys.
     text = _STRING_OR_COMMENT.sub(lambda match: _newlines(match) or match[0], text)
     for number, line in enumerate(text.split("\n"), 1):
-        bare = re.sub(r"[\s\"']", "", line.partition("#")[0])
-        if bare.startswith("["):
-            in_table = table is not None and bare.endswith(f".{table}]")
+        compact_line = re.sub(r"[\s\"']", "", line.partition("#")[0])
+        if compact_line.startswith("["):
+            in_table = table is not None and compact_line.endswith(f".{table}]")
             if in_table and setting is None:
                 return f" (line {number})"
         elif (
             in_table
             and setting
-            and (key := re.match(r"([^=.]+)[=.]", bare))
+            and (key := re.match(r"([^=.]+)[=.]", compact_line))
             and name_of(key[1]) == name_of(setting)
         ):
             return f" (line {number})"

@@ -1,4 +1,4 @@
-"""Validate a configuration against the table of settings.
+"""Validate a configuration against the table of settings, of which each `row` is a `Setting`.
 
 Any mistake in flags, files or decorators is an error (`validate`). Earlier releases did not apply the limits to a
 `Config` built by a program, so there a mistake is only a warning, unless it makes a run impossible
@@ -32,10 +32,12 @@ from splitbrain.harness.errors import TYPE_NAMES, ConfigError
 
 T = TypeVar("T", Config, ScenarioConfig)
 
-SIZE_TOLERANCE = 100  # the factor by which a program or a stored run may exceed the limit of a size
+# A `Config` from a program or a stored run may exceed the limit of a size (`Setting.is_size`) by up to this factor.
+SIZE_TOLERANCE = 100
 _IMAGE = re.compile(r"[A-Za-z0-9][A-Za-z0-9._/:@-]*")
 
 _TYPE_NAMES = TYPE_NAMES | {tuple: "a list", dict: "names with their values"}
+#: For the settings that can name user code, what an error message asks for.
 _IMPORT_SPECS = {
     "system": "a name, or your own as FILE.py:CLASS",
     "workload": "a name, or your own as FILE.py:CLASS",
@@ -54,6 +56,7 @@ def convert(values: Mapping[str, Any], struct: type[T], *, strict: bool = False)
             raise ConfigError(
                 f"{error}; known settings: {', '.join(struct.__struct_fields__)}", setting=name
             ) from None
+    # A known setting has a value of the wrong type.
     row, value = SETTINGS[name], mask_value(name, values[name])
     expected = _IMPORT_SPECS.get(name) or " or ".join(row.choices) or _TYPE_NAMES[row.type]
     example = f", as [{value!r}]" if row.type is tuple and isinstance(value, str) else ""
@@ -97,7 +100,7 @@ def validate(config: Config) -> Config:
 def require_runnable(config: Config) -> None:
     """Raise `ConfigError` for a value with which no run can be planned or stored."""
     kind = config.cluster_kind
-    for row, value in _values(config):
+    for row, value in _values_to_check(config):
         if row.is_path and any(
             len(os.fsencode(part)) > FILE_NAME_BYTES_MAX for part in (value or "").split("/")
         ):
@@ -123,7 +126,7 @@ def require_runnable(config: Config) -> None:
 
 def mistakes(config: Config) -> Iterator[ConfigError]:
     """Yield an error for each value that is outside its limits, or does not go with the cluster or another setting."""
-    for row, value in _values(config):
+    for row, value in _values_to_check(config):
         if not row.allows(value):
             yield _not_allowed(row, value)
         elif row.clusters and config.cluster not in row.clusters and value != row.default:
@@ -154,12 +157,12 @@ def mistakes(config: Config) -> Iterator[ConfigError]:
         )
 
 
-def _values(config: Config) -> Iterator[tuple[Setting, Any]]:
+def _values_to_check(config: Config) -> Iterator[tuple[Setting, Any]]:
     """Yield each value to which a row's rules apply."""
     values = msgspec.structs.asdict(config)
     if config.system.startswith(MAELSTROM):
-        del values["hosts"]  # they are only the names of the nodes
-        # Maelstrom's tutorial observes an election without any load.
+        del values["hosts"]  # for Maelstrom these are only node names, which any cluster accepts
+        # Allow a rate of 0, since Maelstrom's tutorial observes an election without any load.
         if config.rate_hz == 0 and not config.liveness:
             del values["rate_hz"]
     yield from ((SETTINGS[name], value) for name, value in values.items())

@@ -13,9 +13,12 @@ the earliest operation.
 
 All randomness comes from the context's seeded stream, so the same sequence of calls produces the same operations.
 
-Most generators ignore updates. They declare this with the attribute `deaf`, and callers then skip `update`, so an
-operation costs a few microseconds however deeply combinators are nested. The result of a deaf generator stays valid
-until its time, unless it is marked `tentative`.
+Most generators ignore updates. They declare this with the attribute `deaf = True`, and callers then skip `update`, so
+an operation costs a few microseconds however deeply combinators are nested. If a deaf generator returns an operation
+for a future time, a caller need not poll again when other operations complete before that time, unless the operation
+is marked `tentative`.
+
+Sets of threads are bit masks, in which bit n stands for thread n.
 """
 
 from __future__ import annotations
@@ -86,9 +89,9 @@ class Context:
     Attributes:
         time_us: the current time.
         free: the idle threads.
-        all: all threads of this context.
-        processes: the current process of each thread.
-        dice: the random number generator.
+        all: all threads of this context, idle or busy. The constructor calls this argument `everyone`.
+        processes: the current process of each thread, indexed by thread.
+        dice: the seeded random number generator, from which generators draw all their random choices.
     """
 
     __slots__ = ("all", "dice", "free", "processes", "time_us")
@@ -105,14 +108,14 @@ class Context:
     @classmethod
     def start(cls, concurrency: int, *, seed: int = 0, nemesis: bool = True) -> Context:
         """Return a context at time 0 in which all threads are idle."""
-        everyone = (1 << concurrency + nemesis) - 1
+        everyone = (1 << (concurrency + nemesis)) - 1
         processes: list[int | str] = [*range(concurrency), *([NEMESIS] if nemesis else [])]
         return cls(0, everyone, everyone, processes, Draws(seed))
 
     @property
     def nemesis(self) -> int:
         """The bit mask of the nemesis thread; 0 if there is none."""
-        return 1 << len(self.processes) - 1 if self.processes[-1] == NEMESIS else 0
+        return 1 << (len(self.processes) - 1) if self.processes[-1] == NEMESIS else 0
 
     def only(self, threads: int) -> Context:
         """Return a copy that is restricted to the threads in this bit mask."""
@@ -129,8 +132,8 @@ class Context:
         if count <= 1:
             return free.bit_length() - 1
         for _ in range(self.dice.below(count)):
-            free &= free - 1
-        return (free & -free).bit_length() - 1
+            free &= free - 1  # clear the lowest set bit
+        return (free & -free).bit_length() - 1  # the position of the lowest remaining bit
 
 
 Answer: TypeAlias = "tuple[Event | Pending, Generator]"
@@ -161,8 +164,8 @@ def is_deaf(generator: Generator) -> bool:
     return getattr(generator, "deaf", False)
 
 
-class Quiet:
-    """A base class for generators that ignore updates."""
+class IgnoresUpdates:
+    """A base class for deaf generators, that is, those that ignore updates."""
 
     __slots__ = ()
     deaf = True
@@ -172,7 +175,7 @@ class Quiet:
         return self  # type: ignore[return-value]
 
 
-class Nothing(Quiet):
+class Nothing(IgnoresUpdates):
     """The exhausted generator."""
 
     __slots__ = ()
@@ -184,7 +187,7 @@ class Nothing(Quiet):
 NOTHING = Nothing()
 
 
-class Ask(Quiet):
+class Ask(IgnoresUpdates):
     """A generator of a single operation, on a random idle thread.
 
     >>> generator = ask("read", "x")
@@ -236,7 +239,7 @@ def log(message: str) -> Ask:
     return Ask("log", None, message, "log")
 
 
-class Sequence_:
+class _Sequence:
     """The generators `parts[index:]`, run in order. Only the current one receives updates.
 
     >>> from splitbrain.harness.generators.simulate import quick
@@ -256,8 +259,8 @@ class Sequence_:
         while index < len(self._parts):
             answer = self._parts[index].op(context)
             if answer is not None:
-                event, after = answer
-                return (event, Sequence_.of(after, self._parts, index + 1))
+                event, successor = answer
+                return (event, _Sequence.starting_with(successor, self._parts, index + 1))
             index += 1
         return None
 
@@ -265,19 +268,21 @@ class Sequence_:
         if self._index >= len(self._parts):
             return self
         first = self._parts[self._index]
-        after = first.update(context, event)
-        return self if after is first else Sequence_.of(after, self._parts, self._index + 1)
+        successor = first.update(context, event)
+        return (
+            self if successor is first else _Sequence.starting_with(successor, self._parts, self._index + 1)
+        )
 
     @staticmethod
-    def of(first: Generator, parts: Sequence[Generator], index: int) -> Generator:
+    def starting_with(first: Generator, parts: Sequence[Generator], index: int) -> Generator:
         """Return a generator that runs `first` and then `parts[index:]`."""
         if first is NOTHING:
-            return Sequence_(parts, index) if index < len(parts) else NOTHING
-        return Begun(first, Sequence_(parts, index)) if index < len(parts) else first
+            return _Sequence(parts, index) if index < len(parts) else NOTHING
+        return _Chain(first, _Sequence(parts, index)) if index < len(parts) else first
 
 
-class Begun:
-    """A partly consumed generator, followed by the rest of its sequence. Only the first receives updates."""
+class _Chain:
+    """A partly consumed generator (`first`), followed by the rest of its sequence. Only `first` receives updates."""
 
     __slots__ = ("_first", "_rest", "deaf")
 
@@ -290,18 +295,18 @@ class Begun:
         answer = self._first.op(context)
         if answer is None:
             return self._rest.op(context)
-        event, after = answer
-        return (event, self._rest if after is NOTHING else Begun(after, self._rest))
+        event, successor = answer
+        return (event, self._rest if successor is NOTHING else _Chain(successor, self._rest))
 
     def update(self, context: Context, event: Event) -> Generator:
-        after = self._first.update(context, event)
-        return self if after is self._first else Begun(after, self._rest)
+        successor = self._first.update(context, event)
+        return self if successor is self._first else _Chain(successor, self._rest)
 
 
 _POSITIONAL = (inspect.Parameter.POSITIONAL_ONLY, inspect.Parameter.POSITIONAL_OR_KEYWORD)
 
 
-class Calls(Quiet):
+class _FromFunction(IgnoresUpdates):
     """A function that is called for a new generator whenever the previous one is exhausted.
 
     >>> from splitbrain.harness.generators.simulate import quick
@@ -332,14 +337,14 @@ class Calls(Quiet):
                 return None
             answer = lift(result).op(context)
             if answer is not None:
-                event, after = answer
-                return (event, self if after is NOTHING else Begun(after, self))
+                event, successor = answer
+                return (event, self if successor is NOTHING else _Chain(successor, self))
         raise ValueError(
             f"{self._function!r} gave {EMPTY_MAX} generators in a row without an operation; let it give None at its end"
         )
 
 
-class Stream(Quiet):
+class _FromIterator(IgnoresUpdates):
     """The generators that an iterator yields, memoized in a lazy linked list so that polling has no side effects.
 
     >>> from splitbrain.harness.generators.simulate import quick
@@ -351,20 +356,21 @@ class Stream(Quiet):
 
     def __init__(self, iterator: Iterator[Any]) -> None:
         self._iterator = iterator
+        # Both are None until `advance` takes this node's item from the iterator.
         self.first: Generator | None = None
-        self.rest: Stream | None = None
+        self.rest: _FromIterator | None = None
 
     def op(self, context: Context) -> Answer | None:
-        node: Stream | None = self
+        node: _FromIterator | None = self
         while node is not None:
             if node.rest is None and not node.advance():
                 return None
             assert node.first is not None, "it was just advanced"
             answer = node.first.op(context)
             if answer is not None:
-                event, after = answer
+                event, successor = answer
                 assert node.rest is not None, "it was just advanced"
-                return (event, node.rest if after is NOTHING else Begun(after, node.rest))
+                return (event, node.rest if successor is NOTHING else _Chain(successor, node.rest))
             node = node.rest
         return None
 
@@ -372,7 +378,7 @@ class Stream(Quiet):
         """Take the next generator from the iterator, and return whether there was one."""
         for item in self._iterator:
             self.first = lift(item)
-            self.rest = Stream(self._iterator)
+            self.rest = _FromIterator(self._iterator)
             return True
         return False
 
@@ -409,13 +415,13 @@ def lift(thing: Liftable) -> Generator:
         return Ask(thing["f"], thing.get("key"), thing.get("value"))
     # Lift the elements only once, so that an iterator among them is memoized.
     if isinstance(thing, list | tuple):
-        return Sequence_(tuple(map(lift, thing))) if thing else NOTHING
+        return _Sequence(tuple(map(lift, thing))) if thing else NOTHING
     if hasattr(thing, "op") and hasattr(thing, "update"):
         return thing  # type: ignore[no-any-return]
     if callable(thing):
-        return Calls(thing)
+        return _FromFunction(thing)
     if isinstance(thing, Iterator):
-        return Stream(thing)
+        return _FromIterator(thing)
     raise TypeError(
         f"{thing!r} is not a generator: give an operation, a list, a function, a Python generator, or None"
     )

@@ -13,6 +13,7 @@ from splitbrain.harness.generators.limits import limit
 from splitbrain.harness.generators.simulate import GeneratorError, after_ms, imperfect, simulate
 
 PROBLEMS_MAX = 20
+# The kinds of event that a generator may produce; the others are completions.
 _KINDS = ("invoke", "sleep", "log")
 
 
@@ -34,29 +35,29 @@ class _Validate:
             ) from error
         if answer is None:
             return None
-        event, after = answer
+        event, successor = answer
         problem = None if isinstance(event, Pending) else _find_problem(event, context)
         if problem:
             raise GeneratorError(f"at {context.time_us / 1e6:.3f} s the generator asks for {problem}")
-        return (event, _Validate(after))
+        return (event, _Validate(successor))
 
     def update(self, context: Context, event: Event) -> Generator:
         try:
-            after = self._generator.update(context, event)
+            successor = self._generator.update(context, event)
         except Exception as error:
             raise GeneratorError(
                 f"the generator {self._generator!r} failed at {context.time_us / 1e6:.3f} s while "
                 f"handling {event}: {type(error).__name__}: {error}"
             ) from error
-        return self if after is self._generator else _Validate(after)
+        return self if successor is self._generator else _Validate(successor)
 
 
 def _find_problem(event: Any, context: Context) -> str | None:
     """Describe what makes an operation invalid, as a noun phrase for an error message; None if it is valid."""
     if not isinstance(event, Event):
         return f"{event!r}, which is not an event: combinators return `(event, generator)`"
-    exists = 0 <= event.thread < len(context.processes) and context.all >> event.thread & 1
-    process = context.processes[event.thread] if exists else None
+    thread_exists = 0 <= event.thread < len(context.processes) and context.all >> event.thread & 1
+    process = context.processes[event.thread] if thread_exists else None
     operation = f"{event.f!r} by thread {event.thread}"
     checks = (
         (not event.f, f"an operation without a name: {event!r}"),
@@ -64,9 +65,9 @@ def _find_problem(event: Any, context: Context) -> str | None:
             event.kind not in _KINDS,
             f"{operation} of the kind {event.kind!r}; give one of {', '.join(_KINDS)}",
         ),
-        (not exists, f"{operation}, which is not an existing thread"),
+        (not thread_exists, f"{operation}, which is not an existing thread"),
         (
-            exists and not context.free >> event.thread & 1,
+            thread_exists and not context.free >> event.thread & 1,
             f"{operation}, which is busy with another operation",
         ),
         (event.process != process, f"{operation} as process {event.process}, but it is process {process}"),
@@ -75,7 +76,7 @@ def _find_problem(event: Any, context: Context) -> str | None:
             f"{operation} at {event.time_us / 1e6:.3f} s, which is in the past",
         ),
     )
-    return next((message for failed, message in checks if failed), None)
+    return next((message for is_violated, message in checks if is_violated), None)
 
 
 def validate(generator: Liftable) -> Generator:
@@ -122,7 +123,7 @@ def problems(
     >>> problems(on_threads([99], ask("read")))[0][:33]
     'the generator is blocked at 0.000'
     """
-    messages: dict[str, None] = {}
+    messages: dict[str, None] = {}  # used as an ordered set
     lifted = lift(generator)
     for complete in (after_ms(1), imperfect):
         try:

@@ -1,6 +1,9 @@
 """Combinators that run a separate generator for each key, giving short histories that can be checked independently.
 
 A key's generator is created lazily by calling `make(key)`, and its operations are tagged with that key.
+
+The protocol is in `base`. A poll returns an *answer*: a pair of the next event (or `PENDING`) and the generator that
+follows it. A `deaf` generator ignores updates. Sets of threads are bit masks, in which bit n stands for thread n.
 """
 
 from __future__ import annotations
@@ -19,7 +22,7 @@ from splitbrain.harness.generators.base import (
     is_deaf,
     lift,
 )
-from splitbrain.harness.generators.threads import is_now, soonest, tentative
+from splitbrain.harness.generators.threads import compare_times, is_now, tentative
 from splitbrain.harness.generators.wraps import map_ops
 
 
@@ -49,18 +52,18 @@ class _Groups:
 
     Attributes:
         keys: the keys that no group has taken yet.
-        work: the current generator of each group; None until the first poll reveals the number of threads.
+        generators: the current generator of each group; None until the first poll reveals the number of threads.
         masks: the threads of each group, as bit masks.
     """
 
-    __slots__ = ("deaf", "keys", "make", "masks", "size", "work")
+    __slots__ = ("deaf", "generators", "keys", "make", "masks", "size")
 
     def __init__(
         self,
         size: int,
         keys: _Keys,
         make: Callable[[Any], Liftable],
-        work: tuple[Generator, ...] | None,
+        generators: tuple[Generator, ...] | None,
         masks: tuple[int, ...] = (),
         *,
         deaf: bool = False,
@@ -69,7 +72,7 @@ class _Groups:
         self.size = size
         self.keys = keys
         self.make = make
-        self.work = work
+        self.generators = generators
         self.masks = masks
 
     def _started(self, context: Context) -> _Groups:
@@ -80,12 +83,14 @@ class _Groups:
                 f"{threads} threads cannot be split into groups of {self.size}; give a concurrency that is a "
                 "multiple of it"
             )
-        keys, work = self.keys, []
+        keys, generators = self.keys, []
         for _ in range(threads // self.size):
             generator, keys = self.next_generator(keys)
-            work.append(generator)
-        masks = tuple(self.group_mask(group, context) for group in range(len(work)))
-        return _Groups(self.size, keys, self.make, tuple(work), masks, deaf=all(map(is_deaf, work)))
+            generators.append(generator)
+        masks = tuple(self.group_mask(group, context) for group in range(len(generators)))
+        return _Groups(
+            self.size, keys, self.make, tuple(generators), masks, deaf=all(map(is_deaf, generators))
+        )
 
     def next_generator(self, keys: _Keys) -> tuple[Generator, _Keys]:
         """Return the generator for the next key, and the remaining keys."""
@@ -96,26 +101,28 @@ class _Groups:
     def group_mask(self, group: int, context: Context) -> int:
         """Return the bit mask of a group's threads among the context's client threads."""
         bits, threads = 0, context.all & ~context.nemesis
-        for _ in range(group * self.size):
-            threads &= threads - 1
+        for _ in range(group * self.size):  # skip the threads of the earlier groups
+            threads &= threads - 1  # clear the lowest set bit
         for _ in range(self.size):
-            bits |= threads & -threads
+            bits |= threads & -threads  # take the lowest set bit
             threads &= threads - 1
         return bits
 
     def op(self, context: Context) -> Answer | None:
-        state = self if self.work is not None else self._started(context)
-        groups = len(state.work or ())
-        first = context.dice.below(groups)
+        state = self if self.generators is not None else self._started(context)
+        group_count = len(state.generators or ())
+        random_group = context.dice.below(group_count)
         # Fast path: poll one random group, and skip the others if its operation is due now.
         # A group without an idle thread is never polled, since it must wait in any case.
-        if context.free & state.masks[first]:
-            answer, state = state.poll_group(first, context.only(state.masks[first]))
+        if context.free & state.masks[random_group]:
+            answer, state = state.poll_group(random_group, context.only(state.masks[random_group]))
             if answer is not None and is_now(answer, context):
-                return (answer[0], state.with_generator(first, answer[1]))
+                return (answer[0], state.with_generator(random_group, answer[1]))
+        # Poll every group and take the earliest operation, choosing uniformly among ties.
         best: Answer | None = None
-        best_group, ties, waiting = -1, 0, False
-        for group in range(groups):
+        best_group, ties = -1, 0
+        waiting = False  # whether a group may have an operation once its busy threads are idle
+        for group in range(group_count):
             if not context.free & state.masks[group]:
                 waiting = True
                 continue
@@ -124,7 +131,7 @@ class _Groups:
             if answer is None:
                 waiting = waiting or group_context.free != group_context.all
                 continue
-            order = soonest(answer, best)
+            order = compare_times(answer, best)
             ties = ties + 1 if order == 0 else ties
             if order > 0 or (order == 0 and context.dice.random() * ties >= 1):
                 continue
@@ -140,28 +147,28 @@ class _Groups:
     def poll_group(self, group: int, context: Context) -> tuple[Answer | None, _Groups]:
         """Poll a group, moving it on to the next key if its generator is exhausted. Also return the new state."""
         state = self
-        while state.work is not None:
-            answer = state.work[group].op(context)
+        while state.generators is not None:
+            answer = state.generators[group].op(context)
             if answer is not None or not state.keys.has_next():
                 return answer, state
             generator, keys = state.next_generator(state.keys)
-            state = _Groups(state.size, keys, state.make, state.work, state.masks, deaf=state.deaf)
+            state = _Groups(state.size, keys, state.make, state.generators, state.masks, deaf=state.deaf)
             state = state.with_generator(group, generator)
         return None, state
 
     def with_generator(self, group: int, generator: Generator) -> _Groups:
         """Return a copy in which the group has this generator."""
-        work = self.work or ()
-        work = (*work[:group], generator, *work[group + 1 :])
-        deaf = is_deaf(generator) if self.deaf else all(map(is_deaf, work))
-        return _Groups(self.size, self.keys, self.make, work, self.masks, deaf=deaf)
+        generators = self.generators or ()
+        generators = (*generators[:group], generator, *generators[group + 1 :])
+        deaf = is_deaf(generator) if self.deaf else all(map(is_deaf, generators))
+        return _Groups(self.size, self.keys, self.make, generators, self.masks, deaf=deaf)
 
     def update(self, context: Context, event: Event) -> Generator:
-        for group, generator in enumerate(self.work or ()):
+        for group, generator in enumerate(self.generators or ()):
             bits = self.masks[group]
             if bits >> event.thread & 1:
-                after = generator.update(context.only(bits), event)
-                return self if after is generator else self.with_generator(group, after)
+                successor = generator.update(context.only(bits), event)
+                return self if successor is generator else self.with_generator(group, successor)
         return self
 
 

@@ -1,6 +1,8 @@
 """Combinators that limit, repeat or block a generator.
 
-Each public function wraps a private class that implements the protocol in `base`. A negative count means forever.
+Each public function wraps a private class that implements the protocol in `base`: `op` returns the next event (or
+`PENDING`) and the generator that follows it, or None at the end. A `deaf` generator ignores updates. Sets of threads
+are bit masks. For `repeat` and `cycle`, a negative count means forever.
 """
 
 from __future__ import annotations
@@ -33,14 +35,14 @@ class _Limit:
         answer = self._generator.op(context)
         if answer is None:
             return None
-        event, after = answer
+        event, successor = answer
         if isinstance(event, Pending):
-            return (event, _Limit(self._left, after))
-        return (event, _Limit(self._left - 1, after) if self._left > 1 else NOTHING)
+            return (event, _Limit(self._left, successor))
+        return (event, _Limit(self._left - 1, successor) if self._left > 1 else NOTHING)
 
     def update(self, context: Context, event: Event) -> Generator:
-        after = self._generator.update(context, event)
-        return self if after is self._generator else _Limit(self._left, after)
+        successor = self._generator.update(context, event)
+        return self if successor is self._generator else _Limit(self._left, successor)
 
 
 def limit(count: int, generator: Liftable) -> Generator:
@@ -85,8 +87,8 @@ class _Repeat:
         return (event, _Repeat(self._left - 1, self._generator) if self._left > 0 else self)
 
     def update(self, context: Context, event: Event) -> Generator:
-        after = self._generator.update(context, event)
-        return self if after is self._generator else _Repeat(self._left, after)
+        successor = self._generator.update(context, event)
+        return self if successor is self._generator else _Repeat(self._left, successor)
 
 
 def repeat(generator: Liftable, count: int = -1) -> Generator:
@@ -120,8 +122,8 @@ class _Cycle:
         return None if answer is None else (answer[0], _Cycle(left, self._original, answer[1]))
 
     def update(self, context: Context, event: Event) -> Generator:
-        after = self._current.update(context, event)
-        return self if after is self._current else _Cycle(self._left, self._original, after)
+        successor = self._current.update(context, event)
+        return self if successor is self._current else _Cycle(self._left, self._original, successor)
 
 
 def cycle(generator: Liftable, count: int = -1) -> Generator:
@@ -137,13 +139,13 @@ def cycle(generator: Liftable, count: int = -1) -> Generator:
 
 
 class _ProcessLimit:
-    __slots__ = ("_count", "_generator", "_seen", "deaf")
+    __slots__ = ("_count", "_counted_processes", "_generator", "deaf")
 
-    def __init__(self, count: int, generator: Generator, seen: frozenset[int | str]) -> None:
+    def __init__(self, count: int, generator: Generator, counted_processes: frozenset[int | str]) -> None:
         self._count = count
         self._generator = generator
         self.deaf = is_deaf(generator)
-        self._seen = seen
+        self._counted_processes = counted_processes
 
     def _restrict(self, context: Context) -> Context:
         """Restrict the context to its first `count` threads."""
@@ -152,7 +154,7 @@ class _ProcessLimit:
             return context
         threads = context.all
         for _ in range(surplus):
-            threads &= ~(1 << threads.bit_length() - 1)
+            threads &= ~(1 << (threads.bit_length() - 1))  # remove the highest thread
         return context.only(threads)
 
     def op(self, context: Context) -> Answer | None:
@@ -160,16 +162,28 @@ class _ProcessLimit:
         answer = self._generator.op(context)
         if answer is None:
             return None
-        event, after = answer
+        event, successor = answer
         if isinstance(event, Pending):
-            return (event, _ProcessLimit(self._count, after, self._seen))
-        possible = _processes(context)
-        seen = self._seen if possible <= self._seen else self._seen | possible
-        return (event, _ProcessLimit(self._count, after, seen)) if len(seen) <= self._count else None
+            return (event, _ProcessLimit(self._count, successor, self._counted_processes))
+        current_processes = _processes(context)
+        counted_processes = (
+            self._counted_processes
+            if current_processes <= self._counted_processes
+            else self._counted_processes | current_processes
+        )
+        return (
+            (event, _ProcessLimit(self._count, successor, counted_processes))
+            if len(counted_processes) <= self._count
+            else None
+        )
 
     def update(self, context: Context, event: Event) -> Generator:
-        after = self._generator.update(self._restrict(context), event)
-        return self if after is self._generator else _ProcessLimit(self._count, after, self._seen)
+        successor = self._generator.update(self._restrict(context), event)
+        return (
+            self
+            if successor is self._generator
+            else _ProcessLimit(self._count, successor, self._counted_processes)
+        )
 
 
 def _processes(context: Context) -> frozenset[int | str]:
@@ -206,8 +220,8 @@ class _ConcurrencyLimit:
         return None if answer is None else (answer[0], _ConcurrencyLimit(self._count, answer[1]))
 
     def update(self, context: Context, event: Event) -> Generator:
-        after = self._generator.update(context, event)
-        return self if after is self._generator else _ConcurrencyLimit(self._count, after)
+        successor = self._generator.update(context, event)
+        return self if successor is self._generator else _ConcurrencyLimit(self._count, successor)
 
 
 def concurrency_limit(count: int, generator: Liftable) -> Generator:
@@ -223,6 +237,8 @@ def concurrency_limit(count: int, generator: Liftable) -> Generator:
 
 
 class _UntilOk:
+    """The state of `until_ok`. `in_flight` holds the processes that are performing an operation of this generator."""
+
     __slots__ = ("_generator", "_in_flight")
 
     def __init__(self, generator: Generator, in_flight: frozenset[int | str]) -> None:
@@ -233,15 +249,15 @@ class _UntilOk:
         answer = self._generator.op(context)
         if answer is None:
             return None
-        event, after = answer
+        event, successor = answer
         in_flight = self._in_flight if isinstance(event, Pending) else self._in_flight | {event.process}
-        return (event, _UntilOk(after, in_flight))
+        return (event, _UntilOk(successor, in_flight))
 
     def update(self, context: Context, event: Event) -> Generator:
-        after = self._generator.update(context, event)
+        successor = self._generator.update(context, event)
         if event.kind == "invoke" or event.process not in self._in_flight:
-            return self if after is self._generator else _UntilOk(after, self._in_flight)
-        return NOTHING if event.kind == "ok" else _UntilOk(after, self._in_flight - {event.process})
+            return self if successor is self._generator else _UntilOk(successor, self._in_flight)
+        return NOTHING if event.kind == "ok" else _UntilOk(successor, self._in_flight - {event.process})
 
 
 def until_ok(generator: Liftable) -> Generator:

@@ -1,4 +1,8 @@
-"""The combinator `reserve`, which divides the threads among generators."""
+"""The combinator `reserve`, which divides the threads among generators.
+
+The protocol is in `base`. A poll returns an *answer*: a pair of the next event (or `PENDING`) and the generator that
+follows it. A `deaf` generator ignores updates. Sets of threads are bit masks, in which bit n stands for thread n.
+"""
 
 from __future__ import annotations
 
@@ -14,83 +18,91 @@ from splitbrain.harness.generators.base import (
     is_deaf,
     lift,
 )
-from splitbrain.harness.generators.threads import is_now, soonest, tentative, weighted_index
+from splitbrain.harness.generators.threads import compare_times, is_now, tentative, weighted_index
 
 
 class _Reserve:
-    """The state of `reserve`. `ranges` holds the bit mask of each generator's threads, computed on first use."""
+    """The state of `reserve`. `masks` holds the threads of each generator, and is computed on first use."""
 
-    __slots__ = ("_counts", "_everyone", "_generators", "deaf", "ranges")
+    __slots__ = ("_all_threads", "_counts", "_generators", "deaf", "masks")
 
     def __init__(
         self,
         counts: tuple[int, ...],
         generators: tuple[Generator, ...],
-        everyone: int = -1,
-        ranges: tuple[int, ...] = (),
+        all_threads: int = -1,
+        masks: tuple[int, ...] = (),
     ) -> None:
         self._counts = counts
         self._generators = generators
-        self._everyone = everyone  # the mask of all threads, for which `ranges` was computed
-        self.ranges = ranges
+        self._all_threads = all_threads  # the context's threads when `masks` was computed; -1 before that
+        self.masks = masks
         self.deaf = all(map(is_deaf, generators))
 
     def with_generators(self, generators: tuple[Generator, ...]) -> _Reserve:
         """Return a copy with these generators."""
-        return _Reserve(self._counts, generators, self._everyone, self.ranges)
+        return _Reserve(self._counts, generators, self._all_threads, self.masks)
 
     def _assign_threads(self, context: Context) -> _Reserve:
         """Return a copy with the context's threads assigned: `counts` to each generator, and the rest to the last."""
-        if self._everyone == context.all:
+        if self._all_threads == context.all:
             return self
-        wanted, available = sum(self._counts) + (self._generators[-1] is not NOTHING), context.all.bit_count()
+        # The last generator has no count, but needs one thread unless it is empty.
+        wanted = sum(self._counts) + (self._generators[-1] is not NOTHING)
+        available = context.all.bit_count()
         if wanted > available:
             raise ValueError(
                 f"{available} threads are too few for a reserve of {wanted}, the last for the rest; "
                 "raise the concurrency"
             )
-        ranges, unassigned = [], context.all
+        masks, unassigned = [], context.all
         for count in self._counts:
             rest = unassigned
             for _ in range(count):
-                rest &= rest - 1
-            ranges.append(unassigned & ~rest)
+                rest &= rest - 1  # remove the lowest thread
+            masks.append(unassigned & ~rest)
             unassigned = rest
-        return _Reserve(self._counts, self._generators, context.all, (*ranges, unassigned))
+        return _Reserve(self._counts, self._generators, context.all, (*masks, unassigned))
 
     def op(self, context: Context) -> Answer | None:
-        return self._assign_threads(context).soonest(context)
+        return self._assign_threads(context).poll_generators(context)
 
-    def soonest(self, context: Context) -> Answer | None:
+    def poll_generators(self, context: Context) -> Answer | None:
         """Return the earliest operation of any generator. Ties are broken at random, weighted by thread count."""
-        ranges = self.ranges
+        masks = self.masks
         # Fast path: poll one generator, chosen by thread count, and skip the others if its operation is due now.
-        first = weighted_index(context.dice.random(), tuple(map(int.bit_count, ranges)))
-        chosen = self._generators[first].op(context.only(ranges[first]))
-        if chosen is not None and is_now(chosen, context):
+        sampled_index = weighted_index(context.dice.random(), tuple(map(int.bit_count, masks)))
+        sampled_answer = self._generators[sampled_index].op(context.only(masks[sampled_index]))
+        if sampled_answer is not None and is_now(sampled_answer, context):
             return (
-                chosen[0],
-                self.with_generators((*self._generators[:first], chosen[1], *self._generators[first + 1 :])),
+                sampled_answer[0],
+                self.with_generators(
+                    (
+                        *self._generators[:sampled_index],
+                        sampled_answer[1],
+                        *self._generators[sampled_index + 1 :],
+                    )
+                ),
             )
         best: Answer | None = None
         best_index = -1
-        weight = 0
+        tied_threads = 0
         any_pending = False
-        for n, bits in enumerate(ranges):
-            answer = chosen if n == first else self._generators[n].op(context.only(bits))
+        for n, mask in enumerate(masks):
+            answer = sampled_answer if n == sampled_index else self._generators[n].op(context.only(mask))
             if answer is None:
                 continue
             any_pending = any_pending or isinstance(answer[0], Pending)
-            order = soonest(answer, best)
-            size = bits.bit_count()
-            if order == 0:
-                weight += size
-                if context.dice.random() * weight >= size:
+            order = compare_times(answer, best)
+            thread_count = mask.bit_count()
+            if order == 0:  # break ties by weighted reservoir sampling
+                tied_threads += thread_count
+                if context.dice.random() * tied_threads >= thread_count:
                     continue
             elif order > 0:
                 continue
             else:
-                weight = size
+                tied_threads = thread_count
             best, best_index = answer, n
         if best is None:
             return None
@@ -104,11 +116,13 @@ class _Reserve:
 
     def update(self, context: Context, event: Event) -> Generator:
         state = self._assign_threads(context)
-        for n, bits in enumerate(state.ranges):
-            if bits >> event.thread & 1:
-                after = self._generators[n].update(context.only(bits), event)
-                if after is not self._generators[n]:
-                    return state.with_generators((*self._generators[:n], after, *self._generators[n + 1 :]))
+        for n, mask in enumerate(state.masks):
+            if mask >> event.thread & 1:
+                successor = self._generators[n].update(context.only(mask), event)
+                if successor is not self._generators[n]:
+                    return state.with_generators(
+                        (*self._generators[:n], successor, *self._generators[n + 1 :])
+                    )
         return state
 
 

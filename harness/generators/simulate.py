@@ -86,14 +86,15 @@ def simulate(
         GeneratorError: the generator blocks forever, uses a busy or nonexistent thread, or exceeds `ops_max`.
     """
     run = _Simulation(lift(generator), Context.start(concurrency, seed=seed, nemesis=nemesis), complete)
-    begun = 0
+    invoked = 0
     while True:
         answer = run.poll()
         if answer is None or (until_us is not None and run.too_late(answer[0], until_us)):
             if run.finish_one():
                 continue
             return run.events
-        if isinstance(answer[0], Pending):
+        event, successor = answer
+        if isinstance(event, Pending):
             if not run.finish_one():
                 if until_us is not None:
                     return run.events
@@ -102,12 +103,12 @@ def simulate(
                     "flight; does it use threads that do not exist?"
                 )
             continue
-        if run.finish_before(answer[0]):
+        if run.finish_before(event):
             continue
-        begun += 1
-        if begun > ops_max:
+        invoked += 1
+        if invoked > ops_max:
             raise GeneratorError(f"the generator asks for more than {ops_max} operations; limit it")
-        run.begin(answer[0], answer[1])
+        run.begin(event, successor)
 
 
 class _Simulation:
@@ -120,10 +121,9 @@ class _Simulation:
         self._complete = complete
         self._processes = list(context.processes)
         context.processes = self._processes
-        self._clients = len(self._processes) - bool(context.nemesis)
-        self._in_flight: list[
-            tuple[int, int, Event]
-        ] = []  # a heap of (completion time, sequence number, completion)
+        self._client_count = len(self._processes) - bool(context.nemesis)
+        # A heap of (completion time, sequence number, completion).
+        self._in_flight: list[tuple[int, int, Event]] = []
         self._invocations = 0
 
     def poll(self) -> Any:
@@ -132,8 +132,8 @@ class _Simulation:
     def too_late(self, event: Event | Pending, until_us: int) -> bool:
         return event is not PENDING and event.time_us >= until_us  # type: ignore[union-attr]
 
-    def begin(self, event: Event, after: Generator) -> None:
-        """Invoke an operation, schedule its completion, and continue with the generator `after`."""
+    def begin(self, event: Event, successor: Generator) -> None:
+        """Invoke an operation, schedule its completion, and continue with the generator `successor`."""
         context = self.context
         if not context.free >> event.thread & 1:
             raise GeneratorError(
@@ -153,14 +153,18 @@ class _Simulation:
         )
         self._invocations += 1
         heapq.heappush(self._in_flight, (completion.time_us, self._invocations, completion))
-        self._generator = after if is_deaf(after) else after.update(context, event)
+        self._generator = successor if is_deaf(successor) else successor.update(context, event)
 
-    def finish_before(self, answer: Event) -> bool:
-        """Process the completions due before `answer`. Return True if one may have changed the generator's result."""
-        deaf = is_deaf(self._generator) and not answer.tentative
-        while self._in_flight and self._in_flight[0][0] <= answer.time_us:
+    def finish_before(self, invocation: Event) -> bool:
+        """Process the completions that are due by the time of `invocation`. Return True if the caller must poll again.
+
+        A completion may change the generator's next operation, unless the generator ignores updates (it is *deaf*) and
+        the invocation is not `tentative`.
+        """
+        stays_valid = is_deaf(self._generator) and not invocation.tentative
+        while self._in_flight and self._in_flight[0][0] <= invocation.time_us:
             self.finish_one()
-            if not deaf:
+            if not stays_valid:
                 return True
         return False
 
@@ -172,8 +176,9 @@ class _Simulation:
         context = self.context
         context.time_us = max(context.time_us, time_us)
         context.free |= 1 << event.thread
-        if event.kind == "info" and event.thread < self._clients:
-            self._processes[event.thread] = int(event.process) + self._clients
+        if event.kind == "info" and event.thread < self._client_count:
+            # As in Jepsen, a client thread continues as a new process after an indeterminate outcome.
+            self._processes[event.thread] = int(event.process) + self._client_count
         if event.kind not in ("sleep", "log"):
             self.events.append(event)
         if not is_deaf(self._generator):

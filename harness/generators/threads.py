@@ -1,6 +1,8 @@
 """Combinators that assign generators to threads, interleave them, and synchronize them.
 
-Each public combinator wraps a private class that implements the protocol in `base`. Sets of threads are bit masks.
+Each public combinator wraps a private class that implements the protocol in `base`. A poll (`op`) returns an *answer*:
+a pair of the next event (or `PENDING`) and the generator that follows it; or None if the generator is exhausted. A
+`deaf` generator ignores updates. Sets of threads are bit masks, in which bit n stands for thread n.
 """
 
 from __future__ import annotations
@@ -52,8 +54,8 @@ class _On:
         threads = self._choose(context)
         if not threads >> event.thread & 1:
             return self
-        after = self._generator.update(context.only(threads), event)
-        return self if after is self._generator else _On(self._choose, after)
+        successor = self._generator.update(context.only(threads), event)
+        return self if successor is self._generator else _On(self._choose, successor)
 
 
 def on_threads(threads: Threads, generator: Liftable) -> Generator:
@@ -114,7 +116,7 @@ class _Any:
 
     def op(self, context: Context) -> Answer | None:
         best: Answer | None = None
-        best_index, weight = -1, 0
+        best_index, tied_weight = -1, 0
         any_pending = False
         for n, generator in enumerate(self._generators):
             answer = generator.op(context)
@@ -123,15 +125,15 @@ class _Any:
                     return None
                 continue
             any_pending = any_pending or isinstance(answer[0], Pending)
-            order = soonest(answer, best)
+            order = compare_times(answer, best)
             if order == 0:  # break ties by weighted reservoir sampling
-                weight += self._weights[n]
-                if context.dice.random() * weight >= self._weights[n]:
+                tied_weight += self._weights[n]
+                if context.dice.random() * tied_weight >= self._weights[n]:
                     continue
             elif order > 0:
                 continue
             else:
-                weight = self._weights[n]
+                tied_weight = self._weights[n]
             best, best_index = answer, n
         if best is None:
             return None
@@ -153,7 +155,7 @@ def tentative(event: Event | Pending, context: Context) -> Event | Pending:
     return msgspec.structs.replace(event, tentative=True)
 
 
-def soonest(answer: Answer, best: Answer | None) -> int:
+def compare_times(answer: Answer, best: Answer | None) -> int:
     """Compare `answer` with the best so far: negative if it is earlier, 0 for a tie, positive if later or pending."""
     if best is None:
         return -1
@@ -210,23 +212,23 @@ def is_now(answer: Answer, context: Context) -> bool:
 
 
 class _Each:
-    """An independent copy of `fresh` for each thread or process, created on first use.
+    """An independent copy of the generator `initial` for each thread or process, created on first use.
 
     `copies` maps a thread to its process and that process's generator.
     """
 
-    __slots__ = ("_by_process", "_copies", "_fresh")
+    __slots__ = ("_by_process", "_copies", "_initial")
 
     def __init__(
-        self, fresh: Generator, copies: dict[int, tuple[int | str, Generator]], *, by_process: bool
+        self, initial: Generator, copies: dict[int, tuple[int | str, Generator]], *, by_process: bool
     ) -> None:
-        self._fresh = fresh
+        self._initial = initial
         self._copies = copies
         self._by_process = by_process
 
-    def _copy(self, thread: int, context: Context) -> Generator:
-        process, generator = self._copies.get(thread, (None, self._fresh))
-        return self._fresh if self._by_process and process != context.processes[thread] else generator
+    def _generator_for(self, thread: int, context: Context) -> Generator:
+        process, generator = self._copies.get(thread, (None, self._initial))
+        return self._initial if self._by_process and process != context.processes[thread] else generator
 
     def op(self, context: Context) -> Answer | None:
         best: Answer | None = None
@@ -238,11 +240,11 @@ class _Each:
             if not context.free >> thread & 1:
                 waiting = True  # a busy thread may have more operations once it is idle
                 continue
-            answer = self._copy(thread, context).op(context.only(1 << thread))
+            answer = self._generator_for(thread, context).op(context.only(1 << thread))
             if answer is None:
                 continue
-            order = soonest(answer, best)
-            if order == 0:
+            order = compare_times(answer, best)
+            if order == 0:  # choose uniformly among ties, by reservoir sampling
                 ties += 1
                 if context.dice.random() * ties >= 1:
                     continue
@@ -253,20 +255,20 @@ class _Each:
             best, best_thread = answer, thread
         if best is None:
             return (PENDING, self) if waiting else None
-        return (best[0], self._with(best_thread, context, best[1]))
+        return (best[0], self._with_generator(best_thread, context, best[1]))
 
-    def _with(self, thread: int, context: Context, generator: Generator) -> _Each:
+    def _with_generator(self, thread: int, context: Context, generator: Generator) -> _Each:
         copies = {**self._copies, thread: (context.processes[thread], generator)}
-        return _Each(self._fresh, copies, by_process=self._by_process)
+        return _Each(self._initial, copies, by_process=self._by_process)
 
     def update(self, context: Context, event: Event) -> Generator:
         if not context.all >> event.thread & 1:
             return self
         if context.processes[event.thread] != event.process and self._by_process:
-            return self
-        before = self._copy(event.thread, context)
-        after = before.update(context.only(1 << event.thread), event)
-        return self if after is before else self._with(event.thread, context, after)
+            return self  # the event belongs to an earlier process of this thread
+        before = self._generator_for(event.thread, context)
+        successor = before.update(context.only(1 << event.thread), event)
+        return self if successor is before else self._with_generator(event.thread, context, successor)
 
 
 def each_thread(generator: Liftable) -> Generator:
@@ -326,12 +328,14 @@ class _Mix:
                 is_pending = isinstance(answer[0], Pending)
                 if is_pending and context.free:
                     index, answer = _next_ready(generators, index, answer, context)
-                event, after = answer
+                event, successor = answer
                 event = tentative(event, context) if is_pending else event
-                generators = (*generators[:index], after, *generators[index + 1 :])
+                generators = (*generators[:index], successor, *generators[index + 1 :])
                 next_draw = draw if is_pending else context.dice.random()
-                deaf = is_deaf(after) if self.deaf else None
+                # None makes the constructor check every generator.
+                deaf = is_deaf(successor) if self.deaf else None
                 return (event, _Mix(generators, weights, next_draw, deaf=deaf))
+            # The selected generator is exhausted: remove it, and select again.
             generators = (*generators[:index], *generators[index + 1 :])
             weights = (*weights[:index], *weights[index + 1 :])
         return None
@@ -392,10 +396,10 @@ class _FlipFlop:
         answer = self._next.op(context)
         if answer is None:
             return None
-        event, after = answer
+        event, successor = answer
         if isinstance(event, Pending):
-            return (event, _FlipFlop(after, self._other))
-        return (event, _FlipFlop(self._other, after))
+            return (event, _FlipFlop(successor, self._other))
+        return (event, _FlipFlop(self._other, successor))
 
     def update(self, context: Context, event: Event) -> Generator:
         following, other = self._next.update(context, event), self._other.update(context, event)
@@ -426,8 +430,8 @@ class _Synchronize:
         return self._generator.op(context)
 
     def update(self, context: Context, event: Event) -> Generator:
-        after = self._generator.update(context, event)
-        return self if after is self._generator else _Synchronize(after)
+        successor = self._generator.update(context, event)
+        return self if successor is self._generator else _Synchronize(successor)
 
 
 def synchronize(generator: Liftable) -> Generator:

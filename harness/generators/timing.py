@@ -1,6 +1,7 @@
 """Combinators that control when operations happen.
 
-Each public function wraps a private class that implements the protocol in `base`.
+Each public function wraps a private class that implements the protocol in `base`: `op` returns the next event (or
+`PENDING`) and the generator that follows it, or None at the end. A `deaf` generator ignores updates.
 """
 
 from __future__ import annotations
@@ -38,15 +39,15 @@ class _TimeLimit:
         answer = self._generator.op(context)
         if answer is None:
             return None
-        event, after = answer
+        event, successor = answer
         if isinstance(event, Pending):
-            return (event, _TimeLimit(self._limit_us, after, self._end_us))
+            return (event, _TimeLimit(self._limit_us, successor, self._end_us))
         end_us = self._end_us if self._end_us is not None else event.time_us + self._limit_us
-        return (event, _TimeLimit(self._limit_us, after, end_us)) if event.time_us < end_us else None
+        return (event, _TimeLimit(self._limit_us, successor, end_us)) if event.time_us < end_us else None
 
     def update(self, context: Context, event: Event) -> Generator:
-        after = self._generator.update(context, event)
-        return self if after is self._generator else _TimeLimit(self._limit_us, after, self._end_us)
+        successor = self._generator.update(context, event)
+        return self if successor is self._generator else _TimeLimit(self._limit_us, successor, self._end_us)
 
 
 def time_limit(seconds: float, generator: Liftable) -> Generator:
@@ -62,17 +63,22 @@ def time_limit(seconds: float, generator: Liftable) -> Generator:
 
 
 class _Spaced:
-    """The state of `stagger` and `delay`. `draw` returns the gap to the next operation, in microseconds.
+    """The state of `stagger` and `delay`. `next_gap_us` returns the gap to the next operation, in microseconds.
 
     With `catch_up` a gap starts when the previous operation was due; otherwise, when it was actually invoked.
     """
 
-    __slots__ = ("_catch_up", "_draw", "_generator", "_next_us", "deaf")
+    __slots__ = ("_catch_up", "_generator", "_next_gap_us", "_next_us", "deaf")
 
     def __init__(
-        self, draw: Callable[[Context], float], generator: Generator, next_us: float | None, *, catch_up: bool
+        self,
+        next_gap_us: Callable[[Context], float],
+        generator: Generator,
+        next_us: float | None,
+        *,
+        catch_up: bool,
     ) -> None:
-        self._draw = draw
+        self._next_gap_us = next_gap_us
         self._generator = generator
         self.deaf = is_deaf(generator)
         self._next_us = next_us
@@ -83,23 +89,24 @@ class _Spaced:
         answer = self._generator.op(context.at(int(due_us)) if due_us > context.time_us else context)
         if answer is None:
             return None
-        event, after = answer
+        event, successor = answer
         if isinstance(event, Pending):
-            # With `catch_up`, the schedule starts only at the first operation, which may be waiting for a phase.
+            # With `catch_up`, do not fix a due time before the first operation. That operation may wait for an
+            # earlier phase to end, and all operations that were due meanwhile would then run in a burst.
             following_us = self._next_us if self._catch_up else due_us
-            return (event, _Spaced(self._draw, after, following_us, catch_up=self._catch_up))
-        next_us = (due_us if self._catch_up else max(due_us, event.time_us)) + self._draw(context)
-        return (event, _Spaced(self._draw, after, next_us, catch_up=self._catch_up))
+            return (event, _Spaced(self._next_gap_us, successor, following_us, catch_up=self._catch_up))
+        next_us = (due_us if self._catch_up else max(due_us, event.time_us)) + self._next_gap_us(context)
+        return (event, _Spaced(self._next_gap_us, successor, next_us, catch_up=self._catch_up))
 
     def _first_us(self, context: Context) -> float:
-        return context.time_us if self._catch_up else context.time_us + self._draw(context)
+        return context.time_us if self._catch_up else context.time_us + self._next_gap_us(context)
 
     def update(self, context: Context, event: Event) -> Generator:
-        after = self._generator.update(context, event)
+        successor = self._generator.update(context, event)
         return (
             self
-            if after is self._generator
-            else _Spaced(self._draw, after, self._next_us, catch_up=self._catch_up)
+            if successor is self._generator
+            else _Spaced(self._next_gap_us, successor, self._next_us, catch_up=self._catch_up)
         )
 
 
@@ -112,8 +119,8 @@ def stagger(seconds: float, generator: Liftable) -> Generator:
     >>> 9 < events[-1].time_us / US_PER_S < 11
     True
     """
-    width_us = 2 * seconds * US_PER_S
-    return _Spaced(lambda context: context.dice.random() * width_us, lift(generator), None, catch_up=False)
+    gap_max_us = 2 * seconds * US_PER_S
+    return _Spaced(lambda context: context.dice.random() * gap_max_us, lift(generator), None, catch_up=False)
 
 
 def delay(seconds: float, generator: Liftable) -> Generator:
@@ -149,9 +156,9 @@ class _CycleTimes:
             answer = self._generators[index].op(context.at(now_us) if now_us > context.time_us else context)
             if answer is None:
                 return None
-            event, after = answer
+            event, successor = answer
             if isinstance(event, Pending) or event.time_us < end_us:
-                generators = (*self._generators[:index], after, *self._generators[index + 1 :])
+                generators = (*self._generators[:index], successor, *self._generators[index + 1 :])
                 return (event, _CycleTimes(self._times_us, generators, start_us))
             now_us = end_us  # the operation falls after its window, so move on to the next window
         raise ValueError(
@@ -167,7 +174,7 @@ class _CycleTimes:
         raise AssertionError("a time within the period is within one of its windows")
 
     def update(self, context: Context, event: Event) -> Generator:
-        generators = tuple(one.update(context, event) for one in self._generators)
+        generators = tuple(generator.update(context, event) for generator in self._generators)
         return _CycleTimes(self._times_us, generators, self._start_us)
 
 
@@ -190,12 +197,14 @@ def cycle_times(*windows: tuple[float, Liftable]) -> Generator:
 
 
 class _Cache:
-    __slots__ = ("_cached", "_generator", "_until_us", "_width_us", "deaf")
+    """The state of `cache`. `op` stores its result in this object, and reuses it until the time `until_us`."""
+
+    __slots__ = ("_cached", "_generator", "_lifetime_us", "_until_us", "deaf")
 
     def __init__(
-        self, width_us: int, generator: Generator, cached: Answer | None = None, until_us: int = 0
+        self, lifetime_us: int, generator: Generator, cached: Answer | None = None, until_us: int = 0
     ) -> None:
-        self._width_us = width_us
+        self._lifetime_us = lifetime_us
         self._generator = generator
         self.deaf = is_deaf(generator)
         self._cached = cached  # the latest result, which the caller may have discarded
@@ -206,23 +215,23 @@ class _Cache:
             return (PENDING, self)
         if self._cached is None or context.time_us >= self._until_us:
             self._cached = self._generator.op(context)
-            self._until_us = context.time_us + self._width_us
+            self._until_us = context.time_us + self._lifetime_us
         if self._cached is None:
             return None
-        event, after = self._cached
+        event, successor = self._cached
         if isinstance(event, Pending):
             return (event, self)
         thread = event.thread if context.free >> event.thread & 1 else context.some_free()
         process = context.processes[thread]
         time_us = max(event.time_us, context.time_us)
         event = Event(time_us, thread, process, event.f, event.key, event.value, event.kind, event.tentative)
-        return (event, _Cache(self._width_us, after))
+        return (event, _Cache(self._lifetime_us, successor))
 
     def update(self, context: Context, event: Event) -> Generator:
-        after, cached = self._generator.update(context, event), self._cached
+        successor, cached = self._generator.update(context, event), self._cached
         if cached is not None:
             cached = (cached[0], cached[1].update(context, event))
-        return _Cache(self._width_us, after, cached, self._until_us)
+        return _Cache(self._lifetime_us, successor, cached, self._until_us)
 
 
 def cache(seconds: float, generator: Liftable) -> Generator:

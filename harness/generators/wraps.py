@@ -1,4 +1,8 @@
-"""Combinators that transform operations, intercept updates, or create a generator lazily."""
+"""Combinators that transform operations, intercept updates, or create a generator lazily.
+
+Each public function wraps a class that implements the protocol in `base`: `op` returns the next event (or `PENDING`)
+and the generator that follows it, or None at the end. A `deaf` generator ignores updates.
+"""
 
 from __future__ import annotations
 
@@ -13,9 +17,9 @@ from splitbrain.harness.generators.base import (
     Context,
     Event,
     Generator,
+    IgnoresUpdates,
     Liftable,
     Pending,
-    Quiet,
     is_deaf,
     lift,
 )
@@ -39,18 +43,18 @@ class _Map:
             answer = generator.op(context)
             if answer is None:
                 return None
-            event, after = answer
+            event, successor = answer
             changed = event if isinstance(event, Pending) else self._change(event)
             if changed is not None:
-                return (changed, NOTHING if after is NOTHING else _Map(self._change, after))
-            generator = after
+                return (changed, NOTHING if successor is NOTHING else _Map(self._change, successor))
+            generator = successor
         raise ValueError(
             f"{FILTER_MAX} operations in a row were filtered out; the filter may reject all of them"
         )
 
     def update(self, context: Context, event: Event) -> Generator:
-        after = self._generator.update(context, event)
-        return self if after is self._generator else _Map(self._change, after)
+        successor = self._generator.update(context, event)
+        return self if successor is self._generator else _Map(self._change, successor)
 
 
 def map_ops(change: Callable[[Event], Event], generator: Liftable) -> Generator:
@@ -83,7 +87,7 @@ def filter_ops(keep: Callable[[Event], bool], generator: Liftable) -> Generator:
     return _Map(lambda event: event if keep(event) else None, lift(generator))
 
 
-class _Deaf(Quiet):
+class _Deaf(IgnoresUpdates):
     __slots__ = ("_generator",)
 
     def __init__(self, generator: Generator) -> None:
@@ -163,7 +167,7 @@ def trace(generator: Liftable, say: Callable[[str], object]) -> Generator:
     return _Trace(say, lift(generator))
 
 
-class _Later(Quiet):
+class _Later(IgnoresUpdates):
     """A generator that is created once, when it is first polled with an idle thread."""
 
     __slots__ = ("_generator", "_make")

@@ -1,4 +1,4 @@
-"""The plan of a run: every random choice that can be made ahead, drawn from a seed and stored before the run."""
+"""The plan of a run: every random choice that can be made in advance, drawn from a seed and stored before the run."""
 
 from splitbrain.harness.plan.model import (
     BEYOND_S_MAX,

@@ -14,6 +14,7 @@ from splitbrain.harness.systems.base import Driver
 from splitbrain.harness.systems.tuning import system_of
 from splitbrain.harness.workloads.base import Workload
 
+#: The checker of the revision numbers that some stores, such as etcd, return with each response.
 REVISIONS = CheckerCall("revisions")
 
 
@@ -22,7 +23,7 @@ class Components:
     """A configuration together with the objects that it names.
 
     Attributes:
-        system: the driver, with the configuration's system options applied.
+        system: the driver of the system under test, with the configuration's system options applied.
         contract: the name of the set of operations that the workload requires of the system.
         settings: the workload's options, including defaults.
         model: the workload's model; None if it has only checkers.
@@ -53,8 +54,9 @@ def resolve(config: Config) -> Components:
         raise ConfigError(unknown_name("bug", config.bug, system.bugs))
     checkers = requested
     contract = workloads.contract_of(config.workload)
-    if (reads := system.numbers(contract)) is not None:
-        revisions = CheckerCall(REVISIONS.name, {"reads": reads})
+    # If reads report a revision ("store" or "key" says whose), run the revisions checker with that option.
+    if (revision_scope := system.numbers(contract)) is not None:
+        revisions = CheckerCall(REVISIONS.name, {"reads": revision_scope})
         checkers = tuple(revisions if call == REVISIONS else call for call in requested)
         if all(call.name != REVISIONS.name for call in requested):
             checkers += (revisions,)

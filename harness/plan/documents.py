@@ -20,8 +20,9 @@ _SEPARATORS = re.compile(r"[\s,:]*")
 # The parts of a msgspec error message that locate the error: a byte offset, or a path such as `$.ops[3].f`.
 _BYTE = re.compile(r" \(byte (\d+)\)")
 _PATH = re.compile(r" - at `\$([^`]*)`")
-_STEP = re.compile(r"\.(\w+)|\[(\d+)\]")
+_STEP = re.compile(r"\.(\w+)|\[(\d+)\]")  # one step of such a path: a field name or an array index
 _UNKNOWN_FIELD = re.compile(r"unknown field `([^`]*)`")
+# Parses the JSON value at an offset, and returns it and its end offset.
 _value_at = json.JSONDecoder().raw_decode
 
 
@@ -45,11 +46,7 @@ def read_json(path: Path, what: str, bytes_max: int) -> bytes:
 
 
 def read_faults(path: Path) -> tuple[FaultEvent, ...]:
-    """Read a fault plan.
-
-    Raises:
-        ConfigError: the file cannot be read, or is not a fault plan.
-    """
+    """Read a fault plan: a file that lists the faults to inject, with their times."""
     try:
         data = read_json(path, "fault plan", FAULT_PLAN_BYTES_MAX)
     except OSError as error:
@@ -108,7 +105,8 @@ def _children(text: str, offset: int) -> Iterator[tuple[str | int, int]]:
             name, end = _value_at(text, offset)
             offset = _skip_separators(text, end)
         yield name, offset
-        offset, index = _skip_separators(text, _value_at(text, offset)[1]), index + 1
+        _, value_end = _value_at(text, offset)
+        offset, index = _skip_separators(text, value_end), index + 1
 
 
 def _skip_separators(text: str, offset: int) -> int:

@@ -1,16 +1,17 @@
 """Swarm profiles: the distributions from which `harness.plan.search` draws the settings of a simulated run.
 
-Most bugs need one or two conditions, which independent draws (`BROAD`) soon produce. But for clients to observe a
-forgotten vote, five must coincide: restarts right after elections, no pre-vote, clients at both leaders, many writes,
-and reads from every replica. Independent draws give that once in thousands of runs. So each other profile (a `Focus`)
-narrows the choices to those that test one guarantee of a consensus protocol. No profile targets a particular bug.
+Most bugs need one or two conditions, which independent draws (`BROAD`) soon produce. But consider a Raft node that
+forgets its vote when it restarts. For clients to observe that bug, five conditions must coincide: restarts right after
+elections, no pre-vote, clients at both leaders, many writes, and reads from every replica. Independent draws give that
+once in thousands of runs. So each other profile (a `Focus`) narrows the choices to those that test one guarantee of a
+consensus protocol. No profile targets a particular bug.
 
-In most profiles each client stays with its own node. A deposed leader then gets requests for as long as it responds,
-and clients spend no time searching for the leader, which halves the cost of a run.
+In most profiles each client stays with its own node (`vias=("own",)`). A deposed leader then gets requests for as long
+as it responds, and clients spend no time searching for the leader, which halves the cost of a run.
 
 Seeds cycle through the profiles in `ROUND`, so a few dozen consecutive seeds cover them all. The expensive profiles
 replace fixed seeds of that cycle (`PERIODIC`). A value that is repeated in a list of choices is drawn proportionally
-more often. Workloads and options that a system lacks are skipped.
+more often. Workloads and options that a system lacks are skipped. `splitbrain faults` describes the kinds of fault.
 """
 
 from __future__ import annotations
@@ -74,28 +75,33 @@ class Focus:
 
     Attributes:
         workloads, mixes: the weights of workloads and of fault mixes.
-        mixed: the number of fault mixes in a run.
-        mixed_alive: the number of mixes in a run that checks liveness. It is lower because a cluster gets stuck on its
-            last fault, and further faults would often free it.
+        mix_counts: the number of fault mixes in a run.
+        liveness_mix_counts: the same for a run that checks liveness. It is lower, because the check finds only a
+            cluster that is still stuck at the end, and further faults would often free it.
+        intensities: factors on the frequency of faults.
+        nodes, concurrencies, vias, attempts_ms, session_ttls_ms, liveness: values for the `Config` fields `nodes`,
+            `concurrency`, `via`, `attempt_timeout_ms`, `session_ttl_ms` and `liveness`.
         rates_hz: operations per second. A bug usually needs a well-timed fault rather than many operations: in the same
             time, runs of 100 operations find three times as many failures as runs of 500.
-        reads: options of the register workload. Some runs rarely write, because a node that lacks the latest entries
-            cannot be elected. Those runs omit cas: possibly none would succeed, which makes the verdict unknown.
+        register_options: options of the register workload. Some runs rarely write, so that a lagging node still has
+            the latest entries and can be elected. Those runs omit cas, because the verdict is unknown if no cas
+            succeeds.
         options: values for options of the system's nodes.
         option_chances: the probability of drawing each of the system's other options.
-        limits: small limits for the system's nodes, used only with this profile's workloads. None keeps the default.
+        limits: small resource limits for the system's nodes, used only if the workload is drawn too. None keeps the
+            default.
         depth, random_commands: the settings of the same names, if the system and the user's settings allow them.
     """
 
     workloads: Mapping[str, int]
     mixes: Mapping[tuple[str, ...], int]
-    mixed: Sequence[int] = (1, 1, 2, 2)
-    mixed_alive: Sequence[int] = (1, 1, 2)
+    mix_counts: Sequence[int] = (1, 1, 2, 2)
+    liveness_mix_counts: Sequence[int] = (1, 1, 2)
     intensities: Sequence[float] = (1.0,)
     nodes: Sequence[int] = (5, 5, 5, 5, 3, 3, 4)
     rates_hz: Sequence[float] = (20.0, 20.0, 20.0, 20.0, 20.0, 40.0, 40.0, 100.0)
     concurrencies: Sequence[int] = (5, 10, 10, 20)
-    reads: Sequence[Mapping[str, int]] = ({}, {"readers": 50}, {"reads": 97, "cas": False})
+    register_options: Sequence[Mapping[str, int]] = ({}, {"readers": 50}, {"reads": 97, "cas": False})
     vias: Sequence[str] = ("nodes", "nodes", "leader", "mixed")
     attempts_ms: Sequence[int] = (100, 350, 350)
     session_ttls_ms: Sequence[int] = (0, 0, 0, 0, 200, 1000)
@@ -116,12 +122,12 @@ _FREQUENT_SNAPSHOTS = {"snapshot_entries": (3, 1), "snapshot_trailing": (0,)}
 LOGS = Focus(
     workloads={"register": 1, "set-full": 1},
     mixes={("succession",): 1, ("succession", "transfer-often"): 1},
-    mixed=(1,),
-    mixed_alive=(1,),
+    mix_counts=(1,),
+    liveness_mix_counts=(1,),
     nodes=(5, 5, 3),
     rates_hz=(60.0,),
     concurrencies=(15,),
-    reads=({"reads": 30, "cas": False},),
+    register_options=({"reads": 30, "cas": False},),
     vias=("own",),
     attempts_ms=(100,),
     session_ttls_ms=(0,),
@@ -147,7 +153,7 @@ READS = replace(
     mixes={("succession-unnoticed",): 4, ("transfer-in-trouble",): 1},
     nodes=(3, 3, 3, 5),
     rates_hz=(150.0,),
-    reads=({"readers": 50, "cas": False}, {"reads": 90, "cas": False}),
+    register_options=({"readers": 50, "cas": False}, {"reads": 90, "cas": False}),
     options=_FAST_ELECTIONS | {"lease_reads": (True, True, True, False)},
 )
 #: Guarantee: the majorities of consecutive memberships intersect.
@@ -193,11 +199,11 @@ PROGRESS = replace(
     BROAD,
     workloads={"register": 1},
     mixes={("membership-hasty",): 2, ("membership", "transfer-often"): 1, ("succession", "loss"): 1},
-    mixed_alive=(1,),
+    liveness_mix_counts=(1,),
     intensities=(2.5,),
     rates_hz=(20.0,),
     concurrencies=(5,),
-    reads=({},),
+    register_options=({},),
     liveness=(True,),
 )
 #: Guarantee: every command has its specified effect, also at a limit and after a restore from a snapshot.

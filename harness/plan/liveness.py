@@ -11,8 +11,11 @@ Every kind of operation must eventually complete: a cluster that serves reads bu
 client retries a rejected operation after a pause. It does not retry an indeterminate one, which may have taken effect.
 
 With membership changes (`--fault membership`), a majority of all nodes may not be a majority of the current members. So
-`among_members` moves the core onto current members. It is then a majority of the members, of all nodes, and of every
-membership on the way back to all nodes. If too few nodes are certain to be members, all nodes are healed.
+during the run `among_members` swaps each core node that is not a member for one that is. The core is then a majority of
+the current members, and stays one while the removed nodes are added back. If too few nodes are certain to be members,
+all nodes are healed.
+
+Each client (a *worker*) is bound to one node, its *home*. The clients of the core are those whose home is in the core.
 
 Invariants
     1. All random choices here use a separate stream, so they do not affect runs without liveness.
@@ -39,10 +42,11 @@ from splitbrain.nemesis.plan.faults import Fault, Kill, Partition, Pause
 from splitbrain.nemesis.plan.grudges import majority
 from splitbrain.nemesis.plan.schedule import FaultEvent
 
-NEEDED = 3  # the number of operations that each client of the core must complete
-OPS_EACH_MAX = 200  # the maximum number of operations planned for each client
+OPS_NEEDED = 3  # the number of operations that each client of the core must complete
+OPS_PER_CLIENT_MAX = 200  # the maximum number of operations planned for each client
 RETRY_PAUSE_S = 0.05
-TROUBLES = ("dead", "still", "cut off", "deaf", "mute")  # the faults outside the core; see `_draw_fault`
+# The faults outside the core: killed, paused, isolated, unable to receive, and unable to send.
+OUTSIDE_FAULTS = ("dead", "still", "cut off", "deaf", "mute")
 
 
 @dataclass(slots=True)
@@ -73,12 +77,12 @@ class LivenessRecord:
 
 
 def draw(config: Config, nodes: Sequence[str], streams: Streams, extended: Sequence[OpTuple]) -> LivenessPlan:
-    """Draw the core and the faults outside it, and take the core's operations from the extended plan `extended`."""
+    """Draw the core and the faults outside it. The core's operations come from `extended`; see `extended_plan`."""
     rng = streams.stream("liveness")
     homes = [nodes[worker % len(nodes)] for worker in range(config.concurrency)]
-    first = pick(rng, homes)
-    others = shuffled(rng, [node for node in nodes if node != first])
-    chosen = {first, *others[: majority(len(nodes)) - 1]}
+    client_node = pick(rng, homes)
+    others = shuffled(rng, [node for node in nodes if node != client_node])
+    chosen = {client_node, *others[: majority(len(nodes)) - 1]}
     core = tuple(node for node in nodes if node in chosen)
     limit_ms, bound_ms = math.ceil(config.time_limit_s * 1000), round(config.liveness_bound_s * 1000)
     outside = tuple(
@@ -90,7 +94,7 @@ def draw(config: Config, nodes: Sequence[str], streams: Streams, extended: Seque
     )
     workers = [worker for worker, home in enumerate(homes) if home in chosen]
     ops = _core_operations(config, workers, extended)
-    return LivenessPlan(core, outside, ops, NEEDED, bound_ms, by_kind=True)
+    return LivenessPlan(core, outside, ops, OPS_NEEDED, bound_ms, by_kind=True)
 
 
 def among_members(
@@ -106,17 +110,18 @@ def among_members(
     """
     non_members = [node for node in plan.core if node not in members]
     # Prefer nodes that have clients, since the check needs at least one.
-    spare = sorted(
+    members_outside = sorted(
         (node for node in nodes if node in members and node not in plan.core), key=lambda n: n not in homes
     )
     if not non_members:
         return plan
-    swaps = dict(zip(non_members, spare, strict=False))
+    swaps = dict(zip(non_members, members_outside, strict=False))
     core = {swaps.get(node, node) for node in plan.core}
     replaced = {new: old for old, new in swaps.items()}
     outside = tuple(_move_fault(event, replaced) for event in plan.outside)
     if len(swaps) < len(non_members):
-        # A change is in progress, and possibly only the full set of nodes is a majority before and after it.
+        # Too few nodes are certain to be members, since a change is in progress. Heal all nodes, which is the only
+        # choice that is sure to include a majority both before and after that change.
         core, outside = {*nodes}, ()
     workers = [worker for worker, home in enumerate(homes) if home in core]
     ops = tuple(_reassign(op, workers[number % len(workers)]) for number, op in enumerate(plan.ops))
@@ -138,7 +143,7 @@ def _move_fault(event: FaultEvent, replaced: Mapping[str, str]) -> FaultEvent:
 
 def _draw_fault(node: str, rng: random.Random) -> Fault:
     """Draw a fault for a node outside the core."""
-    match pick(rng, TROUBLES):
+    match pick(rng, OUTSIDE_FAULTS):
         case "dead":
             return Kill(aim="one", nodes=(node,))
         case "still":
@@ -157,12 +162,15 @@ def _core_operations(
     """Return the operations of `extended` that follow the time limit, assigned to the workers round-robin."""
     wanted = _ops_per_client(config) * len(workers)
     limit_us = config.time_limit_s * 1e6
-    tail: list[OpTuple] = [op for op in extended if op[0] >= limit_us][:wanted]
+    tail: list[OpTuple] = [op for op in extended if op[0] >= limit_us][:wanted]  # op[0] is the time
     return tuple(_reassign(PlannedOp(*op), workers[number % len(workers)]) for number, op in enumerate(tail))
 
 
 def _ops_per_client(config: Config) -> int:
-    return min(OPS_EACH_MAX, NEEDED + 3 * math.ceil(config.liveness_bound_s * 1000 / config.op_timeout_ms))
+    # Plan enough for a client whose operations time out or fail throughout the bound, before `OPS_NEEDED` complete.
+    return min(
+        OPS_PER_CLIENT_MAX, OPS_NEEDED + 3 * math.ceil(config.liveness_bound_s * 1000 / config.op_timeout_ms)
+    )
 
 
 def extended_plan(
@@ -175,10 +183,10 @@ def extended_plan(
     return workload.plan(config, workloads.settings_of(config), streams)
 
 
-def extra_final_ops(last: Sequence[OpTuple], planned: Sequence[OpTuple]) -> list[OpTuple]:
-    """Return the final operations in `last` that are not in `planned`: those on keys first used in this phase."""
-    known = [op[2:] for op in planned]
-    return [op for op in last if op[2:] not in known]
+def extra_final_ops(extended_final: Sequence[OpTuple], final: Sequence[OpTuple]) -> list[OpTuple]:
+    """Return the extended plan's final operations that `final` lacks: those on keys first used in this phase."""
+    known = [op[2:] for op in final]  # (f, key, value), without the time and the worker
+    return [op for op in extended_final if op[2:] not in known]
 
 
 def _reassign(op: PlannedOp, worker: int) -> PlannedOp:

@@ -20,8 +20,8 @@ from splitbrain.nemesis.plan.variants import draw_partitions
 
 PARTITION = "partition"
 TOPOLOGIES: tuple[Topology, ...] = ("one", "halves", "majorities-ring", "minority-third")
-SHORTEST_MS = 10
-HOP_MEAN_US = 2000  # the delay of a message with --latency 0
+SHORTEST_MS = 10  # the minimum length of a fault, and of the gap between two faults
+HOP_MEAN_US = 2000  # the mean delay of a message with --latency 0
 
 
 def node_names(config: Config) -> tuple[str, ...]:
@@ -63,10 +63,12 @@ def draw_faults(config: Config, nodes: tuple[str, ...], streams: Streams) -> tup
 
 
 def _gap_ms(config: Config, rng: Random) -> int:
+    # The factor 2000 converts seconds to milliseconds, and doubles the mean to get the upper bound.
     return SHORTEST_MS + int(between(rng, 0, 2000 * config.fault_interval_s / config.fault_intensity))
 
 
 def _faults(name: str, nodes: tuple[str, ...], rng: Random) -> Iterator[Fault]:
     if name == PARTITION:
+        # The last two topologies need at least three nodes.
         return draw_partitions(TOPOLOGIES if len(nodes) > 2 else TOPOLOGIES[:2], one_way=False)(nodes, rng)
     return kind(name).draw(nodes, rng)

@@ -6,6 +6,9 @@ the delay of a message or the duration of a sync, come from streams named after 
 changes only what was edited.
 
 A plan is stored as JSON with one operation or fault per line, so that it is easy to read and edit.
+
+An *application* is a system whose nodes have different roles that depend on each other, such as a web service and its
+database. A *scenario* is a user's async test that starts its own nodes, and has no planned operations.
 """
 
 from __future__ import annotations
@@ -42,9 +45,7 @@ from splitbrain.nemesis.plan.timing import Timing
 
 PLAN_VERSION = 1
 SLOW_START_MS = 200.0  # models the backed-off timeouts of real connections after an outage
-LIVENESS_OVERLAP_MS = (
-    5_000.0  # with liveness, faults are drawn this far past the time limit, then cut off at it
-)
+LIVENESS_OVERLAP_MS = 5_000.0  # with liveness, faults are drawn this far past the time limit
 BEYOND_S_MAX = 60.0  # how far past the time limit an operation or fault may be planned
 
 
@@ -63,9 +64,10 @@ class Plan(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unknown_field
         reads_every_node: whether the final reads cover only the keys that were used, and are repeated on each node.
         until_s: on a virtual cluster, the time at which the run stops and keeps the nodes' data, or None.
         debugged_node: the node that is handed to a debugger at that time, or None.
-        suite_options: in a saved failure, the names of the system options that its suite set; the seed drew the rest.
-        is_application: whether the system was taken for an application, with roles that depend on each other.
-        reseed: on virtual time, the moment from which the run draws other random numbers, or None.
+        suite_options: in a failure that a nightly run saved, the names of the system options that were configured for
+            its suite. The other system options were drawn from the seed.
+        is_application: whether the system was treated as an application.
+        reseed: on virtual time, the moment from which the run draws its random numbers from another seed, or None.
     """
 
     version: int
@@ -101,10 +103,12 @@ def draw(config: Config, seed: int | None = None) -> Plan:
         ConfigError: the workload or a kind of fault is unknown.
     """
     given_seed = seed if seed is not None else config.seed
-    root = given_seed if given_seed is not None else fresh_seed()
+    root_seed = given_seed if given_seed is not None else fresh_seed()
     # Round-trip through JSON types, so that an int in a float field is stored exactly as it will be read back.
-    config = msgspec.convert(msgspec.to_builtins(located(msgspec.structs.replace(config, seed=root))), Config)
-    streams = Streams(root)
+    config = msgspec.convert(
+        msgspec.to_builtins(located(msgspec.structs.replace(config, seed=root_seed))), Config
+    )
+    streams = Streams(root_seed)
     nodes = _node_names(config)
     network = NetworkParams(slow_start_ms=SLOW_START_MS if config.depth == "whole" else 0.0)
     is_maelstrom = config.system.startswith(MAELSTROM)
@@ -117,8 +121,9 @@ def draw(config: Config, seed: int | None = None) -> Plan:
         extended, extended_final = liveness.extended_plan(config, workload, streams)
         final = [*final, *liveness.extra_final_ops(extended_final, final)]
     try:
-        is_plain = not (config.spared or config.fault_length_s or {"(", ":"} & set("".join(config.faults)))
-        if is_maelstrom and is_plain:
+        # Maelstrom's timing supports only kinds by name: no compositions such as mix(A,B), and no targets (A:ROLE).
+        has_fault_syntax = bool({"(", ":"} & set("".join(config.faults)))
+        if is_maelstrom and not (config.spared or config.fault_length_s or has_fault_syntax):
             faults = maelstrom.draw_faults(config, nodes, streams)
         else:
             faults = _draw_faults(config, workload.faults, nodes, streams)
@@ -126,7 +131,7 @@ def draw(config: Config, seed: int | None = None) -> Plan:
         raise ConfigError(str(error)) from None
     return Plan(
         version=PLAN_VERSION,
-        seed=root,
+        seed=root_seed,
         config=config,
         nodes=nodes,
         network=network,
@@ -151,13 +156,14 @@ def _node_names(config: Config) -> tuple[str, ...]:
 def layout_of(config: Config, nodes: Sequence[str] = ()) -> Layout:
     """Return the roles of a configuration's nodes."""
     nodes = nodes or _node_names(config)
+    # `service` describes how to run the system's real servers.
     service = None if config.cluster_kind.is_simulated else systems.by_name(config.system).service
     if service is None or not (service.roles or config.cluster_kind.names_nodes):
         return Layout({node: node for node in nodes}, config.spared, bool(service and service.is_application))
     roles = roles_of(nodes, service.roles)
-    has_several = len(set(roles.values())) > 1
+    has_several_roles = len(set(roles.values())) > 1
     return Layout(
-        roles, config.spared, has_several if service.is_application is None else service.is_application
+        roles, config.spared, has_several_roles if service.is_application is None else service.is_application
     )
 
 
@@ -172,10 +178,10 @@ def catalogue_of(config: Config) -> Mapping[str, FaultKind]:
     if config.is_scenario:
         return KINDS
     system = systems.by_name(config.system)
-    defined = system.service.faults if system.service is not None else {}
+    adapter_faults = system.service.faults if system.service is not None else {}
     return {
         **supported_kinds(system.unsupported),
-        **{name: method.kind(name) for name, method in defined.items()},
+        **{name: method.kind(name) for name, method in adapter_faults.items()},
     }
 
 
@@ -206,7 +212,7 @@ def _draw_faults(
         )
     if not config.liveness:
         return draw_faults(kinds, nodes, limit_ms, streams.stream, **options)
-    # No quiet period at the end: faults should still be active when the core is healed.
+    # Leave no quiet period at the end: faults should still be active when the liveness phase heals a majority.
     longer_ms = limit_ms + LIVENESS_OVERLAP_MS
     faults = draw_faults(kinds, nodes, longer_ms, streams.stream, quiet_ms=0.0, **options)
     return liveness.clip_to_time_limit(faults, config)
@@ -263,7 +269,7 @@ def read(path: str | Path, *, allow_code: bool = False) -> Plan:
     except OSError as error:
         raise ConfigError(f"plan {path}: {error.strerror}; give the directory of a stored run") from None
     try:
-        plan = msgspec.json.decode(data, type=Plan, strict=False)  # 200.0 is a whole number
+        plan = msgspec.json.decode(data, type=Plan, strict=False)  # not strict, so that 200.0 is a valid int
     except msgspec.DecodeError as error:
         reason = documents.with_line(str(error), data) + allowed_values_hint(str(error))
         raise ConfigError(f"plan {path}: {reason}; fix the file or run again") from None
@@ -280,10 +286,12 @@ def read(path: str | Path, *, allow_code: bool = False) -> Plan:
     plan = msgspec.structs.replace(
         plan, config=paths.located(plan.config, path, is_saved_failure=is_saved_failure)
     )
-    if path.name == "plan.json" and any(path.parent.glob("history.jsonl*")):
+    is_stored_run = path.name == "plan.json" and any(path.parent.glob("history.jsonl*"))
+    if is_stored_run:
         require_runnable(plan.config)  # a program may have made this run with settings outside the limits
     else:
         validate(plan.config)
+    # These checks import the user's code. If the plan is not allowed to run code, skip them.
     with named_by(path, allow_code=allow_code), contextlib.suppress(CodeNotAllowedError):
         check_operations(plan, f"plan {path}")
         _check_fault_kinds(plan, path)

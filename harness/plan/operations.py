@@ -42,7 +42,7 @@ def keys_of(f: str, key: Any, value: Any) -> set[str]:
 
 
 def _steps(value: Any) -> list[Any]:
-    """Return the micro-operations of a transaction, with a placeholder for each malformed one."""
+    """Return the [f, key, value] micro-operations of a transaction, with a placeholder for each malformed one."""
     steps = value if isinstance(value, list | tuple) else ()
     return [step if isinstance(step, list | tuple) and step else ("",) for step in steps]
 

@@ -11,8 +11,8 @@ Most runs are short and have few operations: per second of CPU time, runs of 3.5
 of 20 s. Some bugs do need a long run, so one run in 32 is longer, and one in 256 has the full time limit.
 
 Rules
-    1. A setting that the user gave (`stated`) is kept. It does not disturb the other draws, since each has its own
-       random stream. There are two exceptions: some node options raise the weights of related choices
+    1. A setting that the user gave (its name is in `explicit`) is kept. That does not disturb the other draws, since
+       each has its own random stream. There are two exceptions: some node options raise the weights of related choices
        (`WEIGHT_FACTORS`), and combinations that would make the verdict unknown are avoided.
     2. Only conditions that a correct system survives, and that the system and the depth support, are drawn.
     3. With `require_effect`, the faults and the time limit are kept: in a short run a fault may never take effect.
@@ -45,28 +45,30 @@ from splitbrain.nemesis.plan.kinds import FAULTS, FaultKind
 
 T = TypeVar("T")
 
-SHORT_S, LONGER_S = 3.5, 20.0
-LONGER_EVERY, WHOLE_EVERY = 32, 256  # one seed in so many runs for `LONGER_S`, or for the full time limit
-SHORT_RECOVERY_S = 1.0
+SHORT_S, LONGER_S = 3.5, 20.0  # the lengths of most runs, and of the longer ones
+# One seed in so many runs for `LONGER_S`, or for the full time limit.
+LONGER_EVERY, FULL_LENGTH_EVERY = 32, 256
+SHORT_RECOVERY_S = 1.0  # the pause before the final reads of a short run
 LONG_RUN_OPS = 800.0  # long runs get a lower rate, to stay near this number of operations
 
 #: The minimum number of operations for workloads with a rare operation. If none succeeds, the verdict is unknown.
 WORKLOAD_OPS_MIN: Mapping[str, float] = {"lease": 1500.0, "lock": 300.0, "membership": 300.0}
-#: Below the first number of operations every cas may fail; below the second, every write of a read-heavy run.
-CAS_OPS_MIN, RARE_WRITE_OPS_MIN = 200.0, 350.0
-READ_PERCENT_MAX = 90  # the maximum percentage of reads in such a run
+CAS_OPS_MIN = 200.0  # in a run with fewer operations, every cas may fail
+RARE_WRITE_OPS_MIN = 350.0  # in a read-heavy run with fewer operations, every write may fail
+# The maximum percentage of reads in a run with fewer than `RARE_WRITE_OPS_MIN` operations.
+READ_PERCENT_MAX = 90
 #: Factors on the rate, for workloads whose operations take many requests, especially under contention.
 RATE_FACTORS: Mapping[str, float] = {"lock-set": 0.5}
 #: Settings that are specific to a workload. If the user gives one, the workload is not drawn.
 WORKLOAD_SETTINGS = frozenset({"workload_options", "checkers", "online", "with_log", "unique_values"})
 
 RATE_MAX_HZ = 450.0  # the highest rate at which a workload may reach its minimum number of operations
-KEYS = (1, 2, 2, 5)
+KEYS = (1, 2, 2, 5)  # the choices for the number of keys in use at a time
 #: The settings of clients that a search draws.
 CLIENT_SETTINGS = (
     "via", "attempt_timeout_ms", "op_timeout_ms", "session_ttl_ms", "shuffled_wakeups", "random_commands",
 )  # fmt: skip
-#: Settings that depth `whole` may not support. If the user gives one, the depth is not drawn.
+#: Settings that depth `whole` (full-stack simulation) may not support. If the user gives one, the depth is not drawn.
 DEPTH_SETTINGS = frozenset({"faults", "shuffled_wakeups", "random_commands"})
 #: For each node option, factors on the weights of the workloads and faults that expose its bugs.
 WEIGHT_FACTORS: Mapping[str, Mapping[str, int]] = {
@@ -79,77 +81,83 @@ WEIGHT_FACTORS: Mapping[str, Mapping[str, int]] = {
     # With long delays, a chunked snapshot is still in flight when the next leader sends another.
     "snapshot_chunk_bytes": {"distance": 15},
 }  # fmt: skip
-#: Options added to half of the runs with an option. With few heartbeats, a leader learns late that it is deposed.
+#: For a node option, other options that half of its runs also get. With rare heartbeats, for example, a leader learns
+#: late that it is deposed.
 COMPANION_OPTIONS: Mapping[str, Mapping[str, Any]] = {"lease_reads": {"heartbeat_ms": 120}}
 #: The minimum rate of runs with an option.
 OPTION_RATES_MIN_HZ: Mapping[str, float] = {"lease_reads": 100.0}
 
 
-def varied(config: Config, seed: int, stated: Collection[str]) -> Config:
+def varied(config: Config, seed: int, explicit: Collection[str]) -> Config:
     """Return the configuration for one seed.
 
     Args:
         config: the user's configuration, including defaults.
         seed: the seed from which to draw the other settings.
-        stated: the names of the settings that the user gave.
+        explicit: the names of the settings that the user gave.
     """
     # The author of a Maelstrom node decides which faults it must survive.
     if not config.cluster_kind.is_simulated or config.system.startswith(MAELSTROM):
         return config
     if config.require_effect:
-        stated = {*stated, "faults", "fault_intensity", "time_limit_s"}
+        explicit = {*explicit, "faults", "fault_intensity", "time_limit_s"}
     streams = Streams(seed)
     focus = _focus(seed)
-    choice = _Choice(config, streams, stated)
-    limits = _draw_extensions(choice, focus, streams, stated)
+    settings = _DrawnSettings(config, streams, explicit)
+    limits = _draw_raft_settings(settings, focus, streams, explicit)
+    # Draw the node options early, since they weight the workload and the faults. They are drawn again at the end, from
+    # the same random numbers, once it is known whether the run checks liveness.
     options = _draw_options(config, focus, streams.stream("search/system_options"), keeps_on=False)
     enabled = [name for name, value in (options | _fixed_options(config)).items() if value]
-    if not WORKLOAD_SETTINGS & set(stated):
-        choice.draw(
+    if not WORKLOAD_SETTINGS & set(explicit):
+        settings.draw(
             "workload", lambda rng: weighted(rng, _boosted_weights(_workloads(config, focus), enabled))
         )
-        length_s = config.time_limit_s if "time_limit_s" in stated else _length_s(seed, config)
-        ops_max = length_s * (config.rate_hz if "rate_hz" in stated else RATE_MAX_HZ)
-        if ops_max < WORKLOAD_OPS_MIN.get(choice["workload"], 0):
-            choice.draw("workload", lambda _: config.workload)
-    choice.draw("time_limit_s", lambda _: _length_s(seed, config))
-    if choice["time_limit_s"] <= SHORT_S:
-        choice.draw("recovery_s", lambda _: SHORT_RECOVERY_S)
-    choice.draw("nodes", lambda rng: max(pick(rng, focus.nodes), config.damaged_nodes or 0))
-    waits_ms = _waits_ms(config, choice["workload"])
-    choice.draw("attempt_timeout_ms", lambda rng: _attempt_ms(config, waits_ms, pick(rng, focus.attempts_ms)))
-    may_be_stuck = (
-        any(
-            value is False for value in config.system_options.values()
-        )  # progress may depend on the disabled option
-        or waits_ms >= choice["attempt_timeout_ms"]
+        length_s = config.time_limit_s if "time_limit_s" in explicit else _length_s(seed, config)
+        ops_max = length_s * (config.rate_hz if "rate_hz" in explicit else RATE_MAX_HZ)
+        # The run is too small for the drawn workload.
+        if ops_max < WORKLOAD_OPS_MIN.get(settings["workload"], 0):
+            settings.draw("workload", lambda _: config.workload)
+    settings.draw("time_limit_s", lambda _: _length_s(seed, config))
+    if settings["time_limit_s"] <= SHORT_S:
+        settings.draw("recovery_s", lambda _: SHORT_RECOVERY_S)
+    settings.draw("nodes", lambda rng: max(pick(rng, focus.nodes), config.damaged_nodes or 0))
+    waits_ms = _waits_ms(config, settings["workload"])
+    settings.draw(
+        "attempt_timeout_ms", lambda rng: _attempt_ms(config, waits_ms, pick(rng, focus.attempts_ms))
     )
-    choice.draw("liveness", lambda rng: pick(rng, focus.liveness) and not may_be_stuck)
-    mix_counts = focus.mixed_alive if choice["liveness"] else focus.mixed
-    mixes = _mixes(choice, focus) or _mixes(choice, BROAD)
-    choice.draw("faults", lambda rng: _draw_faults(_boosted_weights(mixes, enabled), mix_counts, rng))
-    choice.draw("fault_intensity", lambda rng: config.fault_intensity * pick(rng, focus.intensities))
-    ops_min = WORKLOAD_OPS_MIN.get(choice["workload"], 0)
+    # A correct system may fail to progress if the user turned off one of its options, or if operations block for longer
+    # than a client waits.
+    has_disabled_option = any(value is False for value in config.system_options.values())
+    may_be_stuck = has_disabled_option or waits_ms >= settings["attempt_timeout_ms"]
+    settings.draw("liveness", lambda rng: pick(rng, focus.liveness) and not may_be_stuck)
+    mix_counts = focus.liveness_mix_counts if settings["liveness"] else focus.mix_counts
+    mixes = _mixes(settings, focus) or _mixes(settings, BROAD)
+    settings.draw("faults", lambda rng: _draw_faults(_boosted_weights(mixes, enabled), mix_counts, rng))
+    settings.draw("fault_intensity", lambda rng: config.fault_intensity * pick(rng, focus.intensities))
+    ops_min = WORKLOAD_OPS_MIN.get(settings["workload"], 0)
     rates_hz = [OPTION_RATES_MIN_HZ.get(name, 0.0) for name in enabled]
     ops_min = max(ops_min, SHORT_S * max(rates_hz, default=0.0))
-    factor = RATE_FACTORS.get(choice["workload"], 1.0)
-    choice.draw(
-        "rate_hz", lambda rng: factor * _rate_hz(choice["time_limit_s"], ops_min, pick(rng, focus.rates_hz))
+    factor = RATE_FACTORS.get(settings["workload"], 1.0)
+    settings.draw(
+        "rate_hz", lambda rng: factor * _rate_hz(settings["time_limit_s"], ops_min, pick(rng, focus.rates_hz))
     )
-    choice.draw("concurrency", lambda rng: pick(rng, focus.concurrencies))
-    if choice["workload"] == "register" and not WORKLOAD_SETTINGS & set(stated):
-        choice.draw("workload_options", lambda rng: _register_options(pick(rng, focus.reads), choice))
-        # The narrow profiles time out many writes, which could explain any repeated value.
-        choice.draw("unique_values", lambda _: focus is not BROAD)
-    choice.draw("shuffled_wakeups", lambda _: choice["depth"] == "fast")
-    choice.draw("keys", lambda rng: pick(rng, KEYS))
-    choice.draw("via", lambda rng: _via(pick(rng, focus.vias), focus, choice))
-    choice.draw("session_ttl_ms", lambda rng: pick(rng, focus.session_ttls_ms))
+    settings.draw("concurrency", lambda rng: pick(rng, focus.concurrencies))
+    if settings["workload"] == "register" and not WORKLOAD_SETTINGS & set(explicit):
+        settings.draw(
+            "workload_options", lambda rng: _register_options(pick(rng, focus.register_options), settings)
+        )
+        # In the narrow profiles many writes time out. With repeated values, those writes could explain a stale read.
+        settings.draw("unique_values", lambda _: focus is not BROAD)
+    settings.draw("shuffled_wakeups", lambda _: settings["depth"] == "fast")
+    settings.draw("keys", lambda rng: pick(rng, KEYS))
+    settings.draw("via", lambda rng: _via(pick(rng, focus.vias), focus, settings))
+    settings.draw("session_ttl_ms", lambda rng: pick(rng, focus.session_ttls_ms))
     options = _draw_options(
-        config, focus, streams.stream("search/system_options"), keeps_on=choice["liveness"]
+        config, focus, streams.stream("search/system_options"), keeps_on=settings["liveness"]
     )
-    choice.draw("system_options", lambda _: options | limits | config.system_options)
-    return choice.config()
+    settings.draw("system_options", lambda _: options | limits | config.system_options)
+    return settings.config()
 
 
 def _focus(seed: int) -> Focus:
@@ -158,18 +166,20 @@ def _focus(seed: int) -> Focus:
     return PERIODIC.get(seed % PERIOD, ROUND[seed % len(ROUND)])
 
 
-def _draw_extensions(
-    choice: _Choice, focus: Focus, streams: Streams, stated: Collection[str]
+def _draw_raft_settings(
+    settings: _DrawnSettings, focus: Focus, streams: Streams, explicit: Collection[str]
 ) -> dict[str, int]:
-    """Draw a profile's depth and random commands, and return its limits. These need our store and a drawn workload."""
-    if systems.by_name(choice["system"]).random_commands is None or {"workload", *WORKLOAD_SETTINGS} & set(
-        stated
-    ):
+    """Draw a profile's depth and random commands, and return its resource limits for the nodes.
+
+    All three need the built-in Raft store, which alone has random commands, and a workload that the user left open.
+    """
+    is_workload_fixed = bool({"workload", *WORKLOAD_SETTINGS} & set(explicit))
+    if systems.by_name(settings["system"]).random_commands is None or is_workload_fixed:
         return {}
-    if focus.depth == "whole" and not DEPTH_SETTINGS & set(stated) and _can_simulate_whole():
-        choice.draw("depth", lambda _: focus.depth)
-    if focus.random_commands and choice["depth"] == "fast":
-        choice.draw("random_commands", lambda _: True)
+    if focus.depth == "whole" and not DEPTH_SETTINGS & set(explicit) and _can_simulate_whole():
+        settings.draw("depth", lambda _: focus.depth)
+    if focus.random_commands and settings["depth"] == "fast":
+        settings.draw("random_commands", lambda _: True)
     drawn = {
         name: pick(streams.stream(f"search/limits/{name}"), values) for name, values in focus.limits.items()
     }
@@ -185,18 +195,18 @@ def _can_simulate_whole() -> bool:
     return True
 
 
-class _Choice:
+class _DrawnSettings:
     """The settings drawn so far, layered over the user's configuration."""
 
-    def __init__(self, config: Config, streams: Streams, stated: Collection[str]) -> None:
+    def __init__(self, config: Config, streams: Streams, explicit: Collection[str]) -> None:
         self._config = config
         self._streams = streams
-        self._stated = stated
+        self._explicit = explicit
         self._drawn: dict[str, Any] = {}
 
     def draw(self, name: str, make: Any) -> None:
         """Set a setting to `make(rng)` unless the user gave it. For `system_options`, the caller merges the user's."""
-        if name not in self._stated or name == "system_options":
+        if name not in self._explicit or name == "system_options":
             self._drawn[name] = make(self._streams.stream(f"search/{name}"))
 
     def __getitem__(self, name: str) -> Any:
@@ -237,27 +247,30 @@ def _fixed_options(config: Config) -> dict[str, Any]:
     return {**config.system_options, **forced}
 
 
-def _register_options(mix: Mapping[str, int], choice: _Choice) -> dict[str, int]:
+def _register_options(options: Mapping[str, int], settings: _DrawnSettings) -> dict[str, int]:
     """Adjust the register workload's options so that a small run still has successful writes."""
-    drawn, operations = dict(mix), choice["rate_hz"] * choice["time_limit_s"]
-    if operations < RARE_WRITE_OPS_MIN and "reads" in mix:
-        drawn["reads"] = min(mix["reads"], READ_PERCENT_MAX)
+    drawn, operations = dict(options), settings["rate_hz"] * settings["time_limit_s"]
+    if operations < RARE_WRITE_OPS_MIN and "reads" in options:
+        drawn["reads"] = min(options["reads"], READ_PERCENT_MAX)
     return drawn | ({"cas": False} if operations < CAS_OPS_MIN else {})
 
 
-def _via(drawn: str, focus: Focus, choice: _Choice) -> str:
-    """Return the drawn routing, but `own` only with enough load: most requests to a fixed node are rejected."""
+def _via(drawn: str, focus: Focus, settings: _DrawnSettings) -> str:
+    """Return the drawn routing of clients, but `nodes` in place of `own` if too few operations might succeed.
+
+    With `own` a client never leaves its node, and a node that is not the leader rejects most requests.
+    """
     is_enough = (
-        choice["workload"] in focus.workloads
-        and choice["rate_hz"] * choice["time_limit_s"] >= CAS_OPS_MIN
-        and choice["nodes"] <= min(choice["concurrency"], max(BROAD.nodes))
+        settings["workload"] in focus.workloads
+        and settings["rate_hz"] * settings["time_limit_s"] >= CAS_OPS_MIN
+        and settings["nodes"] <= min(settings["concurrency"], max(BROAD.nodes))
     )
     return "nodes" if drawn == "own" and not is_enough else drawn
 
 
 def _length_s(seed: int, config: Config) -> float:
     """Return the length of the run. It depends on the seed's value, so that a sweep begins with short runs."""
-    if seed % WHOLE_EVERY == WHOLE_EVERY - 1:
+    if seed % FULL_LENGTH_EVERY == FULL_LENGTH_EVERY - 1:
         return config.time_limit_s
     return min(config.time_limit_s, LONGER_S if seed % LONGER_EVERY == LONGER_EVERY - 1 else SHORT_S)
 
@@ -289,22 +302,23 @@ def _workloads(config: Config, focus: Focus) -> Mapping[str, int]:
     }
 
 
-def _mixes(choice: _Choice, focus: Focus) -> dict[tuple[str, ...], int]:
+def _mixes(settings: _DrawnSettings, focus: Focus) -> dict[tuple[str, ...], int]:
     return {
         kinds: weight
         for kinds, weight in focus.mixes.items()
-        if all(_is_suitable(FAULTS[name], choice) for name in kinds)
+        if all(_is_suitable(FAULTS[name], settings) for name in kinds)
     }
 
 
-def _is_suitable(kind: FaultKind, choice: _Choice) -> bool:
+def _is_suitable(kind: FaultKind, settings: _DrawnSettings) -> bool:
     """Whether a kind of fault fits the workload, depth and number of nodes drawn so far."""
-    if kind.draw_script and choice["workload"] in WORKLOAD_OPS_MIN:  # no leader stays long enough
+    # Scripted faults replace the leader too often for a workload's rare operation to succeed.
+    if kind.draw_script and settings["workload"] in WORKLOAD_OPS_MIN:
         return False
-    # Full-stack simulation has no operator interface, and a late message blocks its whole connection.
-    if choice["depth"] == "whole" and (kind.category == "membership" or kind.name == "stragglers"):
+    # Full-stack simulation cannot change the membership, and there a delayed message blocks its whole connection.
+    if settings["depth"] == "whole" and (kind.category == "membership" or kind.name == "stragglers"):
         return False
-    return bool(kind.nodes_min <= choice["nodes"])
+    return bool(kind.nodes_min <= settings["nodes"])
 
 
 def _draw_faults(
@@ -321,6 +335,7 @@ def _draw_options(config: Config, focus: Focus, rng: Random, *, keeps_on: bool) 
         return {}
     chance = pick(rng, focus.option_chances)
     drawn: dict[str, Any] = {}
+    # `tunables` lists the possible values of each option, of which the first is the default.
     tunables = {name: values for name, values in system.tunables.items() if len(values) > 1}
     # Options that share a first word are drawn together: frequent snapshots alone, for example, compact nothing.
     groups = {name.partition("_")[0]: rng.random() < chance for name in tunables}

@@ -13,7 +13,7 @@ from typing import Any, Literal
 _set_handler = signal.signal
 _set_timer = getattr(signal, "setitimer", None)
 _main_thread, _current_thread = threading.main_thread, threading.current_thread
-_TIMERS = {"SIGPROF": "ITIMER_PROF", "SIGVTALRM": "ITIMER_VIRTUAL"}
+_TIMERS = {"SIGPROF": "ITIMER_PROF", "SIGVTALRM": "ITIMER_VIRTUAL"}  # the CPU timer that sends each signal
 
 #: Held while a run directory is written. A worker that is asked to end waits for it, so none is left half written.
 UNINTERRUPTED = threading.RLock()
@@ -31,7 +31,8 @@ def _termination_signals() -> list[int]:
 def interruptible(interrupt: Callable[[], None]) -> Iterator[None]:
     """Call `interrupt` on the first Ctrl-C, SIGTERM or SIGHUP; a second Ctrl-C raises `KeyboardInterrupt`.
 
-    A worker process, which normally ignores Ctrl-C, ignores the second one too, since it would disrupt the healing.
+    A worker process, which normally ignores Ctrl-C, ignores the second one too, so that it can finish healing the
+    faults that it injected.
     """
     is_ignored = signal.getsignal(signal.SIGINT) is signal.SIG_IGN
     is_interrupted = False
@@ -89,10 +90,10 @@ def postponed() -> Iterator[None]:
         answer(received)
 
 
-def answer(came: list[int]) -> None:
+def answer(received: list[int]) -> None:
     """Deliver the first of the signals that `held` collected. The rest are redundant: all request termination."""
-    if came:
-        signal.raise_signal(came[0])
+    if received:
+        signal.raise_signal(received[0])
 
 
 @contextlib.contextmanager
@@ -107,7 +108,7 @@ def interrupted_after(processor_s: float | None, interrupt: Callable[[], None]) 
 
 @contextlib.contextmanager
 def called_after(
-    number: Literal["SIGPROF", "SIGVTALRM"],
+    signal_name: Literal["SIGPROF", "SIGVTALRM"],
     call: Callable[[FrameType | None], None],
     first_s: float,
     again_s: float = 0.0,
@@ -115,7 +116,7 @@ def called_after(
     """Call a function after an amount of CPU time; never without `setitimer`, or outside the main thread.
 
     Args:
-        number: the signal. Each has its own timer; only SIGPROF includes system time.
+        signal_name: the signal to use. Each has its own timer; only SIGPROF includes system time.
         call: receives the interrupted frame, and may raise an exception into it.
         first_s: the CPU time until the first call.
         again_s: the CPU time between later calls; 0 for a single call.
@@ -123,7 +124,7 @@ def called_after(
     if _set_timer is None or _current_thread() is not _main_thread():
         yield
         return
-    signum, timer = getattr(signal, number), getattr(signal, _TIMERS[number])
+    signum, timer = getattr(signal, signal_name), getattr(signal, _TIMERS[signal_name])
     previous = _set_handler(signum, lambda _number, frame: call(frame))
     _set_timer(timer, first_s, again_s)
     try:

@@ -1,4 +1,4 @@
-"""Keeps text from becoming a command to a CI runner.
+"""Escape text in the output that a CI runner would execute as a command.
 
 GitHub's runner obeys an output line that starts with `::NAME`, after any white space, and `##[NAME]` anywhere in a
 line. Azure's obeys `##vso[NAME]`.
@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import re
 
+# The first character of a command: the first colon of `::NAME`, with its indentation in group 1, or the first `#`.
 _COMMAND = re.compile(r"^([^\S\n]*):(?=:[A-Za-z][\w-]*(?: |::))|#(?=#(?:vso)?\[)", re.MULTILINE)
 
 

@@ -1,12 +1,14 @@
 """The Starlette application of `splitbrain serve`: routes, page handlers and security middleware.
 
-`harness.serve` lists the security rules.
+`harness.serve` lists the security rules. A `Site` supplies the data: the stored runs, each with a summary (`Run.row`),
+and the reports of nightly runs (*nights*).
 """
 
 from __future__ import annotations
 
 import functools
 import json
+import math
 import re
 from collections.abc import Callable, Collection, Sequence
 from pathlib import Path
@@ -39,16 +41,18 @@ from splitbrain.harness.serve.trends import charts
 from splitbrain.harness.verdict.signature import describe
 from splitbrain.nemesis.plan.descriptions import describe_proof
 
+#: The default Content-Security-Policy.
 POLICY = (
     "default-src 'none'; style-src 'self'; img-src 'self' data:; form-action 'self'; base-uri 'none'; "
     "frame-ancestors 'none'"
 )
-EACH_PAGE = 100  # runs on one page of the list
-PAGES_KEPT = 8  # rendered reports in the cache
-FAULTS_SHOWN = 200
+RUNS_PER_PAGE = 100
+REPORTS_CACHED = 8
+FAULTS_SHOWN = 200  # the most faults listed on a run's page
 CHUNK_BYTES = 1 << 18
 REFRESH_S = 3  # how often the page of a run in progress reloads
-_CONFIG = re.compile(r'"config":\s*')
+_CONFIG = re.compile(r'"config":\s*')  # precedes the settings in a plan file
+#: The sort key of each column of the list of runs.
 SORTS: dict[str, Callable[[Run], Any]] = {
     "started": lambda run: run.row.started,
     "state": lambda run: STATES.index(run.row.state),
@@ -73,7 +77,7 @@ class Guard:
             await self.app(scope, receive, send)
             return
 
-        async def send_safely(message: Message) -> None:
+        async def send_with_headers(message: Message) -> None:
             if message["type"] == "http.response.start":
                 present = {name for name, _ in message["headers"]}
                 defaults = {
@@ -90,13 +94,13 @@ class Guard:
 
         host = dict(scope["headers"]).get(b"host", b"").decode("latin-1")
         if _host_of(host) in self.hosts:
-            await self.app(scope, receive, send_safely)
+            await self.app(scope, receive, send_with_headers)
             return
         refusal = PlainTextResponse(
             f"host {host!r} is not served here; open http://localhost, or allow it with --allow-host\n",
             421,
         )
-        await refusal(scope, receive, send_safely)
+        await refusal(scope, receive, send_with_headers)
 
 
 def _host_of(header: str) -> str:
@@ -121,7 +125,7 @@ def make_app(site: Site, hosts: Collection[str]) -> Guard:
         Route("/run/{store:int}/{name}/history", pages.history),
         Route("/run/{store:int}/{name}/files/{file:path}", pages.file),
     ]
-    return Guard(Starlette(routes=routes, exception_handlers={HTTPException: pages.refuse}), hosts)
+    return Guard(Starlette(routes=routes, exception_handlers={HTTPException: pages.error_page}), hosts)
 
 
 class _Pages:
@@ -138,13 +142,13 @@ class _Pages:
         self.templates.filters["proof"] = describe_proof
         self.templates.filters["in_short"] = lambda story: "\n".join(reports.in_short(story.splitlines()))
         # Rendering a long history takes seconds. The row is part of the key, so a changed run misses the cache.
-        self._page = functools.lru_cache(PAGES_KEPT)(lambda run_dir, _row: page_of(run_dir))
+        self._cached_report = functools.lru_cache(REPORTS_CACHED)(lambda run_dir, _row: page_of(run_dir))
 
     def _render(self, name: str, request: Request, status: int = 200, **values: Any) -> Response:
         here = {"path": request.url.path, "folders": [str(folder) for folder in self.site.folders]}
         return HTMLResponse(printable(self.templates.get_template(name).render(here=here, **values)), status)
 
-    def refuse(self, request: Request, error: Exception) -> Response:
+    def error_page(self, request: Request, error: Exception) -> Response:
         """Render the error page for an `HTTPException`."""
         assert isinstance(error, HTTPException), "it is registered for these"
         return self._render("error.html", request, error.status_code, why=error.detail)
@@ -159,7 +163,7 @@ class _Pages:
         """Render the list of runs, searched, filtered, sorted and paginated."""
         params = request.query_params
         words, state = params.get("q", ""), params.get("state", "")
-        sort = params.get("sort", "-started")
+        sort = params.get("sort", "-started")  # a column's name, after a minus sign for descending order
         key = sort.removeprefix("-")
         if key not in SORTS:
             key, sort = "started", "-started"
@@ -171,25 +175,26 @@ class _Pages:
         matches = [run for run in runs if id(run.row) in matching_ids]
         matches.sort(key=SORTS[key], reverse=sort.startswith("-"))
         page = _int_param(request, "page", 1)
-        shown = matches[(page - 1) * EACH_PAGE : page * EACH_PAGE]
+        shown = matches[(page - 1) * RUNS_PER_PAGE : page * RUNS_PER_PAGE]
 
-        def address(**changed: Any) -> str:
+        def list_url(**changed: Any) -> str:
+            """Return the URL of this list with some query parameters changed."""
             values = {"q": words, "state": state, "sort": sort, "page": 1} | changed
             return "/?" + urlencode({name: value for name, value in values.items() if value not in ("", 1)})
 
         columns = [
             (
                 title,
-                address(sort=name if sort == f"-{name}" else f"-{name}"),
+                list_url(sort=name if sort == f"-{name}" else f"-{name}"),
                 _sort_direction(sort, name),
                 name,
             )
-            for name, title in _TITLES.items()
+            for name, title in _COLUMN_TITLES.items()
         ]
-        pages = range(1, -(-len(matches) // EACH_PAGE) + 1)
+        pages = range(1, math.ceil(len(matches) / RUNS_PER_PAGE) + 1)
         return self._render(
             "runs.html", request, runs=shown, found=len(matches), total=len(runs), words=words, state=state, sort=sort,
-            states=STATES, heads=columns, page=page, pages=[(number, address(page=number)) for number in pages],
+            states=STATES, heads=columns, page=page, pages=[(number, list_url(page=number)) for number in pages],
         )  # fmt: skip
 
     def failures(self, request: Request) -> Response:
@@ -201,7 +206,7 @@ class _Pages:
         nights = self.site.nights()[-NIGHTS_SHOWN:]
         drawn = charts(nights) if nights else []
         return self._render(
-            "nights.html", request, nights=nights[::-1], charts=drawn, goes_on=self.site.night_goes_on()
+            "nights.html", request, nights=nights[::-1], charts=drawn, goes_on=self.site.is_night_running()
         )
 
     def night(self, request: Request) -> Response:
@@ -211,7 +216,7 @@ class _Pages:
         if night is None:
             raise HTTPException(404, "there is no such nightly run")
         return self._render(
-            "night.html", request, night=night, goes_on=not night.ended and self.site.night_goes_on()
+            "night.html", request, night=night, goes_on=not night.ended and self.site.is_night_running()
         )
 
     # -- a run ---------------------------------------------------------------------------------------------------
@@ -245,7 +250,7 @@ class _Pages:
         """Render the run's standalone HTML report."""
         run = self._run(request)
         try:
-            text = self._page(run.directory, run.row)
+            text = self._cached_report(run.directory, run.row)
         except (SplitbrainError, HistoryError) as error:
             raise HTTPException(404, str(error)) from None
         return HTMLResponse(
@@ -304,15 +309,9 @@ class _Pages:
         )
 
 
-_TITLES = {
+_COLUMN_TITLES = {
     "state": "Verdict", "started": "Started", "workload": "Workload", "seed": "Seed", "ops": "Operations",
     "faults": "Faults", "size": "Size",
-}  # fmt: skip
-
-
-_FIGURES = {
-    "ops": "operations", "ok": "ok", "fail": "fail", "info": "info", "sim_seconds": "cluster time (s)",
-    "wall_seconds": "wall time (s)", "faults": "faults injected",
 }  # fmt: skip
 
 
@@ -331,10 +330,10 @@ def _sort_direction(sort: str, name: str) -> str:
     return "descending" if sort.startswith("-") else "ascending"
 
 
-def _int_param(request: Request, name: str, least: int) -> int:
+def _int_param(request: Request, name: str, minimum: int) -> int:
     """Return an integer query parameter, whose default and minimum is `least`."""
     try:
-        return max(least, int(request.query_params.get(name, least)))
+        return max(minimum, int(request.query_params.get(name, minimum)))
     except ValueError:
         raise HTTPException(400, f"{name} is not a number") from None
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 from collections import deque
 from collections.abc import Iterator, Sequence
 from pathlib import Path
@@ -13,10 +14,10 @@ from splitbrain.checkers.formats import unpack
 from splitbrain.checkers.history import Op
 from splitbrain.harness.record import files
 
-LINES = 200
+LINES_PER_PAGE = 200
 TAIL_BYTES = 65_536
 BLOCK_BYTES = 1 << 18
-VALUE_CHARS = 200
+VALUE_CHARS_MAX = 200
 _decode = msgspec.json.Decoder(Op).decode
 _encode = msgspec.json.Encoder().encode
 
@@ -46,12 +47,13 @@ class Page(NamedTuple):
 
 
 def page(run_dir: Path, start: int, key: str, process: str) -> Page:
-    """Return up to `LINES` lines from line `start` on, filtered by key and process unless those are empty.
+    """Return up to `LINES_PER_PAGE` lines from line `start` on, filtered by key and process unless those are empty.
 
     Raises:
         OSError, HistoryError: the history cannot be read.
     """
     lines: list[Line] = []
+    # Byte strings that a matching line must contain, so that most other lines are skipped without being parsed.
     needles = [_encode(key)[1:-1]] if key else []
     if process:
         needles.append(b'"process":' + (process.encode() if process.isdecimal() else _encode(process)))
@@ -60,7 +62,7 @@ def page(run_dir: Path, start: int, key: str, process: str) -> Page:
             parsed = _parse_line(number, line)
             if parsed is None or (key and parsed.key != key) or (process and parsed.process != process):
                 continue
-            if len(lines) == LINES:
+            if len(lines) == LINES_PER_PAGE:
                 return Page(lines, number)
             lines.append(parsed)
     return Page(lines, None)
@@ -68,25 +70,26 @@ def page(run_dir: Path, start: int, key: str, process: str) -> Page:
 
 def _candidates(file: IO[bytes], start: int, needles: Sequence[bytes]) -> Iterator[tuple[int, bytes]]:
     """Yield the numbered lines that contain all needles. Skipping blocks that lack one is ten times as fast."""
-    number, rest = 0, b""
+    number, partial_line = 0, b""
     while chunk := file.read(BLOCK_BYTES):
-        block, newline, rest = (rest + chunk).rpartition(b"\n")
+        block, newline, partial_line = (partial_line + chunk).rpartition(b"\n")
         if not newline:
             continue
-        lines = block.count(b"\n") + 1
-        if number + lines > start and all(needle in block for needle in needles):
+        line_count = block.count(b"\n") + 1
+        if number + line_count > start and all(needle in block for needle in needles):
             for line_number, line in enumerate(block.split(b"\n"), number):
                 if line_number >= start and all(needle in line for needle in needles):
                     yield line_number, line
-        number += lines
+        number += line_count
 
 
 def tail(run_dir: Path) -> list[Line]:
     """Return the last lines of a history that is still being written."""
     try:
         with (run_dir / files.HISTORY).open("rb") as file:
-            size = file.seek(0, 2)
+            size = file.seek(0, os.SEEK_END)
             file.seek(max(0, size - TAIL_BYTES))
+            # The text after the last newline is a line that is still being written.
             last = deque(file.read(TAIL_BYTES).split(b"\n")[:-1], maxlen=20)
     except OSError:
         return []
@@ -99,7 +102,7 @@ def _parse_line(number: int, raw: bytes) -> Line | None:
     except (msgspec.MsgspecError, UnicodeDecodeError):  # the header, or a line that is being written
         return None
     value = "" if op.value is None else _encode(op.value).decode("utf-8", "replace")
-    if len(value) > VALUE_CHARS:
-        value = f"{value[:VALUE_CHARS]}... ({len(value)} characters)"
+    if len(value) > VALUE_CHARS_MAX:
+        value = f"{value[:VALUE_CHARS_MAX]}... ({len(value)} characters)"
     key = "" if op.key is None else op.key if isinstance(op.key, str) else _encode(op.key).decode()
     return Line(number, f"{op.time_ns / 1e9:.6f}", str(op.process), op.type, op.f, key, value, op.error or "")

@@ -1,6 +1,8 @@
 """The data behind the web interface: the runs, nightly runs and saved failures in the served folders.
 
-A *night* is one run of `splitbrain nightly`.
+A *night* is one run of `splitbrain nightly`, which runs many seeds of several configurations (*suites*). A *saved
+failure* is a failed run that is kept as a regression test, with a timeline in text (its *story*). Failures of the same
+kind have the same *signature*. A *store* is a folder of runs.
 """
 
 from __future__ import annotations
@@ -19,8 +21,8 @@ from splitbrain.harness.nightly import reports
 from splitbrain.harness.record import files, links
 from splitbrain.harness.reproduce.corpus import FailureRecord
 
-DEFAULTS = ("store", "nightly", "failures")
-STORY_BYTES = 100_000
+DEFAULT_FOLDERS = ("store", "nightly", "failures")
+STORY_BYTES = 100_000  # a longer story is cut off
 NIGHTS_SHOWN = 60
 
 
@@ -38,7 +40,7 @@ class Run(msgspec.Struct, frozen=True):
 
 
 class Finding(msgspec.Struct, frozen=True):
-    """A failure in a nightly report; see `harness.nightly.reports.to_json`."""
+    """A failure in a nightly report. `harness.nightly.findings` describes the fields."""
 
     name: str
     suite: str
@@ -51,7 +53,11 @@ class Finding(msgspec.Struct, frozen=True):
 
 
 class Suite(msgspec.Struct, frozen=True):
-    """The results of one suite in a nightly report."""
+    """The results of one suite in a nightly report.
+
+    `unclear` counts the runs without a verdict, by reason. `without_evidence`, unless it is empty, says what the suite
+    failed to test, such as a fault that never took effect.
+    """
 
     name: str
     valid: bool | str
@@ -94,7 +100,7 @@ class Group(msgspec.Struct):
 
     signature: str
     runs: list[Run]
-    saved: list[tuple[str, FailureRecord, str]]
+    saved: list[tuple[str, FailureRecord, str]]  # the name, metadata and story of each saved failure
 
     @property
     def last(self) -> str:
@@ -114,14 +120,14 @@ class Site:
     """
 
     def __init__(self, folders: Sequence[Path]) -> None:
-        folders = folders or [Path(name) for name in DEFAULTS if Path(name).is_dir()]
+        folders = folders or [Path(name) for name in DEFAULT_FOLDERS if Path(name).is_dir()]
         if not folders:
             raise ConfigError(
-                f"no directory named {' or '.join(DEFAULTS)} exists here; give the directory of your runs"
+                f"no directory named {' or '.join(DEFAULT_FOLDERS)} exists here; give the directory of your runs"
             )
         self.folders = folders
         self.stores = [listing.folder_of(folder) for folder in folders]
-        self._indexes: list[listing.Memory] = [{} for _ in self.stores]
+        self._indexes: list[listing.MemoryIndex] = [{} for _ in self.stores]
         self._lock = threading.Lock()
 
     def runs(self) -> list[Run]:
@@ -140,6 +146,7 @@ class Site:
         """Return the nightly reports, oldest first."""
         by_name = {}
         for folder in self.folders:
+            # The latest report, then those of earlier nights.
             for file in (folder / reports.VALUES, *sorted((folder / reports.NIGHTS).glob("*.json"))):
                 try:
                     night = _read_night(file.read_bytes())
@@ -148,7 +155,7 @@ class Site:
                 by_name[night.name] = night
         return [by_name[name] for name in sorted(by_name)]
 
-    def night_goes_on(self) -> bool:
+    def is_night_running(self) -> bool:
         """Whether a nightly run is in progress in one of the folders."""
         return any(
             files.is_under_way(folder) for folder in self.folders if (folder / reports.VALUES).is_file()
@@ -161,13 +168,8 @@ class Site:
                 try:
                     links.require_contained(file.parent)
                     failure = _read_failure(file.read_bytes())
-                except (
-                    ConfigError,
-                    OSError,
-                    ValueError,
-                    RecursionError,
-                ):  # `splitbrain nightly` reports these
-                    continue
+                except (ConfigError, OSError, ValueError, RecursionError):
+                    continue  # skip a damaged failure; `splitbrain nightly` reports it
                 yield file.parent.name, failure, _read_story(file.with_name(files.STORY))
 
     def groups(self) -> list[Group]:

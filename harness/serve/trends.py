@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 from collections.abc import Mapping, Sequence
 from typing import NamedTuple
 from xml.sax.saxutils import escape, quoteattr
@@ -10,9 +11,9 @@ from splitbrain.harness.serve.site import Night
 
 WIDTH, HEIGHT = 640.0, 220.0
 LEFT, RIGHT, TOP, BOTTOM = 48.0, 8.0, 12.0, 28.0  # margins
-BAR_MAX = 48.0  # the maximum width of a bar
-TONES = 8  # the number of colours in the style sheet
-LABELS = 8  # the maximum number of dates on the x axis
+BAR_WIDTH_MAX = 48.0  # the maximum width of a bar
+COLOUR_COUNT = 8  # the number of colours in the style sheet
+LABELS_MAX = 8  # the maximum number of dates on the x axis
 
 
 class Chart(NamedTuple):
@@ -25,10 +26,11 @@ class Chart(NamedTuple):
 
 def charts(nights: Sequence[Night]) -> list[Chart]:
     """Return the charts of failures, throughput, time to the first failure, and run time by suite."""
-    suites = list(dict.fromkeys(suite.name for night in nights for suite in night.suites))[:TONES]
+    suites = list(dict.fromkeys(suite.name for night in nights for suite in night.suites))[:COLOUR_COUNT]
+    # A failure is new, back after it had been fixed, or known from an earlier night.
     failures = {
-        word: [sum(finding.state == state for finding in night.findings) for night in nights]
-        for state, word in (("new", "new"), ("back", "back"), ("known", "known"))
+        state: [sum(finding.state == state for finding in night.findings) for night in nights]
+        for state in ("new", "back", "known")
     }
     first_failure_s = [
         min(
@@ -54,32 +56,34 @@ def charts(nights: Sequence[Night]) -> list[Chart]:
 def _chart(title: str, days: Sequence[str], series: Mapping[str, Sequence[float]]) -> Chart:
     """Draw a stacked bar chart with one bar for each day."""
     sums = [sum(values[index] for values in series.values()) for index in range(len(days))]
-    top = _round_up(max(sums, default=0.0))
-    width = (WIDTH - LEFT - RIGHT) / max(1, len(days))
+    axis_max = _round_up(max(sums, default=0.0))
+    slot_width = (WIDTH - LEFT - RIGHT) / max(1, len(days))
     baseline = HEIGHT - BOTTOM
-    scale = (baseline - TOP) / top
+    scale = (baseline - TOP) / axis_max
     parts = []
-    for tick in (0.0, top / 2, top):
+    for tick in (0.0, axis_max / 2, axis_max):
         y = baseline - tick * scale
         parts.append(
             f'<line class="grid" x1="{LEFT:.0f}" x2="{WIDTH - RIGHT:.0f}" y1="{y:.1f}" y2="{y:.1f}"/>'
         )
         parts.append(f'<text x="{LEFT - 6:.0f}" y="{y + 4:.1f}" text-anchor="end">{tick:g}</text>')
-    bar = min(BAR_MAX, width * 0.8)
+    bar_width = min(BAR_WIDTH_MAX, slot_width * 0.8)
+    label_every = max(1, math.ceil(len(days) / LABELS_MAX))
     for index, day in enumerate(days):
-        x, y = LEFT + width * (index + 0.5), baseline
+        x, y = LEFT + slot_width * (index + 0.5), baseline
         for tone, (name, values) in enumerate(series.items()):
             height = values[index] * scale
             if height > 0:
                 y -= height
                 tooltip = escape(f"{day}: {values[index]:.4g} {name}")
                 parts.append(
-                    f'<rect class="tone{tone}" x="{x - bar / 2:.1f}" y="{y:.1f}" width="{bar:.1f}" '
+                    f'<rect class="tone{tone}" x="{x - bar_width / 2:.1f}" y="{y:.1f}" width="{bar_width:.1f}" '
                     f'height="{height:.1f}"><title>{tooltip}</title></rect>'
                 )
-        if index % max(1, -(-len(days) // LABELS)) == 0:
+        if index % label_every == 0:
+            month_and_day = day[5:]
             parts.append(
-                f'<text x="{x:.1f}" y="{HEIGHT - 8:.0f}" text-anchor="middle">{escape(day[5:])}</text>'
+                f'<text x="{x:.1f}" y="{HEIGHT - 8:.0f}" text-anchor="middle">{escape(month_and_day)}</text>'
             )
     label = quoteattr(
         f"{title}: {', '.join(f'{day} {total:.4g}' for day, total in zip(days, sums, strict=True))}"

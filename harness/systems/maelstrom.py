@@ -17,7 +17,7 @@ from splitbrain.harness.errors import ConfigError, CutShort
 from splitbrain.harness.systems.base import ClientOptions, Driver, Outcome
 from splitbrain.harness.systems.transport import NotSent, Transport
 from splitbrain.harness.workloads.maelstrom.base import Workload
-from splitbrain.harness.workloads.maelstrom.messages import Body, MistakeError, RpcError, told
+from splitbrain.harness.workloads.maelstrom.messages import Body, MistakeError, RpcError, format_body
 
 
 class MaelstromDriver(Driver):
@@ -70,12 +70,12 @@ class MaelstromClient:
             code = answer.get("code")
             if type(code) is not int:
                 raise MistakeError(
-                    f'answered {told(answer)}; the protocol requires a whole number as the "code" of an error'
+                    f'answered {format_body(answer)}; the protocol requires a whole number as the "code" of an error'
                 )
             raise RpcError(code, str(answer.get("text", "")))
         if answer["type"] != wanted:
             raise MistakeError(
-                f'answered the request {told(body)} with the type "{answer["type"]}"; the protocol requires '
+                f'answered the request {format_body(body)} with the type "{answer["type"]}"; the protocol requires '
                 f'"{wanted}"'
             )
         return answer

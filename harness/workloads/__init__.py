@@ -1,6 +1,8 @@
 """The registry of workloads, and the validation of their options and checkers.
 
-A workload defines which operations clients perform, and which properties the history must satisfy; see `base`.
+A workload defines which operations clients perform, and which properties the history must satisfy; see `base`. Its
+*settings* are the values of its options. Its *contract* is the part of a system's driver that translates the workload's
+operations into requests. A `CheckerCall` is the name of a checker together with its options.
 """
 
 from __future__ import annotations
@@ -40,7 +42,7 @@ from splitbrain.harness.workloads.readers import (
 )
 from splitbrain.harness.workloads.register import RegisterWorkload
 from splitbrain.harness.workloads.transactions import APPEND, WR
-from splitbrain.harness.workloads.vetted import MANUAL, VettedWorkload, require_checker
+from splitbrain.harness.workloads.vetted import MANUAL, ValidatedWorkload, require_checker
 
 _ALL: tuple[Workload, ...] = (
     RegisterWorkload(),
@@ -66,6 +68,7 @@ _ALL: tuple[Workload, ...] = (
     MultiRegisterWorkload(),
     MembershipWorkload(),
 )
+# In these workloads a client holds a lease, a lock or a position in a log between its operations.
 _STATEFUL = (LeaseWorkload, LockWorkload, LogWorkload, WatchWorkload)
 WORKLOADS: Mapping[str, Workload] = {workload.name: workload for workload in _ALL}
 
@@ -80,7 +83,7 @@ def by_name(name: str) -> Workload:
         from splitbrain.harness.workloads import maelstrom  # noqa: PLC0415 - few runs need them
 
         return maelstrom.by_name(name)
-    if is_place(name):
+    if is_place(name):  # the name has the form FILE.py:CLASS or MODULE:CLASS
         return _load_user_workload(name)
     try:
         return WORKLOADS[name]
@@ -93,7 +96,7 @@ def by_name(name: str) -> Workload:
 @cache
 def _load_user_workload(spec: str) -> Workload:
     """Load and validate the user-defined workload at an import spec (``FILE.py:CLASS``)."""
-    return VettedWorkload(spec, made("--workload", spec, MANUAL))
+    return ValidatedWorkload(spec, made("--workload", spec, MANUAL))
 
 
 def contract_of(name: str) -> str:
@@ -123,11 +126,13 @@ def checkers_of(config: Config) -> tuple[CheckerCall, ...]:
     """
     workload = by_name(config.workload)
     try:
-        calls = (*workload.checkers(settings_of(config)), *map(call_of, config.checkers))
-        for call in calls[len(calls) - len(config.checkers) :]:
+        workload_calls = tuple(workload.checkers(settings_of(config)))
+        extra_calls = tuple(map(call_of, config.checkers))
+        for call in extra_calls:
             require_checker(call)
     except CheckerCallError as error:
         raise ConfigError(str(error)) from None
+    calls = workload_calls + extra_calls
     if not calls and not workload.model:
         raise ConfigError(
             f"nothing checks the workload {workload.name}: it has neither a model nor checkers; give it one, or "
@@ -153,7 +158,8 @@ def settings_of(config: Config) -> dict[str, Any]:
             close = difflib.get_close_matches(name, settings, n=1)
             hint = f"did you mean {close[0]!r}?" if close else f"its options: {', '.join(settings) or 'none'}"
             raise ConfigError(f"the workload {workload.name} has no option {name!r}; {hint}")
-        settings[name] = _validated_option(name, resolve(name, value, settings[name]), workload.options[name])
+        resolved = resolve(name, value, settings[name])  # a value may refer to an environment variable
+        settings[name] = _validated_option(name, resolved, workload.options[name])
     if config.workload_options:
         _validate_checker_options(workload, settings)
     return settings

@@ -24,8 +24,9 @@ from splitbrain.checkers.judge.catalogue import CheckerCall
 from splitbrain.harness.config import Config
 from splitbrain.harness.config.seeds import Streams
 
-OpTuple = tuple[int, int, str, Any, Any]  # at_us, worker, f, key, value
-Settings = Mapping[str, Any]
+# A planned operation: (time in microseconds, client thread, name of the operation, key, value).
+OpTuple = tuple[int, int, str, Any, Any]
+Settings = Mapping[str, Any]  # the value of each option, by name
 
 
 def own_key(worker: int) -> str:
@@ -63,7 +64,7 @@ class Workload(Protocol):
 
     Attributes:
         name: the value of `--workload`.
-        summary: one sentence on the operations and the anomalies that they detect.
+        summary: a one-line description of the operations and the anomalies that they detect.
         model: the name of the model for the linearizability check; "" to run only `checkers`.
         faults: kinds of fault that are always injected, in addition to the requested ones.
     """

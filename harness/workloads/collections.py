@@ -31,17 +31,20 @@ _REDELIVERY = Option(
 class _Collection:
     """A workload that inserts elements with the operation `put`, and reads or removes them with `take`.
 
-    `puts` is the fraction of operations that insert. `final` is performed once on each key at the end; "" for none.
+    `put_fraction` is the fraction of operations that insert. The operation named `final` is performed once on each key
+    at the end of the run; "" for none.
     """
 
     model = ""
     faults: tuple[str, ...] = ()
 
-    def __init__(self, name: str, summary: str, *, put: str, take: str, final: str, puts: float) -> None:
+    def __init__(
+        self, name: str, summary: str, *, put: str, take: str, final: str, put_fraction: float
+    ) -> None:
         self.name = name
         self.summary = summary
         self.options: Mapping[str, Option] = {"redelivery": _REDELIVERY} if put == "enqueue" else {}
-        self._put, self._take, self._final, self._puts = put, take, final, puts
+        self._put, self._take, self._final, self._put_fraction = put, take, final, put_fraction
 
     def checkers(self, settings: Settings) -> tuple[CheckerCall, ...]:
         """Return the checker that has the same name as the workload."""
@@ -59,7 +62,7 @@ class _Collection:
         elements = count(1)
 
         def operation() -> Any:
-            if rng.random() < self._puts:
+            if rng.random() < self._put_fraction:
                 return ask(self._put, keys.next(), next(elements))
             return ask(self._take, keys.next())
 
@@ -73,7 +76,7 @@ SET = _Collection(
     put="add",
     take="read",
     final="read",
-    puts=1.0,
+    put_fraction=1.0,
 )
 SET_FULL = _Collection(
     "set-full",
@@ -81,7 +84,7 @@ SET_FULL = _Collection(
     put="add",
     take="read",
     final="read",
-    puts=0.5,
+    put_fraction=0.5,
 )
 QUEUE = _Collection(
     "queue",
@@ -89,7 +92,7 @@ QUEUE = _Collection(
     put="enqueue",
     take="dequeue",
     final="",
-    puts=0.55,
+    put_fraction=0.55,
 )
 TOTAL_QUEUE = _Collection(
     "total-queue",
@@ -97,5 +100,5 @@ TOTAL_QUEUE = _Collection(
     put="enqueue",
     take="dequeue",
     final="drain",
-    puts=0.55,
+    put_fraction=0.55,
 )

@@ -1,4 +1,9 @@
-"""Workloads on coordination primitives: logs, locks, leases, watches and cluster membership."""
+"""Workloads on coordination primitives: logs, locks, leases, watches and cluster membership.
+
+Each class implements `base.Workload`. Its `plan` returns the timed operations, and the final operations that run after
+all faults are healed, each as (time in microseconds, worker, f, key, value). `ask(f, key, value)` describes one
+operation, and `planned` assigns times and workers to an endless sequence of them.
+"""
 
 from __future__ import annotations
 
@@ -50,21 +55,23 @@ class LogWorkload:
         values = count(1)
 
         def operation() -> Any:
+            # 35% sends, 40% polls, 10% assignments and 15% transactions (or sends, if transactions are disabled).
             draw = rng.random()
             if draw < 0.35 or (draw >= 0.85 and not settings["txn_length"]):
                 return ask("send", keys.next(), next(values))
             if draw < 0.75:
-                return ask("poll", None, keys.some(4))
+                return ask("poll", None, keys.next_several(4))
             if draw < 0.85:
-                return ask("assign", None, keys.some(4))
-            mops = [
+                return ask("assign", None, keys.next_several(4))
+            micro_ops = [
                 ["poll"] if rng.random() < 0.4 else ["send", keys.next(), next(values)]
                 for _ in range(1 + below(rng, settings["txn_length"]))
             ]
-            return ask("txn", None, mops)
+            return ask("txn", None, micro_ops)
 
         ops = planned(forever(operation), config, streams)
         final_ops: list[OpTuple] = []
+        # Assigning {"keys": [...]} instead of a plain list makes the client start from the beginning of those logs.
         for _, worker, _, key, _ in finals(keys.used, config):
             final_ops += [(0, worker, "assign", None, {"keys": [key]}), (0, worker, "poll", None, [key])]
         return ops, final_ops
@@ -142,7 +149,11 @@ class LockSetWorkload:
 
 
 class LeaseWorkload:
-    """Clients attach keys to leases and renew them. A key must exist for as long as its lease does."""
+    """Clients attach keys to leases and renew them. A key must exist for as long as its lease does.
+
+    ``hold`` attaches a key to a new lease, ``renew`` extends the lease, ``drop`` revokes it, and ``look`` reads
+    whether a key exists.
+    """
 
     name = "lease"
     summary = (
@@ -174,6 +185,7 @@ class LeaseWorkload:
                 return ask("drop", "mine")
             return ask("look", own_key(below(rng, config.concurrency)))
 
+        # The workers that have an operation; each worker's first becomes a ``hold``.
         started: set[int] = set()
         ops: list[OpTuple] = []
         for at_us, worker, f, key, value in planned(forever(operation), config, streams):

@@ -1,4 +1,9 @@
-"""Workloads on numbers: ``bank``, ``counter`` and ``unique-ids``."""
+"""Workloads on numbers: ``bank``, ``counter`` and ``unique-ids``.
+
+Each class implements `base.Workload`. Its `plan` returns the timed operations, and the final operations that run after
+all faults are healed. `ask(f, key, value)` describes one operation, and `planned` assigns times and workers to an
+endless sequence of them.
+"""
 
 from __future__ import annotations
 
@@ -46,6 +51,7 @@ class BankWorkload:
             if rng.random() < 0.5:
                 return ask("read", keys.next())
             payer = below(rng, settings["accounts"])
+            # The payee is any account other than the payer.
             payee = (payer + 1 + below(rng, settings["accounts"] - 1)) % settings["accounts"]
             amount = 1 + below(rng, settings["max_transfer"])
             return ask("transfer", keys.next(), {"from": payer, "to": payee, "amount": amount})

@@ -41,7 +41,7 @@ class Workload:
 
     Attributes:
         name: the name in reports; by default the class name in lowercase.
-        summary: one sentence that describes the operations and the anomalies that they detect.
+        summary: a one-line description of the operations and the anomalies that they detect.
         contract: the built-in workload whose operations this one uses. If empty, each operation calls the `System`
             method of the same name.
         model: the name of the model for the linearizability check; "" to run only `checkers`.
@@ -77,10 +77,11 @@ class Workload:
     ) -> tuple[Sequence[OpTuple], Sequence[OpTuple]]:
         """Return the operations in order of time, and the final operations. By default, expand `operations`."""
         generator = self.operations(settings, streams.stream("workload/own"))
-        if generator is None:  # a workload whose generator drives the run returns an empty list instead
+        # None usually means a forgotten `return`. A workload that needs no planned operations returns an empty list.
+        if generator is None:
             raise ConfigError(f"operations of the workload {type(self).__name__} returned None; {_REMEDY}")
         ops = planned(generator, config, streams)
-        keys = list(dict.fromkeys(op[3] for op in ops)) if self.final else []
+        keys = list(dict.fromkeys(key for _, _, _, key, _ in ops)) if self.final else []
         return ops, finals(keys, config, self.final)
 
     def checkers(self, settings: Settings) -> tuple[CheckerCall, ...]:

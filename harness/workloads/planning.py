@@ -15,6 +15,7 @@ from __future__ import annotations
 
 import math
 from collections.abc import Callable, Iterator, Sequence
+from dataclasses import dataclass
 from itertools import count
 from typing import Any
 
@@ -65,6 +66,13 @@ def finals(keys: Sequence[Any], config: Config, f: str = "read") -> list[OpTuple
     return [(0, n % config.concurrency, f, key, None) for n, key in enumerate(keys)]
 
 
+@dataclass(slots=True)
+class _ActiveKey:
+    name: str
+    ops_left: int
+    was_drawn: bool = False
+
+
 class Keys:
     """A pool of active keys, each replaced by a new one after about `ops_per_key` operations.
 
@@ -73,7 +81,7 @@ class Keys:
     """
 
     def __init__(
-        self, in_use: int, ops_per_key: int, streams: Streams, prefix: str = "k", *, skew: float = 1.0
+        self, active_count: int, ops_per_key: int, streams: Streams, prefix: str = "k", *, skew: float = 1.0
     ) -> None:
         self._skew = skew
         self._rng = streams.stream("workload/keys")
@@ -81,7 +89,7 @@ class Keys:
         self._prefix = prefix
         self._numbers = count(1)
         self.used: list[str] = []
-        self._active = [self._new_key() for _ in range(in_use)]
+        self._active = [self._new_key() for _ in range(active_count)]
 
     @classmethod
     def of(cls, config: Config, streams: Streams, prefix: str = "k") -> Keys:
@@ -93,34 +101,30 @@ class Keys:
         count = len(self._active)
         if self._skew == 1:
             return below(self._rng, count)
-        # The inverse of a geometric distribution that ends at `count`.
-        rest = 1 - self._rng.random() * (1 - self._skew**-count)
-        return min(count - 1, int(-math.log(rest, self._skew)))
+        # Sample a geometric distribution that is truncated at `count`, by inverting its distribution function.
+        tail = 1 - self._rng.random() * (1 - self._skew**-count)
+        return min(count - 1, int(-math.log(tail, self._skew)))
 
-    def _new_key(self) -> list[Any]:
-        """Return [name, operations left, whether it has been drawn] for a new key."""
+    def _new_key(self) -> _ActiveKey:
+        name = f"{self._prefix}{next(self._numbers)}"
         # The lifetime varies by 10%, so that keys do not all retire at once.
-        return [
-            f"{self._prefix}{next(self._numbers)}",
-            max(1, int(self._ops_per_key * between(self._rng, 0.9, 1.1))),
-            False,
-        ]
+        return _ActiveKey(name, ops_left=max(1, int(self._ops_per_key * between(self._rng, 0.9, 1.1))))
 
     def next(self) -> str:
         """Draw the key for the next operation."""
         index = self._draw_index()
-        name, left, used = self._active[index]
-        if not used:
-            self.used.append(name)
-            self._active[index][2] = True
-        self._active[index][1] = left - 1
-        if left <= 1:
+        key = self._active[index]
+        if not key.was_drawn:
+            self.used.append(key.name)
+            key.was_drawn = True
+        key.ops_left -= 1
+        if key.ops_left <= 0:
             self._active[index] = self._new_key()
-        return str(name)
+        return key.name
 
-    def some(self, most: int) -> list[str]:
-        """Draw between one and `most` distinct keys."""
-        names = dict.fromkeys(self.next() for _ in range(1 + below(self._rng, most)))
+    def next_several(self, count_max: int) -> list[str]:
+        """Draw between one and `count_max` distinct keys."""
+        names = dict.fromkeys(self.next() for _ in range(1 + below(self._rng, count_max)))
         return list(names)
 
 

@@ -1,4 +1,9 @@
-"""Workloads that test what reads may observe: session guarantees, causality, long fork, G2 and atomic visibility."""
+"""Workloads that test what reads may observe: session guarantees, causality, long fork, G2 and atomic visibility.
+
+Each class implements `base.Workload`. Its `plan` returns the timed operations, and the final operations that run after
+all faults are healed. `ask(f, key, value)` describes one operation, and `planned` assigns times and workers to an
+endless sequence of them. In workloads with *groups*, an operation's key names a group of stored keys, its *members*.
+"""
 
 from __future__ import annotations
 
@@ -16,17 +21,17 @@ from splitbrain.harness.workloads.planning import Keys, finals, forever, planned
 
 
 def _plan_reads_and_writes(
-    write: str, reads: float, config: Config, streams: Streams
+    write_f: str, read_fraction: float, config: Config, streams: Streams
 ) -> tuple[Sequence[OpTuple], Sequence[OpTuple]]:
-    """Plan reads (the fraction `reads`) and `write` operations with unique values, then a final read of every key."""
+    """Plan reads, and operations named `write_f` that write unique values, then a final read of every key."""
     keys = Keys.of(config, streams)
     rng = streams.stream("workload/kinds")
     values = count(1)
 
     def operation() -> Any:
-        if rng.random() < reads:
+        if rng.random() < read_fraction:
             return ask("read", keys.next())
-        return ask(write, keys.next(), next(values))
+        return ask(write_f, keys.next(), next(values))
 
     ops = planned(forever(operation), config, streams)
     return ops, finals(keys.used, config)
@@ -129,6 +134,7 @@ class LongForkWorkload:
         groups: list[str] = []
 
         def operations() -> Iterator[Any]:
+            # Each group in use, with the operations that it has left.
             active: list[tuple[str, list[str]]] = []
             while True:
                 while len(active) < config.keys:
@@ -138,6 +144,7 @@ class LongForkWorkload:
                 index = below(rng, len(active))
                 group, remaining = active[index]
                 f = remaining.pop(below(rng, len(remaining)))
+                # A write's value is the member to write. Counting the remaining writes gives each member once.
                 yield ask(f, group, remaining.count("write") if f == "write" else None)
                 if not remaining:
                     active.pop(index)

@@ -59,10 +59,11 @@ class RegisterWorkload:
         kinds = streams.stream("workload/kinds")
         ops: list[OpTuple] = []
         read_fraction = settings["reads"] / 100
+        # Workers from here on only read.
         first_reader = config.concurrency * (100 - settings["readers"]) / 100
-        gap_us = 2_000_000.0 / config.rate_hz
+        gap_max_us = 2_000_000.0 / config.rate_hz  # twice the mean gap
         limit_us = config.time_limit_s * 1_000_000
-        at_us = between(arrivals, 0, gap_us)
+        at_us = between(arrivals, 0, gap_max_us)
         while at_us < limit_us:
             worker = below(arrivals, config.concurrency)
             key = keys.next()
@@ -73,7 +74,7 @@ class RegisterWorkload:
                 ops.append((int(at_us), worker, "write", key, values.write(key)))
             else:
                 ops.append((int(at_us), worker, "cas", key, values.cas(key)))
-            at_us += between(arrivals, 0, gap_us)
+            at_us += between(arrivals, 0, gap_max_us)
         return ops, finals(keys.used, config)
 
 

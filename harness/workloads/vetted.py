@@ -32,11 +32,11 @@ _REQUIRED_ATTRIBUTES = ("name", "model", "options", "faults", "plan", "checkers"
 _REPR_CHARS_MAX = 80
 
 
-class VettedWorkload:
-    """A validating wrapper around a user's workload. `place` is its import spec (``FILE.py:CLASS``)."""
+class ValidatedWorkload:
+    """A validating wrapper around a user's workload. `spec` says where it was imported from (``FILE.py:CLASS``)."""
 
-    def __init__(self, place: str, workload: Any) -> None:
-        self._spec = place
+    def __init__(self, spec: str, workload: Any) -> None:
+        self._spec = spec
         self._workload = workload
         missing = next((name for name in _REQUIRED_ATTRIBUTES if not hasattr(workload, name)), None)
         if missing is not None:
@@ -58,16 +58,17 @@ class VettedWorkload:
         remedy = "return two lists of (at_us, worker, f, key, value): the operations, and those at the end"
         if not isinstance(planned, tuple | list) or len(planned) != 2:
             raise self._error(f"plan returned {_short_repr(planned)}", remedy)
-        for op in (*planned[0], *planned[1]):
+        ops, final_ops = planned
+        for op in (*ops, *final_ops):
+            # The key and the value are optional.
             if not isinstance(op, tuple | list) or not 3 <= len(op) <= 5:
                 raise self._error(f"plan has the operation {_short_repr(op)}", remedy)
-            if not isinstance(op[2], str):
-                raise self._error(
-                    f"an operation is called {_short_repr(op[2])}", "give its name, such as 'read'"
-                )
+            f = op[2]
+            if not isinstance(f, str):
+                raise self._error(f"an operation is called {_short_repr(f)}", "give its name, such as 'read'")
         with self._user_errors("its operations cannot be stored", "use JSON keys and values"):
             msgspec.to_builtins(planned)
-        return planned[0], planned[1]
+        return ops, final_ops
 
     def checkers(self, settings: Settings) -> tuple[CheckerCall, ...]:
         """Return the user's checkers, given as an attribute or a method, after checking that they exist."""
@@ -155,9 +156,9 @@ def require_checker(call: CheckerCall) -> None:
     Raises:
         CheckerCallError: it does not; the message lists the valid choices.
     """
-    if is_own(call.name):
+    if is_own(call.name):  # a user-defined checker: importing it shows whether it exists
         check_at(call.name)
-    else:
+    else:  # a built-in checker validates its options when it runs, even on an empty history
         run_checker(call, History(()))
 
 

@@ -40,8 +40,8 @@ from splitbrain.harness.workloads.maelstrom.messages import (
     MistakeError,
     decode,
     encode,
-    shown,
-    told,
+    format_body,
+    quote_line,
 )
 from splitbrain.nemesis.target import ClockRule, ClusterEvent, Listener, ProcessState, Ruleset
 
@@ -160,7 +160,7 @@ class MaelstromCluster(SimulatedCluster[Any]):
                 ) from None
             if answer["type"] != f"{body['type']}_ok":
                 raise SetupError(
-                    f'{node} answered the request "{body["type"]}" with {told(answer)}; the protocol requires '
+                    f'{node} answered the request "{body["type"]}" with {format_body(answer)}; the protocol requires '
                     f'the type "{body["type"]}_ok"'
                 )
         self._opened_us = self._watch.opened_us = self.loop.now_us
@@ -242,7 +242,7 @@ class MaelstromCluster(SimulatedCluster[Any]):
                 msg_id = self._init_msg_ids[machine.name]
                 if message.body.get("in_reply_to") != msg_id:
                     raise SetupError(
-                        f'{machine.name} answered "init" with {told(message.body)}; the protocol requires the '
+                        f'{machine.name} answered "init" with {format_body(message.body)}; the protocol requires the '
                         f'msg_id of the request, which was {msg_id}, as "in_reply_to" of each answer'
                     )
                 is_ready = True
@@ -257,7 +257,7 @@ class MaelstromCluster(SimulatedCluster[Any]):
 
     def _raise_init_timeout(self, machine: Machine) -> None:
         process = machine.process
-        output = f"it wrote {shown(process.last)}" if process.last else "it wrote nothing"
+        output = f"it wrote {quote_line(process.last)}" if process.last else "it wrote nothing"
         raise SetupError(
             f'{machine.name} did not answer "init" within {INIT_S:g} s. The node must print '
             '{"src": NODE_ID, "dest": REQUEST_SRC, "body": {"type": "init_ok", "in_reply_to": REQUEST_MSG_ID}} '
@@ -293,7 +293,7 @@ class MaelstromCluster(SimulatedCluster[Any]):
         else:
             known = ", ".join((*self.machines, *self._services))
             raise CutShort(
-                f"{machine.name} sent {shown(line)}, but no node or service is called {dest!r}; there are "
+                f"{machine.name} sent {quote_line(line)}, but no node or service is called {dest!r}; there are "
                 f"{known}"
             )
 
@@ -303,7 +303,7 @@ class MaelstromCluster(SimulatedCluster[Any]):
         number = message.body.get("in_reply_to")
         if number is None:
             raise CutShort(
-                f'{machine.name} answered a client with {shown(line)}, which has no "in_reply_to"; put the '
+                f'{machine.name} answered a client with {quote_line(line)}, which has no "in_reply_to"; put the '
                 "msg_id of the request there, so that the client can match the reply"
             )
         waiting = self._waiting.pop((message.dest, number), None) if isinstance(number, int) else None
@@ -354,7 +354,7 @@ class MaelstromCluster(SimulatedCluster[Any]):
         if client in self._misdirected:  # a stray response is an error only if the right one never comes
             machine, line = self._misdirected[client]
             problem = (
-                f"{machine.name} sent {shown(line)}, but {client} sent no such request, and has no reply to its "
+                f"{machine.name} sent {quote_line(line)}, but {client} sent no such request, and has no reply to its "
                 f'request with the msg_id {number}; put the msg_id of the request into "in_reply_to", as a '
                 "whole number"
             )

@@ -5,7 +5,8 @@
     settings     applies references to a whole configuration
     masking      removes known secrets from the text of servers, drivers and tests
 
-A configuration in memory holds what the user gave. It is concealed where it is stored or printed, and references are
-resolved where a value is used. Text is masked where it enters the harness, before it is shortened or normalized. Our
+A configuration in memory holds what the user gave. When it is stored or printed, each literal secret is *concealed*,
+that is, replaced by a reference. A reference is resolved only where its value is used. Text from other programs is
+*masked* (secrets become asterisks) as it enters the harness, before shortening could cut a secret in two. The harness's
 own files are never searched and rewritten: a password such as `read` must not change a history or a verdict.
 """

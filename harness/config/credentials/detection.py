@@ -16,10 +16,13 @@ _SECRET_NAME = re.compile(
 _DESCRIPTIVE_NAME = re.compile(
     r"_(?:file|path|dir|env|name|type|method|mode|encryption|count|length|size|ttl|timeout|s|ms)$"
 )
+# A word boundary in camelCase, kebab-case or a dotted name.
 _WORD_START = re.compile(r"(?<=[a-z0-9])(?=[A-Z])|[-.]")
-_USER_INFO = re.compile(r"([^\s:/@]*+)(?::(.+))?@")
+_USER_INFO = re.compile(r"([^\s:/@]*+)(?::(.+))?@")  # USER[:PASSWORD]@, after the :// of a URL
 _BARE_USER_INFO = re.compile(r"\w++:(?!//)(\S+)@")  # as in app:PASSWORD@tcp(db)/name
+#: The name before a value: `name=` or `name:` (group 1), or `--name ` or `Bearer ` (group 2).
 _NAME = re.compile(r"""(?<![\w.-])(?:([\w.-]++)["']?\s*+[=:]\s*+|(--[\w.-]++|Bearer)\s++)""")
+#: A value in double quotes, in single quotes, or unquoted. Exactly one group matches.
 _VALUE = re.compile(r"""(?:Bearer |Basic )?(?:"([^"]++)"|'([^']++)'|([^\s&;]++))""")
 #: In a URL without a password, a user name of at least this length is taken for a token.
 _TOKEN_CHARS_MIN = 12
@@ -50,8 +53,10 @@ def _url_credentials(text: str) -> Iterator[str]:
         yield bare[1]
     for match in filter(None, map(_USER_INFO.match, text.split("://")[1:])):
         user, password = match.groups("")
+        # A short user name is common text, so it counts as a secret only together with its @.
         yield password or (user if len(user) >= _TOKEN_CHARS_MIN else f"{user}@")
-        if "@" in password:  # the last @ may instead belong to the URL's query
+        # The match runs to the last @, which may belong to the URL's query. So the first @ may end the password.
+        if "@" in password:
             yield password.partition("@")[0]
 
 

@@ -19,7 +19,9 @@ MASK = "***"
 #: Shorter secrets are not masked: they occur by chance, and the masked positions would reveal them.
 SECRET_CHARS_MIN = 4
 _CHUNK_BYTES = 1 << 20
-_ESCAPED_BYTES_MAX = 18  # of one character: a surrogate pair in JSON that is nested three times
+# The most bytes that one escaped character can take: a surrogate pair in JSON that is nested three times.
+_ESCAPED_BYTES_MAX = 18
+# For each character that has a short escape, the character that follows the backslash.
 _SHORT_ESCAPES = {'"': '"', "/": "/", "'": "'", "\b": "b", "\f": "f", "\n": "n", "\r": "r", "\t": "t"}
 
 _known: set[str] = set()
@@ -63,10 +65,11 @@ def mask_bytes(data: bytes, secrets: Iterable[str] | None = None) -> bytes:
 
 
 def _replace(data: bytes, secrets: frozenset[str], mask_of: Callable[[bytes], bytes]) -> bytes:
+    """Replace every spelling of the secrets with the result of `mask_of` for the matched bytes."""
     has_escapes = b"\\" in data
     for spelling in _spellings(secrets):
         if has_escapes:
-            data = _in_json(spelling).sub(lambda match: mask_of(match[0]), data)
+            data = _json_escaped_pattern(spelling).sub(lambda match: mask_of(match[0]), data)
         else:
             data = data.replace(encoded := _encoded(spelling), mask_of(encoded))
     return data
@@ -91,7 +94,10 @@ def mask_value(name: str, value: Any) -> Any:
 
 
 def read_tail(path: Path, size: int) -> list[str]:
-    """Return the lines in a log's last `size` bytes, masking also a secret that the cut splits; [] if unreadable."""
+    """Return the lines in a log's last `size` bytes with secrets masked; [] if the log is unreadable.
+
+    If those bytes begin in the middle of a secret, the rest of that secret is left out.
+    """
     margin = _longest_bytes(known())
     try:
         with path.open("rb") as file:
@@ -130,10 +136,11 @@ def _longest_bytes(secrets: frozenset[str]) -> int:
 
 
 @functools.lru_cache(maxsize=4096)
-def _in_json(text: str) -> re.Pattern[bytes]:
+def _json_escaped_pattern(text: str) -> re.Pattern[bytes]:
     """Match a text with any of its characters escaped, in up to three levels of JSON.
 
-    Each level doubles all backslashes. One alternative for each level keeps the search from backtracking over them.
+    Each level doubles all backslashes, so a backslash in the text appears 1, 2, 4 or 8 times. The pattern has one
+    alternative for each count, because a variable count would make the search backtrack.
     """
     widths = (8, 4, 2, 1) if "\\" in text else (1,)
     return re.compile(
@@ -143,12 +150,12 @@ def _in_json(text: str) -> re.Pattern[bytes]:
 
 def _char_pattern(char: str, backslash_width: int) -> str:
     """Return a regular expression for one character, literal or in any JSON escape."""
-    units = char.encode("utf-16-be", "surrogatepass").hex(" ", 2).split()
-    forms = ["".join(rf"\\\\{{0,3}}u(?i:{unit})" for unit in units)]
+    utf16_units = char.encode("utf-16-be", "surrogatepass").hex(" ", 2).split()
+    alternatives = ["".join(rf"\\\\{{0,3}}u(?i:{unit})" for unit in utf16_units)]
     if char in _SHORT_ESCAPES:
-        forms.append(rf"\\\\{{0,6}}{_SHORT_ESCAPES[char]}")
-    forms.append(re.escape(char * backslash_width if char == "\\" else char))
-    return f"(?:{'|'.join(forms)})"
+        alternatives.append(rf"\\\\{{0,6}}{_SHORT_ESCAPES[char]}")
+    alternatives.append(re.escape(char * backslash_width if char == "\\" else char))
+    return f"(?:{'|'.join(alternatives)})"
 
 
 @functools.lru_cache(maxsize=1)
@@ -166,13 +173,14 @@ def _spellings(secrets: frozenset[str]) -> list[str]:
 def _spellings_of(secret: str) -> Iterator[str]:
     from urllib.parse import quote, quote_plus, unquote  # noqa: PLC0415 - most commands have no secret
 
+    # A program may print the secret as it is, URL-decoded, or one line at a time.
     for text in (secret, unquote(secret), *re.split(r"\s*\n\s*", secret)):
         data = text.encode(errors="replace")
         yield from (
             text,
-            repr(text)[1:-1],
-            repr(data)[2:-1],
-            text.replace("'", "'\"'\"'"),
-            text.replace("'", "''"),
+            repr(text)[1:-1],  # inside a Python string
+            repr(data)[2:-1],  # inside a Python bytes literal
+            text.replace("'", "'\"'\"'"),  # quoted for a shell
+            text.replace("'", "''"),  # quoted for SQL
         )
-        yield from (quote(data), quote(data, safe=""), quote_plus(data))
+        yield from (quote(data), quote(data, safe=""), quote_plus(data))  # URL-encoded

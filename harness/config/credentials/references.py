@@ -1,8 +1,9 @@
 """References to secrets: `env:NAME` stands for the value of an environment variable.
 
-A literal secret is stored and printed as `env:SPLITBRAIN_SECRET_NAME@ID`. If that variable is not set, the ID finds a
-private copy of the value (`checkers.plugins.user_state`), so the run replays on the machine that made it. The ID is
-random, because a digest would let a reader of the plan test guesses.
+A literal secret is stored and printed as `env:SPLITBRAIN_SECRET_NAME@ID`, and its value is saved as a *private copy* in
+the user's state directory (`checkers.plugins.user_state`). If the variable is not set, the ID finds that copy, so the
+run replays on the machine that made it. The ID is random: if it were a hash of the secret, anyone who reads the stored
+run could test guesses against it.
 """
 
 from __future__ import annotations
@@ -20,7 +21,7 @@ from splitbrain.harness.config.durations import in_unit_of
 from splitbrain.harness.errors import ConfigError
 
 _REFERENCE = re.compile(r"env:([A-Za-z_][A-Za-z0-9_]*)(?:@([0-9a-f]{12}))?")
-_RECORDS = "secrets"
+_RECORDS = "secrets"  # the folder of the user's state that holds the private copies, each named by its ID
 
 
 def is_reference(value: Any) -> bool:
@@ -34,18 +35,20 @@ def conceal(name: str, value: Any) -> Any:
         return value
     reference = f"env:SPLITBRAIN_SECRET_{re.sub('[^A-Z0-9]+', '_', name.upper()).strip('_')}"
     content = os.fsencode(str(value))
-    copies = (record for record in user_state.names(_RECORDS) if user_state.read(_RECORDS, record) == content)
-    copy = next(copies, None) or os.urandom(6).hex()
-    return f"{reference}@{copy}" if user_state.write(_RECORDS, copy, content) else reference
+    existing_ids = (
+        record for record in user_state.names(_RECORDS) if user_state.read(_RECORDS, record) == content
+    )
+    copy_id = next(existing_ids, None) or os.urandom(6).hex()
+    return f"{reference}@{copy_id}" if user_state.write(_RECORDS, copy_id, content) else reference
 
 
 def look_up(name: str, value: Any) -> Any:
     """Return the text that a reference stands for, or raise `ConfigError`; any other value is returned as it is."""
     if not isinstance(value, str) or (match := _REFERENCE.fullmatch(value)) is None:
         return value
-    variable, copy = match.groups()
+    variable, copy_id = match.groups()
     text = os.environ.get(variable)
-    if not text and copy and (content := user_state.read(_RECORDS, copy)):
+    if not text and copy_id and (content := user_state.read(_RECORDS, copy_id)):
         text = os.fsdecode(content)
     if not text:  # CI services give a missing secret as an empty variable
         raise ConfigError(
@@ -61,8 +64,8 @@ def resolve(name: str, value: Any, default: Any = "") -> Any:
     Args:
         name: the name of the setting.
         value: a reference, or the value itself.
-        default: the setting's default. Unless it is a string, the variable is read as JSON, and a duration may have
-            a unit.
+        default: the setting's default, which shows its type. If that is not a string, the variable's text is parsed as
+            JSON, and a duration such as "2s" is converted to the setting's unit.
 
     Raises:
         ConfigError: the variable is not set, and this machine has no private copy.

@@ -1,6 +1,8 @@
 """Conceal and look up the secrets of a whole configuration.
 
-Secrets can occur in system and workload options, a scenario's argument, and the arguments of a Maelstrom node.
+To *conceal* a secret is to replace it with a *reference* such as `env:NAME`, and to *look up* a reference is to find
+its value; see `references`. Secrets can occur in system and workload options, a scenario's argument, and the command
+line of a Maelstrom node, which is stored in the setting `system` after the prefix `MAELSTROM`.
 """
 
 from __future__ import annotations
@@ -18,7 +20,7 @@ from splitbrain.harness.config.own_code import MAELSTROM
 if TYPE_CHECKING:
     from splitbrain.harness.config import Config
 
-_TABLES = ("system_options", "workload_options")
+_TABLES = ("system_options", "workload_options")  # the fields of `Config` that are dicts of options
 
 
 def concealed(config: Config) -> Config:
@@ -37,7 +39,10 @@ def require_variables(config: Config) -> None:
 
 
 def with_secrets_of(config: Config, source: Config) -> Config:
-    """Return the configuration with the secrets of another, since a private copy is found only on its own machine."""
+    """Return the configuration with its secrets taken from `source`.
+
+    The references in a stored configuration may point to values that only the machine that stored it has.
+    """
     tables = {table: getattr(config, table) | _secrets_in(getattr(source, table)) for table in _TABLES}
     scenario = config.scenario
     if scenario is not None and source.scenario is not None:
@@ -53,13 +58,13 @@ def map_arguments(command: Sequence[str], change: Callable[[str, str], str]) -> 
     """
     words = list(command[:1])
     for number, word in enumerate(command[1:], 1):
-        flag, sign, value = word.partition("=")
-        before = command[number - 1]
+        flag, equals_sign, value = word.partition("=")
+        previous_word = command[number - 1]
         if word.startswith("-"):
-            words.append(f"{flag}={change(flag.lstrip('-'), value)}" if sign else word)
+            words.append(f"{flag}={change(flag.lstrip('-'), value)}" if equals_sign else word)
         else:
-            has_flag = before.startswith("-") and "=" not in before
-            words.append(change(before.lstrip("-") if has_flag else f"arg{number}", word))
+            has_flag = previous_word.startswith("-") and "=" not in previous_word
+            words.append(change(previous_word.lstrip("-") if has_flag else f"arg{number}", word))
     return words
 
 

@@ -15,7 +15,8 @@ Operations
 Outcomes
     `Client.rpc` returns the body of the response, whose type must be the request's type plus ``_ok``. It raises
     `RpcError` for an error response and `TimeoutError` if none arrives. An exception that escapes `invoke` determines
-    the outcome by the rules in `harness.systems.maelstrom`. `field` raises `MistakeError` for a missing field.
+    the outcome (``fail`` or ``info``) by the rules in `harness.systems.maelstrom`. The function `field` reads a field
+    of a response; if the field is missing it raises `MistakeError`, which reports that the node violated the protocol.
 
 Final reads
     A plan's final operations run `recovery_s` after all faults are healed. `everywhere` plans one for each node.
@@ -42,7 +43,7 @@ from splitbrain.checkers.judge.catalogue import CheckerCall
 from splitbrain.harness.config import Config
 from splitbrain.harness.config.seeds import Streams, below, between
 from splitbrain.harness.workloads.base import Option, OpTuple, Settings
-from splitbrain.harness.workloads.maelstrom.messages import Body, MistakeError, told
+from splitbrain.harness.workloads.maelstrom.messages import Body, MistakeError, format_body
 
 LATENCY_MS_MAX = 600_000
 
@@ -85,10 +86,12 @@ class Workload:
     """The base class of Maelstrom workloads. Its defaults suit operations that are a single request.
 
     Attributes:
-        name: the value of ``-w``.
-        summary: one sentence on the operations and the anomalies that they detect.
+        name: the value of ``--workload`` (``-w``), without the prefix ``maelstrom:``.
+        summary: a one-line description of the operations and the anomalies that they detect.
         model: the name of the model for the linearizability check; "" to run only `checkers`.
-        reads: operations without side effects. If one gets no response it is ``fail``, which is cheaper to check.
+        faults: kinds of fault that are always injected, in addition to the requested ones.
+        reads: the names of the operations without side effects. If such an operation gets no response, it is recorded
+            as ``fail`` instead of ``info``, because indeterminate operations are expensive to check.
         own_options: the options in addition to `COMMON`.
         efficiency: the metrics that node authors should optimize, by their names in `results.json`.
     """
@@ -103,7 +106,7 @@ class Workload:
 
     @property
     def contract(self) -> str:
-        """The name under which a client looks up this workload."""
+        """The key under which the Maelstrom driver looks up the client code for this workload."""
         return f"maelstrom:{self.name}"
 
     @property
@@ -114,13 +117,13 @@ class Workload:
     def plan(
         self, config: Config, settings: Settings, streams: Streams
     ) -> tuple[Sequence[OpTuple], Sequence[OpTuple]]:
-        """Return the operations in time order, and the final ones; by default, `operation` at the configured rate."""
+        """Return the operations in time order, and the final ones. By default, call `operation` for each arrival."""
         kinds = streams.stream("workload/kinds")
         numbers = count(1)
         return arrivals(config, streams, lambda: self.operation(next(numbers), kinds.random(), settings)), ()
 
-    def operation(self, number: int, die: float, settings: Settings) -> tuple[str, Any, Any]:
-        """Return (f, key, value) of operation `number`, counted from 1. `die` is a random number in [0, 1)."""
+    def operation(self, number: int, draw: float, settings: Settings) -> tuple[str, Any, Any]:
+        """Return (f, key, value) of operation `number`, counted from 1. `draw` is a random number in [0, 1)."""
         raise NotImplementedError
 
     def checkers(self, settings: Settings) -> tuple[CheckerCall, ...]:
@@ -129,7 +132,7 @@ class Workload:
         return ()
 
     def begin(self, nodes: Sequence[str], settings: Settings) -> Sequence[tuple[str, Body]]:
-        """Return (node, request) pairs to send before the clients start. Each waits for the previous response."""
+        """Return (node, request) pairs to send before the clients start. They are sent one at a time, in order."""
         del nodes, settings
         return ()
 
@@ -141,22 +144,22 @@ class Workload:
         """Return the message body for an operation, without `msg_id`."""
         raise NotImplementedError
 
-    def value(self, f: str, key: Any, value: Any, answer: Body) -> Any:
+    def value(self, f: str, key: Any, value: Any, response: Body) -> Any:
         """Extract an operation's value for the history from the response."""
-        del f, key, value, answer
+        del f, key, value, response
 
 
-def field(answer: Body, name: str, kind: type | tuple[type, ...] = object) -> Any:
+def field(response: Body, name: str, kind: type | tuple[type, ...] = object) -> Any:
     """Return a required field of a response.
 
     Raises:
         MistakeError: the field is missing, or is not of type `kind`.
     """
-    if name not in answer:
+    if name not in response:
         raise MistakeError(
-            f'answered {told(answer)}; the protocol requires "{name}" in "{answer.get("type")}"'
+            f'answered {format_body(response)}; the protocol requires "{name}" in "{response.get("type")}"'
         )
-    value = answer[name]
+    value = response[name]
     if value is None and kind in (list, dict):  # Go encodes an empty slice or map as null
         return [] if kind is list else {}
     if not isinstance(value, kind) or (isinstance(value, bool) and kind is int):
@@ -164,7 +167,9 @@ def field(answer: Body, name: str, kind: type | tuple[type, ...] = object) -> An
             _TYPE_NAMES.get(option, option.__name__)
             for option in (kind if isinstance(kind, tuple) else (kind,))
         )
-        raise MistakeError(f'answered {told(answer)}; the protocol requires {expected} as its "{name}"')
+        raise MistakeError(
+            f'answered {format_body(response)}; the protocol requires {expected} as its "{name}"'
+        )
     return value
 
 
@@ -174,12 +179,12 @@ _TYPE_NAMES: Mapping[type, str] = {list: "a list", dict: "an object", int: "a wh
 def arrivals(config: Config, streams: Streams, make: Callable[[], tuple[str, Any, Any]]) -> list[OpTuple]:
     """Plan operations from `make` at the configured rate until the time limit, each on a random worker."""
     rng = streams.stream("workload/arrivals")
-    gap_us = 2_000_000.0 / config.rate_hz
-    at_us = between(rng, 0, gap_us)
+    gap_max_us = 2_000_000.0 / config.rate_hz  # gaps are uniform from 0 to this, so their mean is 1 / rate
+    at_us = between(rng, 0, gap_max_us)
     ops: list[OpTuple] = []
     while at_us < config.time_limit_s * 1_000_000:
         ops.append((int(at_us), below(rng, config.concurrency), *make()))
-        at_us += between(rng, 0, gap_us)
+        at_us += between(rng, 0, gap_max_us)
     return ops
 
 

@@ -11,11 +11,14 @@ from splitbrain.harness.workloads.maelstrom.topologies import topology
 
 
 class Broadcast(Converging):
-    """A grow-only set of messages, whose nodes first receive the network topology."""
+    """A grow-only set of messages: ``broadcast`` adds one, and ``read`` returns all that a node has received.
+
+    Before the clients start, each node is sent the network topology. `Converging` describes the attributes.
+    """
 
     name = "broadcast"
     summary = "messages sent to any node must reach all nodes and stay there"
-    adds = "broadcast"
+    add_f = "broadcast"
     request_field = "message"
     response_field = "messages"
     own_options: Mapping[str, Option] = {

@@ -22,17 +22,18 @@ class Converging(Workload):
     """A workload of additions and reads on a replicated value that must converge.
 
     Attributes:
-        adds: the name of the operation that adds.
-        request_field: the field of its request that holds the element or delta.
-        response_field: the field of a read's response that holds the result, of type `kind`.
+        add_f: the name of the operation that adds.
+        request_field: the field of an add request that holds the element or delta.
+        response_field: the field of a read's response that holds the result.
+        result_type: the type that this result must have.
         checker: the name of the checker for the final reads.
     """
 
-    reads = frozenset({"read", FINAL})
-    adds = "add"
+    reads = frozenset({"read", FINAL})  # `FINAL` is the name of a final read in the history
+    add_f = "add"
     request_field = "element"
     response_field = "value"
-    kind: type = list
+    result_type: type = list
     checker = "eventual-set"
 
     def plan(
@@ -42,28 +43,34 @@ class Converging(Workload):
         ops, _ = super().plan(config, settings, streams)
         return ops, everywhere(config, FINAL)
 
-    def operation(self, number: int, die: float, settings: Settings) -> tuple[str, Any, Any]:
-        """Return an addition or a read, with equal probability."""
+    def operation(self, number: int, draw: float, settings: Settings) -> tuple[str, Any, Any]:
+        """Return an addition or a read, with equal probability. `draw` is a random number in [0, 1)."""
         del settings
-        return (self.adds, None, self.added(number, 2 * die)) if die < 0.5 else ("read", None, None)
+        if draw < 0.5:
+            # Doubling rescales the draw to [0, 1).
+            return self.add_f, None, self.value_to_add(number, 2 * draw)
+        return "read", None, None
 
-    def added(self, number: int, die: float) -> int:
-        """Return the value that operation `number` adds: by default the number, which is unique. `die` is in [0, 1)."""
-        del die
+    def value_to_add(self, number: int, draw: float) -> int:
+        """Return the value that the operation with this sequence number adds; by default the number, which is unique.
+
+        `draw` is a random number in [0, 1), for subclasses that add random values.
+        """
+        del draw
         return number
 
     def checkers(self, settings: Settings) -> tuple[CheckerCall, ...]:
-        """Return the checker of the final reads. It reports the time to converge as a metric only."""
+        """Return the checker of the final reads. It also reports the time to converge, which cannot fail a run."""
         del settings
         return (CheckerCall(self.checker),)
 
     def request(self, f: str, key: Any, value: Any) -> Body:
         del key
-        return {"type": f, self.request_field: value} if f == self.adds else {"type": "read"}
+        return {"type": f, self.request_field: value} if f == self.add_f else {"type": "read"}
 
-    def value(self, f: str, key: Any, value: Any, answer: Body) -> Any:
+    def value(self, f: str, key: Any, value: Any, response: Body) -> Any:
         del key, value
-        return None if f == self.adds else field(answer, self.response_field, self.kind)
+        return None if f == self.add_f else field(response, self.response_field, self.result_type)
 
 
 class GSet(Converging):
@@ -79,13 +86,13 @@ class PnCounter(Converging):
     name = "pn-counter"
     summary = "a counter that goes up and down on any node; in the end every node must report the total"
     request_field = "delta"
-    kind = int
+    result_type = int
     checker = "eventual-counter"
 
-    def added(self, number: int, die: float) -> int:
+    def value_to_add(self, number: int, draw: float) -> int:
         """Return a delta from -5 to 4."""
         del number
-        return int(10 * die) - 5
+        return int(10 * draw) - 5
 
 
 class GCounter(PnCounter):
@@ -94,7 +101,7 @@ class GCounter(PnCounter):
     name = "g-counter"
     summary = "a counter that only grows, on any node; in the end every node must report the total"
 
-    def added(self, number: int, die: float) -> int:
+    def value_to_add(self, number: int, draw: float) -> int:
         """Return a delta from 0 to 4."""
         del number
-        return int(5 * die)
+        return int(5 * draw)

@@ -1,4 +1,4 @@
-"""The Maelstrom workload ``echo``."""
+"""The Maelstrom workload ``echo``. `base.Workload` describes the attributes and methods that it overrides."""
 
 from __future__ import annotations
 
@@ -17,8 +17,8 @@ class Echo(Workload):
     summary = "a node sends back what it was sent"
     reads = frozenset({"echo"})
 
-    def operation(self, number: int, die: float, settings: Settings) -> tuple[str, Any, Any]:
-        del die, settings
+    def operation(self, number: int, draw: float, settings: Settings) -> tuple[str, Any, Any]:
+        del draw, settings
         return "echo", None, f"Please echo {number}"
 
     def checkers(self, settings: Settings) -> tuple[CheckerCall, ...]:
@@ -29,6 +29,6 @@ class Echo(Workload):
         del key
         return {"type": f, "echo": value}
 
-    def value(self, f: str, key: Any, value: Any, answer: Body) -> Any:
+    def value(self, f: str, key: Any, value: Any, response: Body) -> Any:
         del f, key, value
-        return field(answer, "echo")
+        return field(response, "echo")

@@ -5,8 +5,8 @@
                (``commit_offsets``). The response to the commit does not affect the outcome.
     assign     sets the logs that the process follows, and drops its offsets in all others
 
-A process starts a new log at the committed offset (``list_committed_offsets``), which must not lie beyond a message
-that no process has polled.
+When a process is assigned a log that it did not follow before, it starts at the log's committed offset
+(``list_committed_offsets``). The node must not report an offset that would skip a message that no process has polled.
 
 At the end each log is polled from offset 0 until a response is empty. A response may hold any number of messages, as
 long as it skips none.
@@ -33,7 +33,11 @@ Messages = dict[str, list[list[Any]]]  # key -> [offset, message] pairs
 
 
 class Kafka(Workload):
-    """The ``kafka`` workload. A client's memory holds its `offsets`, and `whole` during the final polls."""
+    """The ``kafka`` workload.
+
+    `Client.memory` holds ``offsets``, the next offset to poll in each assigned log, and ``whole``, which is true
+    during the final polls, since those read whole logs.
+    """
 
     name = "kafka"
     summary = "messages sent to logs and polled from them; finds lost, repeated, skipped and reordered ones"
@@ -56,27 +60,30 @@ class Kafka(Workload):
             draw = rng.random()
             if draw < 0.45:
                 return "send", keys.next(), next(messages)
-            return "poll" if draw < 0.9 else "assign", None, keys.some(4)
+            return "poll" if draw < 0.9 else "assign", None, keys.next_several(4)
 
         ops = arrivals(config, streams, operation)
         final_ops: list[OpTuple] = []
+        # Assigning {"keys": [...]} instead of a plain list marks the poll that follows as final.
         for _, worker, _, key, _ in finals(keys.used, config):
             final_ops += [(0, worker, "assign", None, {"keys": [key]}), (0, worker, "poll", None, [key])]
         return ops, final_ops
 
     async def invoke(self, client: Client, f: str, key: Any, value: Any) -> Any:
         if f == "send":
-            answer = await client.rpc({"type": f, "key": key, "msg": value})
-            return [field(answer, "offset", int), value]
+            response = await client.rpc({"type": f, "key": key, "msg": value})
+            return [field(response, "offset", int), value]
         offsets: dict[str, int] = client.memory.setdefault("offsets", {})
         if f == "assign":
-            whole = client.memory["whole"] = isinstance(value, dict)
-            start_offsets = (
-                dict.fromkeys(value["keys"], 0) if whole else await _committed_offsets(client, value)
-            )
-            retained = {} if whole else {name: offsets[name] for name in value if name in offsets}
-            client.memory["offsets"] = start_offsets | retained
-            return None if whole else {"committed": start_offsets}
+            is_final = client.memory["whole"] = isinstance(value, dict)
+            if is_final:
+                client.memory["offsets"] = dict.fromkeys(value["keys"], 0)
+                return None
+            committed = await _committed_offsets(client, value)
+            retained = {name: offsets[name] for name in value if name in offsets}
+            client.memory["offsets"] = committed | retained
+            return {"committed": committed}
+        # The operation is a poll, and `value` lists its logs.
         unassigned = [name for name in value if name not in offsets]
         if unassigned:
             offsets.update(await _committed_offsets(client, unassigned))
@@ -85,12 +92,12 @@ class Kafka(Workload):
 
 async def _committed_offsets(client: Client, keys: Sequence[str]) -> dict[str, int]:
     """Return the committed offset of each log, or 0 if the node has none."""
-    answer = await client.rpc({"type": "list_committed_offsets", "keys": list(keys)})
-    committed = field(answer, "offsets", dict)
+    response = await client.rpc({"type": "list_committed_offsets", "keys": list(keys)})
+    committed = field(response, "offsets", dict)
     offsets = {key: 0 if committed.get(key) is None else committed[key] for key in keys}
-    wrong = next((offset for offset in offsets.values() if type(offset) is not int), None)
-    if wrong is not None:
-        raise MistakeError(f"answered {answer}, where the offset {wrong!r} is not an integer")
+    non_integer = next((offset for offset in offsets.values() if type(offset) is not int), None)
+    if non_integer is not None:
+        raise MistakeError(f"answered {response}, where the offset {non_integer!r} is not an integer")
     return offsets
 
 
@@ -99,14 +106,16 @@ async def _poll(client: Client, offsets: dict[str, int]) -> Messages:
     polled: Messages = {}
     for _ in range(POLLS_MAX if client.memory.get("whole") else 1):
         try:
-            answer = await client.rpc({"type": "poll", "offsets": offsets})
+            response = await client.rpc({"type": "poll", "offsets": offsets})
         except RpcError as error:
             if error.code == KEY_DOES_NOT_EXIST and client.memory.get("whole"):
-                break  # no send may have reached this log; if one did, the checker reports it as lost
+                # The log does not exist if no send to it took effect. If a send was acknowledged, the checker
+                # reports its message as lost.
+                break
             raise
         batch = {
-            key: _validated_pairs(answer, pairs)
-            for key, pairs in field(answer, "msgs", dict).items()
+            key: _validated_pairs(response, pairs)
+            for key, pairs in field(response, "msgs", dict).items()
             if pairs
         }
         if not batch:
@@ -116,21 +125,21 @@ async def _poll(client: Client, offsets: dict[str, int]) -> Messages:
             offsets[key] = max(offset for offset, _ in pairs) + 1
     else:
         if client.memory.get("whole"):
-            raise TimeoutError  # there may be more
+            raise TimeoutError  # the final poll reached `POLLS_MAX` before the end of the log, so it is incomplete
     client.memory["offsets"].update(offsets)
     if polled:
         try:
             last = {key: offsets[key] - 1 for key in polled}
             await client.rpc({"type": "commit_offsets", "offsets": last})
         except (RpcError, TimeoutError):
-            pass  # the poll succeeded regardless
+            pass  # the messages were polled, so the operation succeeds even if the commit fails
     return polled
 
 
-def _validated_pairs(answer: Body, pairs: Any) -> list[list[Any]]:
+def _validated_pairs(response: Body, pairs: Any) -> list[list[Any]]:
     """Return the [offset, message] pairs of one log after checking their shape."""
     if not isinstance(pairs, list) or not all(
         isinstance(pair, list) and len(pair) == 2 and type(pair[0]) is int for pair in pairs
     ):
-        raise MistakeError(f'answered {answer}; "msgs" has for each key a list of [offset, message]')
+        raise MistakeError(f'answered {response}; "msgs" has for each key a list of [offset, message]')
     return pairs

@@ -12,14 +12,14 @@ from splitbrain.harness.workloads.maelstrom.base import Client, Workload, field
 from splitbrain.harness.workloads.maelstrom.messages import Body, RpcError
 from splitbrain.harness.workloads.register import RegisterWorkload
 
-NO_KEY = 20  # the Maelstrom error code key-does-not-exist
+KEY_DOES_NOT_EXIST = 20  # a Maelstrom error code
 
 
 class LinKv(Workload):
     """The register workload over Maelstrom's protocol.
 
-    A rejected compare-and-set does not constrain the model. That matches Maelstrom, against which authors test their
-    nodes.
+    The model ignores a rejected compare-and-set: it does not conclude that the register differed from the expected
+    value. Maelstrom's own checker does the same, and authors write their nodes to pass that checker.
     """
 
     name = "lin-kv"
@@ -40,7 +40,7 @@ class LinKv(Workload):
         try:
             return await super().invoke(client, f, key, value)
         except RpcError as error:
-            if f == "read" and error.code == NO_KEY:
+            if f == "read" and error.code == KEY_DOES_NOT_EXIST:
                 return None
             raise
 
@@ -50,19 +50,20 @@ class LinKv(Workload):
             return {"type": f, "key": key}
         if f == "write":
             return {"type": f, "key": key, "value": value}
-        return {"type": f, "key": key, "from": value[0], "to": value[1]}
+        expected, new = value[0], value[1]
+        return {"type": f, "key": key, "from": expected, "to": new}
 
-    def value(self, f: str, key: Any, value: Any, answer: Body) -> Any:
+    def value(self, f: str, key: Any, value: Any, response: Body) -> Any:
         del key, value
-        return field(answer, "value") if f == "read" else None
+        return field(response, "value") if f == "read" else None
 
 
 def _to_maelstrom(op: OpTuple) -> OpTuple:
-    """Convert the key to an integer, and a cas from None to a write, since the protocol has no null value."""
+    """Convert a key such as "k3" to an integer. Turn a cas that expects None into a write: the protocol has no null."""
     at_us, worker, f, key, value = op
-    number = int(str(key).removeprefix("k"))
-    return (
-        (at_us, worker, "write", number, value[1])
-        if f == "cas" and value[0] is None
-        else (*op[:3], number, value)
-    )
+    integer_key = int(str(key).removeprefix("k"))
+    if f == "cas":
+        expected, new = value[0], value[1]
+        if expected is None:
+            return at_us, worker, "write", integer_key, new
+    return at_us, worker, f, integer_key, value

@@ -17,11 +17,11 @@ from splitbrain.harness.workloads.maelstrom.base import Client, Workload
 from splitbrain.harness.workloads.maelstrom.messages import Body, RpcError
 
 _PRECONDITION_FAILED = 22  # a Maelstrom error code
-_REQUESTS = {"acquire": "lock", "release": "unlock"}
+_REQUESTS = {"acquire": "lock", "release": "unlock"}  # operation in the history -> type of its request
 
 
 class LinMutex(Workload):
-    """Pairs of acquire and release on a single lock."""
+    """Pairs of acquire and release on a single lock. `Client.memory["has"]` is true while the client holds the lock."""
 
     name = "lin-mutex"
     summary = "a lock; no two clients may have it at once"
@@ -41,8 +41,9 @@ class LinMutex(Workload):
         """Plan acquires, each followed by its release. The pairs of one worker do not overlap."""
         ops, final = super().plan(config, settings, streams)
         hold_us = int(settings["hold_ms"] * 1000)
-        free_us = [0] * config.concurrency
+        free_us = [0] * config.concurrency  # for each worker, the time at which its latest pair has ended
         pairs: list[OpTuple] = []
+        # Each acquire adds a release, so keep every second acquire to preserve the configured rate.
         for at_us, worker, f, key, value in ops[::2]:
             start_us = max(at_us, free_us[worker])
             free_us[worker] = start_us + hold_us + 1
@@ -52,8 +53,8 @@ class LinMutex(Workload):
             ]
         return sorted(pairs, key=lambda op: op[0]), final
 
-    def operation(self, number: int, die: float, settings: Settings) -> tuple[str, Any, Any]:
-        del number, die, settings
+    def operation(self, number: int, draw: float, settings: Settings) -> tuple[str, Any, Any]:
+        del number, draw, settings
         return "acquire", None, None
 
     async def invoke(self, client: Client, f: str, key: Any, value: Any) -> Any:

@@ -71,7 +71,10 @@ class RpcError(Exception):
 
 
 class MistakeError(Exception):
-    """A protocol violation by a node. The message is a predicate; the caller prepends the node's name."""
+    """A protocol violation by a node.
+
+    The message is a sentence without its subject, such as "printed ...". The caller puts the node's name before it.
+    """
 
 
 _decode = msgspec.json.Decoder().decode
@@ -92,32 +95,36 @@ def decode(line: bytes, node: str) -> Message:
     try:
         parsed = _decode(line)
     except (msgspec.DecodeError, UnicodeDecodeError):
-        if _holds_several(line):
+        if _holds_several_messages(line):
             raise MistakeError(
-                f"printed {shown(line)}, which is more than one message on a line; end each with a newline, and "
-                "hold a lock if several threads print"
+                f"printed {quote_line(line)}, which is more than one message on a line; end each with a newline, "
+                "and hold a lock if several threads print"
             ) from None
         raise MistakeError(
-            f"printed {shown(line)} to standard output, where each line must be a message in JSON; print everything "
-            "else to standard error"
+            f"printed {quote_line(line)} to standard output, where each line must be a message in JSON; print "
+            "everything else to standard error"
         ) from None
     if not isinstance(parsed, dict):
-        raise MistakeError(f'printed {shown(line)}; a message is an object with "src", "dest" and "body"')
+        raise MistakeError(
+            f'printed {quote_line(line)}; a message is an object with "src", "dest" and "body"'
+        )
     dest, body = parsed.get("dest"), parsed.get("body")
     if not isinstance(dest, str):
         raise MistakeError(
-            f'sent {shown(line)}, which has no "dest"; name the node or client that it goes to, '
+            f'sent {quote_line(line)}, which has no "dest"; name the node or client that it goes to, '
             'as "src" of the request says'
         )
     if not isinstance(body, dict):
-        raise MistakeError(f'sent {shown(line)}, which has no "body"; give an object with at least a "type"')
+        raise MistakeError(
+            f'sent {quote_line(line)}, which has no "body"; give an object with at least a "type"'
+        )
     if not isinstance(body.get("type"), str):
-        raise MistakeError(f'sent {shown(line)}, whose body has no "type"; say what it is, as "echo_ok"')
+        raise MistakeError(f'sent {quote_line(line)}, whose body has no "type"; say what it is, as "echo_ok"')
     src = parsed.get("src", node)
     return Message(src if isinstance(src, str) else node, dest, body)
 
 
-def _holds_several(line: bytes) -> bool:
+def _holds_several_messages(line: bytes) -> bool:
     """Whether the line holds several messages, as when two threads print at the same time."""
     try:
         text = line.decode().strip()
@@ -127,12 +134,12 @@ def _holds_several(line: bytes) -> bool:
     return isinstance(first, dict) and text[end:].lstrip().startswith("{")
 
 
-def told(body: Body) -> str:
+def format_body(body: Body) -> str:
     """Format a body for an error message, truncated if it is long."""
-    return shown(_encode(body)).strip("'")
+    return quote_line(_encode(body)).strip("'")
 
 
-def shown(line: bytes) -> str:
+def quote_line(line: bytes) -> str:
     """Quote a raw line for an error message, truncated if it is long."""
     text = line.decode(errors="replace").strip()
     return repr(text if len(text) <= SHOWN_CHARS else text[:SHOWN_CHARS] + "...")

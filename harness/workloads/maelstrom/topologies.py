@@ -25,16 +25,16 @@ def topology(name: str, nodes: Sequence[str]) -> dict[str, list[str]]:
         ConfigError: there is no such topology.
     """
     count = len(nodes)
-    if name == "total":
+    if name == "total":  # every node is a neighbour of every other
         edges = [(i, j) for i in range(count) for j in range(i)]
     elif name == "line":
         edges = [(i, i - 1) for i in range(1, count)]
     elif name == "grid":
         width = math.ceil(math.sqrt(count))
-        edges = [(i, i - width) for i in range(width, count)]
-        edges += [(i, i - 1) for i in range(count) if i % width]
+        edges = [(i, i - width) for i in range(width, count)]  # to the node above
+        edges += [(i, i - 1) for i in range(count) if i % width]  # to the node on the left
     elif name in TREES:
-        edges = [(i, (i - 1) // TREES[name]) for i in range(1, count)]
+        edges = [(i, (i - 1) // TREES[name]) for i in range(1, count)]  # to the parent
     else:
         raise ConfigError(f"topology is {name!r}; give one of {', '.join(TOPOLOGIES)}")
     neighbours: dict[str, set[int]] = {node: set() for node in nodes}

@@ -53,26 +53,28 @@ class _Transactions(Workload):
         """Plan transactions in which half of the steps are reads, then a final read of every written key."""
         rng = streams.stream("workload/transactions")
         shortest = settings["min_txn_length"]
-        lengths = max(1, settings["max_txn_length"] - shortest + 1)
+        length_choices = max(1, settings["max_txn_length"] - shortest + 1)
         active_keys = list(range(1, settings["key_count"] + 1))
-        writes = dict.fromkeys(active_keys, 0)
+        # For every key so far, its number of writes, which is its last value.
+        write_counts = dict.fromkeys(active_keys, 0)
 
         def step() -> Step:
             index = below(rng, len(active_keys))
             key = active_keys[index]
             if rng.random() < 0.5:
                 return ["r", key, None]
-            writes[key] += 1
-            if writes[key] == settings["max_writes_per_key"]:
-                active_keys[index] = len(writes) + 1
-                writes[active_keys[index]] = 0
-            return [self.write, key, writes[key]]
+            write_counts[key] += 1
+            if write_counts[key] == settings["max_writes_per_key"]:
+                # Retire the key, and replace it with the next unused integer.
+                active_keys[index] = len(write_counts) + 1
+                write_counts[active_keys[index]] = 0
+            return [self.write, key, write_counts[key]]
 
         def transaction() -> tuple[str, Any, Any]:
-            return "txn", None, [step() for _ in range(shortest + below(rng, lengths))]
+            return "txn", None, [step() for _ in range(shortest + below(rng, length_choices))]
 
         ops = arrivals(config, streams, transaction)
-        written = [key for key, count in writes.items() if count]
+        written = [key for key, count in write_counts.items() if count]
         finals = [
             (0, index % config.concurrency, "txn", None, [["r", key, None]])
             for index, key in enumerate(written)
@@ -83,16 +85,16 @@ class _Transactions(Workload):
         del key
         return {"type": f, "txn": value}
 
-    def value(self, f: str, key: Any, value: Any, answer: Body) -> Any:
+    def value(self, f: str, key: Any, value: Any, response: Body) -> Any:
         """Return the completed transaction, after checking that its steps match the request."""
         del f, key
-        done = field(answer, "txn", list)
-        if len(done) != len(value) or not all(map(_step_matches, value, done)):
+        completed = field(response, "txn", list)
+        if len(completed) != len(value) or not all(map(_step_matches, value, completed)):
             raise MistakeError(
-                f"answered the transaction {value} with {done}; the protocol requires the same steps in the "
+                f"answered the transaction {value} with {completed}; the protocol requires the same steps in the "
                 'same order, where each ["r", key, null] has what was read instead of null'
             )
-        return done
+        return completed
 
 
 def _step_matches(requested: Step, returned: Any) -> bool:
@@ -124,7 +126,10 @@ class TxnRwRegister(_Transactions):
     checker = "rw-register"
     write = "w"
 
-    def value(self, f: str, key: Any, value: Any, answer: Body) -> Any:
-        """Return the completed transaction. A read of 0, the default in some languages and never written, is None."""
-        done = super().value(f, key, value, answer)
-        return [["r", step[1], None] if step[0] == "r" and step[2] == 0 else step for step in done]
+    def value(self, f: str, key: Any, value: Any, response: Body) -> Any:
+        """Return the completed transaction, with each read of 0 replaced by None.
+
+        Nodes in some languages return 0 for a missing key. Written values start at 1, so 0 can only mean a missing key.
+        """
+        completed = super().value(f, key, value, response)
+        return [["r", step[1], None] if step[0] == "r" and step[2] == 0 else step for step in completed]

@@ -1,4 +1,4 @@
-"""The Maelstrom workload ``unique-ids``."""
+"""The Maelstrom workload ``unique-ids``. `base.Workload` describes the attributes and methods that it overrides."""
 
 from __future__ import annotations
 
@@ -15,10 +15,12 @@ class UniqueIds(Workload):
 
     name = "unique-ids"
     summary = "identifiers requested from all nodes concurrently; no two may be the same"
-    reads = frozenset({"generate"})  # an identifier that no client received cannot be a duplicate
+    # Treat `generate` as a read, so that a request without a response is recorded as `fail`. That is safe, because
+    # the checker compares only the identifiers that clients received.
+    reads = frozenset({"generate"})
 
-    def operation(self, number: int, die: float, settings: Settings) -> tuple[str, Any, Any]:
-        del number, die, settings
+    def operation(self, number: int, draw: float, settings: Settings) -> tuple[str, Any, Any]:
+        del number, draw, settings
         return "generate", None, None
 
     def checkers(self, settings: Settings) -> tuple[CheckerCall, ...]:
@@ -29,6 +31,6 @@ class UniqueIds(Workload):
         del key, value
         return {"type": f}
 
-    def value(self, f: str, key: Any, value: Any, answer: Body) -> Any:
+    def value(self, f: str, key: Any, value: Any, response: Body) -> Any:
         del f, key, value
-        return field(answer, "id")
+        return field(response, "id")
