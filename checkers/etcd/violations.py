@@ -66,7 +66,7 @@ class Violation:
             for call in (member.call,)
         )
         arrows = tuple(
-            Arrow(before.call.invoke.index, after.call.invoke.index, kind, self.sentence, in_cycle=True)
+            Arrow(before.call.invoke.index, after.call.invoke.index, kind, self.sentence, in_circle=True)
             for before, after, kind in self.precedences
         )
         return Figure(self.name, "", boxes, arrows)

@@ -182,7 +182,7 @@ def _figure(
             transactions[edge.second].call.invoke.index,
             _ARROW_KINDS[edge.kind],
             _explain_edge(edge, names, transactions, reason),
-            in_cycle=True,
+            in_circle=True,
         )
         for edge in cycle
     ]

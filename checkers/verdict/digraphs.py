@@ -73,7 +73,9 @@ def counterexample_graph(figure: Figure) -> nx.DiGraph:
     for box in figure.boxes:
         graph.add_node(box.index, label=box.text, process=box.process, status=box.status)
     for arrow in figure.arrows:
-        graph.add_edge(arrow.before, arrow.after, kind=arrow.kind, reason=arrow.text, in_cycle=arrow.in_cycle)
+        graph.add_edge(
+            arrow.before, arrow.after, kind=arrow.kind, reason=arrow.text, in_cycle=arrow.in_circle
+        )
     return graph
 
 
@@ -107,7 +109,7 @@ def _with_real_time_order(figure: Figure) -> Figure:
             other.index for other in later if first_return is None or other.call < first_return
         ]
     arrows = tuple(
-        Arrow(before, after, "real time", f"[{before}] returned before [{after}] was called", in_cycle=False)
+        Arrow(before, after, "real time", f"[{before}] returned before [{after}] was called", in_circle=False)
         for before, targets in successors.items()
         for after in targets
     )

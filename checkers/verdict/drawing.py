@@ -83,14 +83,15 @@ class Arrow:
         before, after: the `Box.index` of each operation, or `START`.
         kind: a key of `_COLOURS`.
         text: the reason for the constraint, as a sentence.
-        in_cycle: whether it is part of the contradictory cycle; other arrows only justify those of the cycle.
+        in_circle: whether it is part of the contradictory cycle; other arrows only justify those of the cycle. Stored
+            results have this name.
     """
 
     before: int
     after: int
     kind: str
     text: str
-    in_cycle: bool
+    in_circle: bool
 
 
 @dataclass(frozen=True, slots=True)
@@ -118,7 +119,7 @@ def abridged(figure: Figure) -> Figure:
     """Return the figure with at most `BOXES_MAX` operations, preferring those at the beginning of its cycle."""
     if len(figure.boxes) <= BOXES_MAX:
         return figure
-    in_cycle = (index for arrow in figure.arrows if arrow.in_cycle for index in (arrow.before, arrow.after))
+    in_cycle = (index for arrow in figure.arrows if arrow.in_circle for index in (arrow.before, arrow.after))
     preferred = dict.fromkeys((START, *in_cycle, *(box.index for box in figure.boxes)))
     kept = set(list(preferred)[: 1 + BOXES_MAX])
     return replace(
@@ -139,7 +140,7 @@ def dot(figure: Figure) -> str:
         for box in figure.boxes
     ]
     for arrow in figure.arrows:
-        width = 2 if arrow.in_cycle else 1
+        width = 2 if arrow.in_circle else 1
         style = "dashed" if arrow.kind == "real time" else "solid"
         colour, tooltip = _quoted(_COLOURS[arrow.kind]), _quoted(arrow.text)
         attributes = f"color={colour}, penwidth={width}, style={style}, tooltip={tooltip}"
@@ -383,7 +384,7 @@ class _Picture:
             yield from self._box(shape)
         for route in self.routes:
             yield from _arrow(
-                self._points(route), route.arrow.kind, route.arrow.text, is_bold=route.arrow.in_cycle
+                self._points(route), route.arrow.kind, route.arrow.text, is_bold=route.arrow.in_circle
             )
         y = self.bottom + 14
         for kind in kinds:

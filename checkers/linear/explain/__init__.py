@@ -228,7 +228,7 @@ def explain(
 
 def _summary(diagnosis: _Reasons, operations: Mapping[int, Operation], failing: Operation) -> str:
     """Summarize the reasons in one sentence."""
-    cycle = [arrow for arrow in diagnosis.arrows if arrow.in_cycle]
+    cycle = [arrow for arrow in diagnosis.arrows if arrow.in_circle]
     if not cycle:
         if len(diagnosis.mismatches) != 1:
             return "no order of these operations explains the results"
@@ -288,17 +288,17 @@ def stale_arrows(
     arrows = []
     if writer is not None:
         text = f"[{reader.invoke_index}] saw what [{writer.invoke_index}] wrote"
-        arrows.append(Arrow(writer.invoke_index, reader.invoke_index, "saw", text, in_cycle=False))
+        arrows.append(Arrow(writer.invoke_index, reader.invoke_index, "saw", text, in_circle=False))
     for first, second in ((writer, intervening), (intervening, reader)):
         if first is not None and second is not None:
             text = f"[{first.invoke_index}] returned before [{second.invoke_index}] was called"
             in_cycle = second is reader
             arrows.append(
-                Arrow(first.invoke_index, second.invoke_index, "real time", text, in_cycle=in_cycle)
+                Arrow(first.invoke_index, second.invoke_index, "real time", text, in_circle=in_cycle)
             )
     if intervening is not None:
         text = f"[{reader.invoke_index}] saw a value that was gone once [{intervening.invoke_index}] had taken effect"
-        arrows.append(Arrow(reader.invoke_index, intervening.invoke_index, "forced", text, in_cycle=True))
+        arrows.append(Arrow(reader.invoke_index, intervening.invoke_index, "forced", text, in_circle=True))
     return tuple(arrows)
 
 

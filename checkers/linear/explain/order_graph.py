@@ -227,7 +227,7 @@ def _describe_cycle(graph: nx.DiGraph, cycle: Sequence[tuple[int, int]], initial
             ordered_edges.setdefault(step)
     text = {edge: graph.edges[edge]["text"].replace(_INITIAL_NAME, initial_name) for edge in ordered_edges}
     arrows = tuple(
-        Arrow(*edge, graph.edges[edge]["kind"], text[edge], in_cycle=edge in cycle) for edge in ordered_edges
+        Arrow(*edge, graph.edges[edge]["kind"], text[edge], in_circle=edge in cycle) for edge in ordered_edges
     )
     lines = [f"  {text[edge]}" for edge in ordered_edges]
     cycle_text = " before ".join(_name(before) for before, _ in cycle)

@@ -110,7 +110,7 @@ def _failure_us(history: History, verdict: Verdict, times_ns: Sequence[int]) -> 
     """Return when the drawn counterexample was complete, or else when the first violation showed."""
     if (figure := verdict.figure) is not None and figure.boxes:
         in_cycle = {
-            index for arrow in figure.arrows if arrow.in_cycle for index in (arrow.before, arrow.after)
+            index for arrow in figure.arrows if arrow.in_circle for index in (arrow.before, arrow.after)
         }
         invocations = in_cycle or {box.index for box in figure.boxes}
         # Find the last event of these operations. Only a completion that is `ok` counts.

@@ -26,7 +26,7 @@ def test_the_circle_is_drawn():
     """Each operation is a box in the lane of its process; each step of the circle is an arrow."""
     figure = check_linearizable(stale(), "register").figure
     assert [box.text for box in figure.boxes] == ["write 1", "write 2", "read -> 1"]
-    assert {(arrow.before, arrow.after, arrow.kind) for arrow in figure.arrows if arrow.in_cycle} == {
+    assert {(arrow.before, arrow.after, arrow.kind) for arrow in figure.arrows if arrow.in_circle} == {
         (2, 4, "real time"),
         (4, 2, "forced"),
     }
@@ -87,7 +87,9 @@ def test_any_figure_is_sound(seed):
     kinds = ("real time", "saw", "forced", "start")
     places = [drawing.START, *(box.index for box in boxes)]
     arrows = tuple(
-        Arrow(rng.choice(places), rng.choice(places[1:]), rng.choice(kinds), "<because>", in_cycle=n % 2 == 0)
+        Arrow(
+            rng.choice(places), rng.choice(places[1:]), rng.choice(kinds), "<because>", in_circle=n % 2 == 0
+        )
         for n in range(rng.randint(0, 8))
     )
     figure = Figure('key "<x>"', "held 0", tuple(boxes), arrows, ("it got stuck",))
