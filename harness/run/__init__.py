@@ -1,8 +1,12 @@
 """Performs a plan: from starting the cluster to storing the checked run.
 
+A *plan* lists the operations and faults of a run. The *load* is the clients' operations up to the time limit.
+
 execute, in_memory          one run, with and without a run directory
-runner                      its phases, on the shared state of `context`
-worker, load                the clients and their operations; `by_generator` and `by_test` choose them during the run
+runner, context             the phases of a run, and the state that they share
+worker, load                the clients, and the operations that they perform
+generated_load              operations that a generator chooses during the run
+conducted_load              operations that the user's async test requests during the run
 injector, pace, roles       the faults, their timing on real nodes, and their targets in a replay
 recovery                    liveness and the final reads, with `settling` and `write_probe`
 prefix_checker, progress    checks and reports during the run

@@ -1,12 +1,14 @@
-"""Measures how long a system takes to fail over and to restart, on a cluster that is started for this alone.
+"""Measures how long a system takes to fail over and to restart, on a cluster that is started only for that purpose.
 
-Both times are what clients see: they end when every key is served, whichever shard has it, and several operations in
-a row are answered. The leader is paused rather than killed, since a closed connection lets some systems react sooner
-than they do to a partition.
-A missing failover counts only in a cluster that has had time to settle.
+The planner needs both times to leave the system room to recover between faults. Both are measured as clients see them:
+the system has recovered when several operations in a row get a response, and every key is served, whichever shard has
+it. The leader is paused rather than killed, since a closed connection lets some systems react sooner than they do to a
+partition. A new cluster may not be able to fail over yet, so a failed attempt is repeated after a settling time.
 
-A cluster that does not serve again is stored as a run, with its history, its logs, and a plan of the same faults.
-One that shows neither a failover nor any election is taken to have a fixed primary.
+If the cluster does not serve again, it is stored as a run, with its history, its logs, and a plan of the same faults.
+If it neither fails over nor ever holds an election, it is assumed to have a fixed primary, and its failover time is 0.
+
+An *application* is a system whose nodes have different roles that depend on each other, such as an API and a database.
 """
 
 from __future__ import annotations
@@ -43,8 +45,8 @@ from splitbrain.nemesis.plan.schedule import FaultEvent
 from splitbrain.nemesis.plan.timing import Timing
 
 ANSWERS_IN_A_ROW = 3
-#: So many keys miss one of three shards in 1 of 200 cases.
-KEYS = 16
+#: The most keys to probe. With 16 keys and three shards, the chance that some shard gets no probe is 1 in 200.
+PROBED_KEYS_MAX = 16
 POLL_S = 0.05
 #: How long a new cluster may take to answer the workload. If it does not, only the nodes' own status is measured.
 FIRST_ANSWER_S = 5.0
@@ -67,19 +69,22 @@ def measure(
     log: Log = lambda _line: None,
     present: Callable[[Execution], None] = lambda _run: None,
 ) -> Timing:
-    """Start the plan's cluster and measure the times that its configuration lacks; `present` gets each stored run.
+    """Start the plan's cluster, and measure those of the two times that its configuration does not give.
+
+    `present` is called with each failed measurement that is stored as a run, to show it to the user.
 
     Raises:
         NoFailoverError: the system did not fail over; the message names the stored run.
         SetupError: the cluster does not start. Its logs are kept, and the message names them.
     """
-    for _ in range(2):  # a cluster that does not survive the restart is replaced
+    # If the first cluster does not survive the restart, the failover is measured on a second one.
+    for _ in range(2):
         calibration = _Calibration(plan, components, adapter, log)
         failover_s, restart_s = calibration.run()
         if calibration.failure:
             present(calibration.seal())
             message = f"{calibration.failure}; the run is stored in {calibration.run_dir}"
-            if calibration.is_frozen:
+            if calibration.lacks_failover:
                 raise NoFailoverError(
                     f"{message}. If the system has no failover, give --failover 0; to test it as one that should "
                     "fail over, give the expected time, such as --failover 5s"
@@ -101,11 +106,11 @@ class _Calibration:
 
     Attributes:
         failure: what the cluster failed to do; empty if it did everything.
-        is_frozen: the failure is that it did not fail over.
+        lacks_failover: whether that failure is a missing failover, rather than a failed restart.
     """
 
     def __init__(self, plan: Plan, components: Components, adapter: System, log: Log) -> None:
-        self.failure, self.is_frozen = "", False
+        self.failure, self.lacks_failover = "", False
         self.run_dir = store.create(Path(plan.config.store), plan)
         cluster = clusters.make_cluster(plan, components.system, self.run_dir)
         assert isinstance(cluster, RealCluster), "an adapter runs only on real nodes"
@@ -120,8 +125,8 @@ class _Calibration:
         self._faults: list[FaultRecord] = []
         self._ops = itertools.cycle(plan.ops)
         self._key_probes = _key_probes(plan)
-        self._clients = itertools.count()
-        self._uses_clients = bool(plan.ops)
+        self._process_numbers = itertools.count()
+        self._uses_clients = bool(plan.ops)  # if False, the cluster counts as serving once it has a leader
         self._limit_s = cluster.machines.service.ready_timeout_s
         self._first_answer_s = self._limit_s if plan.is_application else FIRST_ANSWER_S
 
@@ -175,21 +180,25 @@ class _Calibration:
             if restart_s is None:
                 restart_s = await self._restart_s()
             if failover_s is None and not self.failure:
-                failover_s = await self._failover_s(settles=self._plan.is_application)
+                failover_s = await self._failover_s(settles_first=self._plan.is_application)
         finally:
             if self.failure:
                 cluster.keep_data(has_failed=True)
             await cluster.close()
         return failover_s, restart_s
 
-    async def _failover_s(self, *, settles: bool) -> float | None:
-        """Return None if the cluster is not healthy to begin with, or fails to fail over; 0 for a fixed primary."""
+    async def _failover_s(self, *, settles_first: bool) -> float | None:
+        """Pause the leader, and return the time until the other nodes serve.
+
+        With `settles_first`, give the cluster time to settle beforehand. Return None if the cluster is unhealthy to
+        begin with or does not fail over, and 0 if it has a fixed primary.
+        """
         cluster, limit_s = self._cluster, self._limit_s
         with waiting(self._log, "every node to be ready", limit_s):
             await cluster.recover()
         if self._plan.is_application and cluster.monitor.claims.is_leaderless:
             return 0.0
-        if settles:
+        if settles_first:
             settle_s = min(SETTLE_S_MAX, limit_s / 2)
             with waiting(self._log, "the cluster to settle", settle_s):
                 await asyncio.sleep(settle_s)
@@ -210,11 +219,11 @@ class _Calibration:
         self._note_fault(Pause(aim="named", nodes=(leader,)), f"pause {leader}", paused_ns, leader)
         if failover_s is None:
             is_back = await self._served_within(cluster.client_nodes, FIRST_ANSWER_S) is not None
-            if is_back and not settles:
-                return await self._failover_s(settles=True)
+            if is_back and not settles_first:
+                return await self._failover_s(settles_first=True)
             if not self._expects_failover():
                 return 0.0
-            self.is_frozen = True
+            self.lacks_failover = True
             self.failure = (
                 f"{self._adapter.name} did not fail over: while its leader {leader} was paused for {limit_s:g} s, "
                 f"the other nodes did not serve every key. The cluster {'served' if is_back else 'did not serve'} "
@@ -228,7 +237,10 @@ class _Calibration:
         return bool(config.require_failover) or (holds_elections and not waives_failover(config))
 
     async def _restart_s(self) -> float:
-        """Return 0 for a system that does not come back: longer pauses would not help."""
+        """Kill and restart all nodes, and return the time until they serve again.
+
+        Return 0 if they never do, because longer pauses between faults would not help such a system.
+        """
         cluster, limit_s = self._cluster, self._limit_s
         if "kill" in self._adapter.inapplicable_faults:
             return 0.0
@@ -289,7 +301,7 @@ class _Calibration:
             workload=components.contract,
             settings=components.settings,
         )
-        process = next(self._clients)
+        process = next(self._process_numbers)
         client = components.system.client(self._cluster.transport(), nodes, nodes[0], f"c{process}", options)
         try:
             for op in ops:
@@ -300,6 +312,7 @@ class _Calibration:
             await client.close()
 
     async def _is_answered(self, client: Client, process: int, op: PlannedOp) -> bool:
+        """Perform and record an operation; return whether it succeeded, or was a cas that found another value."""
         self._recorder.record(process, "invoke", op.f, op.key, op.value)
         outcome = await client.invoke(op.f, op.key, op.value)
         value = op.value if outcome.value is None else outcome.value
@@ -308,8 +321,8 @@ class _Calibration:
 
 
 def _key_probes(plan: Plan) -> list[PlannedOp]:
-    """Return an operation for each key that can be repeated at will: a write if there is one, or else a read."""
+    """Return one operation for each key that is safe to repeat: a register write if there is one, or else a read."""
     reads = [op for op in (*plan.final, *plan.ops) if op.is_read]
     writes = [op for op in plan.ops if op.f == "write" and plan.config.workload == "register"]
     by_keys = {frozenset(keys_of(op.f, op.key, op.value)): op for op in (*reads, *writes)}
-    return [*by_keys.values()][:KEYS]
+    return [*by_keys.values()][:PROBED_KEYS_MAX]

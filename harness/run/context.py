@@ -21,8 +21,9 @@ class RunContext:
         record: receives every other result.
         limit_ns: when the load ends, on the cluster's clock.
         client_nodes: the nodes that serve clients; final once the cluster is open.
-        positions: on real nodes, the index in `Plan.ops` of each operation. The key is the operation's `id`, since
-            planned operations may be equal.
+        components: the system, workload, model and checkers that the plan names.
+        positions: on real nodes, the index in `Plan.ops` of each operation, so that the run can store which of them
+            were performed. The key is Python's `id(op)`, because two planned operations may compare equal.
     """
 
     def __init__(

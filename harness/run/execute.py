@@ -1,6 +1,7 @@
 """Takes a plan to its stored result: run it, check the history, and write the run directory.
 
-`run` and `replay` both use it. A run directory is *sealed* once its results and its report are written.
+The commands `run` and `replay` both use this module. A run directory is *sealed* once its results and its report are
+written. The module also validates a configuration before a plan is made from it (`checked`).
 """
 
 from __future__ import annotations
@@ -41,9 +42,9 @@ from splitbrain.nemesis.plan.composition import kinds_in, parse
 from splitbrain.nemesis.plan.faults import FaultError
 from splitbrain.nemesis.plan.kinds import kind
 
-#: A run with at most this much load is over before a check during it could save time.
+#: A run with at most this time limit is checked only at its end, since stopping it early would save little.
 SHORT_RUN_S = 5.0
-LONG_HISTORY_EVENTS = 50_000  # its check is announced
+LONG_HISTORY_EVENTS = 50_000  # from this length on, the user is told that the final check is running
 
 
 @dataclass(frozen=True, slots=True)
@@ -65,23 +66,23 @@ class Execution:
 def execute(plan: Plan, run_dir: Path, progress: Progress, *, live: object = None) -> Execution:
     """Run the plan, check the history, and store everything in the run directory.
 
-    `live` is a generator or a `by_test.Conductor` that chooses the operations during the run. Those are then stored
-    as the plan, so that the run can be replayed and shrunk.
+    `live` is a generator or a `conducted_load.Conductor` that chooses the operations during the run. The chosen
+    operations are then stored as the plan, so that the run can be replayed and shrunk.
 
     Raises:
         SplitbrainError: the plan names something unknown, or the environment fails; what was recorded is kept.
         DisagreementError: the checkers disagree; the run is stored with the verdict unknown.
     """
-    with store.under_way(run_dir):
+    with store.under_way(run_dir):  # locks the directory, which marks the run as in progress
         return _execute(plan, run_dir, progress, runner.load_source(live))
 
 
 def _execute(plan: Plan, run_dir: Path, progress: Progress, load: LoadSource) -> Execution:
     started_s = time.monotonic()
     components = resolve(plan.config)
-    for call in components.checkers:
-        if is_own(call.name):
-            own_code.remember(call.name, run_dir)
+    for checker in components.checkers:
+        if is_own(checker.name):  # a user-defined checker: permit a later check of this run to load its code
+            own_code.remember(checker.name, run_dir)
     cluster = make_cluster(plan, components.system, run_dir)
     recorder = Recorder(
         run_dir / store.HISTORY,
@@ -92,6 +93,7 @@ def _execute(plan: Plan, run_dir: Path, progress: Progress, load: LoadSource) ->
     )
     try:
         with (
+            # On exit, this masks secrets in the nodes' files and shortens their logs.
             finished_afterwards(run_dir, cluster, keeps_names=plan.until_s is not None),
             interruptible(cluster.interrupt),
             _prefix_checks(plan, components, run_dir) as poll_history,
@@ -104,9 +106,11 @@ def _execute(plan: Plan, run_dir: Path, progress: Progress, load: LoadSource) ->
     if not load.is_planned:
         plan = msgspec.structs.replace(plan, ops=tuple(record.performed))
         store.save(run_dir, store.PLAN, plans.encode_for(plan, run_dir))
-    log = judge.log_of(record)
-    if plan.config.with_log and not isinstance(log, str):
-        store.save_log(run_dir, log)
+    committed_log = judge.log_of(
+        record
+    )  # the system's committed log, or a string that says why there is none
+    if plan.config.with_log and not isinstance(committed_log, str):
+        store.save_log(run_dir, committed_log)
     save_observations(run_dir, record)
     if record.early_stop is not None:
         config = msgspec.structs.replace(plan.config, time_limit_s=record.early_stop.at_ms / 1000)
@@ -122,7 +126,10 @@ def _execute(plan: Plan, run_dir: Path, progress: Progress, load: LoadSource) ->
 
 @contextlib.contextmanager
 def _prefix_checks(plan: Plan, components: Components, run_dir: Path) -> Iterator[Callable[[], str] | None]:
-    """Check the history of a run on real time while it grows; yield the function that polls the result."""
+    """Check the history in another process while it grows, and yield a function that polls for a violation.
+
+    Yield None for a run that is short or on virtual time.
+    """
     if plan.config.cluster_kind.has_virtual_time or plan.config.time_limit_s <= SHORT_RUN_S:
         yield None
         return
@@ -137,7 +144,7 @@ def save_observations(run_dir: Path, record: RunRecord) -> None:
     """Store the events of the nodes, the times of their logs, and which planned operations ran."""
     with contextlib.suppress(SetupError):  # a full disk must not cost the verdict
         store.save(run_dir, files.EVENTS, node_events.encode(record.events))
-        if record.log_times is not None:
+        if record.log_times is not None:  # only on real nodes
             performance = Performance(
                 record.positions, record.early_stop.at_ms if record.early_stop else None
             )
@@ -181,23 +188,23 @@ def checked(config: Config) -> Config:
             "remove --with-log"
         )
     clusters.require(config.cluster)
-    _refuse_idle_faults(components)
+    _reject_untriggered_faults(components)
     return clusters.with_nodes(config)
 
 
-def _refuse_idle_faults(components: Components) -> None:
+def _reject_untriggered_faults(components: Components) -> None:
     """Reject a reactive fault whose trigger is a fault that the run lacks: it would never be injected."""
     try:
         catalogue = plans.catalogue_of(components.config)
-        named = kinds_in(parse(text, catalogue) for text in components.config.faults)
-        kinds = (*named, *components.workload.faults)
+        requested_kinds = kinds_in(parse(text, catalogue) for text in components.config.faults)
+        kinds = (*requested_kinds, *components.workload.faults)
         triggers = {name: kind(name, catalogue).only_with for name in kinds}
     except FaultError as error:
         raise ConfigError(str(error)) from None
-    for name, other in triggers.items():
-        if other is not None and not any(present.startswith(other) for present in kinds):
+    for name, trigger in triggers.items():
+        if trigger is not None and not any(present.startswith(trigger) for present in kinds):
             raise ConfigError(
-                f"fault {name!r} is triggered by the fault {other!r}, which the run lacks; add --fault {other}"
+                f"fault {name!r} is triggered by the fault {trigger!r}, which the run lacks; add --fault {trigger}"
             )
 
 
@@ -215,10 +222,10 @@ def online_check(plan: Plan) -> Online | None:
             f"--online checks only registers, and the workload {plan.config.workload} has none; remove "
             "--online"
         )
-    other = next((op.f for op in (*plan.ops, *plan.final) if op.f not in ("read", "write")), None)
-    if other is not None:
+    unsupported = next((op.f for op in (*plan.ops, *plan.final) if op.f not in ("read", "write")), None)
+    if unsupported is not None:
         raise ConfigError(
-            f"--online checks only reads and writes, and the plan has {other}; add --option cas=false, or "
+            f"--online checks only reads and writes, and the plan has {unsupported}; add --option cas=false, or "
             "remove --online"
         )
     return Online(model.start, silent_nil=not model.strict_nil, model=model.name)

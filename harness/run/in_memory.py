@@ -33,7 +33,9 @@ class MemoryRun:
         return check_run(self.recorder.ops, self.components, self.recorder, self.record)
 
 
-@collector_paused()  # from before the cluster is created, so that all of a finished run is young garbage
+# The garbage collector is paused before the cluster is created. All objects of the run then stay in the youngest
+# generation, where a cheap collection frees them afterwards.
+@collector_paused()
 def run_in_memory(
     plan: Plan,
     *,

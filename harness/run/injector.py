@@ -1,12 +1,16 @@
 """Injects and heals the faults of a run, and collects evidence that each took effect.
 
 A *planned* fault is injected at its time. A *reactive* fault is only armed then, and is injected whenever the cluster
-triggers it. Each injection and heal is recorded in the history, like a client's operation, and in a `FaultRecord`.
-The probes that confirm a fault run concurrently, so they do not delay the plan.
+triggers it, by an event such as an election or by reaching a *site*: a system call in a node's program at which its
+thread can be suspended (`nemesis.sites`). Each injection and heal is recorded in the history, like a client's
+operation, and in a `FaultRecord`.
+
+A *probe* checks that a fault is really active. Its evidence *proves* the fault, *refutes* it, or leaves it unproved.
+Probes run concurrently, so they do not delay the plan. An `Impact` is the nemesis's account of what a fault changed.
 
 In the simulator, faults come exactly at their planned times. On real nodes an injection takes a while, so `pace` shifts
 them; a fault that could only come after the end of the load is skipped. A replay on real nodes injects all faults in
-their recorded order, at the nodes that have the recorded roles (`roles`).
+their recorded order. If another node leads than in the recorded run, the module `roles` swaps the targets to match.
 
 Errors of the nemesis, faults that a probe refutes, and faults that a replay has to skip end up in `Injector.problems`.
 """
@@ -40,7 +44,7 @@ from splitbrain.nemesis.target import ClusterEvent, EventTarget, Target
 EVENTS_MAX = 20_000
 LATE_MS_MAX = 250  # a fault that is at most this late is still injected, even if it must be healed at once
 PROOF_WAIT_S_MAX, PROOF_POLL_S = 3.0, 0.01  # how long a heal may wait for the fault's probe
-AFTERMATH_MS = 1_000.0  # what the cluster does so soon after a heal is counted as caused by the fault
+AFTERMATH_MS = 1_000.0  # cluster events within this time after a heal still count as caused by the fault
 NS_PER_MS = 1_000_000
 
 
@@ -48,14 +52,18 @@ SleepUntil = Callable[[int], Awaitable[None]]
 
 
 class TimedTarget(Target, Protocol):
-    """A cluster, or the world of a scenario."""
+    """The target of the faults, with its clock: a cluster, or the simulated hosts of a user's scenario test."""
 
     def now_ns(self) -> int:
         """Return the time of the run."""
 
 
 class Journal(Protocol):
-    """Receives each injection and heal; `unanswered_ns` is since when clients have had no response."""
+    """The part of a history recorder that the injector uses.
+
+    Attributes:
+        unanswered_ns: the time since which clients have been waiting without any response; None if they are not.
+    """
 
     unanswered_ns: int | None
 
@@ -79,8 +87,14 @@ class FaultProver(Protocol):
 class Injector:
     """Drives the nemesis through one run of a cluster or a scenario.
 
-    `is_paced` is for real time, in which an injection takes a while. By default, faults are proved by probes.
-    `roles` are those of an application's nodes.
+    Args:
+        cluster: the target of the faults.
+        recorder: receives each injection and heal.
+        planned: the faults of the plan.
+        timing: the system's failover and restart times, if the plan was made for them.
+        is_paced: whether the run is on real time, in which an injection takes a while; see `pace`.
+        prover: collects the evidence of each fault; by default with probes.
+        roles: the role of each node, such as "api" or "db", if the system is an application with several roles.
 
     Attributes:
         nemesis: applies the faults to the cluster.
@@ -116,8 +130,8 @@ class Injector:
         self.events: list[ClusterEvent] = []
         self.leader_changes: int | None = None
         self._leader: str | None = None
-        self._roles = Roles(cluster.nodes)
-        self._begun: dict[str, PendingProof] = {}
+        self._replay_targets = Roles(cluster.nodes)
+        self._pending_proofs: dict[str, PendingProof] = {}  # of the active faults, by event ID
         self._prover = prover or Prover(cluster, self.nemesis, self._now_ms, needs_traffic=is_paced)
         self._reactor = Reactor(self._inject_triggered, self._heal_triggered, cluster.leader, self._now_ms)
 
@@ -139,6 +153,7 @@ class Injector:
 
     def sites(self) -> dict[str, int]:
         """Return each site that a node has reached, with the number of faults that were injected there."""
+        # `pinned` is set for a fault that was injected at a site, and `when` is its trigger.
         hits = Counter(
             record.pinned.when.site for record in self.faults if record.pinned and record.pinned.when
         )
@@ -148,35 +163,37 @@ class Injector:
         """Inject and heal as planned. On real nodes, delayed faults may run until `until_ms`."""
         if self._is_paced:
             # A plan that was written by hand has no restart time, and may need its faults to come during an outage.
-            kind = ApplicationPace if self._node_roles and self._timing and self._timing.restart_ms else Pace
-            pace = kind(
+            pace_class = (
+                ApplicationPace if self._node_roles and self._timing and self._timing.restart_ms else Pace
+            )
+            pace = pace_class(
                 self.start, self.stop, self._now_ms, self._silent_ms, self._wait_for_proof, self._timing
             )
             await pace.perform(tuple(self.faults), until_ms)
             return
-        for at_ms, starts, record in self._steps():
+        for at_ms, is_injection, record in self._steps():
             await sleep_until(at_ms * 1000)
-            if starts:
+            if is_injection:
                 record.is_late = self._is_late(record.event)
             if record.is_late:
                 continue
-            if starts:
+            if is_injection:
                 await self.start(record)
             else:
                 await self.stop(record)
 
     async def replay(self, sleep_until: SleepUntil, load_end_ms: float) -> None:
         """Inject and heal in the recorded order. Behind schedule, at least half of each recorded pause is kept."""
-        planned_ms, began_ms = 0, 0.0
-        for at_ms, starts, record in self._steps():
-            await sleep_until(int(1000 * max(at_ms, began_ms + (at_ms - planned_ms) / 2)))
-            planned_ms, began_ms = at_ms, self._now_ms()
-            if starts:
-                record.is_late = began_ms > max(load_end_ms, at_ms + LATE_MS_MAX)
+        previous_planned_ms, last_step_ms = 0, 0.0
+        for at_ms, is_injection, record in self._steps():
+            await sleep_until(int(1000 * max(at_ms, last_step_ms + (at_ms - previous_planned_ms) / 2)))
+            previous_planned_ms, last_step_ms = at_ms, self._now_ms()
+            if is_injection:
+                record.is_late = last_step_ms > max(load_end_ms, at_ms + LATE_MS_MAX)
             if record.is_late:
                 continue
-            if starts:
-                record.event = self._roles.aim(record.event, self._leader)
+            if is_injection:
+                record.event = self._replay_targets.aim(record.event, self._leader)
                 await self.start(record)
             else:
                 await self._wait_for_proof(record)
@@ -193,6 +210,7 @@ class Injector:
         return sorted(steps, key=lambda step: step[:2])
 
     def _is_late(self, event: FaultEvent) -> bool:
+        """Whether a fault's whole interval has passed, and its start is more than `LATE_MS_MAX` overdue."""
         lasts_ms = event.stop_ms - event.start_ms
         return lasts_ms > 0 and self._now_ms() >= max(event.stop_ms, event.start_ms + LATE_MS_MAX)
 
@@ -200,22 +218,22 @@ class Injector:
         """Inject a fault, or arm it."""
         now_ms = round(self._now_ms())
         record.leader, record.requested_ms = self._leader, (now_ms, max(now_ms, record.event.stop_ms))
-        if record.event.when is not None:
+        if record.event.when is not None:  # a reactive fault; `when` is its trigger
             record.description = f"{record.kind} on {record.event.when.on}"
             await self._reactor.arm(record.event)
         else:
-            await self._step(self._inject(record, None))
+            await self._count_in_flight(self._inject(record, None))
 
     async def stop(self, record: FaultRecord) -> None:
         """Heal a fault, or disarm it."""
         if record.requested_ms is not None:
             record.requested_ms = record.requested_ms[0], round(self._now_ms())
         if record.event.when is not None:
-            record.set_off = await self._reactor.disarm(record.event)
+            record.set_off = await self._reactor.disarm(record.event)  # how often it was triggered
         else:
-            await self._step(self._heal(record))
+            await self._count_in_flight(self._heal(record))
 
-    async def _step(self, step: Awaitable[None]) -> None:
+    async def _count_in_flight(self, step: Awaitable[None]) -> None:
         self.steps_in_flight += 1
         try:
             await step
@@ -225,22 +243,22 @@ class Injector:
     async def heal_all(self) -> None:
         """Disarm all reactive faults, and heal all active ones."""
         await self._reactor.disarm_all()
-        begun, self._begun = self._begun, {}
-        for observation in begun.values():
-            await self._prover.before_heal(observation)
+        proofs, self._pending_proofs = self._pending_proofs, {}
+        for proof in proofs.values():
+            await self._prover.before_heal(proof)
         self._note_errors(await self.nemesis.heal_all())
         for record in self.faults:
             if record.started_ns is not None and record.stopped_ns is None:
                 record.stopped_ns = self._cluster.now_ns()
-            if record.event.id in begun:
-                await self._conclude(record, begun[record.event.id])
+            if record.event.id in proofs:
+                await self._finish_proof(record, proofs[record.event.id])
 
     async def abandon(self) -> None:
         """Collect the evidence of the active faults without healing them, because their target is about to end."""
         for record in self.faults:
-            if (begun := self._begun.pop(record.event.id, None)) is not None:
-                await self._prover.before_heal(begun)
-                await self._conclude(record, begun)
+            if (proof := self._pending_proofs.pop(record.event.id, None)) is not None:
+                await self._prover.before_heal(proof)
+                await self._finish_proof(record, proof)
 
     def close(self) -> None:
         """After the run, count the events during each fault, and report the faults that a probe refuted."""
@@ -253,7 +271,9 @@ class Injector:
 
     def in_force(self) -> list[str]:
         """Return the descriptions of the active faults."""
-        return [r.text for r in self.faults if r.started_ns is not None and r.stopped_ns is None]
+        return [
+            fault.text for fault in self.faults if fault.started_ns is not None and fault.stopped_ns is None
+        ]
 
     # -- one fault --------------------------------------------------------------------------------------------
 
@@ -271,10 +291,10 @@ class Injector:
             record.started_ns = self._cluster.now_ns()
             record.text = self._with_roles(describe(event.fault, injected.details).injection)
             if injected.impact is not None:
-                self._begun[event.id] = self._prover.begin(injected.impact)
+                self._pending_proofs[event.id] = self._prover.begin(injected.impact)
                 record.killed = (*injected.impact.killed, *injected.impact.dies_at_end)
                 self._note_kills(injected.impact.killed)
-                # A fault at a site is not meant to outlast a failover.
+                # `hit_leader` means that a failover must follow. A fault at a site may be too short for one.
                 record.hit_leader = hit is None and _is_cut_off(
                     self._leader, injected.impact, self._cluster.nodes
                 )
@@ -285,24 +305,25 @@ class Injector:
         self._recorder.record("nemesis", "info", f, value=value)
 
     async def _heal(self, record: FaultRecord) -> None:
-        begun = self._begun.pop(record.event.id, None)
-        if begun is not None:
-            await self._prover.before_heal(begun)
+        proof = self._pending_proofs.pop(record.event.id, None)
+        if proof is not None:
+            await self._prover.before_heal(proof)
         healed = await self.nemesis.heal(record.event)
         self._note_errors(healed.errors)
         if record.started_ns is not None:
             record.stopped_ns = self._cluster.now_ns()
-        if begun is not None:
-            await self._conclude(record, begun)
+        if proof is not None:
+            await self._finish_proof(record, proof)
         value = {"event": record.event.id, "description": healed.description}
         self._recorder.record("nemesis", "info", f"stop-{name_of(record.event.fault)}", value=value)
 
-    async def _conclude(self, record: FaultRecord, begun: PendingProof) -> None:
-        record.evidence = merge([record.evidence, await self._prover.after_heal(begun)])
-        record.reached = frozenset(begun.nodes if record.evidence.verdict == "proved" else ())
+    async def _finish_proof(self, record: FaultRecord, proof: PendingProof) -> None:
+        """Complete the evidence of a fault, and record the nodes that it provably affected."""
+        record.evidence = merge([record.evidence, await self._prover.after_heal(proof)])
+        record.reached = frozenset(proof.nodes if record.evidence.verdict == "proved" else ())
 
     def _with_roles(self, text: str) -> str:
-        """Add its role to each node that is only numbered."""
+        """Add the role to each node name that does not show it: "n1" becomes "n1 (api)"."""
         roles = {node: role for node, role in self._node_roles.items() if role not in node}
         return re.sub(
             r"\bn\d+\b", lambda node: f"{node[0]} ({roles[node[0]]})" if node[0] in roles else node[0], text
@@ -344,13 +365,13 @@ class Injector:
 
     async def _wait_for_proof(self, record: FaultRecord) -> None:
         """Wait for the fault's probe to confirm it, unless a fault of this kind was confirmed already."""
-        begun = self._begun.get(record.event.id)
-        proved = {other.kind for other in self.faults if other.evidence.verdict == "proved"}
-        if begun is None or begun.probing is None or record.kind in proved:
+        proof = self._pending_proofs.get(record.event.id)
+        proved_kinds = {other.kind for other in self.faults if other.evidence.verdict == "proved"}
+        if proof is None or proof.probing is None or record.kind in proved_kinds:
             return
         until_ms = self._now_ms() + PROOF_WAIT_S_MAX * 1000
-        while not (begun.probing.done() or begun.is_proved or self._now_ms() > until_ms):
-            await asyncio.wait([begun.probing], timeout=PROOF_POLL_S)
+        while not (proof.probing.done() or proof.is_proved or self._now_ms() > until_ms):
+            await asyncio.wait([proof.probing], timeout=PROOF_POLL_S)
 
     def _silent_ms(self) -> float:
         """Return how long clients have been waiting without any response."""
@@ -372,7 +393,10 @@ def _is_cut_off(node: str | None, impact: Impact, nodes: Sequence[str]) -> bool:
 
 
 def _details_of(hit: SiteHit) -> dict[str, Any]:
-    """Return where a fault was injected, for the history. The tracer's report of the held thread proves a `hold`."""
+    """Return the site at which a fault was injected, for the history.
+
+    A `Hold` fault only suspends the thread at the site. Reaching the site therefore proves it, which "done" records.
+    """
     visit, when = hit.visit, hit.pinned.when
     site = {
         "node": visit.node,
@@ -386,7 +410,10 @@ def _details_of(hit: SiteHit) -> dict[str, Any]:
 
 
 def _evidence_in(details: object, *, is_transfer: bool) -> Evidence:
-    """Convert the outcome of a one-time action, such as disk damage or a leadership transfer, into evidence."""
+    """Convert the outcome of a one-time action, such as disk damage or a leadership transfer, into evidence.
+
+    `details` maps each outcome, such as "done" or "refused", to `{node: description}`.
+    """
     assert isinstance(details, dict), "details are JSON"
     verdicts: dict[str, Verdict] = {
         "damaged": "proved",

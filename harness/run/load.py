@@ -1,7 +1,7 @@
 """The load of a run: the operations that the workers perform until the time limit.
 
 The load is usually the plan's list of operations. It can also be decided during the run, by a generator
-(`by_generator`) or by an async test (`by_test`).
+(`generated_load`) or by an async test (`conducted_load`).
 """
 
 from __future__ import annotations
@@ -20,8 +20,8 @@ class LoadSource(abc.ABC):
     """Decides which operations the workers perform, and when.
 
     Attributes:
-        is_planned: the operations are the plan's. Otherwise they are appended to `RunRecord.performed`.
-        is_test: they come from an async test, whose end also ends the faults.
+        is_planned: whether the operations come from the plan. Other sources append theirs to `RunRecord.performed`.
+        is_test: whether the operations come from the user's async test. The faults end when that test ends.
     """
 
     is_planned = False
@@ -42,7 +42,7 @@ class PlannedLoad(LoadSource):
     is_planned = True
 
     async def perform(self, run: RunContext, workers: Sequence[Worker]) -> None:
-        if not run.plan.config.rate_hz:
+        if not run.plan.config.rate_hz:  # a run with faults only
             await run.sleep_until(run.limit_ns // 1000)
         elif run.plan.shares_operations:
             await _perform_from_one_queue(run, workers)
@@ -60,20 +60,20 @@ def by_worker(ops: Iterable[PlannedOp], workers: Sequence[Worker]) -> list[tuple
 
 
 async def _perform_in_order(run: RunContext, worker: Worker, ops: list[PlannedOp]) -> None:
-    for done, op in enumerate(ops):
+    for done_count, op in enumerate(ops):
         await run.sleep_until(op.at_us)
         if run.time_is_up():
-            run.record.skipped += len(ops) - done
+            run.record.skipped += len(ops) - done_count
             return
         await worker.perform(op)
 
 
 async def _perform_from_one_queue(run: RunContext, workers: Sequence[Worker]) -> None:
-    """Start the operations in their order, each on its own worker if that is free, else on the longest idle."""
-    idle = dict.fromkeys(range(len(workers)))
-    busy: dict[asyncio.Task[str], int] = {}
+    """Start the operations in order: each on its planned worker if that is free, else on the one idle for longest."""
+    idle = dict.fromkeys(range(len(workers)))  # an ordered set of worker indexes, the longest idle first
+    busy: dict[asyncio.Task[str], int] = {}  # the worker index of each operation in flight
     try:
-        for started, op in enumerate(run.plan.ops):
+        for started_count, op in enumerate(run.plan.ops):
             await run.sleep_until(op.at_us)
             if not idle:
                 await asyncio.wait(busy, return_when=asyncio.FIRST_COMPLETED)
@@ -81,7 +81,7 @@ async def _perform_from_one_queue(run: RunContext, workers: Sequence[Worker]) ->
                 task.result()
                 idle[busy.pop(task)] = None
             if run.time_is_up():
-                run.record.skipped += len(run.plan.ops) - started
+                run.record.skipped += len(run.plan.ops) - started_count
                 break
             index = op.worker if op.worker in idle else next(iter(idle))
             del idle[index]

@@ -1,8 +1,8 @@
 """Times the faults on real nodes, where an injection takes a while and the system needs time to recover.
 
 Faults are due on the *plan clock*. It follows the run's clock, but stops during an *outage*, when no client gets a
-response, and afterwards runs faster until it has caught up. So the faults keep their spacing: if all that had waited
-came at once, they would cause the next outage.
+response, and afterwards runs faster until it has caught up. This keeps the faults spaced out. If all the faults that
+were delayed by an outage came at once, they would cause the next outage.
 
 Rules
     1. Each kind of fault has its own *lane*, a task that performs its events in order. A slow kill delays only kills.
@@ -10,9 +10,10 @@ Rules
        fault that would come after the end is skipped.
     3. During an outage and shortly after it, no fault is injected; active faults heal as planned. The clock stops for
        at most `PATIENCE_MS`, so that a system that never recovers is still tested.
-    4. A fault lasts at least as long as it took to inject, and until its probe has seen it.
-    5. A plan that was drawn for the system's `Timing` already leaves time for each recovery. Only a longer outage stops
-       its clock, and its faults are never shortened: they would end before the failover.
+    4. A fault lasts at least as long as it took to inject, and until a probe has confirmed that it is active.
+    5. If the system's failover and restart times (`Timing`) were known when the plan was made, the plan already leaves
+       time for each recovery. Then only an outage longer than a recovery stops the clock. Such a plan's faults are
+       shortened only by the end of the run, because a shorter fault would heal before the failover.
 """
 
 from __future__ import annotations
@@ -25,19 +26,21 @@ from splitbrain.nemesis.plan.faults import Stop
 from splitbrain.nemesis.plan.targeting import OUTAGES
 from splitbrain.nemesis.plan.timing import Timing
 
-OUTAGE_MS = 1_500.0  # so long without a response is an outage
-OUTAGE_SHARE = 0.1  # in a short run, this share of its length is enough
-REST_MS = 1_000.0  # the clock stays stopped for so long after an outage
-PATIENCE_MS = 15_000.0  # the longest stop for one outage
-PATIENCE = 4.0  # or so many recovery times, if that is longer
-APPLICATION_PATIENCE_MS = 60_000.0
-OUT_SHARE_MAX = 0.65  # of the run, in outages; well below the share at which a run has tested too little
-HELD_MS_MIN = 50.0  # the shortest fault
+OUTAGE_MS = 1_500.0  # a time without any response that is longer than this is an outage
+OUTAGE_SHARE = 0.1  # in a short run, the threshold is this share of the run's length instead
+REST_MS = 1_000.0  # how long the plan clock stays stopped after an outage
+PATIENCE_MS = 15_000.0  # the longest stop of the plan clock for one outage
+PATIENCE_RECOVERIES = 4.0  # the same limit in recovery times; the longer of the two applies
+APPLICATION_PATIENCE_MS = 60_000.0  # replaces `PATIENCE_MS` in `ApplicationPace`
+#: An application's faults wait while outages make up more than this share of the run so far. It is well below the share
+#: at which a run is judged to have tested too little.
+OUTAGE_TOTAL_SHARE_MAX = 0.65
+HELD_MS_MIN = 50.0  # the shortest time for which a fault is active
 PAUSE_MS_MIN = 100.0  # between two faults of a lane, if the plan has a pause there
 POLL_S = 0.02
-CLOSE_MS = 0.01  # a time that is this close counts as reached
-CATCH_UP = 1.5  # the speed of a plan clock that is behind; it hurries, because more outages may follow
-BEHIND_MS = 100.0  # from this lag on
+TOLERANCE_MS = 0.01  # a time that is this close counts as reached
+CATCH_UP_SPEED = 1.5  # of a plan clock that is behind; it catches up early, because more outages may follow
+BEHIND_MS = 100.0  # the lag from which the plan clock counts as behind
 
 Step = Callable[[FaultRecord], Awaitable[None]]
 
@@ -50,7 +53,7 @@ class Pace:
         stop: heals it.
         now_ms: the time of the run.
         silent_ms: how long clients have been waiting without any response.
-        look: returns once an active fault has been probed.
+        wait_for_probe: returns once an active fault has been probed.
         timing: the recovery times for which the plan was drawn.
     """
 
@@ -60,14 +63,15 @@ class Pace:
         stop: Step,
         now_ms: Callable[[], float],
         silent_ms: Callable[[], float],
-        look: Step,
+        wait_for_probe: Step,
         timing: Timing | None = None,
     ) -> None:
         self._recovery_ms = timing.recovery_ms if timing is not None else 0.0
-        self._start, self._stop, self._look = start, stop, look
+        self._start, self._stop, self._wait_for_probe = start, stop, wait_for_probe
         self._now_ms = now_ms
         self._silent_ms = silent_ms
-        self._planned_ms = self._end_ms = 0.0  # when the last fault is planned to heal, and when it must
+        self._planned_end_ms = 0.0  # when the last fault is planned to heal
+        self._end_ms = 0.0  # when it must have healed, even if it was delayed
         self._plan_clock_ms = self._ticked_ms = 0.0  # the plan clock, and the run's time at its last update
         self._is_stopped = False  # whether the plan clock is stopped
 
@@ -78,24 +82,24 @@ class Pace:
             records: the planned faults.
             until_ms: delayed faults may run until then, even if the plan ends earlier.
         """
-        self._planned_ms = max((record.event.stop_ms for record in records), default=0)
-        self._end_ms = max(self._planned_ms, until_ms)
+        self._planned_end_ms = max((record.event.stop_ms for record in records), default=0)
+        self._end_ms = max(self._planned_end_ms, until_ms)
         self._plan_clock_ms = self._ticked_ms = self._now_ms()
         tasks = [asyncio.create_task(self._perform_lane(lane)) for lane in lanes(records, self._lane_name)]
         outage_ms = max(min(OUTAGE_MS, OUTAGE_SHARE * self._end_ms), self._recovery_ms)
-        watch = asyncio.create_task(self._watch_outages(outage_ms))
+        outage_watcher = asyncio.create_task(self._watch_outages(outage_ms))
         try:
             await asyncio.gather(*tasks)
         finally:
-            for task in (watch, *tasks):
+            for task in (outage_watcher, *tasks):
                 task.cancel()
-            await asyncio.gather(watch, *tasks, return_exceptions=True)
+            await asyncio.gather(outage_watcher, *tasks, return_exceptions=True)
 
     async def _perform_lane(self, lane: Sequence[FaultRecord]) -> None:
-        planned_ms = healed_ms = 0.0  # when the previous fault was planned to heal, and when it did
+        planned_heal_ms = healed_ms = 0.0  # when the previous fault was planned to heal, and when it did
         for record in lane:
             event = record.event
-            await self._wait_for(record, healed_ms, event.start_ms - planned_ms)
+            await self._wait_for(record, healed_ms, event.start_ms - planned_heal_ms)
             record.is_late = self._now_ms() > max(self._end_ms - HELD_MS_MIN, event.start_ms + HELD_MS_MIN)
             if record.is_late:
                 continue
@@ -105,13 +109,13 @@ class Pace:
                 held_ms = min(event.stop_ms - event.start_ms, self._end_ms - began_ms)
             await self._start(record)
             # A graceful stop waits for its grace period, which does not count as time to inject.
-            took_ms = 0.0 if isinstance(event.fault, Stop) else self._now_ms() - began_ms
+            injection_ms = 0.0 if isinstance(event.fault, Stop) else self._now_ms() - began_ms
             await self._sleep_until(
-                max(began_ms + held_ms, self._now_ms() + max(took_ms, min(held_ms, HELD_MS_MIN)))
+                max(began_ms + held_ms, self._now_ms() + max(injection_ms, min(held_ms, HELD_MS_MIN)))
             )
-            await self._look(record)
+            await self._wait_for_probe(record)
             await self._stop(record)
-            planned_ms, healed_ms = event.stop_ms, self._now_ms()
+            planned_heal_ms, healed_ms = event.stop_ms, self._now_ms()
 
     def _lane_name(self, record: FaultRecord) -> str:
         return record.kind
@@ -123,8 +127,8 @@ class Pace:
 
     def _speed(self, from_ms: float, now_ms: float) -> float:
         """Return the speed that the plan clock needs at its time `from_ms`, to catch up and to finish in time."""
-        catching_up = CATCH_UP if now_ms - from_ms > BEHIND_MS else 1.0
-        return max(catching_up, (self._planned_ms - from_ms) / max(1.0, self._end_ms - now_ms))
+        catching_up = CATCH_UP_SPEED if now_ms - from_ms > BEHIND_MS else 1.0
+        return max(catching_up, (self._planned_end_ms - from_ms) / max(1.0, self._end_ms - now_ms))
 
     def _tick(self) -> None:
         """Advance the plan clock to the present."""
@@ -139,25 +143,25 @@ class Pace:
         while True:
             self._tick()
             wait_ms = at_ms - self._plan_clock_ms
-            if (wait_ms < CLOSE_MS and not self._is_stopped) or self._now_ms() >= self._end_ms:
+            if (wait_ms < TOLERANCE_MS and not self._is_stopped) or self._now_ms() >= self._end_ms:
                 return
             speed = self._speed(self._plan_clock_ms, self._ticked_ms)
-            await asyncio.sleep(POLL_S if self._is_stopped else max(wait_ms / speed, CLOSE_MS) / 1000)
+            await asyncio.sleep(POLL_S if self._is_stopped else max(wait_ms / speed, TOLERANCE_MS) / 1000)
 
     async def _watch_outages(self, outage_ms: float) -> None:
         """Detect outages, and stop the plan clock during them."""
         resume_ms = stopped_ms = 0.0  # when faults may resume; how long the clock has been stopped
         while True:
             self._tick()
-            now_ms, is_out = self._now_ms(), self._silent_ms() > outage_ms
-            if is_out:
+            now_ms, is_outage = self._now_ms(), self._silent_ms() > outage_ms
+            if is_outage:
                 resume_ms = now_ms + min(REST_MS, outage_ms)
             self._is_stopped = now_ms < resume_ms and stopped_ms < max(
-                PATIENCE_MS, PATIENCE * self._recovery_ms
+                PATIENCE_MS, PATIENCE_RECOVERIES * self._recovery_ms
             )
             if self._is_stopped:
                 stopped_ms += POLL_S * 1000
-            elif not is_out:
+            elif not is_outage:
                 stopped_ms = 0.0
             await asyncio.sleep(POLL_S)
 
@@ -167,36 +171,43 @@ class Pace:
 
 
 class ApplicationPace(Pace):
-    """The pace of an application, which is expected to be silent while one of its roles is out.
+    """The pace for an application: a system of roles that depend on each other, such as an API and its database.
 
-    Outages that were planned one after another never overlap. Except for the first of each kind, a fault waits while
-    the application is silent, or has been for most of the run. What no longer fits into the run is left out.
+    An application is expected to stop responding while one of its roles is down, so the plan clock is not used. Outages
+    that were planned one after another never overlap. The first fault of each kind does not wait for a recovery. Later
+    ones wait while the application is not responding, or while it has been down for most of the run so far. Faults that
+    no longer fit into the run are skipped.
     """
 
-    _out_ms = 0.0  # the total time in outages so far
-    _begun: frozenset[str] = frozenset()  # the kinds of fault that were injected at least once
+    _outage_total_ms = 0.0  # the total time in outages so far
+    _injected_kinds: frozenset[str] = frozenset()  # the kinds of fault that were injected at least once
 
     def _lane_name(self, record: FaultRecord) -> str:
+        # All kinds of fault that take a role out of service (`OUTAGES`) share one lane, so they cannot overlap.
         return "" if record.kind.partition(":")[0] in OUTAGES else record.kind
 
     async def _wait_for(self, record: FaultRecord, healed_ms: float, gap_ms: float) -> None:
         await self._sleep_until(min(self._end_ms, max(record.event.start_ms, healed_ms + gap_ms / 2)))
         until_ms = min(
-            self._end_ms, self._now_ms() + max(APPLICATION_PATIENCE_MS, PATIENCE * self._recovery_ms)
+            self._end_ms,
+            self._now_ms() + max(APPLICATION_PATIENCE_MS, PATIENCE_RECOVERIES * self._recovery_ms),
         )
-        while record.kind in self._begun and self._now_ms() < until_ms and self._needs_rest():  # noqa: ASYNC110
+        while record.kind in self._injected_kinds and self._now_ms() < until_ms and self._needs_rest():  # noqa: ASYNC110
             await asyncio.sleep(POLL_S)
-        self._begun |= {record.kind}
+        self._injected_kinds |= {record.kind}
 
     def _needs_rest(self) -> bool:
-        return self._silent_ms() > OUTAGE_MS or self._out_ms > OUT_SHARE_MAX * self._now_ms()
+        return (
+            self._silent_ms() > OUTAGE_MS or self._outage_total_ms > OUTAGE_TOTAL_SHARE_MAX * self._now_ms()
+        )
 
     async def _watch_outages(self, outage_ms: float) -> None:
+        """Add up the time that the application spends in outages."""
         del outage_ms
         counted_ms = 0.0
         while True:
             if (silent_ms := self._silent_ms()) > OUTAGE_MS:
-                self._out_ms += min(silent_ms, self._now_ms() - counted_ms)
+                self._outage_total_ms += min(silent_ms, self._now_ms() - counted_ms)
                 counted_ms = self._now_ms()
             await asyncio.sleep(POLL_S)
 
@@ -205,15 +216,15 @@ def lanes(
     records: Sequence[FaultRecord], name_of: Callable[[FaultRecord], str] = lambda record: record.kind
 ) -> list[list[FaultRecord]]:
     """Group the faults into lanes by `name_of`, in order of time. Faults that overlap get separate lanes."""
-    result: list[list[FaultRecord]] = []
+    all_lanes: list[list[FaultRecord]] = []
     for record in sorted(records, key=lambda item: item.event.start_ms):
-        free = (
+        fitting_lanes = (
             lane
-            for lane in result
+            for lane in all_lanes
             if name_of(lane[-1]) == name_of(record) and lane[-1].event.stop_ms <= record.event.start_ms
         )
-        if (lane := next(free, None)) is not None:
+        if (lane := next(fitting_lanes, None)) is not None:
             lane.append(record)
         else:
-            result.append([record])
-    return result
+            all_lanes.append([record])
+    return all_lanes

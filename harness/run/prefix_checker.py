@@ -26,11 +26,12 @@ INTERVAL_S = 0.5
 PAUSE_FACTOR = 2  # a pause is at least this many times the CPU time of the check before it
 CHECK_S_MAX = 10.0
 NICENESS = 10
-MESSAGE_CHARS = 500  # fits into a pipe, so the process can exit before it is read
+# The message fits into a pipe's buffer, so the process can exit before the parent reads it.
+MESSAGE_CHARS = 500
 
 
 def judges_prefixes(call: CheckerCall) -> bool:
-    """Return whether a violation that this checker finds in a prefix is one of the whole history."""
+    """Return whether this checker can run on a prefix: a violation there is also one of the whole history."""
     return (
         call.name in CHECKERS
         and CHECKERS[call.name].judges_prefixes
@@ -44,11 +45,12 @@ def check_prefix(
     """Return an invalid verdict on the start of a history, or None. Its first `checked` events had no violation."""
     budget = Budget(seconds=CHECK_S_MAX)
     if model is not None:
-        changed = ops
+        ops_to_check = ops
         if isinstance(model, Register):
+            # Registers are independent, so only the keys with new events need another check.
             keys = {str(op.key) for op in ops[checked:]}
-            changed = [op for op in ops if str(op.key) in keys]
-        verdict, _ = judge_run(changed, model, budget=budget, detail="verdict")
+            ops_to_check = [op for op in ops if str(op.key) in keys]
+        verdict, _ = judge_run(ops_to_check, model, budget=budget, detail="verdict")
         if verdict.valid == "invalid":
             return verdict
     verdicts = (judge_run(ops, call, budget=budget, detail="verdict")[0] for call in checkers)
@@ -56,7 +58,7 @@ def check_prefix(
 
 
 class PrefixChecker:
-    """The process for one history file. It also exits when its parent does."""
+    """The parent's handle on the checking process for one history file. That process exits when its parent does."""
 
     def __init__(self, history: Path, model: str, checkers: Sequence[CheckerCall]) -> None:
         self._process: subprocess.Popen[bytes] | None = None
@@ -68,7 +70,9 @@ class PrefixChecker:
                     stdin=subprocess.PIPE,
                     stdout=subprocess.PIPE,
                     stderr=subprocess.DEVNULL,
-                    process_group=0,  # no Ctrl-C; Linux gives a new session a full share of CPU, however nice it is
+                    # Its own process group keeps Ctrl-C from it. A new session would do that too, but Linux
+                    # gives each session a full share of the CPU, whatever its niceness.
+                    process_group=0,
                 )
 
     def poll(self) -> str:
@@ -86,18 +90,18 @@ class PrefixChecker:
             self._process = None
 
 
-def _follow(history: str, model_name: str, calls: str) -> str:
+def _follow(history: str, model_name: str, checkers_json: str) -> str:
     """Return the first violation in the file, or "" when standard input is closed."""
     model = model_by_name(model_name) if model_name else None
-    checkers = msgspec.json.decode(calls, type=list[CheckerCall])
+    checkers = msgspec.json.decode(checkers_json, type=list[CheckerCall])
     decoder = msgspec.json.Decoder(Op)
     ops: list[Op] = []
-    unfinished, pause_s = b"", INTERVAL_S
+    partial_line, pause_s = b"", INTERVAL_S
     with Path(history).open("rb") as file:
         file.readline()  # the header
         while not select.select([sys.stdin], [], [], pause_s)[0]:
             started_s, checked = time.process_time(), len(ops)
-            *lines, unfinished = (unfinished + file.read()).split(b"\n")
+            *lines, partial_line = (partial_line + file.read()).split(b"\n")
             ops += map(decoder.decode, lines)
             if lines and (verdict := check_prefix(ops, model, checkers, checked)) is not None:
                 return verdict.lines()[0].removeprefix("invalid: ")[:MESSAGE_CHARS]

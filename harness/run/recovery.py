@@ -2,6 +2,9 @@
 
 `check_liveness` requires progress from a healed majority while the other nodes stay broken. `FinalPhase` follows once
 all faults are healed: it waits for the nodes, reads the final state, and probes whether writes succeed again.
+
+The *final reads* are the operations in `Plan.final`, from which a checker learns what survived. A *kind* of operation
+is its `f`, such as "read" or "cas". A system *settles* when its delayed effects are over; see `settling`.
 """
 
 from __future__ import annotations
@@ -26,15 +29,16 @@ from splitbrain.harness.run.worker import Worker
 from splitbrain.harness.systems.base import Client, ClientOptions
 from splitbrain.nemesis.node_exits import unexcused
 
-FINAL_ATTEMPTS = 10  # the first attempts in the simulator have no pause; stored runs depend on that
+#: In the simulator, a final read is first tried this often without a pause. Replays of stored runs depend on that.
+FINAL_ATTEMPTS = 10
 FINAL_TIMEOUT_S = 30.0  # for each final read, unless the system has a `ready_timeout_s`
-FINAL_NEVER_S = 3.0  # the same, for a kind of operation that never succeeded during the load
+FINAL_SHORT_TIMEOUT_S = 3.0  # for a kind of operation that never succeeded during the load
 FINAL_PAUSE_S = 0.1  # between attempts; it doubles up to the maximum
 FINAL_PAUSE_MAX_S = 2.0
-STOPPED_FINAL_S = 10.0  # for all final reads of a run that has already failed
+FAILED_RUN_READS_S = 10.0  # for all final reads of a run that has already failed
 
 # Limits for repeating the final reads on one node.
-NODE_READS_MAX = 500  # of more keys, every n-th is read
+NODE_READS_MAX = 500  # if there are more final reads, an evenly spaced sample is repeated
 NODE_READS_S_MAX = 10.0
 NODE_FAILURES_MAX = 3  # in a row; a follower may reject all reads
 
@@ -46,14 +50,17 @@ async def check_liveness(run: RunContext, workers: Sequence[Worker], record: Liv
     """Let each client of the healed majority work until it has enough responses; see `harness.plan.liveness`."""
     liveness = record.plan
     deadline_ns = (run.limit_ns // 1000 + liveness.bound_ms * 1000) * 1000
-    ops: dict[int, list[PlannedOp]] = {}
+    ops_by_worker: dict[int, list[PlannedOp]] = {}
     for op in liveness.ops:
-        ops.setdefault(op.worker, []).append(op)
+        ops_by_worker.setdefault(op.worker, []).append(op)
     results = await asyncio.gather(
-        *(_count_responses(run, workers[index], own, liveness, deadline_ns) for index, own in ops.items())
+        *(
+            _count_responses(run, workers[index], worker_ops, liveness, deadline_ns)
+            for index, worker_ops in ops_by_worker.items()
+        )
     )
-    record.answered = {index: count for index, (count, _) in zip(ops, results, strict=True)}
-    record.silent = {index: kind for index, (_, kind) in zip(ops, results, strict=True) if kind}
+    record.answered = {index: count for index, (count, _) in zip(ops_by_worker, results, strict=True)}
+    record.silent = {index: kind for index, (_, kind) in zip(ops_by_worker, results, strict=True) if kind}
     if not record.stuck:
         record.recovered_ns = max(0, run.cluster.now_ns() - run.limit_ns)
 
@@ -72,7 +79,7 @@ async def _count_responses(
                 return responses, stuck[0] if stuck else ""
             outcome = await worker.perform(op)
             has_response = outcome in ("ok", "mismatch")
-            if liveness.by_kind:
+            if liveness.by_kind:  # every kind of operation must get responses, and a definite failure is one
                 has_response = has_response or (outcome == "fail" and worker.error not in NO_RESPONSE)
                 if has_response:
                     unanswered.pop(op.f, None)
@@ -110,7 +117,7 @@ class FinalPhase:
             record.recovery = await cluster.recover()
         if not self._settling.time_s or await self._settle():
             with waiting(self._announce, "each final read to succeed", self._timeout_s):
-                await self._read(workers)
+                await self._make_final_reads(workers)
         if record.recovery is not None:
             record.recovery.is_healed = is_healed
             await self._probe_writes(record.recovery)
@@ -120,14 +127,20 @@ class FinalPhase:
     async def perform_briefly(self, workers: Sequence[Worker]) -> None:
         """Make only the final reads, for a run that has failed; they distinguish a lost write from a stale read."""
         if self._settling.time_s:
-            return  # they would take delayed effects for lost ones
+            return  # without time to settle, the reads would report delayed writes as lost
         await self._pause()
-        with waiting(self._announce, "the final reads", STOPPED_FINAL_S), contextlib.suppress(TimeoutError):
-            async with asyncio.timeout(STOPPED_FINAL_S):
-                await self._read(workers)
+        with (
+            waiting(self._announce, "the final reads", FAILED_RUN_READS_S),
+            contextlib.suppress(TimeoutError),
+        ):
+            async with asyncio.timeout(FAILED_RUN_READS_S):
+                await self._make_final_reads(workers)
 
     def never_worked(self, f: str) -> bool:
-        """Whether no such operation has succeeded. One that only the final phase makes has had no chance yet."""
+        """Whether no operation of this kind has succeeded so far.
+
+        If the plan reads every node, a kind that occurs only among the final reads is exempt: it has had no chance yet.
+        """
         plan = self._run.plan
         if self._run.recorder.outcomes[f, "ok"]:
             return False
@@ -151,12 +164,13 @@ class FinalPhase:
         return not problem
 
     def _final_ops(self) -> tuple[PlannedOp, ...]:
+        """Return the final reads; if every node is read, only those of keys that the load has really used."""
         plan = self._run.plan
         if not plan.reads_every_node:
             return plan.final
         return final_of_used_keys(plan, (op for op in self._run.recorder.ops if op.type == "invoke"))
 
-    async def _read(self, workers: Sequence[Worker]) -> None:
+    async def _make_final_reads(self, workers: Sequence[Worker]) -> None:
         plan = self._run.plan
         if not plan.final:
             return
@@ -180,7 +194,9 @@ class FinalPhase:
                 if await worker.perform(op) == "ok":
                     return True
         now_ns = self._run.cluster.now_ns
-        timeout_s = min(self._timeout_s, FINAL_NEVER_S) if self.never_worked(op.f) else self._timeout_s
+        timeout_s = (
+            min(self._timeout_s, FINAL_SHORT_TIMEOUT_S) if self.never_worked(op.f) else self._timeout_s
+        )
         deadline_ns, pause_s = now_ns() + timeout_s * 1e9, FINAL_PAUSE_S
         while await worker.perform(op) != "ok":
             if now_ns() > deadline_ns:
@@ -191,7 +207,11 @@ class FinalPhase:
         return True
 
     def _record_failure(self, op: PlannedOp, timeout_s: float, error: str | None) -> None:
-        """Blame the system if the operation once worked and no fault destroyed data; else the run has a problem."""
+        """Record a final read that never succeeded.
+
+        It counts against the system if such reads worked earlier and no fault destroyed data. Otherwise it is a problem
+        of the run, which only keeps the run from being valid.
+        """
         record = self._run.record
         target = f" of key {op.key}" if op.key is not None else f" of {op.value}" if op.value else ""
         failure = f"final {op.f}{target} did not succeed in {timeout_s:g} s (last error: {error})"
@@ -203,13 +223,14 @@ class FinalPhase:
 
     async def _read_every_node(self, workers: Sequence[Worker], reads: list[PlannedOp]) -> None:
         """Repeat the final reads on each node: one that lost its data may have served no read since."""
-        sample = reads[:: -(-len(reads) // NODE_READS_MAX)] if reads else []
+        stride = -(-len(reads) // NODE_READS_MAX)  # rounded up
+        sample = reads[::stride] if reads else []
 
-        async def visit(index: int) -> None:
+        async def read_nodes_of_worker(index: int) -> None:
             for node in self._run.client_nodes[index :: len(workers)]:
                 await self._read_node(workers[index], node, sample)
 
-        await asyncio.gather(*map(visit, range(len(workers))))
+        await asyncio.gather(*map(read_nodes_of_worker, range(len(workers))))
 
     async def _read_node(self, worker: Worker, node: str, reads: list[PlannedOp]) -> None:
         await worker.pin(node)
@@ -221,6 +242,7 @@ class FinalPhase:
                 return
 
     async def _probe_writes(self, recovery: Recovery) -> None:
+        """Check that a write succeeds again, unless the system is excused or already known not to have recovered."""
         run = self._run
         is_excused = not recovery.is_healed or recovery.damaged or unexcused(run.cluster.exits())
         if is_excused or recovery.unready or recovery.read_error is not None:

@@ -1,7 +1,10 @@
 """Maps the targets of a replay's faults to the nodes that have the same roles as in the recorded run.
 
-recorded:  n2 led;  kill n2,  partition n2 n3 | n1
-replayed:  n1 leads; kill n1,  partition n1 n3 | n2
+On real nodes, a replay may elect another leader than the recorded run did. A fault that hit the leader must hit the
+leader again, so the two nodes swap places in the fault's targets:
+
+    recorded:  n2 led;  kill n2,  partition n2 n3 | n1
+    replayed:  n1 leads; kill n1,  partition n1 n3 | n2
 """
 
 from __future__ import annotations
@@ -20,16 +23,19 @@ class Roles:
     """A permutation from recorded nodes to current ones. It changes only when the leaders no longer correspond."""
 
     def __init__(self, nodes: Sequence[str]) -> None:
-        self._current = {node: node for node in nodes}
-        self._victims: dict[str, str] = {}  # their damage lasts, so they do not follow the leader
+        self._current_by_recorded = {node: node for node in nodes}
+        # The same mapping for the targets of destructive faults. It never changes once it is set: destroyed data stays
+        # destroyed, so following the leader would damage more nodes than the recorded run did.
+        self._victims: dict[str, str] = {}
 
     def aim(self, event: FaultEvent, leader: str | None) -> FaultEvent:
         """Return the event with its targets mapped, given the current leader."""
-        current = self._current
+        current = self._current_by_recorded
         if event.leader in current and leader in current:
             counterpart = next(recorded for recorded, node in current.items() if node == leader)
             current[counterpart], current[event.leader] = current[event.leader], leader
-        if isinstance(event.fault, Upgrade) or event.targets:  # it must reach every node once, or only some
+        # An upgrade must reach every node exactly once, and an event with `targets` is restricted to those nodes.
+        if isinstance(event.fault, Upgrade) or event.targets:
             return event
         fault: Any = replace(event.fault, nodes=self._map(event.fault.nodes))
         if is_destructive(fault) or (isinstance(fault, Custom) and fault.aim == "named"):
@@ -42,4 +48,4 @@ class Roles:
         return replace(event, fault=fault)
 
     def _map(self, nodes: Sequence[str]) -> tuple[str, ...]:
-        return tuple(self._current.get(node, node) for node in nodes)
+        return tuple(self._current_by_recorded.get(node, node) for node in nodes)

@@ -8,9 +8,9 @@ The same coroutines run on the simulator's virtual time and on a real event loop
     4. All faults are healed, and the final reads are made (`recovery`).
     5. The cluster is closed, and its observations are added to the `RunRecord`.
 
-On real time, the history and the nodes are polled for violations during the load, which ends `AFTERMATH_S` after the
-first. The final reads are then brief, and the recovery is not judged. A replay is never stopped early: the failure that
-it looks for may follow another.
+On real time, the history and the nodes are polled for violations during the load. The load ends `AFTERMATH_S` after the
+first violation. The final reads are then brief, and the recovery is not judged. A replay is never stopped early,
+because the failure that it should reproduce may come after a different one.
 
 Invariants
     1. The cluster is healed and closed, however the run ends.
@@ -37,9 +37,9 @@ from splitbrain.harness.record import node_events
 from splitbrain.harness.record.facts import EarlyStop, FaultRecord, RunRecord
 from splitbrain.harness.record.node_events import NodeEvent
 from splitbrain.harness.record.recorder import Recorder
-from splitbrain.harness.run.by_generator import GeneratedLoad
-from splitbrain.harness.run.by_test import ConductedLoad, Conductor
+from splitbrain.harness.run.conducted_load import ConductedLoad, Conductor
 from splitbrain.harness.run.context import RunContext
+from splitbrain.harness.run.generated_load import GeneratedLoad
 from splitbrain.harness.run.injector import Injector
 from splitbrain.harness.run.load import LoadSource, PlannedLoad
 from splitbrain.harness.run.progress import Announcer, Progress, waiting
@@ -97,6 +97,7 @@ def run(
     )
     load = load_source(live)
     record = RunRecord(faults=injector.faults, nodes=plan.nodes, is_test_driven=load.is_test)
+    # `adapted` gives a cluster class that was written for an older release the current interface.
     context = RunContext(plan, adapted(cluster), components, recorder, record)
     _Runner(context, injector, load, progress, poll_history).run()
     return record
@@ -129,7 +130,7 @@ class _Runner:
 
     def run(self) -> None:
         cluster, record, injector = self._cluster, self._record, self._injector
-        stops_when_broken = self._plan.config.stop_when_broken
+        stops_when_broken = self._plan.config.stop_when_broken  # end at the first violated invariant
         if stops_when_broken:
             cluster.end_when_violated()
         try:
@@ -142,12 +143,13 @@ class _Runner:
             )
         except CutShort as error:
             record.problems.append(str(error))
+        # A user-defined checker (`is_own`) sees only the history, so the history must say that final reads are missing.
         if self._final_phase.lacks_reads and any(is_own(call.name) for call in self._run.components.checkers):
             self._run.recorder.record("nemesis", "info", NO_FINAL_READS)
         injector.close()
         observed = cluster.observations()
         if record.interrupted and stops_when_broken and observed.violations:
-            record.interrupted, record.stopped = False, True
+            record.interrupted, record.stopped = False, True  # the violation ended the run, not the user
         self._record_observations(observed)
         record.end_ns = cluster.now_ns()
         record.leader_changes = injector.leader_changes
@@ -159,7 +161,7 @@ class _Runner:
         with waiting(self._announce, "the nodes to start and to elect a leader"):
             await cluster.open()
         run.client_nodes = tuple(cluster.client_nodes)
-        if jobs := cluster.finished_jobs():
+        if jobs := cluster.finished_jobs():  # nodes that ran once and exited, such as a schema migration
             self._injector.leave_out(jobs)
         display = asyncio.ensure_future(self._show_progress())
         workers = [Worker(run, index) for index in range(self._plan.config.concurrency)]
@@ -167,7 +169,7 @@ class _Runner:
             await self._load_phase(workers)
             await self._recovery_phase(workers)
             if self._plan.config.with_log:
-                if not self._plan.final:  # otherwise the final phase has paused
+                if not self._plan.final:  # with final reads, the final phase has already made this pause
                     await asyncio.sleep(self._plan.config.recovery_s)
                 self._record.log = await cluster.committed(await cluster.leader())
         finally:
@@ -229,9 +231,10 @@ class _Runner:
         """At the end of the load, choose the majority that must make progress, and break the other nodes for good."""
         run, injector, nodes = self._run, self._injector, self._plan.nodes
         await run.sleep_until(run.limit_ns // 1000)
-        homes = [nodes[index % len(nodes)] for index in range(self._plan.config.concurrency)]
-        self._liveness = among_members(liveness, nodes, injector.nemesis.members, homes)
-        for event in self._liveness.outside:
+        home_nodes = [nodes[index % len(nodes)] for index in range(self._plan.config.concurrency)]
+        # The membership may have changed since the plan was made, and the majority must consist of current members.
+        self._liveness = among_members(liveness, nodes, injector.nemesis.members, home_nodes)
+        for event in self._liveness.outside:  # the faults for the nodes outside the majority
             await run.sleep_until(event.start_ms * 1000)
             fault = FaultRecord(event)
             injector.faults.append(fault)
@@ -242,12 +245,12 @@ class _Runner:
         while not self._violation:
             await asyncio.sleep(PROGRESS_INTERVAL_S)
             self._violation = poll_history() or await self._poll_nodes()
-        goes_on = self._plan.config.keep_going or self._plan.is_replay or not self._load.is_planned
+        continues = self._plan.config.keep_going or self._plan.is_replay or not self._load.is_planned
         if self._announce is not None:
-            sequel = "the run continues" if goes_on else "stopping the run (--keep-going continues it)"
+            consequence = "the run continues" if continues else "stopping the run (--keep-going continues it)"
             now_s = self._cluster.now_ns() / 1e9
-            self._announce(f"violation found at {now_s:.1f} s: {self._violation}; {sequel}")
-        if goes_on:
+            self._announce(f"violation found at {now_s:.1f} s: {self._violation}; {consequence}")
+        if continues:
             return
         await asyncio.sleep(AFTERMATH_S)
         while self._injector.steps_in_flight:  # noqa: ASYNC110 - a kill that is cancelled would look like a crash
@@ -299,7 +302,7 @@ class _Runner:
         record.log_times = observed.log_times
         record.disk_losses = observed.disk_losses
         exits = _exit_events(record.exits)
-        if observed.events is None:
+        if observed.events is None:  # a simulated cluster, whose events the injector has collected
             record.events = node_events.merge(
                 node_events.of_simulation(injector.events), injector.kills, exits
             )
@@ -314,16 +317,22 @@ class _Runner:
 
 
 def _exit_events(exits: list[NodeExit]) -> list[NodeEvent]:
+    """Return an event for each fatal exit of a node."""
     return [
-        NodeEvent(end.at_ns / 1e9, end.node, "exited", {"incarnation": end.incarnation, "excuse": end.excuse})
-        for end in exits
-        if end.is_fatal
+        NodeEvent(
+            node_exit.at_ns / 1e9,
+            node_exit.node,
+            "exited",
+            {"incarnation": node_exit.incarnation, "excuse": node_exit.excuse},
+        )
+        for node_exit in exits
+        if node_exit.is_fatal
     ]
 
 
 def _first_node_failure_ns(record: RunRecord) -> int | None:
-    """Return when a real node first crashed, panicked, led another node's term or was seen to hold other data."""
-    times_s = [end.at_ns / 1e9 for end in record.exits if end.excuse is None]
+    """Return when a real node first crashed, panicked, was a second leader of a term, or had diverging data."""
+    times_s = [node_exit.at_ns / 1e9 for node_exit in record.exits if node_exit.excuse is None]
     times_s += [
         event.at_s for event in record.events if event.event == "panic" and not event.fields.get("is_excused")
     ]

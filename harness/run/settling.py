@@ -1,8 +1,10 @@
-"""Waits until the delayed effects of acknowledged operations are over, so that the final reads are final.
+"""Waits until the delayed effects of acknowledged operations are over, so that the final reads see the final state.
 
-A system has settled when its adapter's `is_settled` says so, or when its state has stopped changing.
-The state is seen through trial runs of the final reads, which are not recorded. A final operation that may change the
-state, such as a drain, is never tried: without `is_settled`, the whole settle time is then waited for.
+An effect is delayed if, for example, a background worker applies it. The *settle time* is the longest such delay.
+A system has *settled* when its adapter's method `is_settled` returns true, or when its state has stopped changing.
+
+The state is observed by *trial reads*: unrecorded runs of the final reads. That is impossible if a final operation may
+change the state, as the drain of a queue does. If there is no `is_settled` either, the whole settle time is slept.
 """
 
 from __future__ import annotations
@@ -20,14 +22,14 @@ from splitbrain.harness.plan.operations import PlannedOp
 from splitbrain.harness.systems.base import Client
 from splitbrain.harness.systems.contract import IS_SETTLED, System, has_operation, operation_of
 
-SETTLE_S = 30.0  # outlasts common retry intervals
+SETTLE_S = 30.0  # the default settle time; longer than common retry intervals
 PROGRESS_FACTOR = 3  # the state may keep changing for so many settle times, or for as long as the load lasted
-STUCK_FACTOR = (
-    3  # a system that still reports pending work counts as settled after so many without any change
-)
+#: If `is_settled` stays false, the system still counts as settled after this many settle times without any change.
+STUCK_FACTOR = 3
 POLL_S = 0.5
-TRIALS = 10  # of the final reads, in one settle time
-ANSWERS_IN_A_ROW = 2  # work that moves between two places may be missed by one count
+TRIALS = 10  # the number of trial reads in one settle time
+#: How often in a row `is_settled` must be true. One call can miss work that is just moving between two queues.
+ANSWERS_IN_A_ROW = 2
 
 
 def declared_settle_s(config: Config, adapter: System | None) -> float | None:
@@ -49,26 +51,26 @@ class Settling:
     def __init__(self, plan: Plan, components: Components) -> None:
         adapter = components.system.adapter
         self._contract = components.contract
-        self._has_hook = adapter is not None and has_operation(adapter, IS_SETTLED)
+        self._has_is_settled = adapter is not None and has_operation(adapter, IS_SETTLED)
         self.is_declared = False
         time_s = declared_settle_s(plan.config, adapter)
         if time_s is None:  # a linearizable system has no delayed effects
             time_s = SETTLE_S if plan.is_application and components.model is None else 0.0
         self.time_s = time_s if plan.final else 0.0
-        self._quiet_factor = STUCK_FACTOR if self._has_hook else 1
+        self._quiet_factor = STUCK_FACTOR if self._has_is_settled else 1
         unit_s = max(self.time_s, 2 * POLL_S)
-        # Workers that were out for most of the run have most of its load still to do.
+        # If the system's background workers were down for most of the run, their backlog takes about as long again.
         self.bound_s = max(PROGRESS_FACTOR * unit_s, plan.config.time_limit_s) + self._quiet_factor * unit_s
-        self._obstacles: dict[str, str] = {}  # the latest from `is_settled`, and from the trial reads
+        self._obstacles: dict[str, str] = {}  # why it has not settled, by source; for the message
 
     async def wait(self, final: Sequence[PlannedOp], connect: Callable[[], Client]) -> str:
         """Return "" once the system has settled, or at the bound a message that says why it has not."""
-        can_try = all(op.is_read or operation_of(self._contract, op.f).reads for op in final)
-        if not can_try and not self._has_hook:
+        is_read_only = all(op.is_read or operation_of(self._contract, op.f).reads for op in final)
+        if not is_read_only and not self._has_is_settled:
             await asyncio.sleep(self.time_s)
             return ""
-        waits = [self._until_declared(connect)] if self._has_hook else []
-        waits += [self._until_unchanged(final, connect)] if can_try else []
+        waits = [self._until_declared(connect)] if self._has_is_settled else []
+        waits += [self._until_unchanged(final, connect)] if is_read_only else []
         tasks = [asyncio.create_task(wait) for wait in waits]
         try:
             done, _ = await asyncio.wait(tasks, timeout=self.bound_s, return_when=asyncio.FIRST_COMPLETED)
@@ -78,17 +80,18 @@ class Settling:
             await asyncio.wait(tasks)
         for task in done:
             task.result()
-        why = "; ".join(self._obstacles.values()) or "the trial reads did not finish"
+        reasons = "; ".join(self._obstacles.values()) or "the trial reads did not finish"
         return (
             ""
             if done
             else (
-                f"the system did not settle within {self.bound_s:g} s after all faults were healed ({why}); "
+                f"the system did not settle within {self.bound_s:g} s after all faults were healed ({reasons}); "
                 "if it only needs more time, raise --settle or lower --rate"
             )
         )
 
     async def _until_declared(self, connect: Callable[[], Client]) -> None:
+        """Return once the adapter's `is_settled` has been true `ANSWERS_IN_A_ROW` times."""
         streak = 0
         while streak < ANSWERS_IN_A_ROW:
             await asyncio.sleep(POLL_S)
@@ -98,21 +101,22 @@ class Settling:
         self.is_declared = True
 
     async def _until_unchanged(self, final: Sequence[PlannedOp], connect: Callable[[], Client]) -> None:
+        """Return once all trial reads succeed, and their results have been the same for long enough."""
         now_s = asyncio.get_running_loop().time
-        known: dict[int, object] = {}
+        previous: dict[int, object] = {}
         first_s = changed_s = now_s()
         while True:
             began_s = now_s()
             results = await _results(final, connect)
-            seen = {
+            latest = {
                 index: _unordered(result)
                 for index, result in enumerate(results)
                 if not isinstance(result, _Failure)
             }
-            if known | seen != known:
-                known, changed_s = known | seen, now_s()
+            if previous | latest != previous:
+                previous, changed_s = previous | latest, now_s()
                 self._obstacles["reads"] = f"its state still changed after {changed_s - first_s:.0f} s"
-            elif len(seen) < len(final):
+            elif len(latest) < len(final):
                 self._obstacles["reads"] = f"a read fails: {results[-1]}"
             elif began_s - changed_s >= self.time_s * self._quiet_factor:
                 return

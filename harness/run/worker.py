@@ -35,8 +35,10 @@ class Worker:
         config = run.plan.config
         self._nodes = (LOAD_BALANCER,) if config.via == "lb" else run.client_nodes
         self._home = self._nodes[index % len(self._nodes)]
-        # With `--via mixed`, a third of the workers stays with its home node, a third starts each operation there, and
-        # a third follows the leader and takes the next node as its home after an indeterminate outcome.
+        # The home node is the one that a client tries first. With `--via mixed`, the workers take turns among:
+        #   own      use only the home node
+        #   nodes    start each operation at the home node, and try others if it rejects the operation
+        #   leader   follow the leader, and take the next node as home after an indeterminate outcome
         routing = ("own", "nodes", "leader")[index % 3] if config.via == "mixed" else config.via
         self._moves_after_info = config.via == "mixed" and routing == "leader"
         self._options = ClientOptions(

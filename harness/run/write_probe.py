@@ -16,22 +16,27 @@ from splitbrain.harness.systems.base import Client
 #: Writes whose success does not depend on the state, unlike a cas or the acquisition of a lock.
 UNCONDITIONAL = ("write", "add", "append", "enqueue", "send", "txn")
 WRITES_MAX = 50
-FAILURES_AT_END = 10  # after so many in a row, an earlier success proves nothing
+# If the history ends with this many unsuccessful writes, an earlier success proves nothing.
+FAILURES_AT_END = 10
 PAUSE_S = 0.1
 
 
 def writes_to_repeat(ops: Sequence[Op], healed_ns: int) -> list[Op]:
-    """Return the last writes of a history; none if they kept succeeding after the last heal, or none ever did."""
+    """Return the invocations of the last writes that the probe can repeat.
+
+    Return none if no probe is needed, because writes kept succeeding after the last heal (at `healed_ns`), or if a
+    probe would prove nothing, because no write ever succeeded.
+    """
     writes = [
-        (ops[called], "info" if ended is None else ops[ended].type)
-        for called, ended in paired_places(History(ops))
-        if _is_write(ops[called])
+        (ops[invocation_index], "info" if completion_index is None else ops[completion_index].type)
+        for invocation_index, completion_index in paired_places(History(ops))
+        if _is_write(ops[invocation_index])
     ]
     succeeded_ns = [op.time_ns for op, outcome in writes if outcome == "ok"]
-    ends_well = any(outcome == "ok" for _, outcome in writes[-FAILURES_AT_END:])
-    if not succeeded_ns or (ends_well and max(succeeded_ns) >= healed_ns):
+    has_recent_success = any(outcome == "ok" for _, outcome in writes[-FAILURES_AT_END:])
+    if not succeeded_ns or (has_recent_success and max(succeeded_ns) >= healed_ns):
         return []
-    # A store may reject an element that it has already.
+    # Of the successful writes, repeat only register writes: a store may reject an element that it already has.
     return [op for op, outcome in writes if outcome != "ok" or op.f == "write"][-WRITES_MAX:]
 
 

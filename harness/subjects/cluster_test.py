@@ -21,7 +21,7 @@ from splitbrain.harness.config.seeds import Streams
 from splitbrain.harness.plan import Plan
 from splitbrain.harness.record import store
 from splitbrain.harness.record.results import find_results
-from splitbrain.harness.run.by_test import Ask
+from splitbrain.harness.run.conducted_load import Ask
 from splitbrain.harness.run.execute import Execution, execute
 from splitbrain.harness.run.progress import Progress, QuietProgress
 from splitbrain.harness.scenario.checks import check_test
@@ -79,7 +79,7 @@ class Running:
 
 
 class _Conductor:
-    """Runs the user's test in place of the workload's clients; satisfies `harness.run.by_test.Conductor`."""
+    """Runs the user's test in place of the workload's clients; satisfies `harness.run.conducted_load.Conductor`."""
 
     def __init__(self, plan: Plan, test: Test) -> None:
         self.error: BaseException | None = None

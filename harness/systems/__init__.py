@@ -1,4 +1,9 @@
-"""Drivers of systems under test: the reference system, known and user-defined databases, and Maelstrom nodes."""
+"""Drivers of systems under test. A *driver* (`base.Driver`) starts a system's nodes and creates its clients.
+
+raft        the reference system: this project's own Raft key-value store
+external    a database that an *adapter* describes: a subclass of `contract.System`, built in (`adapters`) or the user's
+maelstrom   a program that speaks Maelstrom's protocol
+"""
 
 from __future__ import annotations
 

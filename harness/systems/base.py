@@ -1,5 +1,10 @@
 """The interfaces of a system under test: a `Driver`, its `Service` or `SimDriver` for nodes, and its `Client`.
 
+A `Driver` is the harness's view of one system. Its `Service` runs a node as a real process, and its `SimDriver` runs
+one in the simulator, either at *message level* or as the *full stack*: the real program on simulated sockets and
+files. An *adapter* is a subclass of `System` that describes an external database; its clients run in a separate
+*clients' process*. A *contract* translates a workload's operations into requests of one system.
+
 The outcome rule, on which every verdict depends
     ``ok``    the system confirmed the operation
     ``fail``  it certainly did not happen and never will: the system rejected it before doing anything, or reported
@@ -94,7 +99,7 @@ class LoggedClient(Protocol):
     """A client that knows which of its requests need an entry in the system's log.
 
     Attributes:
-        logged: those of its last operation, each as the client's name and the request's number.
+        logged: the logged requests of its last operation, each as the client's name and the request's number.
     """
 
     logged: list[tuple[str, int]]
@@ -107,7 +112,7 @@ CommittedRequests = Mapping[tuple[str, int], tuple[int, int]]
 class LoggedEntry(NamedTuple):
     """A committed entry of a log: its index, its term, and the client and number of its request, if it has one."""
 
-    place: int
+    place: int  # the index; a tuple already has a method of that name
     term: int
     request: tuple[str, int] | None
 
@@ -156,18 +161,20 @@ class Service(OldAttributeNames, ABC):
         refusal: the body of a response that means: rejected before anything was done.
         logs_events: whether `event` understands the nodes' logs. If not, the nodes are polled.
         has_unique_terms: whether two leaders of one term are a violation.
-        may_have_shards: that is only a default, which does not hold if several nodes lead from the start.
-        tells_digests, reports_version: whether a node reports its data, and its version.
+        may_have_shards: whether `has_unique_terms` is only assumed. If several nodes then lead from the start, they are
+            taken for the leaders of different shards, and not for a violation.
+        tells_digests, reports_version: whether a node reports digests of its data, and whether it reports its version.
         membership: the requests that change the membership.
         faults: the faults that the system defines, by name.
         log_patterns: regular expressions for panics and failed assertions.
-        assertions_file: the output of an Antithesis SDK, if the adapter chooses it.
+        assertions_file: the file to which an Antithesis SDK in the node writes, if the adapter sets that path.
         clock_exit_message: what a node logs when it exits because clocks disagree.
         ready_timeout_s, status_timeout_s: the time limits for a new cluster, and for a node to report its status.
         roles: of the nodes, in their order.
         is_application, client_roles, supervised_roles: as in `System`.
-        may_be_database: the adapter has `leads` and sets none of those three. Even if its faults are scheduled as an
-            application's, it keeps the load, the kinds of fault, the client nodes and the readiness of a database.
+        may_be_database: whether the adapter defines `leads`, and sets none of the three attributes above. Such a system
+            may be a database with several roles. Its faults may be scheduled like an application's, but it keeps a
+            database's defaults for the load, the kinds of fault, the client nodes and the readiness check.
         has_leader: whether a node can report that it leads.
         keep: the files of a node's directory that are stored with the run; None leaves the directory as it is.
         remove_if_empty: see `System.remove_if_empty`.
@@ -323,9 +330,9 @@ class Driver(OldAttributeNames, ABC):
         command: the command line of a node that speaks Maelstrom's protocol.
         adapter: the user's description of the system, which can be verified, and whose recovery times are measured.
         random_commands: sends commands that are checked against a model.
-        bugs: the seeded bugs, by name.
+        bugs: the seeded bugs, by name: deliberate defects that `--bug` switches on, to test the harness itself.
         contracts: the workloads that its clients can serve, by name.
-        tunables: its options, each with the values that a search draws.
+        tunables: its options, each with the values from which a randomized search chooses.
         features: the optional settings that it supports: `via` a load balancer, `with_log`, `bug`, `session_ttl_ms`.
         unsupported: the names of `nemesis.abilities` that it lacks, each with the reason.
         inapplicable_faults: the kinds of fault that cannot affect it, each with the reason.

@@ -19,7 +19,8 @@ from pathlib import Path
 
 import msgspec
 
-INSTALLED = {"site-packages", "dist-packages"}
+INSTALL_DIRECTORIES = {"site-packages", "dist-packages"}
+#: Top-level modules that exist wherever the clients run, and so need not be copied or installed.
 PROVIDED = {
     *sys.stdlib_module_names,
     "splitbrain",
@@ -28,6 +29,7 @@ PROVIDED = {
     "__main__",
     "__mp_main__",
 }
+#: Environment variables that describe this machine, and must not be passed on to another.
 MACHINE_VARIABLES = re.compile(r"PATH|HOME|PWD|TMPDIR|HOSTNAME|_|PYTHON.*|LD_.*")
 
 
@@ -48,38 +50,48 @@ class Imports(msgspec.Struct):
 
 
 def find(place: str) -> Imports:
-    """Import the adapter, and examine the modules that this has added."""
-    seen = set(sys.modules)
+    """Import the adapter with the import spec `place`, such as FILE.py:CLASS, and examine the modules that it loads."""
+    known_modules = set(sys.modules)
     importlib.import_module("splitbrain.harness.systems.serving").system_at(place)
-    packages, words = set[str](), set[str]()
-    files, roots = set[Path](), set[Path]()
+    packages, string_constants = set[str](), set[str]()
+    files, import_roots = set[Path](), set[Path]()
 
     if (adapter := Path(place.rpartition(":")[0])).suffix == ".py" and adapter.is_file():
         files.add(adapter.absolute())
-        words |= _examine(adapter, None)
-    while added := sorted(sys.modules.keys() - seen):
-        seen.update(added)
+        string_constants |= _examine(adapter, None)
+    while added := sorted(sys.modules.keys() - known_modules):
+        known_modules.update(added)
         for name in added:
-            module, top = sys.modules.get(name), name.partition(".")[0]
-            if top in PROVIDED or not (file := getattr(module, "__file__", None)):
+            module, top_level = sys.modules.get(name), name.partition(".")[0]
+            if top_level in PROVIDED or not (file := getattr(module, "__file__", None)):
                 continue
-            if INSTALLED & set(Path(file).parts):
-                packages.add(top)
+            if INSTALL_DIRECTORIES & set(Path(file).parts):
+                packages.add(top_level)
             elif Path(file).is_file() and not Path(file).is_relative_to(Path(os.__file__).parent):
                 files.add(Path(file).absolute())
-                words |= _examine(Path(file), getattr(module, "__package__", None))
-                roots.add(Path(file).absolute().parents[name.count(".") + (Path(file).stem == "__init__")])
-    owners = importlib.metadata.packages_distributions() if packages else {}
+                string_constants |= _examine(Path(file), getattr(module, "__package__", None))
+                package_depth = name.count(".") + (Path(file).stem == "__init__")
+                import_roots.add(Path(file).absolute().parents[package_depth])
+    distributions_by_package = importlib.metadata.packages_distributions() if packages else {}
     return Imports(
-        _with_dependencies(owner for package in packages for owner in owners.get(package, ())),
+        _with_dependencies(
+            distribution for package in packages for distribution in distributions_by_package.get(package, ())
+        ),
         sorted(map(str, files)),
-        sorted(map(str, roots)),
-        sorted(word for word in words & os.environ.keys() if not MACHINE_VARIABLES.fullmatch(word)),
+        sorted(map(str, import_roots)),
+        sorted(
+            constant
+            for constant in string_constants & os.environ.keys()
+            if not MACHINE_VARIABLES.fullmatch(constant)
+        ),
     )
 
 
 def _examine(file: Path, package: str | None) -> set[str]:
-    """Import all that a module of this package may import, and return its string constants."""
+    """Import every module that this file imports anywhere, even inside functions, and return its string constants.
+
+    The constants are candidates for names of environment variables. `package` resolves the file's relative imports.
+    """
     nodes = list(ast.walk(ast.parse(file.read_bytes()))) if file.suffix == ".py" else []
     for name in (name for node in nodes for name in _imported_by(node)):
         with contextlib.suppress(Exception, SystemExit):  # it is optional, or not a module

@@ -1,4 +1,10 @@
-"""Locates the files of a system's clients: in the working directory, or else beside the adapter."""
+"""Locates the files of a system's clients: in the working directory, or else beside the adapter's file.
+
+`place` is the argument by which the clients' process (`harness.systems.serving`) finds the adapter. It is the value of
+`--system`, such as FILE.py:CLASS, or a JSON list of that value and the adapter's options.
+
+`os.path` is used instead of `pathlib`, which raises for a command-line argument that is too long to be a file name.
+"""
 
 from __future__ import annotations
 

@@ -26,8 +26,8 @@ from splitbrain.harness.config.credentials.masking import mask
 from splitbrain.harness.systems.contract import Aborted, Node, Refused, System, time_left_s
 
 START_TIMEOUT_S = 30.0
-GRACE_S = 0.5  # after its timeout, for a program to report that itself
-EXIT_TIMEOUT_S = 0.2  # after the end of its input
+GRACE_S = 0.5  # extra time after a request's timeout, in which the program can report the timeout itself
+EXIT_TIMEOUT_S = 0.2  # how long a program may take to exit after its input is closed
 LINE_BYTES_MAX = 32 << 20
 CHUNK_BYTES = 1 << 16
 
@@ -102,6 +102,7 @@ class ClientProcess:
         return line
 
     def _transfer(self, timeout_s: float) -> None:
+        """Wait until a pipe is ready, and then write pending input or read available output."""
         poll = select.poll()
         poll.register(self._output, select.POLLIN)
         if self._unsent:
@@ -167,9 +168,10 @@ class ProgramAdapter(System):
         self._command = command
         self._lock = threading.Lock()
         self._processes: set[ClientProcess] = set()
-        # By address. A program may need longer to start than an operation may take, so these are kept.
+        # Processes that have not connected yet, by node address. A program may need longer to start than an operation
+        # may take, so such a process is kept for the next attempt.
         self._unconnected: dict[str, list[ClientProcess]] = {}
-        self._monitors: dict[str, ClientProcess] = {}
+        self._monitors: dict[str, ClientProcess] = {}  # the process that polls each node's status, by address
 
     def connect(self, node: Node, timeout_s: float) -> ClientProcess:
         """Return a process that has connected to the node."""
@@ -187,6 +189,7 @@ class ProgramAdapter(System):
     def _handshake(
         self, node: Node, timeout_s: float, wait_s: float
     ) -> tuple[ClientProcess, Response | None]:
+        """Start or reuse a process; return it with its response to `connect`, or None after `wait_s` without one."""
         with self._lock:
             waiting = self._unconnected.setdefault(node.address, [])
             process = waiting.pop() if waiting else ClientProcess(self._command)
@@ -222,7 +225,7 @@ class ProgramAdapter(System):
                 process.kill()
 
     def leads(self, node: Node) -> int | bool:
-        """Ask a process that is kept for this purpose."""
+        """Return the term or True if the node is the leader, and otherwise False; a dedicated process asks it."""
         if node.address not in self._monitors:
             self._monitors[node.address] = self.connect(node, self.status_timeout_s)
         process = self._monitors[node.address]

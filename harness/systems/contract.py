@@ -41,7 +41,9 @@ Rules for an adapter
 `files`, `prepare` and `start` are called in splitbrain's own process, and only describe a node. All other methods run
 in a second process in the nodes' network (`harness.systems.serving`). There each client has its own thread, or, if the
 operations are coroutines, all share one event loop. That process has one instance of the class for the whole run, so
-clients see what `form` stores on `self`.
+clients see what the one-time setup method `form` stores on `self`.
+
+The end of this module has `OPERATIONS`, the table that maps each workload's operations to an adapter's methods.
 """
 
 from __future__ import annotations
@@ -90,12 +92,12 @@ class ClientContext:
         self.deadline_s = math.inf
 
 
-#: Set while an operation runs.
+#: The client whose operation is running in this thread or task.
 current_client: ContextVar[ClientContext] = ContextVar("current_client")
 
 
 def _client() -> ClientContext:
-    """Return the client of the current operation. A caller outside a run is one client for each thread."""
+    """Return the client of the current operation. Outside a run, each thread counts as one client."""
     client = current_client.get(None)
     if client is None:
         current_client.set(client := ClientContext())
@@ -274,7 +276,10 @@ class System(OldAttributeNames):
         return self.start(node)
 
     def form(self, node: Node) -> Any:
-        """Join the running nodes into a cluster. Called once with the first node, and retried while it raises."""
+        """Set up a new cluster whose nodes are running: for example, join them or create a table.
+
+        It is called with the first node, before any client connects, and is retried until it returns without raising.
+        """
 
     def leads(self, node: Node) -> int | bool:
         """Return the term or True if the node is the leader, and False otherwise. Raise until the node is ready.
@@ -326,15 +331,17 @@ class Operation(NamedTuple):
     Attributes:
         method: the method's name; it is called with the connection, the key, and further arguments.
         arguments: computes those arguments from the operation's value and the workload's options.
-        told: computes the value to record from the method's result and the operation's value; None keeps the latter.
-        reads: it changes nothing, so an indeterminate outcome counts as a failure.
-        holds: on success, the connection holds a lock or a lease (True), or has released it (False).
-        is_optional: an option of the workload leaves it out, so a system can serve the workload without it.
+        told: computes the value for the completion in the history, from the method's result and the invocation's value.
+            If it returns None, the invocation's value is recorded again.
+        reads: whether the operation changes nothing, so that an indeterminate outcome counts as a failure.
+        holds: True if the connection holds a lock or a lease after a success, False if it has released one, and None
+            if the operation does neither. A client does not switch nodes voluntarily while it holds one.
+        is_optional: whether a workload option can leave the operation out, so that a system need not implement it.
     """
 
     method: str
     arguments: Callable[[Any, Mapping[str, Any]], Sequence[Any]] = lambda value, _settings: (value,)
-    told: Callable[[Any, Any], Any] = lambda _returned, _value: None
+    recorded_value: Callable[[Any, Any], Any] = lambda _returned, _value: None
     reads: bool = False
     holds: bool | None = None
     is_optional: bool = False
@@ -352,8 +359,8 @@ def _elements(returned: Any, _value: Any) -> list[Any]:
     return list(returned or ())
 
 
-def _read(method: str, told: Callable[[Any, Any], Any] = _as_returned) -> Operation:
-    return Operation(method, _no_arguments, told, reads=True)
+def _read(method: str, recorded_value: Callable[[Any, Any], Any] = _as_returned) -> Operation:
+    return Operation(method, _no_arguments, recorded_value, reads=True)
 
 
 IS_SETTLED = "is_settled"  # an operation of every workload, without a key; see `harness.run.settling`
@@ -363,7 +370,7 @@ REGISTER = {
     "cas": Operation("cas", lambda value, _settings: value),
 }
 SETS = {"add": Operation("add"), "read": _read("elements", _elements)}
-TRANSACTIONS = {"txn": Operation("txn", told=_as_returned)}
+TRANSACTIONS = {"txn": Operation("txn", recorded_value=_as_returned)}
 QUEUE = {"enqueue": Operation("enqueue"), "dequeue": Operation("dequeue", _no_arguments, _as_returned)}
 MEMBERS = {"write": Operation("put_member"), "read": _read("members", _elements)}
 
@@ -410,7 +417,7 @@ OPERATIONS: Mapping[str, Mapping[str, Operation]] = {
         "look": _read("holder"),
     },
     "watch": {
-        "write": Operation("write_watched", told=lambda revision, value: [value, revision]),
+        "write": Operation("write_watched", recorded_value=lambda revision, value: [value, revision]),
         "watch": Operation(
             "changes",
             lambda value, options: (value == 0, options["wait_ms"]),
@@ -419,25 +426,27 @@ OPERATIONS: Mapping[str, Mapping[str, Operation]] = {
         ),
     },
     "log": {
-        "send": Operation("send", told=lambda offset, value: [offset, value]),
-        "poll": Operation("poll", told=_as_returned, reads=True),
-        "txn": Operation("log_txn", told=_as_returned, is_optional=True),
-        "assign": Operation("assign", told=_as_returned, reads=True),
+        "send": Operation("send", recorded_value=lambda offset, value: [offset, value]),
+        "poll": Operation("poll", recorded_value=_as_returned, reads=True),
+        "txn": Operation("log_txn", recorded_value=_as_returned, is_optional=True),
+        "assign": Operation("assign", recorded_value=_as_returned, reads=True),
     },
     "causal-reverse": MEMBERS,
     "long-fork": MEMBERS,
     "g2": {"insert": Operation("insert_alone")},
-    "multi-register": {"txn": Operation("group_txn", told=_as_returned)},
+    "multi-register": {"txn": Operation("group_txn", recorded_value=_as_returned)},
 }
 
 
 def operation_of(workload: str, f: str) -> Operation:
-    """Return how to call an operation. One of a user-defined workload calls the method of the same name."""
+    """Return how to call the operation `f`. An operation of a user-defined workload calls the method named `f`."""
     if f == IS_SETTLED:
         return _read(IS_SETTLED, lambda returned, _value: bool(returned))
     known = OPERATIONS.get(workload, {}).get(f)
-    # An unknown operation may leave anything on the connection.
-    return known or Operation(f.replace("-", "_"), told=_as_returned, reads=f.startswith("read"), holds=True)
+    # A user-defined operation may take a lock that belongs to the connection, so assume that it does (`holds`).
+    return known or Operation(
+        f.replace("-", "_"), recorded_value=_as_returned, reads=f.startswith("read"), holds=True
+    )
 
 
 def serves(system: type[System] | System, workload: str) -> bool:

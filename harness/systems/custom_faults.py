@@ -27,14 +27,19 @@ from splitbrain.nemesis.target import CustomStep, CustomTraits
 
 Method = TypeVar("Method", bound=Callable[..., Any])
 
-AIMS = ("one", "leader", "minority", "majority", "all")
+AIMS = ("one", "leader", "minority", "majority", "all")  # the ways to choose a fault's target nodes
 TIMEOUT_S = 10.0
 _NAME = re.compile(r"[A-Za-z][A-Za-z0-9-]*")
 _RESERVED = ("any", "mix", "phases", "none", "custom")
 
 
 class FaultMethod:
-    """A method that `fault` has marked. It can still be called like any other."""
+    """A method that `fault` has marked. It can still be called like any other; `fault` describes the arguments.
+
+    Attributes:
+        steps: the functions for "inject", and for "undo" and "probe" if the adapter has marked those.
+        traits: what the nemesis must know: whether the node stops or is wiped, and which steps exist.
+    """
 
     def __init__(
         self,
@@ -69,6 +74,7 @@ class FaultMethod:
         """Return the method for a step. A subclass overrides an undo or a probe by its name."""
         method = self.steps[step]
         attribute = getattr(system, method.__name__, None) if step != "inject" else None
+        # A step that is named `_`, or like the fault itself, has no name of its own by which to override it.
         is_override = inspect.ismethod(attribute) and method.__name__ not in (
             "_",
             self.steps["inject"].__name__,
@@ -139,14 +145,16 @@ def faults_of(system: object) -> dict[str, FaultMethod]:
     for attribute in dir(type(system)):
         if isinstance(method := getattr(type(system), attribute, None), FaultMethod):
             name = attribute.replace("_", "-")
-            if why := _problem(name, method):
-                raise ConfigError(f"the fault {type(system).__name__}.{attribute} {why}")
+            if problem := _problem(name, method):
+                raise ConfigError(f"the fault {type(system).__name__}.{attribute} {problem}")
             faults[name] = method
     return faults
 
 
 def _problem(name: str, method: FaultMethod) -> str:
-    # An adapter may have taken the name of a later kind, such as `failpoint`. Its own fault then has priority.
+    """Return why a fault cannot be used, as the end of a sentence; "" if it can."""
+    # Built-in kinds from later releases, such as `failpoint`, are not rejected here: an existing adapter may already
+    # use such a name. Its own fault then has priority.
     if name in FAULTS or name in UPGRADES or name in _RESERVED or not _NAME.fullmatch(name):
         return (
             f"cannot be called {name!r}; give it an ASCII name that starts with a letter and is not built in"

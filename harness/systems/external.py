@@ -5,6 +5,11 @@ The harness never talks to its nodes itself. `ExternalClient` forwards each oper
 
 Features that only the reference system has are rejected before a run: the simulator, a load balancer, membership
 changes, an export of the log, and seeded bugs.
+
+Terms
+    place        how the clients' process finds the adapter: the value of `--system`, or a JSON list that adds options
+    order        an `Order`: the commands, files and environment of one node, which `nemesis.linux.programs` runs there
+    application  a system of roles that depend on each other, such as an API and its database
 """
 
 from __future__ import annotations
@@ -43,9 +48,8 @@ from splitbrain.harness.systems.transport import Transport
 from splitbrain.nemesis.abilities import MEMBERSHIP
 from splitbrain.nemesis.linux.programs import ENTRY_POINT, Order
 
-PROGRAMS = (
-    "programs"  # on another machine, the directory beside a node's own to which the programs are copied
-)
+#: On another machine, the programs are copied to this directory, which is beside the node's data directory.
+PROGRAMS = "programs"
 SCRIPT_SUFFIXES = (".py", ".sh", ".js", ".rb", ".jar")
 GRACE_S = 0.05  # beyond an operation's timeout, so that the driver's own error usually arrives first
 #: The parts of an application start, and notice a change, one after another. Docker checks their health every 30 s.
@@ -64,8 +68,8 @@ class ExternalService(Service):
         self.place = place
         self.name = system.name
         self.binaries, self.image = binaries, image
-        steps = () if binaries or image else (_apt(system.packages), system.install)
-        self.install = " && ".join(filter(None, steps))
+        install_steps = () if binaries or image else (_apt_command(system.packages), system.install)
+        self.install = " && ".join(filter(None, install_steps))
         self.client_port, self.user = system.port, system.user
         self.keep, self.remove_if_empty = tuple(system.keep), tuple(system.remove_if_empty)
         self.programs = tuple(_located(Path(program), binaries) for program in system.programs if not image)
@@ -84,7 +88,8 @@ class ExternalService(Service):
         self.has_leader = type(system).leads is not System.leads or bool(
             system.client_command and not self.client_roles
         )
-        # A database may have roles too, such as routers and shards, or a primary and its replicas.
+        # Roles alone do not make an application: a database may have routers and shards, or a primary and replicas.
+        # So a system with a leader and a failover counts as a database, unless its adapter says otherwise.
         self.may_be_database = (
             self.has_leader
             and system.is_application is None
@@ -93,13 +98,13 @@ class ExternalService(Service):
         self.is_application = (
             False if self.may_be_database and system.failover_s != 0 else system.is_application
         )
-        is_slow = not (
-            self.may_be_database or self.is_application is False or _sets(system, "ready_timeout_s")
+        uses_application_timeout = not (
+            self.may_be_database or self.is_application is False or _sets_attribute(system, "ready_timeout_s")
         )
-        self.ready_timeout_s = APPLICATION_READY_S if is_slow else system.ready_timeout_s
+        self.ready_timeout_s = APPLICATION_READY_S if uses_application_timeout else system.ready_timeout_s
         self.bypasses_libc = system.bypasses_libc
         self.has_unique_terms = system.has_unique_terms
-        self.may_have_shards = not _sets(system, "has_unique_terms")
+        self.may_have_shards = not _sets_attribute(system, "has_unique_terms")
         self.reports_version = type(system).server_version is not System.server_version
         self.clock_exit_message = system.clock_exit_message
         self.assertions_file = system.environment.get(SDK_OUTPUT_VARIABLE, "")
@@ -142,27 +147,28 @@ class ExternalService(Service):
         Programs are looked for in `first_path` before anywhere else. A node that `is_wiped` has lost its files once.
         """
         system = self.system
-        # Where programs are on this machine, and where they were brought to on others.
+        # The search path: the programs' directories on this machine, then the one that they are copied to on others.
         path = [directory for directory in (first_path, self.binaries) if directory]
         path += [str(program.parent) for program in self.programs]
         path.append(str(Path(node.data).parent / PROGRAMS))
         try:
             start = system.start_empty if is_wiped else system.start
-            is_default = self.image and type(system).start is System.start
-            commands = [[ENTRY_POINT]] if is_default else _lines(start(node), "start")
+            # Without `start`, a node runs its image's entry point. A command line of only flags is appended to that.
+            uses_entry_point = self.image and type(system).start is System.start
+            commands = [[ENTRY_POINT]] if uses_entry_point else _command_lines(start(node), "start")
             if self.image and commands[0][0].startswith("-"):
                 commands[0].insert(0, ENTRY_POINT)
-            prepare = _lines(system.prepare(node))
+            prepare = _command_lines(system.prepare(node))
             files, environment = dict(system.files(node)), dict(system.environment)
             return Order(
                 node.data, commands, prepare, files, environment, system.user, list(dict.fromkeys(path)),
                 list(system.search_path), system.bypasses_libc, remove_if_empty=list(system.remove_if_empty),
             )  # fmt: skip
         except Exception as error:
-            where = traceback.extract_tb(error.__traceback__)[-1]
+            frame = traceback.extract_tb(error.__traceback__)[-1]
             raise ConfigError(
                 f"the system {self.name} does not say how a node is started: {type(error).__name__}: "
-                f"{mask(str(error))} ({Path(where.filename).name}, line {where.lineno}); see docs/own-system.md"
+                f"{mask(str(error))} ({Path(frame.filename).name}, line {frame.lineno}); see docs/own-system.md"
             ) from error
 
     def serving_argv(self) -> list[str]:
@@ -186,7 +192,7 @@ class ExternalService(Service):
         return term
 
 
-def _sets(system: System, name: str) -> bool:
+def _sets_attribute(system: System, name: str) -> bool:
     """Return whether an adapter sets an attribute, even to its default."""
     return any(name in vars(owner) for owner in (system, *type(system).__mro__) if owner is not System)
 
@@ -208,12 +214,12 @@ def _checked_patterns(system: System) -> tuple[str, ...]:
         )
     for pattern in patterns:
         try:
-            why = "matches every line" if re.search(pattern, "") and re.search(pattern, "x") else ""
+            problem = "matches every line" if re.search(pattern, "") and re.search(pattern, "x") else ""
         except re.error as error:
-            why = f"is not a regular expression ({error})"
-        if why:
+            problem = f"is not a regular expression ({error})"
+        if problem:
             raise ConfigError(
-                f"the log pattern {pattern!r} of the system {system.name} {why}; fix `log_patterns`"
+                f"the log pattern {pattern!r} of the system {system.name} {problem}; fix `log_patterns`"
             )
     return tuple(patterns)
 
@@ -229,19 +235,22 @@ def _is_readable(file: Path) -> bool:
     return os.access(file, os.R_OK) and file.is_file()
 
 
-def _apt(packages: Sequence[str]) -> str:
+def _apt_command(packages: Sequence[str]) -> str:
     if not packages:
         return ""
     return f"apt-get update && apt-get install -y --no-install-recommends {' '.join(packages)}"
 
 
-def _lines(commands: Any, needed: str = "") -> list[list[str]]:
-    """Normalize one command line, or several, to a list of them."""
+def _command_lines(commands: Any, required_by: str = "") -> list[list[str]]:
+    """Normalize one command line, or several, to a list of command lines; raise `ValueError` for an empty one.
+
+    `required_by` names the adapter's method if that must return at least one.
+    """
     given = list(commands)
     if given and isinstance(given[0], str):
         given = [given]
-    if not all(given) or (needed and not given):
-        raise ValueError(f"{needed or 'prepare'} has an empty command line")
+    if not all(given) or (required_by and not given):
+        raise ValueError(f"{required_by or 'prepare'} has an empty command line")
     return [[str(word) for word in command] for command in given]
 
 
@@ -266,7 +275,7 @@ class ExternalDriver(Driver):
         self.service = ExternalService(system, place, binaries, image)
         self.inapplicable_faults = system.inapplicable_faults
         self.workload_defaults = system.workload_defaults
-        if missing(system, "register") == ["cas"]:
+        if missing(system, "register") == ["cas"]:  # the workload can run with only reads and writes
             self.contracts = {"register": OPERATIONS["register"], **self.contracts}
             options = {"cas": False, **system.workload_defaults.get("register", {})}
             self.workload_defaults = {**system.workload_defaults, "register": options}
@@ -274,6 +283,7 @@ class ExternalDriver(Driver):
 
     def with_options(self, options: Mapping[str, Any]) -> ExternalDriver:
         """Return a driver whose adapter has these options, also in the clients' process."""
+        # `known()` returns the values that are registered as secrets.
         secret_names = [name for name, value in options.items() if str(value) in known()]
         place = json.dumps([self.service.place, dict(options), *secret_names])
         return ExternalDriver(with_options(self.system, options), place)
@@ -340,6 +350,7 @@ class ExternalDriver(Driver):
         )
 
     def _orders(self, nodes: Sequence[str]) -> list[Order]:
+        """Return the nodes' orders for inspection only, with made-up addresses and directories."""
         addresses = {node: f"10.0.0.{number}" for number, node in enumerate(nodes, start=1)}
         return [self.service.order(Node(node, addresses[node], "/nowhere", addresses)) for node in nodes]
 
@@ -350,11 +361,11 @@ class ExternalClient:
     def __init__(
         self, transport: Transport, nodes: tuple[str, ...], home: str, client_id: str, options: ClientOptions
     ) -> None:
-        at = nodes.index(home)
+        home_index = nodes.index(home)
         self._transport = transport
         self._options = options
         self._id = client_id
-        self._nodes = (home,) if options.keeps_home else (*nodes[at:], *nodes[:at])
+        self._nodes = (home,) if options.keeps_home else (*nodes[home_index:], *nodes[:home_index])
         self._is_open = False
 
     async def invoke(self, f: str, key: Any, value: Any) -> Outcome:
@@ -363,9 +374,17 @@ class ExternalClient:
         if not self._is_open:
             self._is_open = True
             options = self._options
-            returns = not options.follows_leader
-            opened = "open", self._id, self._nodes, timeout_s, options.workload, options.settings, returns
-            await self._transport.request(self._nodes[0], opened, timeout_s)
+            returns_home = not options.follows_leader
+            open_request = (
+                "open",
+                self._id,
+                self._nodes,
+                timeout_s,
+                options.workload,
+                options.settings,
+                returns_home,
+            )
+            await self._transport.request(self._nodes[0], open_request, timeout_s)
         try:
             async with asyncio.timeout(timeout_s + GRACE_S):
                 response = await self._transport.request(

@@ -54,7 +54,7 @@ class MaelstromClient:
         self.node = home
         self.nodes = nodes
         self.settings = options.settings
-        self.memory: dict[str, Any] = {}
+        self.memory: dict[str, Any] = {}  # the workload's state between this client's operations
         self._name = client_id
         self._transport = transport
         self._timeout_s = options.op_timeout_ms / 1000
@@ -63,22 +63,28 @@ class MaelstromClient:
         self._workload = workload
 
     async def rpc(self, body: Body) -> Body:
-        """Send a request and return the response; raise `RpcError`, `TimeoutError` or `MistakeError`."""
-        answer: Body = await self._transport.request(self.node, (self._name, body), self._timeout_s)
-        wanted = f"{body['type']}_ok"
-        if answer["type"] == "error":
-            code = answer.get("code")
+        """Send a request and return the response.
+
+        Raises:
+            RpcError: the node responded with an error.
+            TimeoutError: the node did not respond.
+            MistakeError: the response breaks the protocol.
+        """
+        response: Body = await self._transport.request(self.node, (self._name, body), self._timeout_s)
+        expected_type = f"{body['type']}_ok"
+        if response["type"] == "error":
+            code = response.get("code")
             if type(code) is not int:
                 raise MistakeError(
-                    f'answered {format_body(answer)}; the protocol requires a whole number as the "code" of an error'
+                    f'answered {format_body(response)}; the protocol requires a whole number as the "code" of an error'
                 )
-            raise RpcError(code, str(answer.get("text", "")))
-        if answer["type"] != wanted:
+            raise RpcError(code, str(response.get("text", "")))
+        if response["type"] != expected_type:
             raise MistakeError(
-                f'answered the request {format_body(body)} with the type "{answer["type"]}"; the protocol requires '
-                f'"{wanted}"'
+                f'answered the request {format_body(body)} with the type "{response["type"]}"; the protocol requires '
+                f'"{expected_type}"'
             )
-        return answer
+        return response
 
     async def invoke(self, f: str, key: Any, value: Any) -> Outcome:
         """Perform an operation and classify its outcome."""
@@ -93,6 +99,7 @@ class MaelstromClient:
         except TimeoutError:
             return Outcome("fail" if is_read else "info", error="timeout", node=self.node)
         except MistakeError as error:
+            # The node broke the protocol, which ends the whole run.
             self._transport.give_up(CutShort(f"{self.node} {error}"))
             return Outcome("info", error="malformed-answer", node=self.node)
         return Outcome("ok", result, node=self.node)

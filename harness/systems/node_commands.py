@@ -1,4 +1,8 @@
-"""Passes the commands of `Node.run` from the clients' process to the harness, which alone can reach into a node."""
+"""Passes the commands of `Node.run` from the clients' process to the harness, which alone can reach into a node.
+
+An adapter calls `Node.run` to run a program on a node. The adapter lives in a separate process, the *clients' process*
+(`harness.systems.serving`), so the command travels to the harness over that process's standard output.
+"""
 
 from __future__ import annotations
 
@@ -9,7 +13,7 @@ from typing import Any, ClassVar, NamedTuple
 
 TIMEOUT_S_MAX = 600.0
 OUTPUT_BYTES_MAX = 1 << 20
-ANSWER_S = 30.0  # beyond the command's own timeout
+RESPONSE_GRACE_S = 30.0  # how long to wait for the harness's response, beyond the command's own timeout
 
 
 class CommandFailed(RuntimeError):
@@ -33,7 +37,10 @@ class CommandResult(NamedTuple):
 
 
 class CommandChannel:
-    """The clients' end. `send` writes a request, and the thread that reads answers calls `complete`."""
+    """The end of the channel in the clients' process; `current` is that process's only instance.
+
+    `send` writes a request to the harness. The thread that reads from the harness calls `complete` with the result.
+    """
 
     current: ClassVar[CommandChannel | None] = None
 
@@ -50,7 +57,7 @@ class CommandChannel:
         future = self._waiting[number] = Future()
         try:
             self._send([number, node, argv, timeout_s])
-            result = future.result(timeout_s + ANSWER_S)
+            result = future.result(timeout_s + RESPONSE_GRACE_S)
         finally:
             del self._waiting[number]
         if result.failure:

@@ -15,7 +15,8 @@ from splitbrain.harness.systems.contract import System
 
 def options_of(system: System) -> dict[str, Any]:
     """Return the public strings, numbers and booleans of an adapter, without those that every `System` has."""
-    common = set(dir(System)) - {"settle_s"}  # older adapters may have an option of this name
+    # `settle_s` stays an option, because adapters may have defined one of this name before `System` had it.
+    common = set(dir(System)) - {"settle_s"}
     names = [name for name in dir(type(system)) if not name.startswith("_") and name not in common]
     return {name: getattr(system, name) for name in names if type(getattr(type(system), name)) in TYPE_NAMES}
 
@@ -42,11 +43,11 @@ def with_options(system: System, options: Mapping[str, Any]) -> System:
         return system
     changed = copy.copy(system)
     for name, value in options.items():
-        kind = type(getattr(type(system), name))
-        is_convertible = (kind, type(value)) in ((float, int), (str, int), (str, float))
-        if type(value) is not kind and not is_convertible:
+        option_type = type(getattr(type(system), name))
+        is_convertible = (option_type, type(value)) in ((float, int), (str, int), (str, float))
+        if type(value) is not option_type and not is_convertible:
             raise ValueError(
-                f"{name} is {json.dumps(mask_value(name, value), default=str)}; give {TYPE_NAMES[kind]}"
+                f"{name} is {json.dumps(mask_value(name, value), default=str)}; give {TYPE_NAMES[option_type]}"
             )
-        setattr(changed, name, kind(value))
+        setattr(changed, name, option_type(value))
     return changed

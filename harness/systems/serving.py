@@ -1,13 +1,16 @@
 """The process in which an adapter's clients run: `python -m splitbrain.harness.systems.serving SYSTEM [KEYS]`.
 
-It runs in the nodes' network, so that any driver reaches them, and holds the only instance of the user's `System`.
-SYSTEM is the system's name, or a JSON list of that name and its options. KEYS is a prefix for every key, which hides
-what earlier runs have left in the database. `harness.clusters.real.clients` is the other side.
+An *adapter* is a subclass of `System` that describes a database; a *driver* here is that database's client library.
+This process runs in the nodes' network, so that any driver reaches them, and performs all of the adapter's requests.
+SYSTEM is the system's name, or a JSON list of that name, its options, and the names of the secret options. KEYS is a
+prefix for every key, which hides what earlier runs have left in the database. The harness's end of the protocol is
+`harness.clusters.real.clients`.
 
 Protocol: one line of JSON for each request on standard input, `[number, kind, ...]`, and one for each response on
 standard output, `[number, response]`, in any order.
 
-    look NODE                        {"term": 3} or {"term": null}, or {"error": message} while it is not ready
+    look NODE                        poll the node's status: {"term": 3 or true} for a leader, {"term": null} for a
+                                     follower, or {"error": message} while it is not ready
     digests NODE                     {"digests": {position: digest or {name: digest}}}, or {"error": message}
     version NODE                     {"version": text}, or {"error": message}
     fault NAME STEP NODE ARGUMENTS   {"result": true or false}, or {"error": message}; see `custom_faults`
@@ -86,6 +89,8 @@ READ_BYTES = 65_536
 HANGING_MAX = 300  # closed clients whose last operation is still blocked
 ERROR_CHARS = 120
 LOGGED_MAX = 200  # distinct errors that are logged with their traceback
+REMOTE_ADDRESS_COLUMN, STATE_COLUMN, INODE_COLUMN = 2, 3, 9  # in /proc/net/tcp
+ESTABLISHED = "01"  # a value in the state column
 MEMORY_ADDRESS = re.compile(r" at 0x[0-9a-f]+")  # in the default `repr` of an object
 
 
@@ -132,9 +137,9 @@ async def call(threads: ThreadPoolExecutor, function: Callable[..., Any], *argum
 
 
 def run_blocking(work: Coroutine[Any, Any, None], loop: asyncio.AbstractEventLoop) -> None:
-    """Run a coroutine that waits only in `call` on this thread.
+    """Run a coroutine to its end on this thread, without an event loop. It may await only `call`, which then blocks.
 
-    That saves an operation two passes through the event loop, which would be half of its system calls.
+    This saves each operation two passes through the event loop, which would be half of its system calls.
     """
     _thread.loop = loop
     try:
@@ -148,10 +153,11 @@ def run_blocking(work: Coroutine[Any, Any, None], loop: asyncio.AbstractEventLoo
 
 
 class Client:
-    """Performs operations on its own node; see the table in `contract`.
+    """Performs operations through the adapter, and classifies their outcomes by the table in `contract`.
 
-    When that node rejects an operation the client moves to the next one, and returns after `RETURN_S`, so that a node
-    that was down is tested again. It stays while its connection holds a lock or a lease.
+    The first of `nodes` is the client's home. When a node rejects an operation, the client moves to the next one. If
+    `returns` is true, it goes back home after `RETURN_S`, so that a node that was down is tested again. It does not go
+    back while its connection holds a lock or a lease. `keys` is the prefix for all keys.
     """
 
     def __init__(
@@ -227,30 +233,31 @@ class Client:
         method = getattr(self._system, operation.method)
         try:
             arguments = operation.arguments(self._with_prefixed_keys(key, value), self._settings)
-            own_key = f"{self._key_prefix}{'' if key is None else key}" if self._key_prefix else key
-            if not _takes(method, self._connection, own_key, *arguments):
+            prefixed_key = f"{self._key_prefix}{'' if key is None else key}" if self._key_prefix else key
+            if not _accepts_arguments(method, self._connection, prefixed_key, *arguments):
                 arguments = ()
-            keys = (
+            # The method `is_settled` of a Python adapter takes no key.
+            key_arguments = (
                 ()
                 if operation.method == IS_SETTLED and not isinstance(self._system, ProgramAdapter)
-                else (own_key,)
+                else (prefixed_key,)
             )
-            returned = await call(self.threads, method, self._connection, *keys, *arguments)
+            returned = await call(self.threads, method, self._connection, *key_arguments, *arguments)
         except Mismatch:
             return {"type": "fail", "error": "mismatch"}
         except Exception as error:  # noqa: BLE001 - classified by the table in `contract`
-            short = errors.short(error)
+            summary = errors.short(error)
             if isinstance(error, (Aborted, *self._system.aborts)):
-                return {"type": "fail", "error": short}
+                return {"type": "fail", "error": summary}
             if self._system.is_refusal(error):
-                return {"type": "refused", "error": short}
+                return {"type": "refused", "error": summary}
             await self.close()
-            return {"type": "fail" if operation.reads else "info", "error": short}
+            return {"type": "fail" if operation.reads else "info", "error": summary}
         if returned is False and not operation.reads:
             return {"type": "fail", "error": "mismatch"}
         if operation.holds is not None:
             (self._held.add if operation.holds else self._held.discard)(str(key))
-        recorded = operation.told(returned, value)
+        recorded = operation.recorded_value(returned, value)
         if self._key_prefix and key is None and _is_txn(recorded):  # restore the keys without their prefix
             recorded = [[f, step[1], result] for step, (f, _, result) in zip(value, recorded, strict=True)]
         return {"type": "ok", "value": recorded}
@@ -278,7 +285,7 @@ class Client:
                 del error
 
 
-def _takes(method: Callable[..., Any], connection: Any, key: Any, *arguments: Any) -> bool:
+def _accepts_arguments(method: Callable[..., Any], connection: Any, key: Any, *arguments: Any) -> bool:
     """Whether to pass the arguments. A user-defined operation without a value need not have a parameter for it."""
     if arguments != (None,):
         return True
@@ -298,7 +305,10 @@ def _is_txn(value: Any) -> bool:
 
 
 class Server:
-    """Dispatches the requests of the protocol to the adapter and its clients, and writes the responses."""
+    """Dispatches the requests of the protocol to the adapter and its clients, and writes the responses to `answers`.
+
+    `keys` is the prefix for all keys. `program` replaces the adapter's client methods if it has a `client_command`.
+    """
 
     def __init__(
         self, system: System, answers: TextIO, keys: str = "", program: ProgramAdapter | None = None
@@ -316,11 +326,12 @@ class Server:
         self._clients: dict[str, Client] = {}
         self._poll_threads = ThreadPoolExecutor(32)
         self._fault_threads = ThreadPoolExecutor(32)
-        self._faulting: set[tuple[str, str]] = set()  # the faults and nodes with a call in flight
+        # The faults and nodes with a call in flight.
+        self._fault_calls_in_flight: set[tuple[str, str]] = set()
         self._forming = asyncio.Lock()
-        self._is_formed = False
+        self._is_formed = False  # whether the adapter's one-time setup, `System.form`, has succeeded
         self._tasks: set[asyncio.Task[None]] = set()
-        self._closing = 0
+        self._closing_count = 0  # the number of closed clients whose last operation has not returned
         self._wiretap = Wiretap()
         self._statuses: dict[str, dict[str, Any]] = {}  # the last status of each node
 
@@ -334,9 +345,10 @@ class Server:
                     sys.stderr.write(mask(traceback.format_exc()))
 
     def _dispatch(self, line: str | bytes) -> None:
-        number, kind, *rest = json.loads(line)
+        """Start to handle one request. Most kinds are handled by the method of the same name, such as `_look`."""
+        number, kind, *fields = json.loads(line)
         if kind == "open":
-            name, nodes, timeout_s, workload, settings, *returns = rest
+            name, nodes, timeout_s, workload, settings, *returns = fields
             client_nodes = [Node(*node) for node in nodes]
             self._clients[name] = Client(
                 self._program or self._system,
@@ -345,29 +357,30 @@ class Server:
                 workload,
                 settings,
                 self._key_prefix,
-                returns=all(returns),
+                returns=all(returns),  # True if the optional field is missing
             )
             return
         if kind == "ran":
-            self._commands.complete(*rest)
+            self._commands.complete(*fields)
         elif kind == "close":
-            client = self._clients.pop(rest[0])
+            name = fields[0]
+            client = self._clients.pop(name)
             client.is_closed = True
-            self._begin(self._close(client))
+            self._run_on_loop(self._close(client))
         elif kind in ("tap", "arm", "stall", "untap", "seen", "fault"):
-            self._begin(self._answer(number, getattr(self, f"_{kind}")(*rest)))
+            self._run_on_loop(self._answer(number, getattr(self, f"_{kind}")(*fields)))
         elif kind in ("look", "digests", "version"):
-            self._begin(self._answer(number, getattr(self, f"_{kind}")(Node(*rest[0]))))
-        else:
-            name, *operation = rest
+            self._run_on_loop(self._answer(number, getattr(self, f"_{kind}")(Node(*fields[0]))))
+        else:  # "do"
+            name, *operation = fields
             client = self._clients[name]
             work = self._answer(number, self._do(client, *operation))
             if client.is_async:
-                self._begin(work)
+                self._run_on_loop(work)
             else:
                 client.threads.submit(contextvars.Context().run, run_blocking, work, self._loop)
 
-    def _begin(self, work: Any) -> None:
+    def _run_on_loop(self, work: Any) -> None:
         self._loop.call_soon_threadsafe(self._create_task, work)
 
     def _create_task(self, work: Any) -> None:
@@ -390,16 +403,16 @@ class Server:
 
     async def _do(self, client: Client, f: str, key: Any, value: Any) -> Any:
         async with client.turn:
-            with (
-                self._receiving
-            ):  # on a busy machine, an operation and the client's `close` are read together
+            # On a busy machine, an operation and the client's `close` may be read in one batch. Taking the lock waits
+            # until the whole batch is dispatched, so an operation that the harness has given up on does not start.
+            with self._receiving:
                 if client.is_closed:
                     return {"type": "info", "error": "not begun in time"}
             return await client.do(f, key, value, self._errors)
 
     async def _close(self, client: Client) -> None:
-        self._closing += 1
-        if self._closing > HANGING_MAX:
+        self._closing_count += 1
+        if self._closing_count > HANGING_MAX:
             _exit_with(
                 f"{HANGING_MAX} operations are still blocked long after their timeout; give your driver the "
                 "`timeout_s` of `connect`"
@@ -410,10 +423,11 @@ class Server:
         else:
             await call(client.threads, run_blocking, client.close(), self._loop)
         client.threads.shutdown(wait=False)
-        self._closing -= 1
+        self._closing_count -= 1
 
     async def _look(self, node: Node) -> dict[str, Any]:
-        if not self._wiretap.is_open:  # the proxy would take a poll's response for a client's
+        # While the proxy is open, return the last status: the proxy could drop a poll's response instead of a client's.
+        if not self._wiretap.is_open:
             self._statuses[node.name] = await self._poll_status(node)
         return self._statuses.get(node.name, {"error": "not asked yet"})
 
@@ -422,7 +436,7 @@ class Server:
             async with self._forming:
                 await self._check_program(node)
                 if not self._is_formed:
-                    await call(self._poll_threads, self._system.form, first_of(node))
+                    await call(self._poll_threads, self._system.form, first_node_of(node))
                     self._is_formed = True
             leads = await call(self._poll_threads, self._leads, node)
         except Exception as error:  # noqa: BLE001 - it is not ready
@@ -457,17 +471,20 @@ class Server:
     async def _fault(
         self, name: str, step: CustomStep, node: list[Any], arguments: dict[str, Any]
     ) -> dict[str, Any]:
-        """Call one step at a time: an injection that has timed out must not take effect after its undo."""
-        if (name, node[0]) in self._faulting:
+        """Call one step of a user-defined fault: its injection, its probe or its undo.
+
+        Steps of one fault on one node never overlap: an injection that timed out must not take effect after its undo.
+        """
+        if (name, node[0]) in self._fault_calls_in_flight:
             return {"error": "TimeoutError: an earlier call has not returned"}
-        self._faulting.add((name, node[0]))
+        self._fault_calls_in_flight.add((name, node[0]))
         try:
             method = functools.partial(faults_of(self._system)[name].bound(self._system, step), **arguments)
             return {"result": bool(await call(self._fault_threads, method, Node(*node)))}
         except (Exception, SystemExit) as error:  # noqa: BLE001 - the nemesis decides what that means
             return {"error": self._errors.short(error)}
         finally:
-            self._faulting.discard((name, node[0]))
+            self._fault_calls_in_flight.discard((name, node[0]))
 
     # -- for `splitbrain verify` ----------------------------------------------------------------------------------
 
@@ -491,7 +508,7 @@ class Server:
         return {
             "passed": self._wiretap.passed,
             "cut": self._wiretap.cut,
-            "hanging": self._closing,
+            "hanging": self._closing_count,
             "connections": {name: client.identity for name, client in self._clients.copy().items()},
             "sockets": 0 if self._program else sockets_to(self._system.port),
         }
@@ -510,7 +527,7 @@ def _by_position(states: Any) -> dict[str, Digest]:
         raise TypeError(
             f"digests returned {states!r:.40}, not a mapping from log position to state, such as {{7: state}}"
         )
-    return {_position(at): digest_of(state) for at, state in states.items()}
+    return {_position(position): digest_of(state) for position, state in states.items()}
 
 
 def _position(at: Any) -> str:
@@ -567,21 +584,23 @@ def _canonical(value: Any) -> Any:
     return {"repr": text}
 
 
-def _ordered(plain: Iterable[Any]) -> list[Any]:
-    return sorted(plain, key=json.dumps)
+def _ordered(values: Iterable[Any]) -> list[Any]:
+    return sorted(values, key=json.dumps)
 
 
 def sockets_to(port: int) -> int:
     """Return the number of this process's established TCP connections to that port on any host."""
-    ours = set()
+    own_inodes = set()
     for name in Path("/proc/self/fd").iterdir():
         with contextlib.suppress(OSError):
-            ours.add(str(name.readlink()).removeprefix("socket:[").removesuffix("]"))
+            own_inodes.add(str(name.readlink()).removeprefix("socket:[").removesuffix("]"))
     lines = [line.split() for kind in ("tcp", "tcp6") for line in _lines_of(Path("/proc/self/net") / kind)]
     return sum(
         1
         for fields in lines
-        if fields[2].endswith(f":{port:04X}") and fields[3] == "01" and fields[9] in ours
+        if fields[REMOTE_ADDRESS_COLUMN].endswith(f":{port:04X}")
+        and fields[STATE_COLUMN] == ESTABLISHED
+        and fields[INODE_COLUMN] in own_inodes
     )
 
 
@@ -592,7 +611,7 @@ def _lines_of(table: Path) -> list[str]:
         return []
 
 
-def first_of(node: Node) -> Node:
+def first_node_of(node: Node) -> Node:
     """Return the first node of this node's cluster."""
     name, address = next(iter(node.nodes.items()))
     return node._replace(name=name, address=address)

@@ -26,9 +26,12 @@ def tuned(system: Driver, options: Mapping[str, Any]) -> Driver:
         raise ConfigError(f"the system {system.name} has no options; remove --system-option")
     unknown = next((name for name in options if name not in system.tunables), None)
     if unknown is not None:
-        close = difflib.get_close_matches(unknown, system.tunables, n=1)
-        known = f"did you mean {close[0]!r}?" if close else f"it has {', '.join(system.tunables)}"
-        raise ConfigError(f"the system {system.name} has no option {unknown!r}; {known}")
+        similar_names = difflib.get_close_matches(unknown, system.tunables, n=1)
+        hint = (
+            f"did you mean {similar_names[0]!r}?" if similar_names else f"it has {', '.join(system.tunables)}"
+        )
+        raise ConfigError(f"the system {system.name} has no option {unknown!r}; {hint}")
+    # A value may be a reference to a secret, which `resolve` replaces by the secret itself.
     resolved = {name: resolve(name, value, system.tunables[name][0]) for name, value in options.items()}
     try:
         return system.with_options(resolved)

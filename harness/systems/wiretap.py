@@ -16,8 +16,8 @@ import socket
 from typing import Any
 
 ADDRESS = "127.7.7.7"
-PART_BYTES = 1 << 16
-Ends = tuple[asyncio.StreamWriter, asyncio.StreamWriter]  # of the driver and of the node
+CHUNK_BYTES = 1 << 16
+Ends = tuple[asyncio.StreamWriter, asyncio.StreamWriter]  # one proxied connection: to the driver, to the node
 
 
 class _Direct(socket.socket):
@@ -39,9 +39,8 @@ class Wiretap:
         self.passed = 0
         self.cut = 0
         self._armed = self._stalls = False
-        self._requested: set[Ends] = (
-            set()
-        )  # the connections that have had a request since the proxy was armed
+        # The connections that have had a request since the proxy was armed.
+        self._requested: set[Ends] = set()
         self._server: asyncio.Server | None = None
 
     async def open(self, address: str, port: int) -> None:
@@ -81,10 +80,10 @@ class Wiretap:
         self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter, address: str, port: int
     ) -> None:
         try:
-            end = _Direct(socket.AF_INET)
-            end.setblocking(False)
-            await asyncio.get_running_loop().sock_connect(end, (address, port))
-            node_reader, node_writer = await asyncio.open_connection(sock=end)
+            node_socket = _Direct(socket.AF_INET)
+            node_socket.setblocking(False)
+            await asyncio.get_running_loop().sock_connect(node_socket, (address, port))
+            node_reader, node_writer = await asyncio.open_connection(sock=node_socket)
         except OSError:
             writer.transport.abort()
             return
@@ -102,9 +101,10 @@ class Wiretap:
         *,
         is_response: bool,
     ) -> None:
+        """Copy one direction of a connection, drop a response if armed, and abort both ends when the copying stops."""
         is_stalled = False
         with contextlib.suppress(OSError):
-            while part := await reader.read(PART_BYTES):
+            while chunk := await reader.read(CHUNK_BYTES):
                 if is_response and self._armed and ends in self._requested:
                     self._armed = False
                     self.cut += 1
@@ -113,12 +113,12 @@ class Wiretap:
                         is_stalled = True
                         continue
                     break
-                if is_stalled and ends not in self._requested:  # the rest of that answer
+                if is_stalled and ends not in self._requested:  # drop the rest of the response too
                     continue
                 if not is_response:
-                    self.passed += len(part)
+                    self.passed += len(chunk)
                     self._requested.add(ends)
-                writer.write(part)
+                writer.write(chunk)
                 await writer.drain()
         for end in ends:
             end.transport.abort()

@@ -8,7 +8,7 @@ real run, a slower worker performs its operations late, and only as many as fit 
 Logic that depends on responses within one operation, such as a dequeue that reads before it removes, belongs in the
 contract (`harness.systems.base.Driver.contracts`). Dependencies between operations cannot be planned: a workload with
 `live` set drives the runner with its generator, and its operations become a plan afterwards
-(`harness.run.by_generator`).
+(`harness.run.generated_load`).
 """
 
 from __future__ import annotations

@@ -132,7 +132,7 @@ def silent_postgresql(listener):
 listener = socket.create_server(("127.0.0.1", 0))
 background(silent_postgresql, listener)
 with pytest.raises(psycopg.OperationalError, match="time"):
-    sql.Sql().read(sql.opened("127.0.0.1", listener.getsockname()[1], 0.5), "k")
+    sql.Sql().read(sql.open_connection("127.0.0.1", listener.getsockname()[1], 0.5), "k")
 
 server = fakeredis.TcpFakeServer(("127.0.0.1", 0))
 server.daemon_threads = True

@@ -136,13 +136,13 @@ def test_what_cannot_be_tested_is_refused_before_anything_starts(tmp_path, optio
 
 STALE = """
 from splitbrain.harness.systems.adapters.etcd import Etcd
-from splitbrain.harness.systems.adapters.etcd_gateway import found_in, text
+from splitbrain.harness.systems.adapters.etcd_gateway import value_and_revision, json_base64
 
 
 class Stale(Etcd):
     def read(self, etcd, key):
-        now = int(etcd.call("kv/range", key=text(key))["header"]["revision"])
-        return found_in(etcd.call("kv/range", key=text(key), revision=max(now - 3, 1)))[0]
+        now = int(etcd.call("kv/range", key=json_base64(key))["header"]["revision"])
+        return value_and_revision(etcd.call("kv/range", key=json_base64(key), revision=max(now - 3, 1)))[0]
 """
 
 

@@ -16,9 +16,10 @@ from splitbrain.harness.config.own_code import is_place, made
 from splitbrain.harness.errors import ConfigError, SetupError, unknown_name
 from splitbrain.harness.systems.contract import System
 
+#: The modules of this package that are not adapters themselves, but mixins, clients and other code that adapters use.
 SHARED = frozenset(
     "bao_node etcd_gateway guarded http leases polling pysyncobj_node sql transactions words znodes".split()  # noqa: SIM905
-)  # modules that several adapters use
+)
 
 
 def names() -> list[str]:
@@ -42,17 +43,17 @@ def system_at(name: str) -> System:
     module, _, variant = name.partition(":")
     if module in names():
         return _built_in(module, variant)
-    if not is_place(name):
+    if not is_place(name):  # not an import spec either
         raise ConfigError(
             f"{unknown_name('system', name, ['raft', *names()])}, or give your own as FILE.py:CLASS"
         )
-    adapter = made("--system", name, "docs/own-system.md")
+    adapter = made("--system", name, "docs/own-system.md")  # imports the class, and instantiates it
     if not isinstance(adapter, System):
         raise ConfigError(
             f"--system {name}: that is a {type(adapter).__name__}; give a subclass of splitbrain.System, see "
             "docs/own-system.md"
         )
-    link_names(type(adapter))
+    link_names(type(adapter))  # makes renamed attributes readable under both their old and their new names
     return adapter
 
 

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from splitbrain.harness.systems.adapters.sql import TABLE, Db, Sql, opened
+from splitbrain.harness.systems.adapters.sql import CREATE_TABLE, Db, Sql, open_connection
 from splitbrain.harness.systems.contract import Node, System
 
 #: Runs beside the first node until the cluster is initialized; a file records that for later starts.
@@ -35,15 +35,21 @@ class CockroachDB(Sql, System):
 
     def start(self, node: Node) -> list[list[str]]:
         joins = ",".join(f"{address}:26257" for address in node.nodes.values())
-        own = [f"--listen-addr={node.address}:26257", f"--http-addr={node.address}:8080", STORE]
-        server = ["cockroach", "start", "--insecure", f"--join={joins}", *own]
+        node_flags = [f"--listen-addr={node.address}:26257", f"--http-addr={node.address}:8080", STORE]
+        server = ["cockroach", "start", "--insecure", f"--join={joins}", *node_flags]
+        # `node.first` is the address of the first node.
         return [server, ["sh", "-c", INIT, node.address]] if node.address == node.first else [server]
 
     def form(self, node: Node) -> None:
+        """Finish setting up the new cluster by creating the table. The harness retries this until it succeeds."""
         with self.connect(node, 5) as db:
-            db.execute(TABLE)
+            db.execute(CREATE_TABLE)
 
     def leads(self, node: Node) -> bool:
+        """Return True once the node answers a query, and raise before that.
+
+        The harness uses `leads` as its readiness check too. CockroachDB has no single leader, so any ready node counts.
+        """
         with self.connect(node, self.status_timeout_s) as db:
             return bool(db.execute("select 1").fetchone())
 
@@ -52,6 +58,6 @@ class CockroachDB(Sql, System):
             return str(db.info.parameter_status("crdb_version"))
 
     def connect(self, node: Node, timeout_s: float) -> Db:
-        return opened(
+        return open_connection(
             node.address, self.port, timeout_s, "serializable", user=self.role, database=self.database
         )

@@ -22,7 +22,10 @@ SETTINGS = {
 
 
 class Consul(OverHttp, Leases, OneKey, System):
-    """Servers only, without the update check.
+    """A cluster of Consul servers, without client agents and without the update check.
+
+    The mixins derive the workloads' operations: `OneKey` from `find`, `put_at` and `write`, and `Leases` from `grant`,
+    `put_with`, `keep_alive` and `revoke`.
 
     Attributes:
         reads: the consistency mode of reads.
@@ -54,6 +57,7 @@ class Consul(OverHttp, Leases, OneKey, System):
         ]
 
     def leads(self, node: Node) -> int | bool:
+        """Return the Raft term if the node is the leader, and otherwise False; raise while it knows no leader."""
         stats = Http(node.address, 8500, self.status_timeout_s).ask("GET", "/v1/agent/self")["Stats"]
         if not stats["consul"]["leader_addr"]:
             raise Refused("it knows no leader")
@@ -64,10 +68,14 @@ class Consul(OverHttp, Leases, OneKey, System):
         return str(agent["Config"]["Version"])
 
     def find(self, consul: Http, key: str) -> tuple[Any, int]:
-        found = consul.find(f"/v1/kv/{key}?{self.reads}", absent=b"")
-        return (json.loads(b64decode(found[0]["Value"])), found[0]["ModifyIndex"]) if found else (None, 0)
+        """Return the key's value and version; None and 0 if it is absent."""
+        entries = consul.find(f"/v1/kv/{key}?{self.reads}", absent=b"")
+        return (
+            (json.loads(b64decode(entries[0]["Value"])), entries[0]["ModifyIndex"]) if entries else (None, 0)
+        )
 
     def put_at(self, consul: Http, key: str, value: Any, version: int) -> bool:
+        """Write the value if the key still has this version, and return whether it did."""
         return bool(consul.ask("PUT", f"/v1/kv/{key}?cas={version}", json.dumps(value).encode()))
 
     def write(self, consul: Http, key: str, value: Any) -> None:
@@ -87,17 +95,23 @@ class Consul(OverHttp, Leases, OneKey, System):
         return consul.ask("PUT", "/v1/session/create", session)["ID"]
 
     def put_with(self, consul: Http, key: str, value: Any, lease: Any) -> None:
-        """Take the key from an earlier session in one transaction, as the other stores' leases do."""
+        """Write a key that is deleted when the session ends.
+
+        Consul would refuse a key that an earlier session has locked, so the same transaction deletes the key first.
+        """
         encoded = b64encode(json.dumps(value).encode()).decode()
         steps = [
             {"Verb": "delete", "Key": key},
             {"Verb": "lock", "Key": key, "Value": encoded, "Session": lease},
         ]
-        if not consul.done("PUT", "/v1/txn", [{"KV": step} for step in steps]):
+        if not consul.done("PUT", "/v1/txn", [{"KV": step} for step in steps]):  # False on a conflict
             raise Refused("the session has ended")
 
     def keep_alive(self, consul: Http, lease: Any) -> bool:
-        """A deposed leader renews a session in its own memory, so a consistent read must follow."""
+        """Renew the session; return False if it has ended.
+
+        A deposed leader would renew it only in its own memory, so a consistent read confirms that it still exists.
+        """
         try:
             consul.ask("PUT", f"/v1/session/renew/{lease}")
         except BadStatus as error:

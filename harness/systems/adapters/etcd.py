@@ -10,9 +10,9 @@ from splitbrain.harness.systems.adapters.etcd_gateway import (
     Coordination,
     Gateway,
     all_keys,
-    found_in,
+    json_base64,
     put,
-    text,
+    value_and_revision,
 )
 from splitbrain.harness.systems.adapters.guarded import Guarded
 from splitbrain.harness.systems.adapters.http import BadStatus, NotConnected
@@ -20,11 +20,11 @@ from splitbrain.harness.systems.adapters.polling import PollConnections
 from splitbrain.harness.systems.contract import PANICS, Node, System
 from splitbrain.harness.systems.custom_faults import fault
 
-CHECKPOINT_REVISIONS = (
-    50  # all members also report their keys at the latest multiple of this revision, so they can be compared
-)
+#: Under load, members are rarely at the same revision. So each also reports its keys at the latest multiple of this
+#: number, where they can be compared.
+CHECKPOINT_REVISIONS = 50
 ADMIN_TIMEOUT_S = 3.0
-#: A new member exits if it cannot reach the others; until it has a log, it is started again.
+#: A new member exits if it cannot reach the others. This script restarts it until it has a write-ahead log.
 _JOINING = 'while :; do "$@"; code=$?; test -d etcd/member/wal && exit $code; sleep 0.5; done'
 
 _POLLS = PollConnections(lambda address, timeout_s: Gateway(address, 2379, timeout_s))
@@ -32,6 +32,8 @@ _POLLS = PollConnections(lambda address, timeout_s: Gateway(address, 2379, timeo
 
 class Etcd(Coordination, Guarded, System):
     """A cluster with etcd's default settings.
+
+    `Guarded` derives most operations from `look` and `put_if`. `Coordination` adds leases, locks and watches.
 
     Attributes:
         serializable: whether any member answers reads from its own state.
@@ -41,7 +43,8 @@ class Etcd(Coordination, Guarded, System):
     packages = ("etcd-server",)
     refusals = (NotConnected,)
     bypasses_libc = True
-    has_unique_terms = False  # raftTerm is that of the last applied entry
+    # etcd reports the term of its last applied entry, so a new leader may briefly report its predecessor's term.
+    has_unique_terms = False
     log_patterns = (*PANICS, r"\bC \| .*(?:corrupt|mismatch|out of range)", r'"level":"panic"')
     serializable = False
 
@@ -60,9 +63,11 @@ class Etcd(Coordination, Guarded, System):
         ]
 
     def start_empty(self, node: Node) -> list[str]:
+        """Return the command line of a member that a fault has wiped, and that must join the existing cluster."""
         return ["sh", "-c", _JOINING, "join", *self.start(node), "--initial-cluster-state=existing"]
 
     def leads(self, node: Node) -> int | bool:
+        """Return the Raft term if the member is the leader, and otherwise False."""
         status = _POLLS.poll(
             node.address, self.status_timeout_s, lambda etcd: etcd.call("maintenance/status")
         )
@@ -74,9 +79,9 @@ class Etcd(Coordination, Guarded, System):
     def digests(self, node: Node) -> dict[int, Any]:
         """Return the member's own keys at its current revision, and at the latest checkpoint revision."""
         etcd = Gateway(node.address, 2379, 5.0)
-        now, keys = all_keys(etcd)
-        digests = {now: keys}
-        if checkpoint := now - now % CHECKPOINT_REVISIONS:
+        revision, keys = all_keys(etcd)
+        digests = {revision: keys}
+        if checkpoint := revision - revision % CHECKPOINT_REVISIONS:
             with contextlib.suppress(BadStatus):  # it may be compacted
                 digests[checkpoint] = all_keys(etcd, checkpoint)[1]
         return digests
@@ -85,31 +90,36 @@ class Etcd(Coordination, Guarded, System):
         return Gateway(node.address, 2379, timeout_s)
 
     def read(self, etcd: Gateway, key: str) -> Any:
-        return found_in(etcd.call("kv/range", key=text(key), serializable=self.serializable))[0]
+        return value_and_revision(
+            etcd.call("kv/range", key=json_base64(key), serializable=self.serializable)
+        )[0]
 
     def write(self, etcd: Gateway, key: str, value: Any) -> None:
-        etcd.call("kv/put", key=text(key), value=text(value))
+        etcd.call("kv/put", key=json_base64(key), value=json_base64(value))
 
     def look(self, etcd: Gateway, keys: Sequence[str]) -> dict[str, tuple[Any, int]]:
-        responses = etcd.txn({}, [{"request_range": {"key": text(key)}} for key in keys])[1]
+        """Read the keys atomically, and return the value and the modification revision of each."""
+        responses = etcd.txn({}, [{"request_range": {"key": json_base64(key)}} for key in keys])[1]
         return {
-            key: found_in(response["response_range"]) for key, response in zip(keys, responses, strict=True)
+            key: value_and_revision(response["response_range"])
+            for key, response in zip(keys, responses, strict=True)
         }
 
     def put_if(self, etcd: Gateway, writes: Mapping[str, Any], versions: Mapping[str, int]) -> bool:
+        """Apply the writes atomically if each key still has its modification revision; return whether all did."""
         return etcd.txn(versions, [put(key, value) for key, value in writes.items()])[0]
 
     @fault(choices={"keep": (0, 10, 100)})
     def compact(self, node: Node, keep: int) -> None:
         """All but the last 0 to 100 revisions are discarded."""
         etcd = _admin(node.address)
-        revision = int(etcd.call("kv/range", key=text(""))["header"]["revision"])
+        revision = int(etcd.call("kv/range", key=json_base64(""))["header"]["revision"])
         etcd.call("kv/compaction", revision=max(2, revision - keep), physical=True)
 
     @compact.probe
     def is_compacted(self, node: Node, keep: int) -> bool:  # noqa: ARG002 - a probe takes the fault's arguments
         try:
-            _admin(node.address).call("kv/range", key=text(""), revision=1, serializable=True)
+            _admin(node.address).call("kv/range", key=json_base64(""), revision=1, serializable=True)
         except BadStatus as error:
             if "compacted" in str(error):
                 return True
@@ -132,7 +142,10 @@ class Etcd(Coordination, Guarded, System):
 
     @replace_member.undo
     def add_member(self, node: Node) -> None:
-        """Add the node as a new member. etcd rejects that while the old one exists, so wiping it is then safe."""
+        """Add the node as a new member.
+
+        etcd rejects this while the old member exists. So once it has succeeded, wiping the node's disk is safe.
+        """
         etcd = _other_member(node)
         _remove_member(etcd, node)
         etcd.call("cluster/member/add", peerURLs=[_peer_url(node)])
@@ -151,7 +164,7 @@ def _other_member(node: Node) -> Gateway:
     for address in node.nodes.values():
         if address != node.address:
             with contextlib.suppress(OSError, BadStatus, NotConnected):
-                Gateway(address, 2379, 0.5).call("kv/range", key=text(""))
+                Gateway(address, 2379, 0.5).call("kv/range", key=json_base64(""))
                 return _admin(address)
     raise ConnectionError(f"no member other than {node.name} has a quorum")
 

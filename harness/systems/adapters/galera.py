@@ -11,8 +11,8 @@ from pymysql.constants import ER
 from splitbrain.harness.systems.adapters.mysql import MariaDB, execute
 from splitbrain.harness.systems.contract import Node, Refused
 
-#: As Galera's own service file does: after a crash, the position in the cluster's history comes from InnoDB's recovery.
-#: Only the very first start of the first node founds a cluster.
+#: The start script, modelled on Galera's own service file. On a restart, it first runs InnoDB's recovery to learn the
+#: node's position in the cluster's history. Only the very first start of the first node bootstraps a new cluster.
 START = """\
 if [ -e started ]; then
   rm -f recovery.log
@@ -69,12 +69,19 @@ class Galera(MariaDB):
         ]
 
     def form(self, node: Node) -> None:
-        """Create the table only after every node has joined: a write during a first state transfer can break that."""
+        """Finish setting up the new cluster: create the table once every node has joined.
+
+        A write during a node's first state transfer can break that transfer.
+        """
         for name, address in node.nodes.items():
-            self.leads(node._replace(name=name, address=address))
+            self.leads(node._replace(name=name, address=address))  # raises until that node is synced
         super().form(node)
 
     def leads(self, node: Node) -> bool:
+        """Return True once the node is synced with the cluster, and raise before that.
+
+        The harness uses `leads` as its readiness check too. Galera has no leader, so every synced node counts.
+        """
         with self.connect(node, self.status_timeout_s) as db:
             state = execute(db, "show status like 'wsrep_local_state_comment'").fetchone()[1]
         if state != "Synced":
@@ -88,7 +95,10 @@ class Galera(MariaDB):
         return is_without_quorum or super().is_refusal(error)
 
     def cas(self, db: Any, key: str, old: Any, new: Any) -> bool:
-        """An update that matches nothing is not certified, so the comparison is a read that waits for the cluster."""
+        """Compare with a read first, which waits until the node has applied all earlier commits.
+
+        Galera does not check an update that matches no row against the other nodes, so its mismatch could be stale.
+        """
         if self.read(db, key) != old:
             return False
         if not super().cas(db, key, old, new):

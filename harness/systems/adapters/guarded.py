@@ -68,13 +68,16 @@ class OneKey:
         `make` returns `(writes, result)`, and this method returns `result`. If `writes` is None, nothing is written.
         """
         for _ in range(TRIES):
-            seen = self._seen(db, keys)
-            writes, result = make({key: value for key, (value, _) in seen.items()})
-            if not writes or self.put_if(db, writes, {key: version for key, (_, version) in seen.items()}):
+            snapshot = self._read_for_update(db, keys)
+            writes, result = make({key: value for key, (value, _) in snapshot.items()})
+            if not writes or self.put_if(
+                db, writes, {key: version for key, (_, version) in snapshot.items()}
+            ):
                 return result
         raise Refused(f"others were faster {TRIES} times")
 
-    def _seen(self, db: Any, keys: Sequence[str]) -> Mapping[str, tuple[Any, Any]]:
+    def _read_for_update(self, db: Any, keys: Sequence[str]) -> Mapping[str, tuple[Any, Any]]:
+        """Read the keys before an update. Nothing is written yet, so any error is a definite failure."""
         try:
             return self.look(db, list(dict.fromkeys(keys)))
         except Exception as error:
@@ -117,28 +120,33 @@ class OneKey:
         return self.look(db, [key])[key][0] or 0
 
     def next_id(self, db: Any, key: str) -> Any:
-        return self.change(
-            db, [f"ids/{key}"], lambda values: ({f"ids/{key}": (n := (values[f"ids/{key}"] or 0) + 1)}, n)
-        )
+        counter_key = f"ids/{key}"
+
+        def make(values: Values) -> tuple[Values, int]:
+            new_id = (values[counter_key] or 0) + 1
+            return {counter_key: new_id}, new_id
+
+        return self.change(db, [counter_key], make)
 
     # -- locks ------------------------------------------------------------------------------------------------------
 
     def _owner(self, db: Any) -> str:
+        """Return the random name under which this connection holds locks."""
         return self._owners.setdefault(db, uuid.uuid4().hex)
 
     def acquire(self, db: Any, key: str) -> bool:
         """Acquire the lock for this connection; return False if it is already held."""
-        name = self._owner(db)
+        owner = self._owner(db)
         return bool(
-            self.change(db, [key], lambda values: (None, False) if values[key] else ({key: name}, True))
+            self.change(db, [key], lambda values: (None, False) if values[key] else ({key: owner}, True))
         )
 
     def release(self, db: Any, key: str) -> bool:
         """Release the lock; return False if this connection does not hold it."""
-        name = self._owner(db)
+        owner = self._owner(db)
         return bool(
             self.change(
-                db, [key], lambda values: ({key: None}, True) if values[key] == name else (None, False)
+                db, [key], lambda values: ({key: None}, True) if values[key] == owner else (None, False)
             )
         )
 
@@ -152,22 +160,25 @@ class Guarded(OneKey):
     # -- transactions -----------------------------------------------------------------------------------------------
 
     def txn(self, db: Any, _key: Any, operations: Sequence[Any]) -> list[Any]:
+        """Run a transaction of `[f, key, value]` steps, where `f` is "r", "w" or "append"; fill in the values read."""
+
         def make(values: Values) -> tuple[Values, list[Any]]:
             writes: Values = {}
-            done = []
+            results = []
             for f, name, value in operations:
                 current = writes.get(str(name), values[str(name)])
                 if f != "r":
                     writes[str(name)] = [*(current or []), value] if f == "append" else value
-                done.append([f, name, current if f == "r" else value])
-            return writes, done
+                results.append([f, name, current if f == "r" else value])
+            return writes, results
 
-        done: list[Any] = self.change(db, [str(name) for _, name, _ in operations], make)
-        return done
+        results: list[Any] = self.change(db, [str(name) for _, name, _ in operations], make)
+        return results
 
     def group_txn(self, db: Any, group: str, operations: Sequence[Any]) -> list[Any]:
-        done = self.txn(db, None, [[f, f"{group}/{name}", value] for f, name, value in operations])
-        return [[f, name.removeprefix(f"{group}/"), value] for f, name, value in done]
+        """Run a transaction on the keys of one group, which are stored under the prefix `group/`."""
+        results = self.txn(db, None, [[f, f"{group}/{name}", value] for f, name, value in operations])
+        return [[f, name.removeprefix(f"{group}/"), value] for f, name, value in results]
 
     def transfer(self, db: Any, bank: str, payer: int, payee: int, amount: int, first: int) -> bool:
         """Move an amount between two accounts; one that was never written has the balance `first`."""
@@ -186,9 +197,10 @@ class Guarded(OneKey):
         return bool(self.change(db, [source, target], make))
 
     def balances(self, db: Any, bank: str, accounts: int, first: int) -> list[int]:
+        """Read all balances atomically; an account that was never written has the initial balance `first`."""
         names = [f"{bank}/{number}" for number in range(accounts)]
-        seen = self.look(db, names)
-        return [first if seen[name][0] is None else seen[name][0] for name in names]
+        snapshot = self.look(db, names)
+        return [first if snapshot[name][0] is None else snapshot[name][0] for name in names]
 
     def insert_alone(self, db: Any, group: str, row: str) -> bool:
         """Insert one of a group's two rows, unless either exists; this is the workload `g2`."""

@@ -2,14 +2,18 @@
 
 from __future__ import annotations
 
-from splitbrain.harness.systems.adapters.words import Registers, built
+from splitbrain.harness.systems.adapters.words import Registers, compiled_server
 from splitbrain.harness.systems.contract import Node, System
 
 
 class HashiCorpRaft(Registers, System):
-    """Reads go through the log."""
+    """A cluster of `raftkv` servers; `Registers` is their client.
 
-    programs = built("raftkv")
+    Attributes:
+        reads: how the server answers reads. By default they go through the Raft log, which makes them linearizable.
+    """
+
+    programs = compiled_server("raftkv")
     has_unique_terms = True
     bypasses_libc = True
     reads = "log"

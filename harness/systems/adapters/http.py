@@ -59,7 +59,7 @@ class Http:
             OSError: there was no response, so the outcome is unknown.
         """
         try:
-            response = self._begin(method, path, body, headers)
+            response = self._send_request(method, path, body, headers)
             data = response.read()
         except BaseException:
             self._connection.close()  # a late response must not be taken for that of the next request
@@ -72,9 +72,10 @@ class Http:
             return data.decode(errors="replace")
 
     def find(self, path: str, headers: dict[str, str] | None = None, *, absent: bytes | None = None) -> Any:
-        """Return what is at a path, or None for a 404.
+        """GET a path and return the response's body, or None for a 404.
 
-        With `absent`, only a 404 with this body means that; a node that is starting may not know the route yet.
+        If `absent` is given, only a 404 with exactly that body returns None, and any other raises. A node that is still
+        starting may respond with 404 merely because it does not know the route yet.
         """
         try:
             return self.ask("GET", path, None, headers)
@@ -83,10 +84,13 @@ class Http:
                 raise
             return None
 
-    def done(self, *asked: Any, no: bytes = b"") -> bool:
-        """Send a conditional request; return False on a 409, or on an error whose body contains `no`."""
+    def done(self, *ask_arguments: Any, no: bytes = b"") -> bool:
+        """Send a conditional request, with the arguments of `ask`, and return whether its condition held.
+
+        A failed condition is the status 409, or an error whose body contains the text `no`.
+        """
         try:
-            self.ask(*asked)
+            self.ask(*ask_arguments)
         except BadStatus as error:
             if error.status != CONFLICT and not (no and no in error.body):
                 raise
@@ -96,12 +100,12 @@ class Http:
     @contextlib.contextmanager
     def waiting(self, timeout_s: float) -> Iterator[None]:
         """Use another timeout for the requests in this block."""
-        before = self._connection.timeout
+        previous_timeout_s = self._connection.timeout
         self._set_timeout(timeout_s)
         try:
             yield
         finally:
-            self._set_timeout(before)
+            self._set_timeout(previous_timeout_s)
 
     def _set_timeout(self, timeout_s: float | None) -> None:
         self._connection.timeout = timeout_s
@@ -111,13 +115,13 @@ class Http:
     def stream(self, path: str, body: Any) -> Iterator[Any]:
         """POST a request, and yield each line of the streamed response as JSON; then close the connection."""
         try:
-            answer = self._begin("POST", path, body, None)
-            while line := answer.readline():
+            response = self._send_request("POST", path, body, None)
+            while line := response.readline():
                 yield json.loads(line)
         finally:
             self._connection.close()
 
-    def _begin(
+    def _send_request(
         self, method: str, path: str, body: Any, headers: dict[str, str] | None
     ) -> http.client.HTTPResponse:
         connection = self._connection

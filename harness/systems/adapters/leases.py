@@ -45,6 +45,7 @@ class Leases:
         raise NotImplementedError
 
     def hold(self, db: Any, key: str, ttl_ms: int) -> str:
+        """Grant a lease, write its random name to the key, and return that name."""
         try:
             lease = self.grant(db, ttl_ms)
         except Exception as error:
@@ -55,14 +56,17 @@ class Leases:
         return name
 
     def renew(self, db: Any, _key: str) -> str | bool:
+        """Renew this connection's lease, and return its name; False if there is none, or it has ended."""
         name, lease = self._held.get(db, ("", None))
         return name if name and self.keep_alive(db, lease) else False
 
     def drop(self, db: Any, _key: str) -> str | bool:
+        """Revoke this connection's lease, and return its name; False if there is none."""
         name, lease = self._held.pop(db, ("", None))
         if name:
             self.revoke(db, lease)
         return name or False
 
     def holder(self, db: Any, key: str) -> Any:
+        """Return the name of the lease that holds the key, or None."""
         return self.read(db, key)  # type: ignore[attr-defined]

@@ -19,13 +19,14 @@ Client = MongoClient[Any]
 
 CONFIG_PORT = 27019
 SHARD_PORTS = {"shard1": 27018, "shard2": 27020}
-FORM_TIMEOUT_S = 10.0
+SETUP_TIMEOUT_S = 10.0
 COMMIT_RETRY_S, COMMIT_ATTEMPT_S, COMMIT_PAUSE_S = 20.0, 1.0, 0.1
 TRANSACTION_ATTEMPTS = 3
+PRIMARY, SECONDARY = 1, 2  # values of `myState` in a member's status
 
 
 class MongoDB(System):
-    """Each client talks to one node for as long as that claims to be the primary, so a deposed one is asked too.
+    """A replica set. A client stays with a node while it claims to be the primary, so deposed primaries get requests.
 
     Attributes:
         reads: the read concern outside transactions.
@@ -65,9 +66,10 @@ class MongoDB(System):
         ]
 
     def form(self, node: Node) -> None:
+        """Join the started nodes into a replica set, and create the collection."""
         self._initiate("rs", list(node.nodes.values()), self.port)
         seeds = [f"{address}:{self.port}" for address in node.nodes.values()]
-        with Client(seeds, replicaSet="rs", timeoutMS=int(FORM_TIMEOUT_S * 1000)) as db:
+        with Client(seeds, replicaSet="rs", timeoutMS=int(SETUP_TIMEOUT_S * 1000)) as db:
             # Before 4.4 a transaction cannot create its collection.
             db.splitbrain.keys.replace_one({"_id": ""}, {}, upsert=True)
 
@@ -77,27 +79,28 @@ class MongoDB(System):
             "electionTimeoutMillis": self.election_timeout_ms,
             "heartbeatIntervalMillis": self.election_timeout_ms // 5,
         }
-        with _direct(addresses[0], port, FORM_TIMEOUT_S) as db:
+        with _connect_directly(addresses[0], port, SETUP_TIMEOUT_S) as db:
             if not db.admin.command("ismaster").get("setName"):
                 config |= {"_id": replica_set, "members": members, "settings": settings}
                 db.admin.command("replSetInitiate", config)
 
     def leads(self, node: Node) -> int | bool:
+        """Return the term if the node is the primary, and False if it is a secondary; raise in any other state."""
         return self._term_of_primary(node.address, self.port)
 
     def _term_of_primary(self, address: str, port: int) -> int | bool:
-        with _direct(address, port, self.status_timeout_s) as db:
+        with _connect_directly(address, port, self.status_timeout_s) as db:
             status = db.admin.command("replSetGetStatus")
-        if status["myState"] not in (1, 2):
+        if status["myState"] not in (PRIMARY, SECONDARY):
             raise Refused(f"it is neither primary nor secondary, but in state {status['myState']}")
-        return int(status["term"]) if status["myState"] == 1 else False
+        return int(status["term"]) if status["myState"] == PRIMARY else False
 
     def server_version(self, node: Node) -> str:
-        with _direct(node.address, self.port, self.status_timeout_s) as db:
+        with _connect_directly(node.address, self.port, self.status_timeout_s) as db:
             return str(db.server_info()["version"])
 
     def connect(self, node: Node, timeout_s: float) -> Client:
-        db = _direct(node.address, self.port, timeout_s)
+        db = _connect_directly(node.address, self.port, timeout_s)
         try:
             with timeout(timeout_s / 4):  # leaves time for the other nodes
                 is_primary = db.admin.command("ismaster")["ismaster"]
@@ -112,16 +115,16 @@ class MongoDB(System):
     def _write_concern(self) -> WriteConcern:
         return WriteConcern(int(self.writes) if self.writes.isdigit() else self.writes)
 
-    def _keys(self, db: Client) -> Collection[Any]:
+    def _collection(self, db: Client) -> Collection[Any]:
         return db.splitbrain.get_collection(
             "keys", write_concern=self._write_concern(), read_concern=ReadConcern(self.reads)
         )
 
     def read(self, db: Client, key: str) -> Any:
-        return (self._keys(db).find_one({"_id": key}) or {}).get("v")
+        return (self._collection(db).find_one({"_id": key}) or {}).get("v")
 
     def write(self, db: Client, key: str, value: Any) -> None:
-        self._keys(db).replace_one({"_id": key}, {"v": value}, upsert=True)
+        self._collection(db).replace_one({"_id": key}, {"v": value}, upsert=True)
 
     def cas(self, db: Client, key: str, old: Any, new: Any) -> bool:
         if self._update_if(db, key, old, new):
@@ -137,15 +140,17 @@ class MongoDB(System):
 
     def _update_if(self, db: Client, key: str, old: Any, new: Any) -> bool:
         if old is not None:
-            return bool(self._keys(db).update_one({"_id": key, "v": old}, {"$set": {"v": new}}).matched_count)
+            return bool(
+                self._collection(db).update_one({"_id": key, "v": old}, {"$set": {"v": new}}).matched_count
+            )
         try:
-            self._keys(db).insert_one({"_id": key, "v": new})
+            self._collection(db).insert_one({"_id": key, "v": new})
         except DuplicateKeyError:
             return False
         return True
 
     def add(self, db: Client, key: str, element: Any) -> None:
-        self._keys(db).update_one({"_id": key}, {"$push": {"v": element}}, upsert=True)
+        self._collection(db).update_one({"_id": key}, {"$push": {"v": element}}, upsert=True)
 
     def elements(self, db: Client, key: str) -> Any:
         return self.read(db, key)
@@ -159,12 +164,14 @@ class MongoDB(System):
             for _ in range(TRANSACTION_ATTEMPTS):
                 session.start_transaction(ReadConcern("snapshot"), self._write_concern())
                 try:
-                    done = [[f, key, _step(db, session, f, key, value)] for f, key, value in operations]
-                except PyMongoError as error:  # no commit was sent; a node that is down or deposed is left
-                    outcome = Refused if isinstance(error, ConnectionFailure) else Aborted
-                    raise outcome(f"{type(error).__name__}: {error}") from None
+                    results = [[f, key, _step(db, session, f, key, value)] for f, key, value in operations]
+                except PyMongoError as error:
+                    # No commit was sent, so the transaction has failed. `Refused` also moves the client to
+                    # another node, which it needs if this one is down or deposed.
+                    failure_class = Refused if isinstance(error, ConnectionFailure) else Aborted
+                    raise failure_class(f"{type(error).__name__}: {error}") from None
                 if _commit(session):
-                    return done
+                    return results
         raise Aborted(f"{TRANSACTION_ATTEMPTS} commits failed with a transient error")
 
 
@@ -182,7 +189,8 @@ class Sharded(MongoDB):
 
     roles = ("config", "shards", "shards", "shards")
     is_application = False
-    failover_s = 2.0  # of a shard; a measurement would include the 30 s for which an old router waits for a silent node
+    # The failover time of a shard. Measuring it would add the 30 s that an old `mongos` waits for a silent node.
+    failover_s = 2.0
     ready_timeout_s = 180.0
 
     def files(self, _node: Node) -> dict[str, str]:
@@ -204,17 +212,20 @@ class Sharded(MongoDB):
         ]
 
     def form(self, node: Node) -> None:
+        """Join the started nodes into their replica sets, register the shards, and shard the collection."""
         members = self.addresses_of("shards", node)
         self._initiate("config-rs", self.addresses_of("config", node), CONFIG_PORT, configsvr=True)
         for name, port in SHARD_PORTS.items():
             self._initiate(name, members, port)
-        with _direct(node.address, self.port, FORM_TIMEOUT_S) as db:
+        with _connect_directly(node.address, self.port, SETUP_TIMEOUT_S) as db:
             for name, port in SHARD_PORTS.items():
                 db.admin.command("addShard", f"{name}/{members[0]}:{port}")
             db.admin.command("enableSharding", "splitbrain")
             db.admin.command("shardCollection", "splitbrain.keys", key={"_id": "hashed"})
 
     def leads(self, node: Node) -> int | bool:
+        """Return the term if the node is the primary of the first shard, and otherwise False."""
+        # Raises until the router is ready. `connect` gives its check only a quarter of the timeout.
         self.connect(node, 4 * self.status_timeout_s).close()
         if self.role_of(node) == "config":
             return False
@@ -222,7 +233,7 @@ class Sharded(MongoDB):
 
 
 def _commit(session: ClientSession) -> bool:
-    """Commit, again while the outcome is unknown; return False if MongoDB says that the transaction was aborted."""
+    """Commit, and retry while the outcome is unknown; return False if MongoDB says that the transaction was aborted."""
     deadline_s = time.monotonic() + COMMIT_RETRY_S
     while True:
         try:
@@ -239,7 +250,7 @@ def _commit(session: ClientSession) -> bool:
             return True
 
 
-def _direct(address: str, port: int, timeout_s: float) -> Client:
+def _connect_directly(address: str, port: int, timeout_s: float) -> Client:
     return MongoClient(
         address,
         port,
@@ -251,6 +262,7 @@ def _direct(address: str, port: int, timeout_s: float) -> Client:
 
 
 def _step(db: Client, session: ClientSession, f: str, key: str, value: Any) -> Any:
+    """Perform one step of a transaction ("r", "w" or "append"), and return the value read or written."""
     keys = db.splitbrain.keys
     if f == "r":
         return (keys.find_one({"_id": key}, session=session) or {}).get("v")

@@ -15,7 +15,7 @@ from splitbrain.harness.systems.contract import PANICS, Aborted, Node, System
 
 UPSERT = "insert into kv.kv values (%s, %s) on duplicate key update v = "
 SETUP_TIMEOUT_S = 10.0
-#: InnoDB rolls the transaction back, or only the statement; `transaction` then rolls back the rest.
+#: After these errors InnoDB has rolled back the transaction, or just the statement; `transaction` rolls back the rest.
 ROLLED_BACK = (ER.LOCK_DEADLOCK, ER.LOCK_WAIT_TIMEOUT, ER.CHECKREAD)
 
 
@@ -34,21 +34,27 @@ class MySQL(Transactions, System):
     isolation = "serializable"
 
     def prepare(self, node: Node) -> list[list[str]]:
-        return [["mysqld", *self._settings(node), "--initialize-insecure"]]
+        return [["mysqld", *self._storage_flags(node), "--initialize-insecure"]]
 
     def start(self, node: Node) -> list[str]:
-        return ["mysqld", *self._settings(node), *self._serving(node), "--mysqlx=OFF", "--skip-log-bin"]
+        return [
+            "mysqld",
+            *self._storage_flags(node),
+            *self._network_flags(node),
+            "--mysqlx=OFF",
+            "--skip-log-bin",
+        ]
 
     def files(self, _node: Node) -> dict[str, str]:
-        # --skip-grant-tables would also switch off the network.
+        # Create a user without a password. The simpler --skip-grant-tables would also switch off the network.
         return {"init.sql": "create user if not exists test@'%';\ngrant all on *.* to test@'%';\n"}
 
-    def _settings(self, node: Node) -> list[str]:
-        # A server that starts removes the temporary tables that it finds, also those of another node.
+    def _storage_flags(self, node: Node) -> list[str]:
+        # Each node needs its own tmpdir: a starting server removes all temporary tables that it finds there.
         directories = [f"--datadir={node.data}/db", f"--tmpdir={node.data}"]
         return ["--no-defaults", *directories, "--innodb-buffer-pool-size=64M"]
 
-    def _serving(self, node: Node) -> list[str]:
+    def _network_flags(self, node: Node) -> list[str]:
         return [
             f"--bind-address={node.address}",
             "--socket=socket",
@@ -58,11 +64,13 @@ class MySQL(Transactions, System):
         ]
 
     def form(self, node: Node) -> None:
+        """Finish setting up the new server by creating the table. The harness retries this until it succeeds."""
         with self.connect(node, SETUP_TIMEOUT_S) as db:
             execute(db, "create database if not exists kv")
             execute(db, "create table if not exists kv.kv (k varchar(100) primary key, v text) engine=InnoDB")
 
     def leads(self, node: Node) -> bool:
+        """Return True once the server accepts connections, and raise before that: a single server is its own leader."""
         self.connect(node, self.status_timeout_s).close()
         return True
 
@@ -126,10 +134,10 @@ class MariaDB(MySQL):
     search_path = ("/usr/sbin",)
 
     def prepare(self, node: Node) -> list[list[str]]:
-        return [["mariadb-install-db", *self._settings(node), "--skip-test-db", "--skip-name-resolve"]]
+        return [["mariadb-install-db", *self._storage_flags(node), "--skip-test-db", "--skip-name-resolve"]]
 
     def start(self, node: Node) -> list[str]:
-        return ["mariadbd", *self._settings(node), *self._serving(node)]
+        return ["mariadbd", *self._storage_flags(node), *self._network_flags(node)]
 
 
 def execute(db: Any, statement: str, values: Sequence[Any] | None = None) -> Any:

@@ -18,7 +18,9 @@ from splitbrain.harness.systems.contract import Node, Refused, System, client_st
 ROUTE_PORT, MONITORING_PORT = 6222, 8222
 BUCKET, STREAM = "kv", "log"
 REPLICAS_MAX = 5  # so that a minority of the nodes is a minority of the replicas
-POLLED_MAX, WHOLE_LOG_MAX = 5, 10_000  # messages of one key in one poll
+POLLED_MAX = 5  # the most messages of one key that a poll returns
+WHOLE_LOG_MAX = 10_000  # the same limit for the final polls, which read each key from the beginning
+POLL_LIMIT = "most"  # the key in a client's state that overrides `POLLED_MAX`
 NO_MESSAGE, NO_STREAM = 10037, 10059  # JetStream's error codes
 
 
@@ -32,7 +34,10 @@ class Connection(NamedTuple):
 
 
 class Nats(System):
-    """As NATS creates a bucket by default: any replica answers reads.
+    """A cluster with NATS's default bucket settings, in which any replica answers reads.
+
+    The bucket serves the workload `register`. The stream serves the Kafka-style workload `log`, with one subject for
+    each key; its operations are `send`, `assign` and `poll`.
 
     Attributes:
         direct: whether replicas answer reads of the bucket.
@@ -76,6 +81,7 @@ class Nats(System):
         ]
 
     async def form(self, node: Node) -> None:
+        """Finish setting up the new cluster by creating the bucket and the stream."""
         async with await nats.connect(f"nats://{node.address}", allow_reconnect=False) as client:
             await self._declare(client.jetstream(), _replicas(node))
 
@@ -92,7 +98,10 @@ class Nats(System):
         return str(self._monitoring(node, "/varz")["version"])
 
     def leads(self, node: Node) -> bool:
-        """Whether the server leads the bucket, or the stream once that has messages: the workload uses one of them."""
+        """Return whether the server leads the data that the workload uses.
+
+        That is the log's stream if it has messages, and otherwise the bucket, which JetStream also stores as a stream.
+        """
         accounts = self._monitoring(node, "/jsz?accounts=1&streams=1").get("account_details") or ()
         streams = [stream for account in accounts for stream in account.get("stream_detail") or ()]
         used = [stream for stream in streams if stream["name"] == STREAM and stream["state"]["messages"]]
@@ -142,17 +151,18 @@ class Nats(System):
     async def assign(self, _db: Connection, _key: None, keys: Sequence[str] | Mapping[str, Any]) -> None:
         """Poll these keys from now on; for `{"keys": [...]}`, completely and from the beginning."""
         if isinstance(keys, Mapping):
-            client_state().update(assigned=keys["keys"], positions={}, most=WHOLE_LOG_MAX)
+            client_state().update({"assigned": keys["keys"], "positions": {}, POLL_LIMIT: WHOLE_LOG_MAX})
         else:
             client_state()["assigned"] = keys
 
     async def poll(self, db: Connection, _key: None, keys: Sequence[str]) -> dict[str, list[list[Any]]]:
+        """Return the next messages of each assigned key as `[offset, value]`; without an assignment, assign `keys`."""
         state = client_state()
         positions = state.setdefault("positions", {})
         polled = {}
         for key in state.setdefault("assigned", keys):
             try:
-                messages = await _messages(db, key, positions.get(key, 1), state.get("most", POLLED_MAX))
+                messages = await _messages(db, key, positions.get(key, 1), state.get(POLL_LIMIT, POLLED_MAX))
             except NotFoundError as error:
                 if error.err_code == NO_STREAM:
                     await self._declare(db.jetstream, db.replicas)
@@ -180,6 +190,7 @@ def _replicas(node: Node) -> int:
 
 
 async def _entry(db: Connection, key: str) -> tuple[Any, int]:
+    """Return the value and the revision of a key in the bucket; None and 0 if it is absent."""
     try:
         entry = await db.bucket.get(key)
     except KeyNotFoundError as error:
@@ -190,16 +201,16 @@ async def _entry(db: Connection, key: str) -> tuple[Any, int]:
     return json.loads(entry.value or "null"), entry.revision or 0
 
 
-async def _messages(db: Connection, key: str, first: int, most: int) -> list[list[Any]]:
-    """Return the next messages of a key from this sequence number on, as [offset, value]."""
+async def _messages(db: Connection, key: str, sequence: int, limit: int) -> list[list[Any]]:
+    """Return up to `limit` messages of a key from this sequence number on, as `[offset, value]`."""
     messages: list[list[Any]] = []
-    while len(messages) < most:
+    while len(messages) < limit:
         try:
-            message = await db.jetstream.get_msg(STREAM, first, f"{STREAM}.{key}", next=True)
+            message = await db.jetstream.get_msg(STREAM, sequence, f"{STREAM}.{key}", next=True)
         except NotFoundError as error:
             if error.err_code != NO_MESSAGE:
                 raise
             break
         messages.append([message.seq, json.loads(message.data or "null")])
-        first = (message.seq or first) + 1
+        sequence = (message.seq or sequence) + 1
     return messages

@@ -27,13 +27,14 @@ consul {
   client_auto_join = false
 }
 """
-UNUSED_INDEX = 2**62
+UNUSED_INDEX = 2**62  # a version that no variable ever has
 
 
 class Nomad(OverHttp, OneKey, System):
-    """Reads go through the Raft log, as a check-and-set that cannot match: its conflict returns the variable.
+    """A cluster of Nomad servers. `OneKey` derives the workloads' operations from `find`, `put_at` and `write`.
 
-    Nomad has no linearizable read: it documents that a deposed leader may answer one with a stale value.
+    Nomad has no linearizable read: it documents that a deposed leader may answer with a stale value. So a read is sent
+    as a check-and-set that cannot match. It goes through the Raft log, and its conflict response contains the variable.
     """
 
     port = 4646
@@ -59,10 +60,11 @@ class Nomad(OverHttp, OneKey, System):
         ]
 
     def form(self, node: Node) -> None:
-        """Variables can be written only after the leader has created its keyring."""
+        """Finish setting up the new cluster: raise until a write succeeds, which needs the leader's new keyring."""
         self.write(self.connect(node, self.status_timeout_s), "ready", 1)
 
     def leads(self, node: Node) -> int | bool:
+        """Return the Raft term if the node is the leader, and otherwise False; raise while it knows no leader."""
         stats = self.connect(node, self.status_timeout_s).ask("GET", "/v1/agent/self")["stats"]
         if not stats["nomad"]["leader_addr"]:
             raise Refused("it knows no leader")
@@ -73,6 +75,7 @@ class Nomad(OverHttp, OneKey, System):
         return str(agent["member"]["Tags"]["build"])
 
     def find(self, nomad: Http, key: str) -> tuple[Any, int]:
+        """Return the key's value and version; None and 0 if it is absent."""
         try:
             nomad.ask("PUT", f"/v1/var/{key}?cas={UNUSED_INDEX}", _variable(key, None))
         except BadStatus as error:
@@ -85,6 +88,7 @@ class Nomad(OverHttp, OneKey, System):
         nomad.ask("PUT", f"/v1/var/{key}", _variable(key, value))
 
     def put_at(self, nomad: Http, key: str, value: Any, version: int) -> bool:
+        """Write the value if the key still has this version, and return whether it did."""
         return nomad.done("PUT", f"/v1/var/{key}?cas={version}", _variable(key, value))
 
 

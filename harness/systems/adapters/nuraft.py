@@ -2,14 +2,14 @@
 
 from __future__ import annotations
 
-from splitbrain.harness.systems.adapters.words import Registers, built
+from splitbrain.harness.systems.adapters.words import Registers, compiled_server
 from splitbrain.harness.systems.contract import Node, System
 
 
 class NuRaft(Registers, System):
-    """Reads go through the log, which is synced for each entry."""
+    """A cluster of `nuraftkv` servers; `Registers` is their client. Reads go through the synced Raft log."""
 
-    programs = built("nuraftkv")
+    programs = compiled_server("nuraftkv")
     has_unique_terms = True
 
     def start(self, node: Node) -> list[str]:

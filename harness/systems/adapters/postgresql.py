@@ -2,21 +2,26 @@
 
 from __future__ import annotations
 
-from splitbrain.harness.systems.adapters.sql import TABLE, Db, Sql, opened
+from splitbrain.harness.systems.adapters.sql import CREATE_TABLE, Db, Sql, open_connection
 from splitbrain.harness.systems.contract import PANICS, Node, System
 
-DEBIAN_PLACES = tuple(f"/usr/lib/postgresql/{version}/bin" for version in range(20, 11, -1))
+DEBIAN_BIN_DIRECTORIES = tuple(f"/usr/lib/postgresql/{version}/bin" for version in range(20, 11, -1))
 
 
 class PostgreSQL(Sql, System):
-    """A commit waits for one standby, if there are any. Clients are served by the primary."""
+    """The first node is the primary, and serves the clients. A commit waits for one standby, if there are any.
+
+    Attributes:
+        isolation: the isolation level, as SQL names it.
+        servers: the servers that clients accept, as libpq's `target_session_attrs`; "read-write" is the primary.
+    """
 
     port = 5432
     log_patterns = (*PANICS, r"\bPANIC: ", r"^TRAP: ", r"was terminated by signal (?:6|11)\b")
     remove_if_empty = ("db/postmaster.pid",)
     user = "nobody"
     packages = ("postgresql",)
-    search_path = DEBIAN_PLACES
+    search_path = DEBIAN_BIN_DIRECTORIES
     failover_s = 0.0
     isolation = "serializable"
     servers = "read-write"
@@ -33,24 +38,26 @@ class PostgreSQL(Sql, System):
     def start(self, node: Node) -> list[str]:
         standbys = ",".join(name for name, address in node.nodes.items() if address != node.first)
         # By default a standby waits 5 s before it reconnects, and no commit succeeds in that time.
-        own = ["--hba_file=hba.conf", "--unix_socket_directories=", "--wal_retrieve_retry_interval=500"]
-        waits = f"--synchronous_standby_names={standbys and f'ANY 1 ({standbys})'}"
-        return ["postgres", "-D", "db", *own, f"--listen_addresses={node.address}", waits]
+        flags = ["--hba_file=hba.conf", "--unix_socket_directories=", "--wal_retrieve_retry_interval=500"]
+        synchronous_standbys = f"--synchronous_standby_names={standbys and f'ANY 1 ({standbys})'}"
+        return ["postgres", "-D", "db", *flags, f"--listen_addresses={node.address}", synchronous_standbys]
 
     def form(self, node: Node) -> None:
+        """Finish setting up the new cluster by creating the table. The harness retries this until it succeeds."""
         with self.connect(node, 5) as db:
-            db.execute(TABLE)
+            db.execute(CREATE_TABLE)
 
     def leads(self, node: Node) -> bool:
-        with opened(node.address, self.port, self.status_timeout_s) as db:
+        """Return whether the node is the primary; a standby is always "in recovery"."""
+        with open_connection(node.address, self.port, self.status_timeout_s) as db:
             return db.execute("select pg_is_in_recovery()").fetchone() == (False,)
 
     def server_version(self, node: Node) -> str:
-        with opened(node.address, self.port, self.status_timeout_s) as db:
+        with open_connection(node.address, self.port, self.status_timeout_s) as db:
             return str(db.info.parameter_status("server_version"))
 
     def connect(self, node: Node, timeout_s: float) -> Db:
-        return opened(node.address, self.port, timeout_s, self.isolation, self.servers)
+        return open_connection(node.address, self.port, timeout_s, self.isolation, self.servers)
 
 
 class RepeatableRead(PostgreSQL):

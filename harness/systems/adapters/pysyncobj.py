@@ -25,6 +25,7 @@ class PySyncObj(System):
         return [node.python, "node.py", node.address, *others]
 
     def leads(self, node: Node) -> int | bool:
+        """Return the Raft term if the node is the leader, and otherwise False. An empty request asks for its status."""
         status = Http(node.address, 8080, self.status_timeout_s).ask("POST", "/", [])
         return int(status["raft_term"]) if status["leader"] == status["self"] else False
 
@@ -41,4 +42,4 @@ class PySyncObj(System):
         db.ask("POST", "/", ["write", key, value])
 
     def cas(self, db: Http, key: str, old: Any, new: Any) -> bool:
-        return bool(db.ask("POST", "/", ["cas", key, old, new]) == old)
+        return bool(db.ask("POST", "/", ["cas", key, old, new]) == old)  # the node returns the previous value

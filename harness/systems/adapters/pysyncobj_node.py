@@ -59,10 +59,10 @@ class Handler(BaseHTTPRequestHandler):
 
 
 if __name__ == "__main__":
-    own, *others = (f"{address}:{RAFT_PORT}" for address in sys.argv[1:])
+    own_address, *others = (f"{address}:{RAFT_PORT}" for address in sys.argv[1:])
     settings = SyncObjConf(journalFile="journal", fullDumpFile="snapshot")
     Handler.registers = Registers()
-    Handler.raft = SyncObj(own, others, settings, consumers=[Handler.registers])
+    Handler.raft = SyncObj(own_address, others, settings, consumers=[Handler.registers])
     # The library cannot open a journal that a power loss has left empty. This is the only sync that the node adds.
     with open("journal", "rb") as journal:  # noqa: PTH123
         os.fsync(journal.fileno())

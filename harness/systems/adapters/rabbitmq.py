@@ -25,7 +25,7 @@ SERVER_ADDITIONAL_ERL_ARGS="-setcookie splitbrain -kernel net_ticktime 8 +S 2 +s
 """
 QUORUM = {"x-queue-type": "quorum"}
 DRAINED_MAX = 100_000
-ACKNOWLEDGE_S = 0.1
+ACKNOWLEDGE_S = 0.1  # messages are acknowledged only if this much of the operation's timeout is left
 
 
 class RabbitMQ(System):
@@ -48,17 +48,22 @@ class RabbitMQ(System):
         return [["epmd"], [SERVER]]
 
     def leads(self, node: Node) -> bool:
+        """Return True once the node accepts connections, and raise before that.
+
+        The harness uses `leads` as its readiness check too. Each queue has its own leader and the cluster has none, so
+        every ready node counts.
+        """
         self.connect(node, self.status_timeout_s).connection.close()
         return True
 
     def server_version(self, node: Node) -> str:
-        with self.connect(node, self.status_timeout_s).connection as link:
-            return str(link._impl.server_properties["version"])  # noqa: SLF001 - pika has no public way
+        with self.connect(node, self.status_timeout_s).connection as connection:
+            return str(connection._impl.server_properties["version"])  # noqa: SLF001 - pika has no public way
 
     def connect(self, node: Node, timeout_s: float) -> Any:
         limits = f"heartbeat=2&connection_attempts=1&socket_timeout={timeout_s}&stack_timeout={timeout_s}"
-        where = pika.URLParameters(f"amqp://{node.address}/%2F?{limits}")
-        channel = pika.BlockingConnection(where).channel()
+        parameters = pika.URLParameters(f"amqp://{node.address}/%2F?{limits}")
+        channel = pika.BlockingConnection(parameters).channel()
         channel.confirm_delivery()
         return channel
 
@@ -77,13 +82,17 @@ class RabbitMQ(System):
         return _take(channel, key, DRAINED_MAX)
 
 
-def _take(channel: Any, key: str, most: int) -> list[Any]:
-    """Get messages, and acknowledge them only if their receipt will be recorded: the others are delivered again."""
+def _take(channel: Any, key: str, limit: int) -> list[Any]:
+    """Get and acknowledge up to `limit` messages.
+
+    The history does not record the result of an operation that has timed out, so its messages would look lost. Such
+    messages are left unacknowledged, and RabbitMQ delivers them again.
+    """
     elements: list[Any] = []
     last_tag = None
     try:
         channel.queue_declare(key, durable=True, arguments=QUORUM)
-        while len(elements) < most:
+        while len(elements) < limit:
             method, _, body = channel.basic_get(key)
             if method is None:
                 break

@@ -30,17 +30,17 @@ class Redis(System):
     refusals: tuple[type[BaseException], ...] = (redis.ReadOnlyError, redis.BusyLoadingError)
 
     def files(self, node: Node) -> dict[str, str]:
-        both = f"bind {node.address}\nprotected-mode no\n"
-        follows = f"replicaof {node.first} 6379\n" if node.address != node.first else ""
-        # A sentinel would discover them only with its next INFO, after 10 s.
+        common_settings = f"bind {node.address}\nprotected-mode no\n"
+        replica_of = f"replicaof {node.first} 6379\n" if node.address != node.first else ""
+        # List the replicas, which a sentinel would otherwise discover only with its next INFO, after 10 s.
         replicas = "".join(
             f"sentinel known-replica main {address} 6379\n"
             for address in node.nodes.values()
             if address != node.first
         )
         return {
-            "redis.conf": f"{both}appendonly yes\nrepl-diskless-sync-delay 0\n{follows}",
-            "sentinel.conf": f"{both}sentinel monitor main {node.first} 6379 {len(node.nodes) // 2 + 1}\n"
+            "redis.conf": f"{common_settings}appendonly yes\nrepl-diskless-sync-delay 0\n{replica_of}",
+            "sentinel.conf": f"{common_settings}sentinel monitor main {node.first} 6379 {len(node.nodes) // 2 + 1}\n"
             f"sentinel down-after-milliseconds main 1000\nsentinel failover-timeout main 4000\n{replicas}",
         }
 
@@ -49,16 +49,17 @@ class Redis(System):
         return [[self.server, "redis.conf"], sentinel]
 
     def form(self, node: Node) -> None:
-        """Wait until a failover is possible: each sentinel must have discovered the others and every replica."""
+        """Raise until the new cluster can fail over: each sentinel must know the other sentinels and every replica."""
         for address in node.nodes.values():
             with connection_to(address, self.status_timeout_s, SENTINEL_PORT) as sentinel:
-                known: Any = sentinel.sentinel_master("main")
+                primary_info: Any = sentinel.sentinel_master("main")
                 replicas: Any = sentinel.sentinel_slaves("main")
-            linked = sum(replica.get("master-link-status") == "ok" for replica in replicas)
-            if min(known["num-other-sentinels"], linked) < len(node.nodes) - 1:
+            linked_count = sum(replica.get("master-link-status") == "ok" for replica in replicas)
+            if min(primary_info["num-other-sentinels"], linked_count) < len(node.nodes) - 1:
                 raise Refused(f"the sentinel at {address} has not discovered all nodes yet")
 
     def leads(self, node: Node) -> bool:
+        """Return whether the node is the primary."""
         return _POLLS.poll(node.address, self.status_timeout_s, lambda db: bool(db.role()[0] == b"master"))
 
     def server_version(self, node: Node) -> str:
@@ -98,9 +99,14 @@ class Valkey(Redis):
 
 def connection_to(address: str, timeout_s: float, port: int = 6379) -> redis.Redis:
     """Connect to a server, with the driver's retries turned off."""
-    once = redis.retry.Retry(redis.backoff.NoBackoff(), 0)
+    no_retries = redis.retry.Retry(redis.backoff.NoBackoff(), 0)
     return redis.Redis(
-        address, port, socket_timeout=timeout_s, retry=once, single_connection_client=True, **NO_HANDSHAKE
+        address,
+        port,
+        socket_timeout=timeout_s,
+        retry=no_retries,
+        single_connection_client=True,
+        **NO_HANDSHAKE,
     )
 
 

@@ -19,10 +19,13 @@ _CLUSTER_ERRORS: dict[str, type[Exception]] = {
 
 
 class _Router(redis.Redis):
-    """Sends each command to its own node first, and follows one redirection; a redirected command has no effect."""
+    """A client that sends each command to its home node, and follows one MOVED redirection.
+
+    Resending is safe, because a redirected command has had no effect.
+    """
 
     def __init__(self, address: str, timeout_s: float) -> None:
-        self._links: dict[str, redis.Redis] = {}
+        self._connections: dict[str, redis.Redis] = {}
         self._home, self._timeout_s = address, timeout_s
 
     def execute_command(self, *command: Any, **options: Any) -> Any:
@@ -33,24 +36,24 @@ class _Router(redis.Redis):
 
     def _send(self, address: str, command: tuple[Any, ...], options: dict[str, Any]) -> Any:
         try:
-            return self._link(address).execute_command(*command, **options)
+            return self._connection_for(address).execute_command(*command, **options)
         except redis.ResponseError as error:
             code, _, detail = str(error).partition(" ")
             if code in _CLUSTER_ERRORS:
                 raise _CLUSTER_ERRORS[code](detail) from error
             raise
 
-    def _link(self, address: str) -> Any:
-        if address not in self._links:
+    def _connection_for(self, address: str) -> Any:
+        if address not in self._connections:
             try:
-                self._links[address] = connection_to(address, self._timeout_s)
+                self._connections[address] = connection_to(address, self._timeout_s)
             except redis.RedisError as error:
                 raise Refused(f"no connection to {address}: {error}") from error
-        return self._links[address]
+        return self._connections[address]
 
     def close(self) -> None:
-        while self._links:
-            self._links.popitem()[1].close()
+        while self._connections:
+            self._connections.popitem()[1].close()
 
 
 class RedisCluster(Redis):
@@ -81,28 +84,31 @@ class RedisCluster(Redis):
         return [[self.server, "redis.conf"]]
 
     def form(self, node: Node) -> None:
-        """Assign the slots and the replicas, and wait until a failover is possible."""
+        """Join the started nodes into a cluster: assign slots and replicas, and raise until a failover is possible.
+
+        The harness calls this again while it raises, so each step first checks whether it is already done.
+        """
         addresses = list(node.nodes.values())
         for shard, primary in enumerate(addresses[:SHARDS]):
-            if b"cluster_slots_assigned:0" in self._cluster(primary, "INFO"):
-                self._cluster(primary, "SET-CONFIG-EPOCH", shard + 1)
-                self._cluster(
+            if b"cluster_slots_assigned:0" in self._cluster_command(primary, "INFO"):
+                self._cluster_command(primary, "SET-CONFIG-EPOCH", shard + 1)
+                self._cluster_command(
                     primary, "ADDSLOTS", *range(shard * SLOTS // SHARDS, (shard + 1) * SLOTS // SHARDS)
                 )
         for number, address in enumerate(addresses):
-            known = self._cluster(address, "NODES").decode()
+            known_nodes = self._cluster_command(address, "NODES").decode()
             for other in addresses[:number]:
-                if f" {other}:" not in known:
-                    self._cluster(address, "MEET", other, self.port)
+                if f" {other}:" not in known_nodes:
+                    self._cluster_command(address, "MEET", other, self.port)
         for primary, replica in zip(addresses[:SHARDS], addresses[SHARDS:], strict=True):
-            if b"myself,master" in self._cluster(replica, "NODES"):
-                self._cluster(replica, "REPLICATE", self._cluster(primary, "MYID"))
+            if b"myself,master" in self._cluster_command(replica, "NODES"):
+                self._cluster_command(replica, "REPLICATE", self._cluster_command(primary, "MYID"))
         for address in addresses:
-            knows_replicas = self._cluster(address, "NODES").count(b"slave") == SHARDS
-            if not knows_replicas or b"cluster_state:ok" not in self._cluster(address, "INFO"):
+            knows_replicas = self._cluster_command(address, "NODES").count(b"slave") == SHARDS
+            if not knows_replicas or b"cluster_state:ok" not in self._cluster_command(address, "INFO"):
                 raise Refused(f"{address} has not discovered all nodes yet")
 
-    def _cluster(self, address: str, *arguments: Any) -> bytes:
+    def _cluster_command(self, address: str, *arguments: Any) -> bytes:
         db: Any
         with connection_to(address, self.status_timeout_s) as db:
             reply: bytes = db.execute_command("CLUSTER", *arguments)

@@ -11,7 +11,7 @@ from psycopg.types.json import Jsonb
 
 from splitbrain.harness.systems.adapters.transactions import Transactions
 
-TABLE = "create table if not exists kv (key text primary key, value jsonb)"
+CREATE_TABLE = "create table if not exists kv (key text primary key, value jsonb)"
 INSERT = "insert into kv (key, value) values (%s, %s) on conflict "
 
 
@@ -24,7 +24,7 @@ class Db(Connection[Any]):
         return super().wait(gen, interval, self.timeout_s if timeout is None else timeout)
 
 
-def opened(
+def open_connection(
     address: str,
     port: int,
     timeout_s: float,
@@ -34,10 +34,12 @@ def opened(
     database: str = "postgres",
 ) -> Db:
     """Open a connection in autocommit mode; `servers` is libpq's `target_session_attrs`."""
-    where = f"host={address} port={port} user={user} dbname={database} target_session_attrs={servers}"
-    escaped = re.sub(r"\\? ", r"\\ ", isolation)
-    level = f"-c default_transaction_isolation={escaped}" if isolation else None
-    db = Db.connect(f"{where} connect_timeout={max(2, round(timeout_s))}", autocommit=True, options=level)
+    conninfo = f"host={address} port={port} user={user} dbname={database} target_session_attrs={servers}"
+    escaped = re.sub(r"\\? ", r"\\ ", isolation)  # in libpq's `options`, a space needs a backslash
+    isolation_option = f"-c default_transaction_isolation={escaped}" if isolation else None
+    db = Db.connect(
+        f"{conninfo} connect_timeout={max(2, round(timeout_s))}", autocommit=True, options=isolation_option
+    )
     db.timeout_s = timeout_s
     return db
 

@@ -1,10 +1,14 @@
 """Transactions and bank transfers for a database with interactive transactions.
 
-class MyDb(Transactions, splitbrain.System):
-def transaction(self, db): ...        # a context manager that commits, or rolls back on an exception
-def read(self, db, key): ...
-def write(self, db, key, value): ...
-def add(self, db, key, element): ...  # appends to the list at the key
+An adapter defines four methods, and the mixin derives the rest:
+
+    class MyDb(Transactions, splitbrain.System):
+        def transaction(self, db): ...        # a context manager that commits, or rolls back on an exception
+        def read(self, db, key): ...
+        def write(self, db, key, value): ...
+        def add(self, db, key, element): ...  # appends to the list at the key
+
+In the bank operations, `first` is the initial balance, which an account has until it is written.
 """
 
 from __future__ import annotations
@@ -37,10 +41,11 @@ class Transactions:
         return self.read(db, key)
 
     def txn(self, db: Any, _key: None, operations: Sequence[tuple[str, str, Any]]) -> list[Any]:
+        """Run a transaction of `[f, key, value]` steps, where `f` is "r", "w" or "append"; fill in the values read."""
         with self.transaction(db):
-            return [[f, key, self._do(db, f, key, value)] for f, key, value in operations]
+            return [[f, key, self._perform_step(db, f, key, value)] for f, key, value in operations]
 
-    def _do(self, db: Any, f: str, key: str, value: Any) -> Any:
+    def _perform_step(self, db: Any, f: str, key: str, value: Any) -> Any:
         if f == "r":
             return self.read(db, key)
         (self.add if f == "append" else self.write)(db, key, value)
@@ -61,6 +66,6 @@ class Transactions:
         with self.transaction(db):
             return [self._balance(db, key, account, first) for account in range(accounts)]
 
-    def _balance(self, db: Any, key: str, account: int, first: int) -> int:
+    def _balance(self, db: Any, key: str, account: int, initial_balance: int) -> int:
         balance = self.read(db, f"{key}/{account}")
-        return first if balance is None else int(balance)
+        return initial_balance if balance is None else int(balance)

@@ -19,17 +19,17 @@ from typing import Any
 from splitbrain.harness.systems.contract import Node, Refused
 
 
-class Words:
+class LineConnection:
     """A connection to one such server."""
 
     def __init__(self, address: str, port: int, timeout_s: float) -> None:
         self._socket = socket.create_connection((address, port), timeout_s)
-        self._answers = self._socket.makefile(encoding="utf-8")
+        self._responses = self._socket.makefile(encoding="utf-8")
 
     def ask(self, *words: str) -> list[str]:
         """Send a request, and return the words of the response; raise `Refused` or `OSError` for a failure."""
         self._socket.sendall(" ".join(words).encode() + b"\n")
-        status, *rest = self._answers.readline().split() or ["unknown", "no answer"]
+        status, *rest = self._responses.readline().split() or ["unknown", "no answer"]
         if status == "refused":
             raise Refused(" ".join(rest))
         if status == "unknown":
@@ -47,26 +47,27 @@ class Registers:
     status_timeout_s = 1.0
 
     def leads(self, node: Node) -> int | bool:
-        status, *term = Words(node.address, self.port, self.status_timeout_s).ask("lead")
+        """Return the term if the node is the leader, and otherwise False."""
+        status, *term = LineConnection(node.address, self.port, self.status_timeout_s).ask("lead")
         return int(term[0]) if status == "ok" else False
 
-    def connect(self, node: Node, timeout_s: float) -> Words:
-        return Words(node.address, self.port, timeout_s)
+    def connect(self, node: Node, timeout_s: float) -> LineConnection:
+        return LineConnection(node.address, self.port, timeout_s)
 
-    def read(self, db: Words, key: str) -> Any:
+    def read(self, db: LineConnection, key: str) -> Any:
         return json.loads(db.ask("read", key)[1])
 
-    def write(self, db: Words, key: str, value: Any) -> None:
-        db.ask("write", key, _word(value))
+    def write(self, db: LineConnection, key: str, value: Any) -> None:
+        db.ask("write", key, _compact_json(value))
 
-    def cas(self, db: Words, key: str, old: Any, new: Any) -> bool:
-        return db.ask("cas", key, _word(old), _word(new))[0] == "ok"
+    def cas(self, db: LineConnection, key: str, old: Any, new: Any) -> bool:
+        return db.ask("cas", key, _compact_json(old), _compact_json(new))[0] == "ok"
 
 
-def _word(value: Any) -> str:
+def _compact_json(value: Any) -> str:
     return json.dumps(value, separators=(",", ":"))
 
 
-def built(name: str) -> tuple[str, ...]:
-    """Return `programs` for a server that the user has built: it is on the PATH, or in the working directory."""
+def compiled_server(name: str) -> tuple[str, ...]:
+    """Return the value of `System.programs` for a server that the user compiled, on the PATH or in this directory."""
     return (shutil.which(name) or name,)

@@ -14,7 +14,8 @@ from splitbrain.harness.systems.adapters.guarded import OneKey
 from splitbrain.harness.systems.adapters.leases import Leases
 from splitbrain.harness.systems.contract import Node
 
-#: Followers report their clients to the leader only now and then, so it may count a session from a little earlier.
+#: A session's timeout is this multiple of the lease's TTL. Followers report their clients' activity to the leader only
+#: periodically, so the leader may count the timeout from a time before the last renewal.
 SESSION_TTLS = 2
 
 
@@ -34,10 +35,13 @@ class Session:
 
 
 class Znodes(Leases, OneKey):
-    """Each read follows a write of the same session.
+    """A mixin with the requests from which `OneKey` and `Leases` derive the workloads' operations.
 
-    A member answers reads from its own state. `sync` is not enough: it needs no quorum, so a deposed leader completes
-    it, as ZooKeeper's documentation says.
+    A member answers reads from its own state, which may be stale. So each read is preceded by a dummy write in the same
+    session. ZooKeeper's `sync` is not enough: it needs no quorum, so a deposed leader completes it, as documented.
+
+    Attributes:
+        syncs: whether reads are preceded by that write.
     """
 
     port = 2181
@@ -45,14 +49,15 @@ class Znodes(Leases, OneKey):
     syncs = True
 
     def connect(self, node: Node, timeout_s: float) -> KazooClient:
-        return _started(f"{node.address}:{self.port}", timeout_s)
+        return _start_client(f"{node.address}:{self.port}", timeout_s)
 
     def close(self, zk: KazooClient) -> None:
-        self._abandon(zk)
+        self._let_lease_expire(zk)
         zk.stop()
         zk.close()
 
     def find(self, zk: KazooClient, key: str) -> tuple[Any, int | None]:
+        """Return the key's value and version; both are None if it is absent."""
         if self.syncs:
             _reach_quorum(zk)
         try:
@@ -62,6 +67,7 @@ class Znodes(Leases, OneKey):
         return json.loads(value), stat.version
 
     def put_at(self, zk: KazooClient, key: str, value: Any, version: int | None) -> bool:
+        """Write the value if the key still has this version, and return whether it did."""
         data = json.dumps(value).encode()
         try:
             if version is None:
@@ -80,7 +86,8 @@ class Znodes(Leases, OneKey):
             zk.create(key, data, makepath=True)
 
     def hold(self, zk: KazooClient, key: str, ttl_ms: int) -> str:
-        earlier = self._held.get(zk)
+        """Take a new lease, and let the connection's previous lease expire."""
+        earlier = self._held.get(zk)  # (name, session)
         name = super().hold(zk, key, ttl_ms)
         if earlier is not None:
             _end_later(earlier[1])
@@ -88,10 +95,11 @@ class Znodes(Leases, OneKey):
 
     def grant(self, zk: KazooClient, ttl_ms: int) -> Session:
         timeout_s = SESSION_TTLS * ttl_ms / 1000
-        client = _started(f"{zk.hosts[0][0]}:{zk.hosts[0][1]}", timeout_s)
+        client = _start_client(f"{zk.hosts[0][0]}:{zk.hosts[0][1]}", timeout_s)
         return Session(client, client.client_id[0], timeout_s)
 
     def put_with(self, _zk: KazooClient, key: str, value: Any, lease: Session) -> None:
+        """Replace the key by an ephemeral znode of the lease's session."""
         lease.key = key
         try:
             transaction = lease.client.transaction()
@@ -107,25 +115,29 @@ class Znodes(Leases, OneKey):
         lease.id = lease.client.client_id[0]
 
     def keep_alive(self, _zk: KazooClient, lease: Session) -> bool:
-        """The driver replaces an expired session by itself, so the znode must still belong to this one."""
+        """Renew the session, and return whether it still owns its znode: the driver replaces an expired session."""
         _reach_quorum(lease.client, lease.timeout_s)
         stat = lease.client.exists_async(lease.key).get(timeout=lease.timeout_s)
         return bool(stat is not None and stat.ephemeralOwner == lease.id)
 
     def revoke(self, zk: KazooClient, lease: Session) -> None:
-        """Closing a session is not acknowledged, so the znode is deleted first: without a response, that raises."""
+        """Delete the lease's znode, and let its session end.
+
+        Closing the session would delete the znode too, but without an acknowledgement, so a failure would go unnoticed.
+        """
         try:
             if self.keep_alive(zk, lease):
                 lease.client.delete_async(lease.key).get(timeout=lease.timeout_s)
         finally:
             _end_later(lease)
 
-    def _abandon(self, zk: KazooClient) -> None:
+    def _let_lease_expire(self, zk: KazooClient) -> None:
         if zk in self._held:
             _end_later(self._held.pop(zk)[1])
 
 
 def _reach_quorum(zk: KazooClient, timeout_s: float | None = None) -> None:
+    """Make a dummy write. It needs a quorum, and later reads of the session see everything before it."""
     zk.set_async("/", b"").get(timeout=timeout_s)
 
 
@@ -136,7 +148,7 @@ def _end_later(session: Session) -> None:
     timer.start()
 
 
-def _started(address: str, timeout_s: float) -> KazooClient:
+def _start_client(address: str, timeout_s: float) -> KazooClient:
     zk = KazooClient(address, timeout_s)
     zk.start(timeout_s)
     return zk

@@ -34,8 +34,8 @@ class ZooKeeper(Znodes, System):
         members = [
             f"server.{i}={address}:2888:3888" for i, address in enumerate(node.nodes.values(), start=1)
         ]
-        own = [f"clientPort=2181\nclientPortAddress={node.address}", *members]
-        return {"zoo.cfg": SETTINGS + "\n".join(own), "zk/myid": str(node.number)}
+        lines = [f"clientPort=2181\nclientPortAddress={node.address}", *members]
+        return {"zoo.cfg": SETTINGS + "\n".join(lines), "zk/myid": str(node.number)}
 
     def start(self, _node: Node) -> list[str]:
         return [
@@ -56,9 +56,10 @@ class ZooKeeper(Znodes, System):
         return self._status(node, "Zookeeper version").rstrip(",")
 
     def _status(self, node: Node, field: str) -> str:
-        with socket.create_connection((node.address, 2181), self.status_timeout_s) as link:
-            link.sendall(b"srvr")
-            return link.makefile().read().partition(f"{field}: ")[2].split()[0]
+        """Return a field of the response to the admin command `srvr`; raise if the server is not serving yet."""
+        with socket.create_connection((node.address, 2181), self.status_timeout_s) as connection:
+            connection.sendall(b"srvr")
+            return connection.makefile().read().partition(f"{field}: ")[2].split()[0]
 
 
 class PlainReads(ZooKeeper):

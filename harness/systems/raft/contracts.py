@@ -9,6 +9,9 @@ Rules of this module
     1. Only a write can make an operation ``info``. While a procedure has only read, or its guards have failed, the
        operation has had no effect, so a timeout is a ``fail``.
     2. All commands of an operation share one timeout, which `Session.ask` enforces. Procedures read no clock.
+
+`api.Txn(steps, guards)` runs its `(f, key, value)` steps atomically if each `(key, value)` guard holds, and otherwise
+fails with the error "mismatch". `with_value(outcome, None)` makes the history repeat the invocation's value.
 """
 
 from __future__ import annotations

@@ -1,6 +1,10 @@
 """The Raft store's contracts for the coordination workloads: locks, leases, watches and logs.
 
 Each function performs one operation of a workload with commands of the store; see `harness.systems.raft.contracts`.
+`api.Txn(steps, guards)` runs its steps atomically if each `(key, value)` guard holds, and otherwise fails with the
+error "mismatch". `api.If(conditions, commands)` is like etcd's transaction, and reports whether it "succeeded".
+
+A Kafka-style log with the name K is stored as one key `log/K/mOFFSET` for each message, and a counter `log/K/next`.
 """
 
 from __future__ import annotations
@@ -15,6 +19,10 @@ from splitbrain.raft import api
 
 LOCK_RETRY_S = 0.02  # between two attempts to take a lock
 POLLED_MAX = 32  # messages that a poll returns from one log
+WHOLE_LOG_MAX = 10_000  # the same limit for the final polls, which read each log from the beginning
+POLL_LIMIT = "most"  # the key in a session's state that overrides `POLLED_MAX`
+OFFSET_DIGITS = 8  # offsets in keys are padded with zeros, so that the keys sort by offset
+WATCH_EVENTS_MAX = 10_000  # in one response
 WATCHED_PREFIX = "watched/"  # the prefix of the watch workload's keys
 
 
@@ -60,7 +68,7 @@ async def _acquire_leased_lock(session: Session, lock: str) -> tuple[str, Outcom
         outcome = await session.ask(api.Grant(session.settings["ttl_ms"], name))
         if outcome.type != "ok":
             return "", outcome
-        free = api.Compare(lock, "create", "=", 0)
+        free = api.Compare(lock, "create", "=", 0)  # an absent key has the creation revision 0
         outcome = await session.ask(api.If((free,), (api.Put(lock, name, name),)))
         if outcome.type == "ok" and outcome.value["succeeded"]:
             return name, outcome
@@ -107,7 +115,7 @@ async def drop(session: Session, _key: Any, _value: Any) -> Outcome:
     return with_value(await session.ask(api.Revoke(name)), name)
 
 
-async def look(session: Session, key: Any, _value: Any) -> Outcome:
+async def read_holder(session: Session, key: Any, _value: Any) -> Outcome:
     """Read the key, whose value is the name of its lease."""
     return await session.ask(api.Get(key))
 
@@ -146,7 +154,7 @@ async def watch(session: Session, _key: Any, value: Any) -> Outcome:
 async def _watch(session: Session, after: int | None) -> Outcome:
     wait_ms = 0 if after is None else session.settings["wait_ms"]
     return await session.ask(
-        api.Watch(WATCHED_PREFIX, api.prefix_end(WATCHED_PREFIX), after, wait_ms, 10_000)
+        api.Watch(WATCHED_PREFIX, api.prefix_end(WATCHED_PREFIX), after, wait_ms, WATCH_EVENTS_MAX)
     )
 
 
@@ -175,7 +183,7 @@ async def log_txn(session: Session, _key: Any, mops: Any) -> Outcome:
     positions: dict[str, int] = dict(session.state.get("positions", {}))
     performed: list[Any] = []
     sends: list[tuple[Any, Any]] = []
-    for mop in mops:
+    for mop in mops:  # a micro-operation: ["send", key, value] or ["poll", ...]
         if mop[0] == "send":
             sends.append((mop[1], mop[2]))
             performed.append(["send", mop[1], mop[2]])
@@ -189,7 +197,9 @@ async def log_txn(session: Session, _key: Any, mops: Any) -> Outcome:
         return outcome
     session.state["positions"] = positions
     offsets = iter(outcome.value)
-    results = [["send", m[1], [next(offsets), m[2]]] if m[0] == "send" else m for m in performed]
+    results = [
+        ["send", step[1], [next(offsets), step[2]]] if step[0] == "send" else step for step in performed
+    ]
     return with_value(outcome, results)
 
 
@@ -201,7 +211,7 @@ async def assign(session: Session, _key: Any, value: Any) -> Outcome:
     if isinstance(value, Mapping):
         session.state["assigned"] = list(value["keys"])
         session.state["positions"] = {}
-        session.state["most"] = 10_000
+        session.state[POLL_LIMIT] = WHOLE_LOG_MAX
     else:
         session.state["assigned"] = list(value)
     return Outcome("ok")
@@ -214,10 +224,10 @@ async def _poll(session: Session, positions: dict[str, int]) -> Outcome:
     for key in session.state.get("assigned", ()):
         start = f"log/{key}/m{positions.get(key, 0):08d}"
         end = api.prefix_end(f"log/{key}/m")
-        outcome = await session.ask(api.Range(start, end, session.state.get("most", POLLED_MAX)))
+        outcome = await session.ask(api.Range(start, end, session.state.get(POLL_LIMIT, POLLED_MAX)))
         if outcome.type != "ok":
             return as_failure(outcome)
-        batch = [[int(name[-8:]), value] for name, value in outcome.value]
+        batch = [[int(name[-OFFSET_DIGITS:]), value] for name, value in outcome.value]
         if batch:
             messages[key] = batch
             positions[key] = batch[-1][0] + 1
@@ -251,7 +261,7 @@ async def _send_all(session: Session, sends: list[tuple[Any, Any]]) -> Outcome:
 COORDINATION: Mapping[str, Contract] = {
     "lock": {"acquire": acquire, "release": release},
     "lock-set": {"add": locked_add, "read": read_set},
-    "lease": {"hold": hold, "renew": renew, "drop": drop, "look": look},
+    "lease": {"hold": hold, "renew": renew, "drop": drop, "look": read_holder},
     "watch": {"write": write_watched, "watch": watch},
     "log": {"send": send, "poll": poll, "txn": log_txn, "assign": assign},
 }

@@ -3,10 +3,11 @@
 Theory of operation
     State that is missing from the disk, or is read back differently, affects a history only if the node restarts at a
     moment when that state matters. The monitor needs no restart: it builds a second core from the same disk, and the
-    two cores must agree.
+    two cores must agree. A *core* is a node's Raft state machine without any I/O (`raft.core.Core`). An *incarnation*
+    is the life of a node from one start to the next crash.
 
-    This costs as much as a restart. So it is done for the first terms and snapshots of an incarnation, then
-    periodically, and whenever the log has doubled in length. The membership of every snapshot is checked.
+    This costs as much as a restart. So it is done only after the first few changes of term or snapshot, then
+    periodically (`is_due`), and whenever the log has doubled in length. The membership of every snapshot is checked.
 
 Rules of this module
     1. Unsynced writes count too: this monitor checks what a node writes, and `promises` checks when that is durable.
@@ -70,16 +71,16 @@ def lost_in_restart(node: Node) -> InvariantViolation | None:
 
 def _difference(core: Core, recovered: Core) -> InvariantViolation | None:
     """Compare a running core with one recovered from its disk, and return the first violation or None."""
-    first = max(core.log.offset, recovered.log.offset)
+    first_common_index = max(core.log.offset, recovered.log.offset)
     for invariant, phrase, current, after_restart in (
         ("Monotonic Term", "be in term", core.term, recovered.term),
         ("Monotonic Vote", f"have voted in term {core.term} for", core.voted_for, recovered.voted_for),
         ("Acknowledgement", "have a log that ends at entry", core.log.last_index, recovered.log.last_index),
         (
             "Acknowledgement",
-            f"have log entries, starting at index {first}, with the terms",
-            _terms(core, first),
-            _terms(recovered, first),
+            f"have log entries, starting at index {first_common_index}, with the terms",
+            _terms(core, first_common_index),
+            _terms(recovered, first_common_index),
         ),
         ("Membership", "have", _describe_config(core.config), _describe_config(recovered.config)),
     ):

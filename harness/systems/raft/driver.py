@@ -36,7 +36,8 @@ from splitbrain.raft import api
 from splitbrain.raft.bugs import BUGS
 
 UNLOGGED = frozenset({*api.READS, api.Watch})  # commands that need no log entry
-# Commands whose responses carry the store's current revision. A watch may lag, and lease commands concern no key.
+# The commands that read or write keys. Their responses carry the store's current revision. A watch is not among them
+# because it may lag behind.
 OF_KEYS = (api.Get, api.Range, api.Put, api.Txn, api.If)
 
 
@@ -111,13 +112,13 @@ class RaftClient:
         self._reports_store_revision = options.workload not in KEY_REVISION_CONTRACTS
         self._revisions: list[int] = []  # the store's revision at each command of the operation
         self._deadline_s = 0.0
-        self._in_request = False
+        self._in_request = False  # whether `ask` is running, as opposed to the contract's own code
         self._transport = transport
         self._nodes = nodes
         self._home = nodes.index(home)
         self.client_id = client_id
         self._options = options
-        self._session = "" if options.session_ttl_ms else client_id  # "" until one is opened
+        self._session = "" if options.session_ttl_ms else client_id  # "" until a session is opened
         self._seq = 0
         self.logged: list[tuple[str, int]] = []  # session and sequence number of the operation's writes
 
@@ -150,13 +151,13 @@ class RaftClient:
         self._in_request = True  # `invoke` must not blame the plan for an exception raised here
         is_logged = type(command) not in UNLOGGED
         if is_logged and not self._session:
-            opened = await self._send_with_retries(
+            open_outcome = await self._send_with_retries(
                 self.client_id, api.OpenSession(self._options.session_ttl_ms)
             )
-            if opened.type != "ok":
+            if open_outcome.type != "ok":
                 self._in_request = False
-                return as_failure(opened)
-            self._session = opened.value["session"]
+                return as_failure(open_outcome)
+            self._session = open_outcome.value["session"]
         outcome = await self._send_with_retries(self._session or self.client_id, command)
         if outcome.error == "expired" and self._options.session_ttl_ms:
             self._session = ""
@@ -182,7 +183,7 @@ class RaftClient:
             except NotSent:
                 attempts.try_next()
             except (Lost, TimeoutError):
-                attempts.unsure = True
+                attempts.is_indeterminate = True
                 attempts.try_next()
             else:
                 if (outcome := self._handle_response(response, command, attempts)) is not None:
@@ -192,7 +193,7 @@ class RaftClient:
                     break
                 attempts.start_over()
                 await asyncio.sleep(self._options.backoff_ms / 1000)
-        if attempts.unsure:
+        if attempts.is_indeterminate:
             return Outcome("info", error="timeout", node=attempts.node)
         return Outcome("fail", error="refused", node=attempts.node)
 
@@ -207,7 +208,7 @@ class RaftClient:
         if type(response) is api.NotLeader:
             attempts.redirect(response.leader)
             return None
-        decided = _final_outcome(response, attempts.node, is_unsure=attempts.unsure)
+        decided = _final_outcome(response, attempts.node, has_indeterminate_attempt=attempts.is_indeterminate)
         if decided is not None:
             if (
                 self._reports_store_revision
@@ -219,12 +220,12 @@ class RaftClient:
                 self._home = self._nodes.index(attempts.node)
             return decided
         if not isinstance(response, api.Refused):  # Unknown, or a response that this client does not know
-            attempts.unsure = True
+            attempts.is_indeterminate = True
         attempts.try_next()
         return None
 
 
-def _final_outcome(response: api.Response, node: str, *, is_unsure: bool) -> Outcome | None:
+def _final_outcome(response: api.Response, node: str, *, has_indeterminate_attempt: bool) -> Outcome | None:
     """Return the outcome for a final response, or None if the command must be retried."""
     if isinstance(response, api.Done):
         return Outcome("ok", response.value, None, node, response.mod_revision or None)
@@ -236,8 +237,8 @@ def _final_outcome(response: api.Response, node: str, *, is_unsure: bool) -> Out
         return Outcome("fail", error="over-limit", node=node)
     if isinstance(response, api.Expired):
         # An earlier attempt may have taken effect before the session expired.
-        unsure = response.what == "session" and is_unsure
-        return Outcome("info" if unsure else "fail", error="expired", node=node)
+        is_indeterminate = response.what == "session" and has_indeterminate_attempt
+        return Outcome("info" if is_indeterminate else "fail", error="expired", node=node)
     return None
 
 
@@ -250,7 +251,7 @@ class _Attempts:
         self._next = home
         self._tried: list[str] = []
         self.node = nodes[home]
-        self.unsure = False
+        self.is_indeterminate = False
 
     def exhausted(self) -> bool:
         """Whether every node was tried since the last backoff."""

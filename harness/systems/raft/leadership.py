@@ -9,6 +9,10 @@ Theory of operation
     - Only a voter requests votes. A follower does so only after an election timeout without a message from a leader,
       or when the leader of its term has asked it to take over.
 
+    A node's `core` is its Raft state. A core's `heard_us` is when it last got a message from a leader, and a leader's
+    `progress[name].heard_us` is when that follower last responded. `role.transfer` marks a candidate that acts on a
+    leadership transfer, and `role.has_asked` a leader that has requested one.
+
 Rules of this module
     1. Times are measured on the node's own clock, since the node decides by that clock.
     2. In a joint configuration, both majorities must have responded.
@@ -88,14 +92,14 @@ def _check_step_down(core: Core, previous_role: Leader) -> InvariantViolation | 
     if not _is_voter(core):
         return None
     since_us = core.now_us - timeout_us
-    heard = [
+    responsive = [
         name
         for name, progress in previous_role.progress.items()
         if name == core.name or progress.heard_us >= since_us
     ]
-    if not all(_has_majority(heard, voters) for voters in (config.voters, config.outgoing) if voters):
+    if not all(_has_majority(responsive, voters) for voters in (config.voters, config.outgoing) if voters):
         return None
-    others = [name for name in heard if name != core.name]
+    others = [name for name in responsive if name != core.name]
     return InvariantViolation(
         "Elections",
         f"{core.name} stepped down as leader of term {core.term}, although it had contact with "

@@ -4,6 +4,10 @@ Comparing replicas cannot reveal a bug that all of them share, and a history sho
 The model is a second implementation of `raft.api`, without indexes, counters or snapshots. It applies each entry when
 the first node does, and a node that has applied as much must answer reads and watches as the model does.
 
+The API follows etcd's. Each command that changes keys gets the next *revision* of the store. A client whose name begins
+with "@" has an *explicit* session, which it opened and which can expire. Any other client has an *implicit* session,
+which only remembers its last reply. A `Clock` entry carries no command, and only advances the time.
+
 The fixed limits of `raft.limits`, `raft.keys` and `raft.sessions` are not modelled: a run needs megabytes to reach one.
 """
 
@@ -77,19 +81,22 @@ class StoreModel:
         self._options = options
         self._records: dict[str, _Record] = {}
         self._changed: dict[str, None] = {}  # the keys changed since the last revision
-        self._revision = self._compacted = 0
-        self._events: list[tuple[dict[str, Json], int]] = []  # with the size of the value
+        self._revision = 0
+        self._compacted = 0  # the revision of the last event that was discarded
+        self._events: list[tuple[dict[str, Json], int]] = []  # for watches, each with the size of its value
         self._clock_us = 0
         self._leases: dict[str, _Lifetime] = {}
         self._sessions: dict[str, _Lifetime] = {}
-        self._replies: dict[str, tuple[int, Response]] = {}  # in the order of the clients' last writes
+        # Each client's last sequence number and reply, to recognize retries; the least recent writer comes first.
+        self._replies: dict[str, tuple[int, Response]] = {}
         self._name_count = 0
 
     @property
     def next_end_us(self) -> int | None:
         """When the next lease or session expires."""
         return min(
-            (life.ends_us for life in (*self._leases.values(), *self._sessions.values())), default=None
+            (lifetime.ends_us for lifetime in (*self._leases.values(), *self._sessions.values())),
+            default=None,
         )
 
     @property
@@ -115,13 +122,12 @@ class StoreModel:
             return reply if seq == entry.seq else api.Unknown("")
         if client in self._sessions:
             self._sessions[client] = self._lifetime(self._sessions[client].ttl_ms)
-        records, bytes_max = (
-            dict(self._records),
-            entry.quota_bytes and max(entry.quota_bytes, self.used_bytes),
-        )
+        # A command that exceeds the quota is rolled back. A store that is already over it may still shrink.
+        records_before = dict(self._records)
+        bytes_max = entry.quota_bytes and max(entry.quota_bytes, self.used_bytes)
         reply = self._execute(entry.command, client)
         if entry.quota_bytes and self.used_bytes > bytes_max:
-            self._records, self._changed, reply = records, {}, api.OverLimit("")
+            self._records, self._changed, reply = records_before, {}, api.OverLimit("")
         self._commit()
         self._replies.pop(client, None)
         self._replies[client] = (entry.seq, reply)
@@ -131,9 +137,12 @@ class StoreModel:
         return reply
 
     def _advance(self, clock_us: int) -> None:
+        """Advance the clock, and end the sessions and leases that have expired."""
         now_us = self._clock_us = max(self._clock_us, clock_us)
-        self._sessions = {name: life for name, life in self._sessions.items() if life.ends_us > now_us}
-        for ends_us, name in sorted((life.ends_us, name) for name, life in self._leases.items()):
+        self._sessions = {
+            name: lifetime for name, lifetime in self._sessions.items() if lifetime.ends_us > now_us
+        }
+        for ends_us, name in sorted((lifetime.ends_us, name) for name, lifetime in self._leases.items()):
             if ends_us <= now_us:
                 self._revoke(name)
 
@@ -148,7 +157,8 @@ class StoreModel:
             case api.Cas(key):
                 return self._mismatch(key)
             case api.Delete(key, None):
-                return self._done(None, (self._revision + 1) * self._delete(key, None))
+                was_present = self._delete(key, None)
+                return self._done(None, self._revision + 1 if was_present else 0)
             case api.Delete(key, end):
                 return self._done(self._delete(key, end))
             case api.Txn():
@@ -162,6 +172,7 @@ class StoreModel:
         return self._done(None, self._revision + 1)
 
     def _done(self, value: Json, mod_revision: int = 0) -> Done:
+        """Return a successful reply, with the revision that the store has once the pending changes are committed."""
         return Done(value, mod_revision, self._revision + bool(self._changed))
 
     def _commit(self) -> None:
@@ -194,7 +205,7 @@ class StoreModel:
 
     def _put(self, key: str, value: Json, lease: str) -> None:
         old, revision = self._get(key), self._revision + 1
-        version = old.version + (old.mod_revision < revision)
+        version = old.version + (old.mod_revision < revision)  # several writes in one revision count once
         self._records[key] = _Record(value, old.create_revision or revision, revision, version, lease)
         self._changed[key] = None
 
@@ -227,18 +238,20 @@ class StoreModel:
         return self._done(self._perform(branch))
 
     def _decide(self, command: api.If) -> _Branch:
+        """Evaluate the conditions of an `If` and of all nested ones, before any of their commands runs."""
         succeeded = all(map(self._holds, command.compare))
         chosen = command.then if succeeded else command.otherwise
         return _Branch(succeeded, [self._decide(op) if isinstance(op, api.If) else op for op in chosen])
 
     def _holds(self, compare: api.Compare) -> bool:
-        record, related = self._get(compare.key), RELATIONS[compare.relation]
+        record, relation = self._get(compare.key), RELATIONS[compare.relation]
         if compare.target == "value":
-            return related(to_json(record.value), to_json(compare.operand))
+            return relation(to_json(record.value), to_json(compare.operand))
         field = {"create": "create_revision", "mod": "mod_revision"}.get(compare.target, compare.target)
-        return related(getattr(record, field), compare.operand)
+        return relation(getattr(record, field), compare.operand)
 
     def _perform(self, command: Any) -> Json:
+        """Run a decided `If` or one of its commands, and return the result. What no case matches is a `Range`."""
         match command:
             case _Branch(succeeded, commands):
                 return {"succeeded": succeeded, "results": [self._perform(op) for op in commands]}
@@ -274,8 +287,8 @@ class StoreModel:
                 return api.Refused("")
             client = self._new_name("@")
             self._sessions[client] = self._lifetime(command.ttl_ms)
-        life = self._sessions.get(client)
-        return self._done(life and {"session": client, "ttl_ms": life.ttl_ms})
+        lifetime = self._sessions.get(client)
+        return self._done(lifetime and {"session": client, "ttl_ms": lifetime.ttl_ms})
 
     def _on_lease(self, command: Any) -> Response:
         name = command.lease

@@ -5,16 +5,18 @@ Theory of operation
     disk. No crash can then undo either. A leader that claims one of them too early loses data only if a crash or an
     election follows at the right moment, which is rare. The monitor checks the claim when it is made.
 
-    It intercepts the syncs of each node's storage. Whenever a leader is elected or commits, it compares that claim, and
-    the leader's `match_index` of each follower, with the synced records. It also checks that each node's log agrees
-    with its snapshot, and that a leader finishes its membership changes and leadership transfers.
+    A node's `core` is its Raft state. In a joint configuration, `config.outgoing` holds the old voters.
+
+    The monitor intercepts the syncs of each node's storage. Whenever a leader is elected or commits, it compares that
+    claim, and the leader's `match_index` of each follower, with the synced records. It also checks that each node's log
+    agrees with its snapshot, and that a leader finishes its membership changes and leadership transfers.
 
 Rules of this module
     1. A synced entry counts forever, even after it is overwritten, because a deposed leader cannot know of that. Nor is
        the protocol to blame for a disk that loses or corrupts synced data.
     2. The state that a node recovers at startup counts as durable, whether or not its sync was confirmed.
-    3. A joint configuration needs both majorities. A commit may end a configuration, so a majority of the one at the
-       previous check is accepted too.
+    3. A joint configuration needs both majorities. A commit may itself make the leader move to the next configuration,
+       so a majority of the configuration at the previous check is accepted too.
 """
 
 from __future__ import annotations
@@ -84,9 +86,9 @@ class Promises:
                 self._votes.setdefault((record.term, record.voted_for), set()).add(name)
 
     def _note_entry(self, name: str, on_disk: dict[int, int], index: int, term: int) -> None:
-        known = on_disk.setdefault(index, term)
-        if known != term:
-            self._overwritten.add((name, index, known))
+        known_term = on_disk.setdefault(index, term)
+        if known_term != term:
+            self._overwritten.add((name, index, known_term))
             on_disk[index] = term
 
     def _note_recovered(self, core: Core) -> None:
@@ -227,9 +229,10 @@ def _removed_leader_stays(core: Core) -> InvariantViolation | None:
 
 
 def check_transfer(core: Core) -> InvariantViolation | None:
-    """Check that a leader abandons a leadership transfer after an election timeout (thesis 3.10).
+    """Check that a leader abandons a leadership transfer after an election timeout (Raft thesis, section 3.10).
 
-    A leader with a later deadline, or one that still waits at a heartbeat after it, blocks all writes until deposed.
+    A leader rejects writes during a transfer. So the transfer's deadline must be at most an election timeout away, and
+    the leader must give up at its first heartbeat after the deadline.
     """
     role = core.role
     if not isinstance(role, Leader) or role.transfer_to is None:
@@ -238,8 +241,9 @@ def check_transfer(core: Core) -> InvariantViolation | None:
         return InvariantViolation(
             "Transfer", f"{core.name}, leader of term {core.term}, rejects writes during a transfer to itself"
         )
-    sent_us = core.heartbeat_us - core.options.heartbeat_us
-    if sent_us <= role.transfer_until_us <= core.now_us + core.options.election_timeout_us_max:
+    # `core.heartbeat_us` is when the next heartbeat is due, and the option is the interval between two.
+    last_heartbeat_us = core.heartbeat_us - core.options.heartbeat_us
+    if last_heartbeat_us <= role.transfer_until_us <= core.now_us + core.options.election_timeout_us_max:
         return None
     return InvariantViolation(
         "Transfer",

@@ -20,10 +20,10 @@ from splitbrain.raft import api
 
 PREFIX = "~"
 KEYS = tuple(PREFIX + name for name in ("a", "aa", "b", "c", "d", "\N{EURO SIGN}"))
-ENDS = (*KEYS, "", "")  # of ranges; "" is unbounded
+RANGE_ENDS = (*KEYS, "", "")  # the ends of ranges; "" is unbounded
 #: Includes values that Python treats as equal, and one that makes a reply large (`raft.sessions.SMALL_REPLY_BYTES`).
 VALUES: Sequence[api.Json] = (None, 0, 1, 1, True, 1.0, "s", [], [1], {"b": 1, "a": 2}, "x" * 1_100)
-#: The store generates names like the last two.
+#: The last two can collide with the names that the store generates for unnamed leases.
 LEASES = ("p", "q", "lease-2", "lease-5")
 TTLS_MS = (5, 30, 100, 400, 2_000, 2_000, 5_000)
 LIMITS = (0, 1, 2, 3, 100)
@@ -31,7 +31,8 @@ NESTING_MAX = 2
 PAUSES_S = (0.001, 0.002, 0.005, 0.01, 0.03)
 ATTEMPTS_MAX, ATTEMPT_S = 3, 0.1
 RESEND_PROBABILITY = 0.1
-PHASE_COMMANDS, KIND_PROBABILITY = 80, 0.6  # each phase enables each kind of command with this probability
+PHASE_COMMANDS = 80  # after this many commands, a client chooses anew which kinds it sends (rule 3)
+KIND_PROBABILITY = 0.6  # the probability that a kind of command is among those
 
 
 class RandomClient:
@@ -94,12 +95,12 @@ class RandomClient:
             lambda: api.Grant(pick(rng, TTLS_MS), pick(rng, LEASES)),
             lambda: api.Grant(pick(rng, TTLS_MS), pick(rng, ("", "", *LEASES))),
             lambda: api.KeepAlive(pick(rng, ("", *LEASES))),
-            lambda: api.Leases() if self._coin() else api.Revoke(pick(rng, LEASES)),
+            lambda: api.Leases() if self._flip_coin() else api.Revoke(pick(rng, LEASES)),
             lambda: api.LeaseInfo(pick(rng, LEASES)),
-            lambda: api.CloseSession() if self._coin() else api.OpenSession(pick(rng, TTLS_MS)),
+            lambda: api.CloseSession() if self._flip_coin() else api.OpenSession(pick(rng, TTLS_MS)),
         )  # fmt: skip
 
-    def _coin(self) -> bool:
+    def _flip_coin(self) -> bool:
         return bool(below(self._rng, 2))
 
     def _recent_revision(self) -> int:
@@ -107,20 +108,22 @@ class RandomClient:
 
     def _put(self) -> api.Put:
         rng = self._rng
-        return api.Put(pick(rng, KEYS), pick(rng, VALUES), pick(rng, LEASES) if self._coin() else "")
+        return api.Put(pick(rng, KEYS), pick(rng, VALUES), pick(rng, LEASES) if self._flip_coin() else "")
 
     def _delete(self) -> api.Delete:
-        return api.Delete(pick(self._rng, KEYS), pick(self._rng, ENDS) if self._coin() else None)
+        return api.Delete(pick(self._rng, KEYS), pick(self._rng, RANGE_ENDS) if self._flip_coin() else None)
 
     def _read(self) -> api.Get | api.Range:
         rng = self._rng
-        if self._coin():
-            return api.Get(pick(rng, KEYS), self._coin())
-        return api.Range(pick(rng, KEYS), pick(rng, (None, *ENDS)), pick(rng, LIMITS), self._coin())
+        if self._flip_coin():
+            return api.Get(pick(rng, KEYS), self._flip_coin())
+        return api.Range(
+            pick(rng, KEYS), pick(rng, (None, *RANGE_ENDS)), pick(rng, LIMITS), self._flip_coin()
+        )
 
     def _watch(self) -> api.Watch:
         rng = self._rng
-        key, end = pick(rng, KEYS), pick(rng, (None, None, *ENDS))
+        key, end = pick(rng, KEYS), pick(rng, (None, None, *RANGE_ENDS))
         return api.Watch(key, end, self._recent_revision(), pick(rng, (0, 0, 20)), pick(rng, LIMITS))
 
     def _txn(self) -> api.Txn:
@@ -138,7 +141,7 @@ class RandomClient:
         if target in ("value", "lease"):
             operand = pick(rng, VALUES if target == "value" else ("", *LEASES))
             return api.Compare(key, target, pick(rng, ("=", "!=")), operand)
-        number = below(rng, 3) if target == "version" or self._coin() else self._recent_revision()
+        number = below(rng, 3) if target == "version" or self._flip_coin() else self._recent_revision()
         return api.Compare(key, target, pick(rng, ("=", "!=", "<", ">", "<=", ">=")), number)
 
     def _if(self, nesting: int = 0) -> api.If:

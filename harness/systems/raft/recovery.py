@@ -1,8 +1,11 @@
 """The invariant monitor for the write-ahead log: recovery must return all synced records, and only written ones.
 
-A majority hides one node's lost entries, and the cluster survives a node that cannot start, so no history shows either.
-A wrongly written log may be replaced by a snapshot before the next crash. So the monitor also recovers a copy of the
-files after the first commits of an incarnation, and then periodically.
+A client history shows neither a node that lost entries nor one that cannot start, because the other nodes hide both.
+So the monitor compares each recovery with a record of what the node wrote.
+
+A wrongly written log may be replaced by a snapshot before the next crash, which would hide the bug. So the monitor also
+recovers a copy of the files after the first few commits since the node started, and then periodically (`is_due`).
+A *commit* here is a write and sync of the log, not Raft's commit. `Saved` is the state that a recovery returns.
 """
 
 from __future__ import annotations
@@ -39,11 +42,15 @@ class WriteHistory:
 
     def recover(self, saved: Saved) -> str:
         """Continue from a recovered state; return how it contradicts the writes, or ""."""
-        start, written, first = self._recovered, self._written, self._synced_count
+        start, written, synced_count = self._recovered, self._written, self._synced_count
         self._recovered, self._written, self._synced_count = saved, [], 0
         try:
-            synced = replay(written[:first], start)
-            if any(saved == replay(written[first:end], synced) for end in range(first, len(written) + 1)):
+            synced = replay(written[:synced_count], start)
+            # A crash may have kept any prefix of the records that were written but not synced.
+            if any(
+                saved == replay(written[synced_count:end], synced)
+                for end in range(synced_count, len(written) + 1)
+            ):
                 return ""
         except ValueError as error:
             return f"wrote a log with a gap: {error}"

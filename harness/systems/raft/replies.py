@@ -1,4 +1,8 @@
-"""The monitor that compares the state machines of a cluster with `harness.systems.raft.model`."""
+"""The monitor that compares the state machines of a cluster with a sequential model (`harness.systems.raft.model`).
+
+The model applies each log entry once, when the first node does, and the two replies must be equal. Reads are compared
+only on a node that has applied as many entries as the model.
+"""
 
 from __future__ import annotations
 
@@ -14,15 +18,17 @@ from splitbrain.raft.node import Node
 SHOWN_CHARACTERS = 200
 
 
-def modelled(machine_class: type[KeyValue], report: Callable[[InvariantViolation], None]) -> type[KeyValue]:
+def with_model_checks(
+    machine_class: type[KeyValue], report: Callable[[InvariantViolation], None]
+) -> type[KeyValue]:
     """Return a state machine whose instances share one model, and report where they differ from it.
 
     The attribute `node` of an instance must be set before it is used.
     """
     model: StoreModel | None = None
-    model_index = 0
+    model_index = 0  # of the last log entry that the model has applied
 
-    class Modelled(machine_class):  # type: ignore[valid-type, misc]
+    class ModelChecked(machine_class):  # type: ignore[valid-type, misc]
         __slots__ = ()
         node: Node
 
@@ -63,7 +69,7 @@ def modelled(machine_class: type[KeyValue], report: Callable[[InvariantViolation
                     )
                 )
 
-    return Modelled
+    return ModelChecked
 
 
 def _text(value: object) -> str:

@@ -57,7 +57,7 @@ def with_request_checks(node_class: type[Node], watch: Watch) -> type[Node]:
             self._committed_before[self._read_count + 1] = watch.last_committed  # the node's next read number
             read(self, command, reply)
 
-        def _answer_read(self, context: int) -> None:
+        def _answer_read(self, context: int) -> None:  # `context` is the read's number
             committed = self._committed_before.pop(context, 0)
             if self.applied_index < committed:
                 watch.broken(_stale_read(self.name, self.applied_index, committed))

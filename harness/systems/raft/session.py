@@ -66,6 +66,9 @@ def as_failure(outcome: Outcome) -> Outcome:
 
 
 def with_value(outcome: Outcome, value: Any) -> Outcome:
-    """Return the outcome with this value, or with none if it failed, and without its revision."""
+    """Return the outcome with this value, and without its revision. A failed outcome gets the value None.
+
+    For the value None, the history repeats the value of the invocation.
+    """
     reported = value if outcome.type != "fail" else None
     return Outcome(outcome.type, value=reported, error=outcome.error, node=outcome.node)

@@ -41,6 +41,7 @@ def process(
 
 
 def _node_class(bug: str | None, watch: InvariantWatch) -> type[Node]:
+    """Return the node class with the seeded bug, a deliberate defect, and with the monitor's checks if those are on."""
     if bug not in watch.node_classes:
         node_class = assemble([bug] if bug is not None else [])
         watch.node_classes[bug] = node_class if watch.is_idle else watched(node_class, watch)
@@ -56,7 +57,9 @@ class SimStorage:
         self.sync = host.sync
 
     def load(self) -> Any:
-        """Replay the records on the disk, starting from the result that an earlier call cached in `disk.folded`.
+        """Replay the records on the disk, and return the state that they describe.
+
+        `disk.folded` caches the number of records and the state from the previous call, so only new ones are replayed.
 
         Raises:
             DiskError: durable records are damaged.
@@ -74,7 +77,7 @@ class SimStorage:
         return saved
 
     def write(self, records: Sequence[Record]) -> None:
-        """Append records, and tell the host if they reach a crash point: a snapshot or a membership change."""
+        """Append records, and report a snapshot or a membership change if a fault waits to crash the node there."""
         self._write(records)
         if self._host.crash_point is not None:
             self._report_crash_points(records)
@@ -88,7 +91,7 @@ class SimStorage:
 
 
 class OperatedNode:
-    """The operations of administrators and the nemesis on a node, shared by both depths of simulation."""
+    """The operations of administrators and the nemesis on a node, in message-level and full-stack simulation."""
 
     node: Node
 

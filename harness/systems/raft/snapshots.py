@@ -19,19 +19,20 @@ from splitbrain.raft.api import Range
 from splitbrain.raft.kv import KeyValue
 from splitbrain.raft.node import Node
 
-FIRST, EVERY = 6, 16  # an expensive check runs on the first six occasions, and then on every sixteenth
-EVERYTHING = Range("", "")
+# An expensive check runs on the first six occasions, and then on every sixteenth.
+ALWAYS_CHECKED_COUNT, CHECK_INTERVAL = 6, 16
+READ_ALL_KEYS = Range("", "")
 
 
 def with_snapshot_checks(
-    machine_class: type[KeyValue], broken: Callable[[InvariantViolation], None]
+    machine_class: type[KeyValue], report: Callable[[InvariantViolation], None]
 ) -> type[KeyValue]:
-    """Return a subclass of the state machine that checks its snapshots, and calls `broken` with each violation.
+    """Return a subclass of the state machine that checks its snapshots, and calls `report` with each violation.
 
     The attribute `node` of an instance must be set before it is used.
     """
     snapshot, restore = machine_class.snapshot, machine_class.restore
-    taken, restored = count(1), count(1)
+    snapshot_numbers, restore_numbers = count(1), count(1)
 
     class SnapshotChecked(machine_class):  # type: ignore[valid-type, misc]
         __slots__ = ("node",)
@@ -39,8 +40,8 @@ def with_snapshot_checks(
 
         def snapshot(self) -> bytes:
             data = snapshot(self)
-            if is_due(next(taken)) and self._restore_fresh(data).digest() != self.digest():
-                broken(
+            if is_due(next(snapshot_numbers)) and self._restore_fresh(data).digest() != self.digest():
+                report(
                     InvariantViolation(
                         "Whole Snapshots", f"{self.node.name} took a snapshot that lacks part of its state"
                     )
@@ -48,7 +49,7 @@ def with_snapshot_checks(
             return data
 
         def restore(self, data: bytes) -> None:
-            due = is_due(next(restored))
+            due = is_due(next(restore_numbers))
             if due:
                 _read_all(self)  # builds any index or cache of the old state
             restore(self, data)
@@ -56,14 +57,14 @@ def with_snapshot_checks(
                 return
             fresh = self._restore_fresh(data)
             if fresh.digest() != self.digest():
-                broken(
+                report(
                     InvariantViolation(
                         "Whole Snapshots",
                         f"{self.node.name} installed a snapshot, but kept state that is not in the snapshot",
                     )
                 )
             elif _read_all(fresh) != _read_all(self):
-                broken(
+                report(
                     InvariantViolation(
                         "Whole Snapshots",
                         f"{self.node.name} installed a snapshot, but its answers to queries "
@@ -88,11 +89,11 @@ def with_snapshot_checks(
 def _read_all(machine: KeyValue) -> object:
     """Return the response to a read of all keys, or the type of the lookup error that it raises."""
     try:
-        return machine.query(EVERYTHING)
+        return machine.query(READ_ALL_KEYS)
     except LookupError as error:
         return type(error)
 
 
 def is_due(number: int) -> bool:
     """Whether to run an expensive check on the occasion with this number, counted from 1."""
-    return number <= FIRST or not number % EVERY
+    return number <= ALWAYS_CHECKED_COUNT or not number % CHECK_INTERVAL

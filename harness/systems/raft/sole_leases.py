@@ -18,11 +18,12 @@ def check_sole_lease(core: Core, nodes: Iterable[Node]) -> InvariantViolation | 
     """Return a violation if this leader kept its lease in a transfer, or a leader of an earlier term still has one.
 
     Args:
-        core: the core of the node to check.
-        nodes: the current incarnations of all nodes.
+        core: the Raft state of the node to check.
+        nodes: all nodes of the cluster, each as it was last started.
     """
     if not core.options.lease_reads or not isinstance(core.role, Leader):
         return None
+    # `has_asked`: the leader has asked another node to take over.
     if core.role.has_asked and core._lease_holds(core.role):  # noqa: SLF001 - the core's own rule
         return InvariantViolation(
             "Sole Lease",

@@ -1,8 +1,8 @@
 """The options of the store's nodes that a run may set, named like the flags of `python -m splitbrain.raft`.
 
-A sweep draws each option from the listed values; repetitions are weights. Small values reach rare paths. With a
-snapshot every few entries, for example, followers receive snapshots, restarts begin from one, and compaction
-interleaves with everything else.
+A sweep, which runs many seeds, chooses each option at random from the listed values; a repeated value is more likely.
+Small values reach rare paths. With a snapshot every few entries, for example, followers receive snapshots, restarts
+begin from a snapshot, and compaction interleaves with everything else.
 """
 
 from __future__ import annotations
@@ -30,7 +30,8 @@ TUNABLES: Mapping[str, Sequence[Any]] = {
     "promotes_learners": (False, False, True),
     "election_timeout_ms_max": (300, 300, 160, 600),
     "heartbeat_ms": (50, 50, 20, 120),
-    # A small value of these suits few workloads, so only a focus draws one (`harness.plan.focus.Focus.limits`).
+    # Small values of these limits would break most workloads, so only the default is listed. They are lowered only by a
+    # *focus*: a profile that directs a sweep at one feature (`harness.plan.focus.Focus.limits`).
     **{
         name: (getattr(SIM_OPTIONS, name),)
         for name in (

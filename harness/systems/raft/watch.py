@@ -22,7 +22,7 @@ from splitbrain.harness.systems.raft.disks import DiskMonitor
 from splitbrain.harness.systems.raft.leadership import Leadership
 from splitbrain.harness.systems.raft.promises import Promises, check_transfer
 from splitbrain.harness.systems.raft.recovery import WriteHistory
-from splitbrain.harness.systems.raft.replies import modelled
+from splitbrain.harness.systems.raft.replies import with_model_checks
 from splitbrain.harness.systems.raft.requests import with_request_checks
 from splitbrain.harness.systems.raft.snapshots import with_snapshot_checks
 from splitbrain.harness.systems.raft.sole_leases import check_sole_lease
@@ -41,10 +41,11 @@ class InvariantWatch:
         violations: the first violation, if any.
         violated_us: when it was detected, by the clock `now_us`.
         on_violated: an optional callback for that moment.
-        is_idle: see `harness.systems.base.Watch`.
+        is_idle: if set before the nodes start, nothing is checked, which makes the run faster.
         checks_replies: state machines are compared with a model; to be set before the nodes start.
-        write_histories: by node, at depth `whole`.
-        node_classes: by seeded bug. They refer to this watch, so a global cache would keep the whole run alive.
+        write_histories: what each node wrote to its log, in the full-stack simulation.
+        node_classes: a cache of the monitored node classes, by the name of their seeded bug. The classes refer to this
+            monitor, so a global cache would keep the whole run in memory.
     """
 
     def __init__(self, now_us: Callable[[], int]) -> None:
@@ -121,12 +122,12 @@ class InvariantWatch:
 
     def applied(self, name: str, index: int, digest: str) -> None:
         """Compare a node's digest at an index with that of the first node that reached the index."""
-        other, expected = self._digests.setdefault(index, (name, digest))
+        first_node, expected = self._digests.setdefault(index, (name, digest))
         if digest != expected and not self.violations:
             self.broken(
                 InvariantViolation(
                     "Equal States",
-                    f"{other} and {name} have applied the same entries up to index {index}, but "
+                    f"{first_node} and {name} have applied the same entries up to index {index}, but "
                     "hold different data",
                 )
             )
@@ -153,16 +154,16 @@ class InvariantWatch:
         if self.violations:
             return
         self.violated_us = self._now_us()
-        seen_s = (self.violated_us - self.opened_us) / 1e6
-        self.violations.append(replace(violation, detected_s=seen_s, during_startup=not self.opened_us))
+        detected_s = (self.violated_us - self.opened_us) / 1e6
+        self.violations.append(replace(violation, detected_s=detected_s, during_startup=not self.opened_us))
         if self.on_violated is not None:
             self.on_violated()
 
     def committed(self, leader: Any) -> CommittedRequests | str:
         """Return the log index and commit time of each committed request, or the reason why these are unknown.
 
-        The leader has every entry that was ever committed once it has committed one of its own term (Leader
-        Completeness), so nothing is missing if all up to its commit index were seen.
+        Once the leader has committed an entry of its own term, its commit index covers every entry that was ever
+        committed (Leader Completeness). So the result is complete if the monitor saw all entries up to that index.
         """
         if self.violations:
             return "the nodes violated an invariant, so their committed logs may differ"
@@ -200,7 +201,7 @@ def watched(node_class: type[Node], watch: InvariantWatch) -> type[Node]:
 
     class Watched(node_class):  # type: ignore[valid-type, misc]
         _last_checked: tuple[Any, ...] = (None,) * 5  # commit index, log changes, term, vote, role
-        machine_class = modelled(Digested, watch.broken) if watch.checks_replies else Digested
+        machine_class = with_model_checks(Digested, watch.broken) if watch.checks_replies else Digested
 
         def start(self) -> None:
             self.machine.node = self

@@ -27,13 +27,14 @@ from splitbrain.raft.node import Node
 from splitbrain.raft.server import Server
 from splitbrain.raft.wal import CorruptLog
 
-# The same sizes as in the fast depth: every run takes snapshots.
-FLAGS = [
+# The same small snapshot sizes as in the message-level simulation, so that every run takes snapshots.
+SNAPSHOT_FLAGS = [
     f"--{name.replace('_', '-')}={value}"
     for name in ("snapshot_entries", "snapshot_trailing", "snapshot_chunk_bytes")
     if (value := getattr(SIM_OPTIONS, name)) != getattr(Options(), name)
 ]
-# The ratio of a server's defaults, so that a small `snapshot_log_bytes` makes small segments.
+# The log's segment size is `snapshot_log_bytes` divided by this, as with a server's defaults. So a run that lowers that
+# option also gets small segments.
 SEGMENTS_PER_SNAPSHOT = 4
 
 
@@ -58,7 +59,7 @@ class InlineWorker:
 
 
 class WholeServer(OperatedNode):
-    """One incarnation of a server, which reports to the invariant monitor."""
+    """One server from its start to its crash, in the full-stack ("whole") simulation; it reports to the monitor."""
 
     def __init__(
         self,
@@ -70,7 +71,7 @@ class WholeServer(OperatedNode):
     ) -> None:
         argv = RaftService().argv("python", machine.name, addresses, Path("/data"), bug)
         # If a flag is repeated, the last one counts.
-        extra_flags = [*FLAGS, *flags(options), *(["--join"] if machine.joins else [])]
+        extra_flags = [*SNAPSHOT_FLAGS, *flags(options), *(["--join"] if machine.joins else [])]
         server_settings = settings.load([*argv[argv.index("splitbrain.raft") + 1 :], *extra_flags], {})
         history = watch.write_histories[machine.name]
         segment_bytes = server_settings.options.snapshot_log_bytes // SEGMENTS_PER_SNAPSHOT
@@ -111,6 +112,7 @@ class WholeServer(OperatedNode):
             self._watch.broken(InvariantViolation("Recovery", f"{self._machine.name} {problem}"))
 
     def _observe(self, event: str, **fields: Any) -> None:
+        """Pass an event of the server to the simulated machine, and let the invariant monitor check the node."""
         self._machine.observe(event, **fields)
         if event == "stopped":
             return
@@ -119,5 +121,7 @@ class WholeServer(OperatedNode):
         elif event == "restored":
             self._watch.restored(self.node.name, fields["index"])
         self._watch.check(self.node.core)
-        if event == "configured" and fields.get("outgoing"):
+        if event == "configured" and fields.get(
+            "outgoing"
+        ):  # a joint configuration: a fault may crash it here
             self._machine.reached("membership")

@@ -113,7 +113,7 @@ def test_calibration_does_not_add_up_the_latencies_of_its_keys():
 
     measuring = object.__new__(calibration._Calibration)
     measuring._uses_clients, measuring._is_answered = True, answer
-    measuring._ops, measuring._clients = itertools.count(), itertools.count()
+    measuring._ops, measuring._process_numbers = itertools.count(), itertools.count()
     measuring._plan = measuring._cluster = measuring._components = mock.Mock()
     measuring._components.system.client.return_value = mock.AsyncMock()
     probes = ["a", "unserved", "b"]

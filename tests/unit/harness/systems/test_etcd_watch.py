@@ -7,14 +7,16 @@ import threading
 import pytest
 
 from splitbrain.harness.systems.adapters.etcd import Etcd
-from splitbrain.harness.systems.adapters.etcd_gateway import text
+from splitbrain.harness.systems.adapters.etcd_gateway import json_base64
 from splitbrain.harness.systems.contract import Node
 
 HEADER = {"revision": "3"}
 
 
 def change(revision):
-    return {"kv": {"key": text("watched/k"), "value": text(revision), "mod_revision": str(revision)}}
+    return {
+        "kv": {"key": json_base64("watched/k"), "value": json_base64(revision), "mod_revision": str(revision)}
+    }
 
 
 @pytest.fixture

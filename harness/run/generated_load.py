@@ -47,11 +47,14 @@ class _Interpreter:
         self._run = run
         self._workers = workers
         self._limit_us = run.limit_ns // 1000
+        # A random float has 53 bits; scale them to an integer seed.
         seed = int(Streams(run.plan.seed).stream("workload/generator").random() * 2**53)
-        self._processes: list[int | str] = list(range(len(workers)))
+        self._processes: list[int | str] = list(range(len(workers)))  # each worker's current process number
         self._context = Context.start(len(workers), seed=seed, nemesis=False)
         self._context.processes = self._processes
-        self._tasks: dict[asyncio.Task[None], None] = {}
+        self._tasks: dict[
+            asyncio.Task[None], None
+        ] = {}  # an ordered set, so that cancellation is deterministic
         # Each completion with its worker's process number afterwards, or the exception of a task.
         self._completions: asyncio.Queue[tuple[Event, int] | BaseException] = asyncio.Queue()
         self._in_flight = 0
@@ -78,8 +81,8 @@ class _Interpreter:
                     return
                 self._complete(*await self._next_completion())
                 continue
-            event, successor = choice
-            if isinstance(event, Pending):
+            event, successor = choice  # `successor` replaces the generator if the event is started
+            if isinstance(event, Pending):  # the generator has more operations, but cannot offer one yet
                 if not self._in_flight:
                     raise GeneratorError(
                         f"the generator is blocked at {context.time_us / 1e6:.3f} s with no operation in "
@@ -97,7 +100,7 @@ class _Interpreter:
         return completion
 
     async def _wait_until_due(self, event: Event) -> bool:
-        """Return False if a completion arrives first that may change the generator's choice."""
+        """Wait for the event's time and return True; return False at a completion that may change the choice."""
         while (wait_us := min(event.time_us, self._limit_us) - self._now_us()) > 0:
             if not self._in_flight:
                 await asyncio.sleep(wait_us / US_PER_S)
@@ -108,12 +111,14 @@ class _Interpreter:
             except TimeoutError:
                 continue
             self._complete(completion, process)
-            if event.tentative or not is_deaf(self._generator):  # a deaf generator ignores updates
+            # The freed worker may let another event precede a `tentative` one. Otherwise, the choice can change only
+            # if the generator reacts to completions, which a "deaf" generator does not.
+            if event.tentative or not is_deaf(self._generator):
                 return False
         return True
 
     def _start(self, event: Event, successor: Generator) -> None:
-        self._context.free &= ~(1 << event.thread)
+        self._context.free &= ~(1 << event.thread)  # `free` is a bit mask of the idle workers
         self._generator = successor if is_deaf(successor) else successor.update(self._context, event)
         self._in_flight += 1
         task = asyncio.ensure_future(self._perform_and_queue(event))
@@ -127,6 +132,7 @@ class _Interpreter:
             self._completions.put_nowait(error)
 
     async def _perform(self, event: Event) -> tuple[Event, int]:
+        """Perform an event; return its completion, and the worker's process number afterwards."""
         kind, value, process = event.kind, event.value, int(event.process)
         if kind == "sleep":
             await asyncio.sleep(min(value, max(0.0, (self._limit_us - self._now_us()) / US_PER_S)))

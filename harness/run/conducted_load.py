@@ -1,4 +1,8 @@
-"""The load of a run in which the user's async test requests the operations, one at a time or concurrently."""
+"""The load of a run in which the user's async test requests the operations, one at a time or concurrently.
+
+A `Conductor` wraps that test. `ConductedLoad` passes it a function, `ask`, that performs one operation on a free worker
+(one of the run's concurrent clients) and records it in the history.
+"""
 
 from __future__ import annotations
 
@@ -37,23 +41,23 @@ class ConductedLoad(LoadSource):
         self._conductor = conductor
 
     async def perform(self, run: RunContext, workers: Sequence[Worker]) -> None:
-        free: asyncio.LifoQueue[int] = asyncio.LifoQueue()
+        free_workers: asyncio.LifoQueue[int] = asyncio.LifoQueue()
         for index in reversed(range(len(workers))):
-            free.put_nowait(index)
-        in_flight: dict[asyncio.Task[tuple[str, Any]], None] = {}
+            free_workers.put_nowait(index)
+        in_flight: dict[asyncio.Task[tuple[str, Any]], None] = {}  # an ordered set
 
         async def ask(f: str, key: Any, value: Any) -> tuple[str, Any]:
-            index = await free.get()
+            index = await free_workers.get()
             op = PlannedOp(run.cluster.now_ns() // 1000, index, f, key, value)
             run.record.performed.append(op)
             task = asyncio.ensure_future(_perform(workers[index], op))
             in_flight[task] = None
 
-            def free_worker(_: object) -> None:
+            def release_worker(_: object) -> None:
                 del in_flight[task]
-                free.put_nowait(index)
+                free_workers.put_nowait(index)
 
-            task.add_done_callback(free_worker)
+            task.add_done_callback(release_worker)
             return await asyncio.shield(task)  # the operation continues if the test cancels its wait
 
         try:
