@@ -106,9 +106,8 @@ def _execute(plan: Plan, run_dir: Path, progress: Progress, load: LoadSource) ->
     if not load.is_planned:
         plan = msgspec.structs.replace(plan, ops=tuple(record.performed))
         store.save(run_dir, store.PLAN, plans.encode_for(plan, run_dir))
-    committed_log = judge.log_of(
-        record
-    )  # the system's committed log, or a string that says why there is none
+    # The system's committed log, or a string that says why there is none.
+    committed_log = judge.log_of(record)
     if plan.config.with_log and not isinstance(committed_log, str):
         store.save_log(run_dir, committed_log)
     save_observations(run_dir, record)

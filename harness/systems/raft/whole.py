@@ -121,7 +121,6 @@ class WholeServer(OperatedNode):
         elif event == "restored":
             self._watch.restored(self.node.name, fields["index"])
         self._watch.check(self.node.core)
-        if event == "configured" and fields.get(
-            "outgoing"
-        ):  # a joint configuration: a fault may crash it here
+        # The node has entered a joint configuration, where a fault may be waiting to crash it.
+        if event == "configured" and fields.get("outgoing"):
             self._machine.reached("membership")
