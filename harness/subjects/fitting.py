@@ -191,7 +191,9 @@ def _with_measured_times(config: Config, system: Driver, adapter: System, log: L
     clusters.check(
         plans.draw(replace(config, rate_hz=CALIBRATION_OPS / config.time_limit_s, fault_length_s=None), 0)
     )
-    load = replace(config, time_limit_s=1, rate_hz=CALIBRATION_OPS, keys=calibration.KEYS, key_skew=1.0)
+    load = replace(
+        config, time_limit_s=1, rate_hz=CALIBRATION_OPS, keys=calibration.PROBED_KEYS_MAX, key_skew=1.0
+    )
     plan = plans.draw(replace(load, faults=(), liveness=False), 0)
 
     def measure() -> Timing:
