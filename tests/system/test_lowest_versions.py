@@ -147,7 +147,7 @@ address = "{}:{}".format(*closed.getsockname())
 with pytest.raises(pika.exceptions.AMQPConnectionError):
     rabbitmq.RabbitMQ().connect(Node("n1", address, "", {}), 1)
 with pytest.raises(kazoo.handlers.threading.KazooTimeoutError):
-    znodes._started(address, 1)
+    znodes._start_client(address, 1)
 system = mongodb.MongoDB()
 system.port = closed.getsockname()[1]
 with pytest.raises(pymongo.errors.ServerSelectionTimeoutError):
