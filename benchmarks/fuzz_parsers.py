@@ -42,7 +42,7 @@ with atheris.instrument_imports(include=["splitbrain"], exclude=OTHERS):
     from splitbrain.raft import api, core
     from splitbrain.raft.framing import frame
     from splitbrain.raft.kv import KeyValue, encode_clock, encode_command
-    from splitbrain.raft.peers import Guests, Hello, Inbound
+    from splitbrain.raft.peers import Hello, Inbound, InboundConnections
     from splitbrain.raft.wal import CorruptLog, Wal
     from tests.support.raft_in_memory import MemoryDisk, MemoryTransport, serving
 
@@ -64,7 +64,9 @@ def edn(data):
 
 
 def peer(data):
-    inbound = Inbound("c", lambda messages: [pack(message) for message in messages], str, Guests(), me="a")
+    inbound = Inbound(
+        "c", lambda messages: [pack(message) for message in messages], str, InboundConnections(), me="a"
+    )
     transport = MemoryTransport()
     inbound.connection_made(transport)
     stream = framed(data)

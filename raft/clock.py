@@ -19,23 +19,27 @@ class ClusterClock:
     520
     """
 
-    __slots__ = ("_at_us", "_base_us", "_term")
+    __slots__ = ("_cluster_base_us", "_local_base_us", "_term")
 
     def __init__(self, now_us: int) -> None:
         self._term = -1
-        self._base_us = 0  # the cluster's time at the local time `_at_us`
-        self._at_us = now_us
+        self._cluster_base_us = 0  # the cluster's time at the local time `_local_base_us`
+        self._local_base_us = now_us
 
     def lead(self, term: int, clock_us: int, now_us: int) -> None:
-        """Note that this node leads in a term. The first call in a term sets the time to the log's, `clock_us`."""
+        """Note that this node leads in a term.
+
+        The first call in a term sets the cluster's time to `clock_us`, the largest timestamp that the node has applied.
+        In all methods, `now_us` is the node's own monotonic time.
+        """
         if term != self._term:
-            self._term, self._base_us, self._at_us = term, clock_us, now_us
+            self._term, self._cluster_base_us, self._local_base_us = term, clock_us, now_us
 
     def applied(self, clock_us: int, now_us: int) -> None:
         """Advance to the time of the applied log, if that is later."""
         if clock_us > self.read(now_us):
-            self._base_us, self._at_us = clock_us, now_us
+            self._cluster_base_us, self._local_base_us = clock_us, now_us
 
     def read(self, now_us: int) -> int:
         """Return the cluster's time. Only the leader may use it for timestamps; elsewhere it is an estimate."""
-        return self._base_us + max(0, now_us - self._at_us)
+        return self._cluster_base_us + max(0, now_us - self._local_base_us)

@@ -2,9 +2,9 @@
 
 Theory of operation
     Servers that have applied the same entries hold the same state, but a client that polls them in turn finds each at
-    a different index. So a request for digests also schedules one for the next index that is a multiple of `EVERY`.
-    Servers that are polled at about the same time take it at the same index, and return it at the next poll. A server
-    that is never polled computes no digest.
+    a different index. So a request for digests also schedules one for the next index that is a multiple of
+    `INTERVAL_ENTRIES`. Servers that are polled at about the same time take it at the same index, and return it at the
+    next poll. A server that is never polled computes no digest.
 
     A digest maps each part of the state to its hash, so a comparison can name the part that differs.
 """
@@ -21,8 +21,8 @@ if TYPE_CHECKING:
     from splitbrain.raft.core import Entry
     from splitbrain.raft.kv import KeyValue
 
-EVERY = 64  # entries between the indexes at which digests are scheduled
-KEPT = 8  # digests that a server retains
+INTERVAL_ENTRIES = 64  # entries between the indexes at which digests are scheduled
+DIGESTS_KEPT = 8  # digests that a server retains
 KEYS_MAX = 1_000  # up to this many keys are hashed one by one; more share one hash
 
 Digest = dict[str, str]
@@ -37,7 +37,7 @@ class Digests:
 
     def __init__(self) -> None:
         self.due = 0
-        self._taken: dict[int, Digest] = {}
+        self._by_index: dict[int, Digest] = {}
 
     def split(self, entries: Sequence[Entry]) -> Iterator[Sequence[Entry]]:
         """Split a batch of entries after the one at which a digest is due, if it contains that entry."""
@@ -53,18 +53,18 @@ class Digests:
             self.take(index, machine)
 
     def take(self, index: int, machine: KeyValue) -> None:
-        """Record the digest of the state at this index, and drop the oldest beyond `KEPT`."""
-        if index not in self._taken:
-            self._taken[index] = digest_of(machine)
-        for old in list(self._taken)[:-KEPT]:
-            del self._taken[old]
+        """Record the digest of the state at this index, and drop the oldest beyond `DIGESTS_KEPT`."""
+        if index not in self._by_index:
+            self._by_index[index] = digest_of(machine)
+        for old in list(self._by_index)[:-DIGESTS_KEPT]:
+            del self._by_index[old]
 
     def poll(self, index: int, machine: KeyValue) -> dict[int, Digest]:
         """Return the recent digests by index, including one of the current `index`, and schedule the next."""
         if self.due <= index:
-            self.due = index - index % EVERY + EVERY
+            self.due = index - index % INTERVAL_ENTRIES + INTERVAL_ENTRIES
         self.take(index, machine)
-        return self._taken
+        return self._by_index
 
 
 def digest_of(machine: KeyValue) -> Digest:

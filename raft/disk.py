@@ -52,13 +52,15 @@ class FileDisk:
         self.directory = Path(directory)
         self._syncs = not unsafe_no_sync
         self.directory.mkdir(parents=True, exist_ok=True)
-        self._open: dict[str, int] = {}
-        self._ends: dict[str, int] = {}  # the end of the data in each open file, before any preallocation
-        self._lock = os.open(self.directory / "lock", os.O_CREAT | os.O_RDWR, 0o600)
+        self._descriptors: dict[str, int] = {}
+        self._data_ends: dict[
+            str, int
+        ] = {}  # the end of the data in each open file, before any preallocation
+        self._lock_descriptor = os.open(self.directory / "lock", os.O_CREAT | os.O_RDWR, 0o600)
         try:
-            fcntl.flock(self._lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
+            fcntl.flock(self._lock_descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
         except OSError as error:
-            os.close(self._lock)
+            os.close(self._lock_descriptor)
             if not isinstance(error, BlockingIOError):  # a file system without locks, say
                 raise
             raise DirectoryInUse(
@@ -68,24 +70,24 @@ class FileDisk:
 
     def close(self) -> None:
         """Close all files, and unlock the directory."""
-        for handle in self._open.values():
-            os.close(handle)
-        self._open.clear()
-        os.close(self._lock)
+        for descriptor in self._descriptors.values():
+            os.close(descriptor)
+        self._descriptors.clear()
+        os.close(self._lock_descriptor)
 
     def owner(self) -> str | None:
         """Return the name of the server that claimed the directory; None if the claim is missing or damaged."""
-        line = os.pread(self._lock, os.fstat(self._lock).st_size, 0)
+        line = os.pread(self._lock_descriptor, os.fstat(self._lock_descriptor).st_size, 0)
         name, _, _ = line.rpartition(b" ")
         return name.decode() if name and line == _encode_claim(name) else None
 
     def claim(self, name: str) -> None:
         """Record the owner of the directory in the lock file."""
         line = _encode_claim(name.encode())
-        os.ftruncate(self._lock, 0)
-        self._write(self._lock, 0, line)
+        os.ftruncate(self._lock_descriptor, 0)
+        self._write(self._lock_descriptor, 0, line)
         if self._syncs:
-            os.fsync(self._lock)
+            os.fsync(self._lock_descriptor)
 
     def names(self) -> list[str]:
         """Return the names of all files except the lock."""
@@ -100,37 +102,37 @@ class FileDisk:
 
     def append(self, name: str, data: bytes) -> None:
         """Write after the file's data, into any preallocated space."""
-        self._ends[name] = self._write(self._handle(name), self._ends[name], data)
+        self._data_ends[name] = self._write(self._descriptor_of(name), self._data_ends[name], data)
 
     def reserve(self, name: str, size: int) -> bool:
         """Extend a file with real zeros: space that is only allocated would need a metadata update at each sync.
 
         Return False if the disk is nearly full, to leave its space for data.
         """
-        handle = self._handle(name)
-        current_size = os.fstat(handle).st_size
+        descriptor = self._descriptor_of(name)
+        current_size = os.fstat(descriptor).st_size
         if size > current_size:
-            disk = os.fstatvfs(handle)
+            disk = os.fstatvfs(descriptor)
             if disk.f_bavail * disk.f_frsize < _FREE_FACTOR * (size - current_size):
                 return False
-            self._write(handle, current_size, bytes(size - current_size))
+            self._write(descriptor, current_size, bytes(size - current_size))
         return True
 
     def sync(self, name: str) -> None:
         """Make the contents of a file durable."""
-        handle = self._handle(name)
+        descriptor = self._descriptor_of(name)
         if self._syncs:
-            os.fdatasync(handle)
+            os.fdatasync(descriptor)
 
     def sync_names(self) -> None:
         """Sync the directory, so that its file names are durable."""
         if not self._syncs:
             return
-        handle = os.open(self.directory, os.O_RDONLY)
+        descriptor = os.open(self.directory, os.O_RDONLY)
         try:
-            os.fsync(handle)
+            os.fsync(descriptor)
         finally:
-            os.close(handle)
+            os.close(descriptor)
 
     def rename(self, old: str, new: str) -> None:
         self._close(old)
@@ -138,37 +140,37 @@ class FileDisk:
         (self.directory / old).rename(self.directory / new)
 
     def truncate(self, name: str, size: int) -> None:
-        os.ftruncate(self._handle(name), size)
-        self._ends[name] = min(size, self._ends[name])
+        os.ftruncate(self._descriptor_of(name), size)
+        self._data_ends[name] = min(size, self._data_ends[name])
 
     def remove(self, name: str) -> None:
         self._close(name)
         (self.directory / name).unlink()
 
-    def _handle(self, name: str) -> int:
+    def _descriptor_of(self, name: str) -> int:
         """Return a cached descriptor for writing to a file, creating the file if needed."""
-        handle = self._open.get(name)
-        if handle is None:
-            while len(self._open) >= _OPEN_FILES_MAX:  # the oldest file is no longer written
-                self._close(next(iter(self._open)))
+        descriptor = self._descriptors.get(name)
+        if descriptor is None:
+            while len(self._descriptors) >= _OPEN_FILES_MAX:  # the oldest file is no longer written
+                self._close(next(iter(self._descriptors)))
             flags = os.O_CREAT | os.O_WRONLY | os.O_CLOEXEC
-            handle = self._open[name] = os.open(self.directory / name, flags, 0o600)
-            self._ends[name] = os.fstat(handle).st_size
-        return handle
+            descriptor = self._descriptors[name] = os.open(self.directory / name, flags, 0o600)
+            self._data_ends[name] = os.fstat(descriptor).st_size
+        return descriptor
 
     @staticmethod
-    def _write(handle: int, offset: int, data: bytes) -> int:
+    def _write(descriptor: int, offset: int, data: bytes) -> int:
         """Write all data at an offset, and return the offset after it."""
         view = memoryview(data)
         while view:
-            count = os.pwrite(handle, view, offset)
+            count = os.pwrite(descriptor, view, offset)
             view, offset = view[count:], offset + count
         return offset
 
     def _close(self, name: str) -> None:
-        handle = self._open.pop(name, None)
-        if handle is not None:
-            os.close(handle)
+        descriptor = self._descriptors.pop(name, None)
+        if descriptor is not None:
+            os.close(descriptor)
 
 
 def _encode_claim(name: bytes) -> bytes:

@@ -37,8 +37,8 @@ class OpenDisk(Disk, Protocol):
 class Worker(Protocol):
     """A runner of disk jobs, one at a time, that does not block the event loop."""
 
-    def submit(self, job: Callable[[], None], then: Callable[[BaseException | None], None]) -> None:
-        """Run the job, and then call `then` in the event loop with the job's exception or None."""
+    def submit(self, job: Callable[[], None], on_finished: Callable[[BaseException | None], None]) -> None:
+        """Run the job, and then call `on_finished` in the event loop with the job's exception or None."""
 
     def close(self) -> None:
         """Wait for the running job."""
@@ -54,17 +54,19 @@ class DiskThread:
         self._thread = threading.Thread(target=self._work, name="raft-disk", daemon=True)
         self._thread.start()
 
-    def submit(self, job: Callable[[], None], then: Callable[[BaseException | None], None]) -> None:
+    def submit(self, job: Callable[[], None], on_finished: Callable[[BaseException | None], None]) -> None:
         """Queue the job for the thread."""
-        self._jobs.put((job, then))
+        self._jobs.put((job, on_finished))
 
     def _work(self) -> None:
         while (work := self._jobs.get()) is not None:
-            job, then = work
-            _run_job(job, partial(self._report, then))
+            job, on_finished = work
+            _run_job(job, partial(self._report, on_finished))
 
-    def _report(self, then: Callable[[BaseException | None], None], error: BaseException | None) -> None:
-        self._loop.call_soon_threadsafe(then, error)
+    def _report(
+        self, on_finished: Callable[[BaseException | None], None], error: BaseException | None
+    ) -> None:
+        self._loop.call_soon_threadsafe(on_finished, error)
 
     def close(self) -> None:
         """Wait for the running job, and stop the thread."""
@@ -93,12 +95,12 @@ class FileStorage:
         quick: bool = False,
     ) -> None:
         self.wal = wal
-        self._at_once = at_once
-        self._quick = quick
+        self._commits_inline = at_once
+        self._may_commit_in_loop = quick
         self._sync_estimate_s = 10 * _FAST_SYNC_S  # estimates the 80th percentile of sync times, from above
         self.syncs = 0
         self.sync_seconds = 0.0
-        self._failed = failed
+        self._on_failure = failed
         self._pending: list[Record] = []
         self._worker = worker
 
@@ -113,7 +115,7 @@ class FileStorage:
     def sync(self, done: Callable[[], None]) -> None:
         """Commit the queued records, then call `done`. The node has at most one sync in flight."""
         batch, self._pending = self._pending, []
-        if self._at_once:
+        if self._commits_inline:
             self.wal.commit(batch)
             done()
             return
@@ -126,32 +128,32 @@ class FileStorage:
                 _ESTIMATE_GROWTH if time.monotonic() - started > self._sync_estimate_s else _ESTIMATE_DECAY
             )
 
-        def then(error: BaseException | None) -> None:
+        def on_finished(error: BaseException | None) -> None:
             if error is not None:  # the contents of the disk are now unknown
-                self._failed(error)
+                self._on_failure(error)
                 return
             self.syncs += 1
             self.sync_seconds += time.monotonic() - requested
             done()
 
-        if self._quick and self._sync_estimate_s < _FAST_SYNC_S and _is_small(batch):
-            asyncio.get_running_loop().call_soon(_run_job, job, then)
+        if self._may_commit_in_loop and self._sync_estimate_s < _FAST_SYNC_S and _is_small(batch):
+            asyncio.get_running_loop().call_soon(_run_job, job, on_finished)
         else:
-            self._worker.submit(job, then)
+            self._worker.submit(job, on_finished)
 
     def close(self) -> None:
         """Wait for the running sync."""
         self._worker.close()
 
 
-def _run_job(job: Callable[[], None], then: Callable[[BaseException | None], None]) -> None:
-    """Run a job, and pass its exception or None to `then`."""
+def _run_job(job: Callable[[], None], on_finished: Callable[[BaseException | None], None]) -> None:
+    """Run a job, and pass its exception or None to `on_finished`."""
     error: BaseException | None = None
     try:
         job()
     except BaseException as raised:  # noqa: BLE001 - the callback handles it
         error = raised
-    then(error)
+    on_finished(error)
 
 
 def _is_small(records: Sequence[Record]) -> bool:

@@ -44,7 +44,7 @@ def header_of(*parts: bytes) -> bytes:
     return _HEADER.pack(length, _checksum(length, *parts))
 
 
-def unframe(data: bytes, at: int) -> tuple[bytes, int] | None:
+def unframe(data: bytes, offset: int) -> tuple[bytes, int] | None:
     """Return the body of the frame at an offset and the offset after it; None if no intact frame starts there.
 
     >>> unframe(frame(b"abc"), 0)
@@ -52,10 +52,10 @@ def unframe(data: bytes, at: int) -> tuple[bytes, int] | None:
     >>> unframe(frame(b"abc")[:-1], 0) is None
     True
     """
-    if at + HEADER_BYTES > len(data):
+    if offset + HEADER_BYTES > len(data):
         return None
-    length, checksum = _HEADER.unpack_from(data, at)
-    start, end = at + HEADER_BYTES, at + HEADER_BYTES + length
+    length, checksum = _HEADER.unpack_from(data, offset)
+    start, end = offset + HEADER_BYTES, offset + HEADER_BYTES + length
     if not 0 < length <= FRAME_BYTES_MAX or end > len(data):
         return None
     body = data[start:end]

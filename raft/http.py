@@ -50,7 +50,7 @@ from splitbrain.raft.http_calls import (
     command_of,
     encode,
     error,
-    refuse_deep,
+    reject_deep_json,
     watch_of,
 )
 from splitbrain.raft.proxy import FORWARDED, Proxy
@@ -61,17 +61,18 @@ if TYPE_CHECKING:
     from splitbrain.raft.server import Server
 
 _WATCH_WAIT_MS = 10_000  # an idle stream sends an empty list of events this often
+_ANONYMOUS_CLIENTS = 64  # client names that the requests without a `Client` header share
 _OPEN_PATHS = ("/health", "/leader")  # for probes, which have no token
 _decode_request = msgspec.json.Decoder(Request).decode
 
 
-class _Waiting:
+class _PendingRequest:
     """A request that the node has not answered yet."""
 
     __slots__ = ("deadline_s", "reply")
 
     def __init__(self, reply: Reply, deadline_s: float) -> None:
-        self.reply: Reply | None = reply
+        self.reply: Reply | None = reply  # None once the request is answered
         self.deadline_s = deadline_s
 
 
@@ -88,10 +89,11 @@ class HttpFront:
         self._traffic = metrics.Traffic()
         self._proxy = Proxy(settings.name, server.tls.dial_clients, settings.request_timeout_ms / 1000)
         self._timeout_s = settings.request_timeout_ms / 1000
-        # Requests without a `Client` header use this server's own sessions, since they are never retried.
-        self._anonymous = f"anonymous-{uuid.uuid4().hex}"
-        self._count = itertools.count(1)
-        self._waiting: deque[_Waiting] = deque()  # in the order of their deadlines
+        # A request without a `Client` header is never retried. It gets one of a few client names with this prefix, so
+        # that such requests do not fill the store's table of sessions, which has one entry for each client name.
+        self._anonymous_prefix = f"anonymous-{uuid.uuid4().hex}"
+        self._anonymous_seqs = itertools.count(1)
+        self._pending: deque[_PendingRequest] = deque()  # in the order of their deadlines
         self._timer: asyncio.TimerHandle | None = None
         self._tasks: set[asyncio.Task[None]] = set()
         self._routes: dict[tuple[str, str], Callable[[Call], Answer]] = {
@@ -112,7 +114,7 @@ class HttpFront:
         """Respond to one request, now or later. Return a callback to run if the client disconnects first, or None."""
         try:
             self._authorize(call)
-            refuse_deep(call.body)
+            reject_deep_json(call.body)
             if (call.method, call.path) == ("POST", "/v1/request"):
                 return self._on_request(call, respond)
             if (call.method, call.path) == ("GET", "/v1/watch"):
@@ -140,6 +142,7 @@ class HttpFront:
             raise Refusal(401, "this needs the header Authorization: Bearer and the token of this cluster")
 
     def _route(self, call: Call) -> Answer:
+        """Answer a request that is no command of the store. These paths, except /v1/log, work with and without /v1."""
         path = call.path if call.path.startswith("/v1/log") else call.path.removeprefix("/v1")
         handler = self._routes.get((call.method, path))
         if handler is None:
@@ -154,6 +157,8 @@ class HttpFront:
     # -- requests ----------------------------------------------------------------------------------
 
     def _on_request(self, call: Call, respond: Respond) -> Callable[[], None] | None:
+        """Serve /v1/request. For a watch, return the callback that cancels it if the client disconnects."""
+
         def reply(response: Response) -> None:
             if isinstance(response, NotLeader) and self._should_forward(call):
                 self._forward(response.leader, call, respond)
@@ -188,8 +193,8 @@ class HttpFront:
         """Attach the client name and sequence number from the headers to a command, or anonymous ones."""
         client, seq = call.headers.get("client"), call.headers.get("seq", "")
         if client is None:
-            number = next(self._count)
-            return Request(f"{self._anonymous}-{number % 64}", number, command)
+            number = next(self._anonymous_seqs)
+            return Request(f"{self._anonymous_prefix}-{number % _ANONYMOUS_CLIENTS}", number, command)
         if not (seq.isascii() and seq.isdigit()) or len(seq) > 18:
             raise Refusal(
                 400, f"Seq is {seq[:30]!r}; with Client it must be a number that increases with every request"
@@ -204,30 +209,30 @@ class HttpFront:
         if isinstance(request.command, Watch):  # a watch has its own timeout
             self._server.node.on_request(request, reply)
             return
-        waiting = _Waiting(reply, loop.time() + timeout_s)
-        queue = self._waiting
+        pending = _PendingRequest(reply, loop.time() + timeout_s)
+        queue = self._pending
         while queue and queue[0].reply is None:
             queue.popleft()
-        queue.append(waiting)
+        queue.append(pending)
         if self._timer is None:
-            self._timer = loop.call_later(timeout_s, self._expire)
-        self._server.node.on_request(request, lambda response: self._reply(waiting, response))
+            self._timer = loop.call_later(timeout_s, self._time_out_requests)
+        self._server.node.on_request(request, lambda response: self._reply(pending, response))
 
-    def _reply(self, waiting: _Waiting, response: Response) -> None:
-        reply, waiting.reply = waiting.reply, None
+    def _reply(self, pending: _PendingRequest, response: Response) -> None:
+        reply, pending.reply = pending.reply, None
         if reply is not None:
-            took_s = self._loop.time() - waiting.deadline_s + self._timeout_s
+            took_s = self._loop.time() - pending.deadline_s + self._timeout_s
             self._traffic.add(type(response).__name__, took_s)
             reply(response)
 
-    def _expire(self) -> None:
+    def _time_out_requests(self) -> None:
         """Time out the overdue requests. One timer serves them all, because they all have the same timeout."""
         self._timer = None
-        loop, queue = self._loop, self._waiting
+        loop, queue = self._loop, self._pending
         while queue and (queue[0].reply is None or queue[0].deadline_s <= loop.time()):
             self._reply(queue.popleft(), Unknown("no answer within the server's time limit"))
         if queue:
-            self._timer = loop.call_later(queue[0].deadline_s - loop.time(), self._expire)
+            self._timer = loop.call_later(queue[0].deadline_s - loop.time(), self._time_out_requests)
 
     # -- forwarding to the leader ------------------------------------------------------------------
 
@@ -271,7 +276,7 @@ class HttpFront:
         after = watch.after
         if after is None:  # start at the current revision, and report that at once
             after = self._server.node.machine.keys.revision
-            yield _line({"revision": after, "events": []})
+            yield _json_line({"revision": after, "events": []})
         while True:
             response = await self._next_changes(
                 Watch(watch.key, watch.end, after, _WATCH_WAIT_MS, watch.limit)
@@ -279,12 +284,12 @@ class HttpFront:
             match response:
                 case Done(value):
                     after = value["revision"]
-                    yield _line(value)
+                    yield _json_line(value)
                 case Compacted(revision):
-                    yield _line({"compacted": revision})
+                    yield _json_line({"compacted": revision})
                     return
                 case _:
-                    yield _line({"error": getattr(response, "reason", "the server stops")})
+                    yield _json_line({"error": getattr(response, "reason", "the server stops")})
                     return
 
     async def _next_changes(self, watch: Watch) -> Response:
@@ -301,8 +306,8 @@ class HttpFront:
             self._server.node.watches.forget(reply)
 
     def _watch_request(self, watch: Watch) -> Request:
-        return Request(self._anonymous, 0, watch)
+        return Request(self._anonymous_prefix, 0, watch)
 
 
-def _line(value: Any) -> bytes:
+def _json_line(value: Any) -> bytes:
     return encode(value) + b"\n"

@@ -27,7 +27,7 @@ CONNECTIONS_MAX = 10_000
 REQUESTS_BYTES_MAX = 80 << 20  # received and not answered yet, on all connections; small requests are exempt
 RESPONSES_BYTES_MAX = 80 << 20  # written and not sent yet, on all connections
 _SMALL_BYTES = 4 << 10  # the largest request that is exempt from `REQUESTS_BYTES_MAX`
-_CONTROL = re.compile(r"[\x00-\x08\x0a-\x1f\x7f]")
+_CONTROL_CHARACTER = re.compile(r"[\x00-\x08\x0a-\x1f\x7f]")
 _HALF_CALL_S_MAX = 30.0  # the time in which a client must complete a request that it has begun
 _EMPTY_LINES_MAX = 2  # tolerated before a request
 _REASONS = {
@@ -75,8 +75,8 @@ class Answer(NamedTuple):
 class Refusal(Exception):
     """The rejection of a request, with an HTTP status and an error message."""
 
-    def __init__(self, status: int, why: str) -> None:
-        super().__init__(why)
+    def __init__(self, status: int, message: str) -> None:
+        super().__init__(message)
         self.status = status
 
 
@@ -116,7 +116,7 @@ class Http1:
         """Create the protocol object for a new connection."""
         return Connection(self)
 
-    def makes_room(self) -> bool:
+    def make_room(self) -> bool:
         """Return whether another connection fits. At the limit, close the oldest idle connection to make room."""
         if len(self.connections) < self.connections_max:
             return True
@@ -139,7 +139,7 @@ class Connection(asyncio.Protocol):
         self._http1 = http1
         self._transport: asyncio.Transport
         self._buffer = bytearray()
-        self._needed = 0  # the length of the next request, once its head has been read
+        self._needed_bytes = 0  # the length of the next request, once its head has been read
         self._call_bytes = 0  # the length of the request that is being handled
         self._counted_bytes = 0  # this connection's part of `Http1.requests_bytes`
         self._keep_alive = True  # another request may follow
@@ -166,7 +166,7 @@ class Connection(asyncio.Protocol):
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         """Register the connection, or reject it if there are too many."""
         self._transport = cast("asyncio.Transport", transport)  # uvloop's has the interface, but not the type
-        if not self._http1.makes_room():
+        if not self._http1.make_room():
             self._keep_alive = False
             self._write(self._http1.refuse(Refusal(503, "this server has too many connections")))
             return
@@ -181,9 +181,8 @@ class Connection(asyncio.Protocol):
             self._stream_task.cancel()
         if self._on_disconnect is not None and self._busy:
             self._on_disconnect()
-        if (
-            self._on_disconnect is not None or self._stream_task is not None
-        ):  # nothing will be answered any more
+        if self._on_disconnect is not None or self._stream_task is not None:
+            # A cancelled request never gets its response, which would otherwise release its bytes.
             self._call_bytes = 0
         self._buffer.clear()
         self._count_bytes()
@@ -205,38 +204,40 @@ class Connection(asyncio.Protocol):
         self._buffer += data
         self._count_bytes()
         if self._http1.requests_bytes > REQUESTS_BYTES_MAX and len(self._buffer) > _SMALL_BYTES:
-            self._shed()
+            self._shed_load()
         elif not self._busy and self._may_write.is_set():
             self._dispatch_calls()
         elif len(self._buffer) > HEAD_BYTES_MAX:
             self._transport.pause_reading()
 
     def _count_bytes(self) -> None:
+        """Update this connection's share of `Http1.requests_bytes`."""
         held = len(self._buffer) + self._call_bytes
         self._http1.requests_bytes += held - self._counted_bytes
         self._counted_bytes = held
 
-    def _shed(self) -> None:
+    def _shed_load(self) -> None:
         """Drop the buffered requests, and close the connection after the pending response, if there is one."""
         self._buffer.clear()
         self._count_bytes()
         self._stop_timer()
         self._keep_alive = False
         if not self._busy and not self._transport.is_closing():
-            why = f"this server holds more than {REQUESTS_BYTES_MAX} bytes of requests; try again later"
-            self._write(self._http1.refuse(Refusal(503, why)))
+            message = f"this server holds more than {REQUESTS_BYTES_MAX} bytes of requests; try again later"
+            self._write(self._http1.refuse(Refusal(503, message)))
 
     def eof_received(self) -> bool:
         """Return True to keep a half-closed connection open for its pending responses.
 
-        A watcher that sends EOF has usually disconnected, which would go unnoticed until the next change. Python's TLS
-        does not support half-closed connections.
+        A client that waits for a watch or a stream is not kept: its EOF usually means that it has disconnected, which
+        would go unnoticed until the next write. Nor is a TLS connection, because Python's TLS does not support
+        half-closing.
         """
         self._at_eof = True
-        watches = self._on_disconnect is not None or self._stream_task is not None
-        tls = self._transport.get_extra_info("sslcontext") is not None
-        pending = self._busy or (bool(self._buffer) and not self._may_write.is_set())
-        return pending and not watches and not tls
+        is_watching = self._on_disconnect is not None or self._stream_task is not None
+        uses_tls = self._transport.get_extra_info("sslcontext") is not None
+        owes_response = self._busy or (bool(self._buffer) and not self._may_write.is_set())
+        return owes_response and not is_watching and not uses_tls
 
     # -- requests ----------------------------------------------------------------------------------
 
@@ -279,42 +280,43 @@ class Connection(asyncio.Protocol):
 
     def _next_call(self) -> Call | None:
         """Parse the next request and remove it from the buffer; return None if it is incomplete."""
-        if len(self._buffer) < self._needed:
+        if len(self._buffer) < self._needed_bytes:
             return None
         if self._buffer[0] == _CR:
             self._skip_empty_lines()
         buffer = self._buffer
-        end = buffer.find(b"\r\n\r\n", 0, HEAD_BYTES_MAX)
-        if end < 0:
+        head_end = buffer.find(b"\r\n\r\n", 0, HEAD_BYTES_MAX)
+        if head_end < 0:
             if len(buffer) >= HEAD_BYTES_MAX:
                 raise Refusal(413, f"the head of the request is longer than {HEAD_BYTES_MAX} bytes")
             return None
-        first, *lines = buffer[:end].decode("latin-1").split("\r\n")
-        parts = first.split(" ")
-        if len(parts) != 3 or not parts[2].startswith("HTTP/1.") or _CONTROL.search(first):
-            raise Refusal(400, f"{first[:100]!r} is not an HTTP/1.1 request")
+        request_line, *lines = buffer[:head_end].decode("latin-1").split("\r\n")
+        parts = request_line.split(" ")
+        if len(parts) != 3 or not parts[2].startswith("HTTP/1.") or _CONTROL_CHARACTER.search(request_line):
+            raise Refusal(400, f"{request_line[:100]!r} is not an HTTP/1.1 request")
+        method, target, version = parts
         headers = _parse_headers(lines)
         length = _body_length(headers)
-        start, stop = end + 4, end + 4 + length
-        if len(buffer) < stop:
-            self._needed = stop
+        body_start, body_end = head_end + 4, head_end + 4 + length
+        if len(buffer) < body_end:
+            self._needed_bytes = body_end
             if "expect" in headers and not self._continue_sent:
                 self._continue_sent = True
                 self._transport.write(b"HTTP/1.1 100 Continue\r\n\r\n")
             return None
-        body = bytes(buffer[start:stop])
-        del buffer[:stop]
-        self._needed, self._call_bytes = 0, stop
+        body = bytes(buffer[body_start:body_end])
+        del buffer[:body_end]
+        self._needed_bytes, self._call_bytes = 0, body_end
         self._continue_sent = False
         self._empty_lines = 0
-        self._keep_alive = _is_keep_alive(parts[2], headers.get("connection", ""))
-        self._chunked = parts[2] != "HTTP/1.0"
+        self._keep_alive = _is_keep_alive(version, headers.get("connection", ""))
+        self._chunked = version != "HTTP/1.0"
         # HEAD is handled as GET, and the response's body is omitted (RFC 9110, section 9.3.2).
-        self._head_only = parts[0] == "HEAD"
-        path, _, query = parts[1].partition("?")
+        self._head_only = method == "HEAD"
+        path, _, query = target.partition("?")
         if path[:1] != "/":
-            path, _, query = _origin_form(parts[1]).partition("?")
-        return Call("GET" if self._head_only else parts[0], path, query, headers, body)
+            path, _, query = _origin_form(target).partition("?")
+        return Call("GET" if self._head_only else method, path, query, headers, body)
 
     def _start_timer(self) -> None:
         if self._timer is None:
@@ -438,7 +440,7 @@ def _parse_headers(lines: list[str]) -> dict[str, str]:
     headers: dict[str, str] = {}
     for line in lines:
         name, colon, value = line.partition(":")
-        if not colon or not name or " " in name or "\t" in name or _CONTROL.search(line):
+        if not colon or not name or " " in name or "\t" in name or _CONTROL_CHARACTER.search(line):
             raise Refusal(400, f"{line[:100]!r} is not a header")
         name = name.lower()
         if name in headers and name in ("content-length", "transfer-encoding", "host"):

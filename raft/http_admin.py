@@ -1,4 +1,9 @@
-"""The HTTP endpoints for operators: status, membership, leadership, digests and the committed log."""
+"""The HTTP endpoints for operators: status, membership, leadership, state digests and the committed log.
+
+A `Call` is an HTTP request, an `Answer` is an HTTP response, and a `Refusal` becomes an error response. The handlers
+inspect `node.core`, the node's Raft state. A *learner* receives the log but does not vote. During a membership change
+the configuration is *joint*, and `outgoing` holds the old voters.
+"""
 
 from __future__ import annotations
 
@@ -11,7 +16,7 @@ import msgspec
 from splitbrain.raft.core import EntryKind, Leader
 from splitbrain.raft.core.progress import Progress
 from splitbrain.raft.http1 import Answer, Call, Refusal
-from splitbrain.raft.http_calls import as_json, error, number
+from splitbrain.raft.http_calls import as_json, error, integer_parameter
 from splitbrain.raft.redirects import redirect, url_of
 from splitbrain.raft.settings import parse_member
 
@@ -116,11 +121,14 @@ class Admin:
     def on_log(self, call: Call) -> Answer:
         """Return the committed entries after an index that are not compacted yet, in a form for testers."""
         core = self._server.node.core
-        after = max(number(call, "after", 0), core.log.offset)
-        last = min(core.commit_index, after + min(number(call, "limit", _LOG_ENTRIES_MAX), _LOG_ENTRIES_MAX))
+        after = max(integer_parameter(call, "after", 0), core.log.offset)
+        last = min(
+            core.commit_index,
+            after + min(integer_parameter(call, "limit", _LOG_ENTRIES_MAX), _LOG_ENTRIES_MAX),
+        )
         committed = core.log.slice(after + 1, last) if last > after else ()
         sizes = accumulate(len(entry.data) for entry in committed)
-        count = max(1, sum(size <= _LOG_BYTES_MAX for size in sizes))
+        count_that_fits = max(1, sum(size <= _LOG_BYTES_MAX for size in sizes))
         entries = [
             {
                 "index": entry.index,
@@ -128,7 +136,7 @@ class Admin:
                 "kind": entry.kind.name.lower(),
                 "request": msgspec.Raw(entry.data) if entry.kind is EntryKind.COMMAND else None,
             }
-            for entry in committed[:count]
+            for entry in committed[:count_that_fits]
         ]
         return as_json(200, {"after": after, "commit_index": core.commit_index, "entries": entries})
 
@@ -163,42 +171,44 @@ class Admin:
 
     def on_change_members(self, call: Call) -> Answer:
         """Start a membership change."""
-        wanted = msgspec.json.decode(_small_body(call), type=_MembersBody)
+        requested = msgspec.json.decode(_small_body(call), type=_MembersBody)
         node = self._server.node
         if not isinstance(node.core.role, Leader):
             return redirect(self._server, node.core.leader, call)
-        goal = self._target_membership(wanted)
+        goal = self._target_membership(requested)
         if isinstance(goal, str):
             return error(400, goal)
         outcome = node.change_config(*goal)
         return error(409, outcome) if isinstance(outcome, str) else as_json(202, {"index": outcome})
 
     def _target_membership(
-        self, wanted: _MembersBody
+        self, requested: _MembersBody
     ) -> tuple[list[str], list[str], list[tuple[str, str]]] | str:
         """Return the requested voters, learners and new addresses, or an error message."""
-        changes = [change for change in (wanted.add, wanted.promote, wanted.remove) if change is not None]
-        if len(changes) + (wanted.voters is not None) != 1:
+        changes = [
+            change for change in (requested.add, requested.promote, requested.remove) if change is not None
+        ]
+        if len(changes) + (requested.voters is not None) != 1:
             return "give one of voters (with learners), add, promote or remove"
         config = self._server.node.core.config
         voters, learners = list(config.voters), list(config.learners)
-        if wanted.voters is not None:
-            voters, learners = wanted.voters, wanted.learners
-        elif wanted.remove is not None:
-            if wanted.remove not in (*voters, *learners):
-                return f"{wanted.remove!r} is not a member"
-            voters = [name for name in voters if name != wanted.remove]
-            learners = [name for name in learners if name != wanted.remove]
+        if requested.voters is not None:
+            voters, learners = requested.voters, requested.learners
+        elif requested.remove is not None:
+            if requested.remove not in (*voters, *learners):
+                return f"{requested.remove!r} is not a member"
+            voters = [name for name in voters if name != requested.remove]
+            learners = [name for name in learners if name != requested.remove]
         else:
-            refusal = self._add_or_promote(wanted, voters, learners)
+            refusal = self._add_or_promote(requested, voters, learners)
             if refusal is not None:
                 return refusal
         addresses = []
-        if wanted.add is not None and wanted.address is not None:
-            member = parse_member(f"{wanted.add}={wanted.address}")
+        if requested.add is not None and requested.address is not None:
+            member = parse_member(f"{requested.add}={requested.address}")
             if not (member.peers.port and member.clients.port):
-                return f"address {wanted.address!r} has the port 0, which cannot be connected to"
-            addresses.append((wanted.add, wanted.address))
+                return f"address {requested.address!r} has the port 0, which cannot be connected to"
+            addresses.append((requested.add, requested.address))
         addressed = {name for name, _ in addresses}
         unknown = sorted(
             name for name in {*voters, *learners} - addressed if self._server.member(name) is None
@@ -210,17 +220,17 @@ class Admin:
             )
         return voters, learners, addresses
 
-    def _add_or_promote(self, wanted: _MembersBody, voters: list[str], learners: list[str]) -> str | None:
+    def _add_or_promote(self, requested: _MembersBody, voters: list[str], learners: list[str]) -> str | None:
         """Add a learner or promote one to a voter, in place; return an error message or None."""
-        if wanted.add is not None:
-            if wanted.add in (*voters, *learners):
-                return f"{wanted.add!r} is a member already"
-            learners.append(wanted.add)
-        elif wanted.promote is not None:
-            if wanted.promote not in learners:
-                return f"{wanted.promote!r} is not a learner"
-            learners.remove(wanted.promote)
-            voters.append(wanted.promote)
+        if requested.add is not None:
+            if requested.add in (*voters, *learners):
+                return f"{requested.add!r} is a member already"
+            learners.append(requested.add)
+        elif requested.promote is not None:
+            if requested.promote not in learners:
+                return f"{requested.promote!r} is not a learner"
+            learners.remove(requested.promote)
+            voters.append(requested.promote)
         return None
 
     def on_transfer(self, call: Call) -> Answer:

@@ -1,4 +1,11 @@
-"""Translation between HTTP and `raft.api`: from a request (`Call`) to a command, and from a response to JSON."""
+"""Translation between HTTP and the store's commands and responses, which `raft.api` defines.
+
+`command_of` turns an HTTP request (`Call`) into a command, and `answer_of` turns the store's response into an HTTP
+response (`Answer`). Raising `Refusal` rejects a request with an HTTP status.
+
+The store has two kinds of transaction: `Txn` is a list of reads, writes and appends, and `If` is etcd's compare, then,
+else. In `Delete` and `Watch`, an `end` of None means a single key, and "" means a range without an upper bound.
+"""
 
 from __future__ import annotations
 
@@ -49,10 +56,10 @@ _decode = msgspec.json.Decoder().decode
 DEPTH_MAX = 100  # of nested lists and objects
 # Translates an opening bracket to 1 and a closing one to -1, as signed bytes. Their running sum is the depth.
 _DEPTH_STEPS = bytes(1 if byte in b"[{" else 255 for byte in range(256))
-_NO_BRACKETS = bytes(byte for byte in range(256) if byte not in b"[]{}")
+_OTHER_THAN_BRACKETS = bytes(byte for byte in range(256) if byte not in b"[]{}")
 
 
-def refuse_deep(body: bytes) -> None:
+def reject_deep_json(body: bytes) -> None:
     """Reject JSON that is nested so deeply that one replica might run out of stack where another does not.
 
     Raises:
@@ -60,9 +67,10 @@ def refuse_deep(body: bytes) -> None:
     """
     if body.count(b"[") + body.count(b"{") <= DEPTH_MAX:
         return
+    # Brackets in strings do not count. Without escaped quotes, every second piece between quotes is a string.
     unescaped = body.replace(b"\\\\", b"").replace(b'\\"', b"")
     outside_strings = b"".join(unescaped.split(b'"')[::2])
-    steps = memoryview(outside_strings.translate(_DEPTH_STEPS, _NO_BRACKETS)).cast("b")
+    steps = memoryview(outside_strings.translate(_DEPTH_STEPS, _OTHER_THAN_BRACKETS)).cast("b")
     if max(accumulate(steps), default=0) > DEPTH_MAX:
         raise Refusal(400, f"the JSON is nested more than {DEPTH_MAX} deep")
 
@@ -131,11 +139,11 @@ class _OpsBody(msgspec.Struct, forbid_unknown_fields=True):
     guards: tuple[tuple[str, Any], ...] = ()
 
 
-_members = msgspec.json.Decoder(dict[str, msgspec.Raw]).decode
-_cas_body = msgspec.json.Decoder(_CasBody).decode
-_ttl_body = msgspec.json.Decoder(_TtlBody).decode
-_txn_body = msgspec.json.Decoder(_TxnBody).decode
-_ops_body = msgspec.json.Decoder(_OpsBody).decode
+_decode_members = msgspec.json.Decoder(dict[str, msgspec.Raw]).decode
+_decode_cas = msgspec.json.Decoder(_CasBody).decode
+_decode_ttl = msgspec.json.Decoder(_TtlBody).decode
+_decode_txn = msgspec.json.Decoder(_TxnBody).decode
+_decode_ops = msgspec.json.Decoder(_OpsBody).decode
 
 
 # -- from calls to commands ----------------------------------------------------------------------------------
@@ -167,7 +175,7 @@ def _on_keys(call: Call, key: str) -> Command:
     if not key:
         if call.method == "GET":
             _allow_parameters(call, *_RANGE_PARAMETERS, "limit")
-            return Range(*_key_range(call), number(call, "limit", 1_000), detail=True)
+            return Range(*_key_range(call), integer_parameter(call, "limit", 1_000), detail=True)
         if call.method == "DELETE" and call.query:
             _allow_parameters(call, *_RANGE_PARAMETERS)
             start, end = _key_range(call)
@@ -179,7 +187,7 @@ def _on_keys(call: Call, key: str) -> Command:
         _allow_parameters(call, "lease")
         return Put(key, _decode(call.body), _parameter(call, "lease") or "")
     if call.method == "POST":
-        body = _cas_body(call.body)
+        body = _decode_cas(call.body)
         return Cas(key, body.expected, body.new)
     if call.method == "DELETE":
         return Delete(key)
@@ -188,10 +196,10 @@ def _on_keys(call: Call, key: str) -> Command:
 
 def _on_txn(call: Call, _rest: str) -> Command:
     _allow_methods(call, "POST")
-    if "ops" in _members(call.body):
-        ops = _ops_body(call.body)
+    if "ops" in _decode_members(call.body):
+        ops = _decode_ops(call.body)
         return Txn(ops.ops, ops.guards)
-    return _to_if(_txn_body(call.body))
+    return _to_if(_decode_txn(call.body))
 
 
 def _to_if(body: _TxnBody) -> If:
@@ -230,7 +238,7 @@ def _on_leases(call: Call, lease: str) -> Command:
         if call.method == "GET":
             return Leases()
         _allow_methods(call, "POST", "GET")
-        body = _ttl_body(call.body)
+        body = _decode_ttl(call.body)
         return Grant(body.ttl_ms, body.lease)
     _allow_methods(call, "GET", "POST", "DELETE")
     if call.method == "GET":
@@ -241,7 +249,7 @@ def _on_leases(call: Call, lease: str) -> Command:
 def _on_sessions(call: Call, session: str) -> Command:
     if not session:
         _allow_methods(call, "POST")
-        return OpenSession(_ttl_body(call.body).ttl_ms)
+        return OpenSession(_decode_ttl(call.body).ttl_ms)
     _allow_methods(call, "POST", "DELETE")
     if call.headers.get("client") != session:
         raise Refusal(
@@ -255,13 +263,13 @@ def watch_of(call: Call) -> Watch:
     _allow_parameters(call, "key", *_RANGE_PARAMETERS, "after", "wait_ms", "limit")
     key = _parameter(call, "key")
     start, end = _key_range(call)
-    after = number(call, "after", -1)
+    after = integer_parameter(call, "after", -1)
     return Watch(
         start if key is None else key,
         (end or "") if key is None else None,
         after if after >= 0 else None,
-        min(number(call, "wait_ms", 0), WATCH_WAIT_MS_MAX),
-        number(call, "limit", 1_000),
+        min(integer_parameter(call, "wait_ms", 0), WATCH_WAIT_MS_MAX),
+        integer_parameter(call, "limit", 1_000),
     )
 
 
@@ -300,7 +308,7 @@ def _parameter(call: Call, name: str) -> str | None:
     return _parameters(call).get(name)
 
 
-def number(call: Call, name: str, default: int) -> int:
+def integer_parameter(call: Call, name: str, default: int) -> int:
     """Return a query parameter as a non-negative integer."""
     text = _parameter(call, name)
     if text is None:
@@ -320,7 +328,7 @@ def answer_of(kind: type[Command], key: str, response: Response) -> Answer:
     """
     match response:
         case Done():
-            return _done(kind, key, response)
+            return _success_answer(kind, key, response)
         case Mismatch(current, mod_revision, revision):
             return as_json(409, {"current": current, "mod_revision": mod_revision, "revision": revision})
         case Expired(what, name):
@@ -334,18 +342,18 @@ def answer_of(kind: type[Command], key: str, response: Response) -> Answer:
 
 
 _STATUSES: dict[type, int] = {OverLimit: 413, Refused: 503}
-_VALUE_NAMES: dict[type, str] = {Leases: "leases", Txn: "ops", Revoke: "deleted"}
+_RESULT_FIELDS: dict[type, str] = {Leases: "leases", Txn: "ops", Revoke: "deleted"}
 
 
-def _done(kind: type[Command], key: str, done: Done) -> Answer:
+def _success_answer(kind: type[Command], key: str, done: Done) -> Answer:
     revisions = {"mod_revision": done.mod_revision, "revision": done.revision}
     if kind is Get:
         return as_json(200, {**(done.value or {"key": key, "value": None}), **revisions})
     if kind in (Put, Cas, Delete):
         deleted = {} if done.value is None else {"deleted": done.value}
         return as_json(200, {"ok": True, **deleted, **revisions})
-    if kind in _VALUE_NAMES:
-        return as_json(200, {_VALUE_NAMES[kind]: done.value, "revision": done.revision})
+    if kind in _RESULT_FIELDS:
+        return as_json(200, {_RESULT_FIELDS[kind]: done.value, "revision": done.revision})
     if kind is Watch:
         return as_json(200, done.value)
     if done.value and not isinstance(done.value, dict):  # the cached reply to another kind of command
@@ -360,6 +368,6 @@ def as_json(status: int, value: Any) -> Answer:
     return Answer(status, encode(value))
 
 
-def error(status: int, why: str) -> Answer:
+def error(status: int, message: str) -> Answer:
     """Build a response with an error message."""
-    return as_json(status, {"error": why})
+    return as_json(status, {"error": message})

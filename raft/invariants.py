@@ -1,6 +1,7 @@
 """A monitor of Raft's safety invariants: Figure 3 of the paper, and their consequences.
 
 Theory of operation
+    A node's *core* (`raft.core`) holds its protocol state; `core.log.offset` is its last compacted index.
     `Invariants.check(core)` is called after each event of a node, and examines only what has changed since the last
     call: new entries, a new term, a new role, a higher commit index. So it is cheap enough to run after every event.
 
@@ -45,7 +46,7 @@ class InvariantViolated(AssertionError):
         self.before = tuple(before)
 
 
-class _Seen:
+class _PreviousState:
     """The state of one node at its previous check."""
 
     __slots__ = ("commit_index", "entries", "led_term", "offset", "role", "term", "voted_for")
@@ -57,7 +58,7 @@ class _Seen:
         self.role = "follower"
         self.term = 0
         self.voted_for: str | None = None
-        self.led_term = 0
+        self.led_term = 0  # the last term in which the node was leader
 
 
 class Invariants:
@@ -78,34 +79,38 @@ class Invariants:
         self._committed_by: dict[int, tuple[int, str]] = {}
         # (index, term) -> the entry, the term of its predecessor, and the first node that had it
         self._content: dict[tuple[int, int], tuple[Entry, int, str]] = {}
-        self._seen: dict[str, _Seen] = {}
+        self._previous: dict[str, _PreviousState] = {}
         self._now_us = now_us
         self._events: deque[tuple[int, str, str, int | None]] = deque(maxlen=_EVENTS_KEPT)
 
     def restarted(self, name: str) -> None:
         """Forget a node's previous state, because a restart may reduce it to what was durable."""
-        self._seen.pop(name, None)
+        self._previous.pop(name, None)
         self._record_event(name, "started")
 
     def check(self, core: Core) -> None:
         """Raise InvariantViolated if the node's new state contradicts its own past or another node's."""
-        seen = self._seen.get(core.name)
-        if seen is None:
-            seen = self._seen[core.name] = _Seen()
-        if core.term != seen.term or core.voted_for != seen.voted_for or core.role.name != seen.role:
-            self._check_term_and_vote(core, seen)
+        previous = self._previous.get(core.name)
+        if previous is None:
+            previous = self._previous[core.name] = _PreviousState()
+        if (
+            core.term != previous.term
+            or core.voted_for != previous.voted_for
+            or core.role.name != previous.role
+        ):
+            self._check_term_and_vote(core, previous)
         entries = core.log.entries
         if (
-            len(entries) != len(seen.entries)
-            or core.log.offset != seen.offset
-            or (entries and entries[-1] is not seen.entries[-1])
+            len(entries) != len(previous.entries)
+            or core.log.offset != previous.offset
+            or (entries and entries[-1] is not previous.entries[-1])
         ):
-            self._check_log(core, seen)
-        if core.commit_index != seen.commit_index:
-            self._check_commit(core, seen)
-        if type(core.role) is Leader and seen.led_term != core.term:
+            self._check_log(core, previous)
+        if core.commit_index != previous.commit_index:
+            self._check_commit(core, previous)
+        if type(core.role) is Leader and previous.led_term != core.term:
             self._check_leader(core)
-            seen.led_term = core.term
+            previous.led_term = core.term
 
     def _record_event(self, name: str, description: str, number: int | None = None) -> None:
         self._events.append((self._now_us() if self._now_us else 0, name, description, number))
@@ -119,59 +124,64 @@ class Invariants:
         ]
         return InvariantViolated(property_name, message, nodes, index, before)
 
-    def _check_term_and_vote(self, core: Core, seen: _Seen) -> None:
+    def _check_term_and_vote(self, core: Core, previous: _PreviousState) -> None:
         """Check Monotonic Term and Monotonic Vote."""
         name = core.name
-        if core.term < seen.term:
+        if core.term < previous.term:
             raise self._violation(
-                "Monotonic Term", f"the term of {name} fell from {seen.term} to {core.term}", name
+                "Monotonic Term", f"the term of {name} fell from {previous.term} to {core.term}", name
             )
-        if core.term == seen.term and seen.voted_for not in (None, core.voted_for):
+        if core.term == previous.term and previous.voted_for not in (None, core.voted_for):
             raise self._violation(
                 "Monotonic Vote",
-                f"{name} changed its vote in term {core.term} from {seen.voted_for} to {core.voted_for}",
+                f"{name} changed its vote in term {core.term} from {previous.voted_for} to {core.voted_for}",
                 name,
             )
-        if core.term != seen.term or core.role.name != seen.role:
+        if core.term != previous.term or core.role.name != previous.role:
             self._record_event(name, f"is {core.role.name} in term", core.term)
-        if core.voted_for != seen.voted_for and core.voted_for not in (None, name):
+        if core.voted_for != previous.voted_for and core.voted_for not in (None, name):
             self._record_event(name, f"votes for {core.voted_for} in term", core.term)
-        seen.term, seen.voted_for, seen.role = core.term, core.voted_for, core.role.name
+        previous.term, previous.voted_for, previous.role = core.term, core.voted_for, core.role.name
 
-    def _check_log(self, core: Core, seen: _Seen) -> None:
+    def _check_log(self, core: Core, previous: _PreviousState) -> None:
         """Check Leader Append-Only, and Log Matching: an (index, term) has one content and one predecessor."""
         name, entries, offset = core.name, core.log.entries, core.log.offset
-        if offset != seen.offset:
-            del seen.entries[: offset - seen.offset]  # compacted; the rest is still compared
-            seen.offset = offset
+        if offset != previous.offset:
+            del previous.entries[: offset - previous.offset]  # compacted; the rest is still compared
+            previous.offset = offset
             self._record_event(name, "compacts its log up to entry", offset)
-        unchanged = min(len(entries), len(seen.entries))
-        while unchanged and entries[unchanged - 1] is not seen.entries[unchanged - 1]:
+        unchanged = min(len(entries), len(previous.entries))
+        while unchanged and entries[unchanged - 1] is not previous.entries[unchanged - 1]:
             unchanged -= 1
-        removed = unchanged < len(seen.entries)
+        removed = unchanged < len(previous.entries)
         if removed:
             index = offset + unchanged + 1
-            if seen.led_term == core.term:
+            if previous.led_term == core.term:
                 message = f"{name} changed entry {index} of its own log, as leader of term {core.term}"
                 raise self._violation("Leader Append-Only", message, name, index=index)
-            self._check_removed(name, core.term, seen.entries[unchanged:])
+            self._check_removed(name, core.term, previous.entries[unchanged:])
             self._record_event(name, "truncates its log from entry", index)
         new = entries[unchanged:]
         prev_term = entries[unchanged - 1].term if unchanged else core.log.offset_term
         content = self._content
         config_may_change = removed
         for entry in new:
-            known = content.setdefault((entry.index, entry.term), (entry, prev_term, name))
-            if (known[0] is not entry and known[0] != entry) or known[1] != prev_term:
-                raise self._log_mismatch(entry, prev_term, name, known)
+            known_entry, known_prev_term, first_holder = content.setdefault(
+                (entry.index, entry.term), (entry, prev_term, name)
+            )
+            if (known_entry is not entry and known_entry != entry) or known_prev_term != prev_term:
+                raise self._log_mismatch(entry, prev_term, name, known_prev_term, first_holder)
             prev_term = entry.term
             config_may_change = config_may_change or entry.kind is CONFIG
         if config_may_change:
             self._check_membership(core)
-        seen.entries[unchanged:] = new
+        previous.entries[unchanged:] = new
 
     def _check_removed(self, name: str, term: int, entries: Sequence[Entry]) -> None:
-        """Check Durable Log: removed entries conflict with a leader's log, which has all committed up to its term."""
+        """Check Durable Log: a node in `term` must not remove an entry that was committed in that term or before.
+
+        A node removes only entries that conflict with its leader's log, and that log has all such committed entries.
+        """
         for entry in entries:
             if self.committed.get(entry.index) == entry and self._committed_by[entry.index][0] <= term:
                 _, committer = self._committed_by[entry.index]
@@ -187,17 +197,17 @@ class Invariants:
                 )
 
     def _log_mismatch(
-        self, entry: Entry, prev_term: int, name: str, known: tuple[Entry, int, str]
+        self, entry: Entry, prev_term: int, name: str, known_prev_term: int, first_holder: str
     ) -> InvariantViolated:
         return self._violation(
             "Log Matching",
-            f"entry {entry.index} of term {entry.term} differs between the logs of {name} and {known[2]}"
+            f"entry {entry.index} of term {entry.term} differs between the logs of {name} and {first_holder}"
             + (
-                f": the entry before it has term {prev_term} on {name}, but term {known[1]} on {known[2]}"
-                if known[1] != prev_term
+                f": the entry before it has term {prev_term} on {name}, but term {known_prev_term} on {first_holder}"
+                if known_prev_term != prev_term
                 else ""
             ),
-            known[2],
+            first_holder,
             name,
             index=entry.index,
         )
@@ -216,13 +226,13 @@ class Invariants:
                 index=latest,
             )
 
-    def _check_commit(self, core: Core, seen: _Seen) -> None:
+    def _check_commit(self, core: Core, previous: _PreviousState) -> None:
         """Check Monotonic Commit, and State Machine Safety: all nodes commit the same entry at an index."""
         name = core.name
-        if core.commit_index < seen.commit_index:
+        if core.commit_index < previous.commit_index:
             raise self._violation(
                 "Monotonic Commit",
-                f"the commit index of {name} fell from {seen.commit_index} to {core.commit_index}",
+                f"the commit index of {name} fell from {previous.commit_index} to {core.commit_index}",
                 name,
                 index=core.commit_index + 1,
             )
@@ -235,11 +245,11 @@ class Invariants:
             )
         self._record_event(name, "commits up to entry", core.commit_index)
         # Compacted entries came from another node's snapshot, or were checked when this node committed them.
-        for entry in core.log.slice(max(seen.commit_index, core.log.offset) + 1, core.commit_index):
+        for entry in core.log.slice(max(previous.commit_index, core.log.offset) + 1, core.commit_index):
             index = entry.index
             if self.committed.get(index) is not entry or core.term < self._committed_by[index][0]:
                 self._check_committed(core, entry)
-        seen.commit_index = core.commit_index
+        previous.commit_index = core.commit_index
         self.last_committed = max(self.last_committed, core.commit_index)
 
     def _check_committed(self, core: Core, entry: Entry) -> None:

@@ -1,11 +1,12 @@
-"""Keys with revisions, and the changes that were made to them.
+"""The key space of the replicated store: keys with etcd-style revisions, and a history of changes for watchers.
 
 Rules of this module
-    1. All changes between two calls of `commit` form one revision.
+    1. All changes between two calls of `commit` form one revision. Revisions are numbered from 1.
     2. Values are canonical JSON text. Equality is equality of that text.
-    3. The last `events_max` changes are kept, as long as their values have no more than `events_bytes_max` bytes
-       and their keys no more than `EVENT_NAMES_BYTES_MAX`. They are part of the state: a node that was restored from
-       a snapshot answers a watcher as any other does. `compacted` is the newest revision that was forgotten.
+    3. An *event* is one change of one key. The last `events_max` events are kept, as long as their values have no more
+       than `events_bytes_max` bytes and their keys no more than `EVENT_NAMES_BYTES_MAX`. `compacted` is the newest
+       revision of which an event was dropped.
+    4. The events are part of a snapshot, so a node that was restored from one answers a watcher as any other does.
 """
 
 from __future__ import annotations
@@ -142,6 +143,7 @@ class Keys:
         return removed
 
     def _replace(self, key: str, old: Record | None, new: Record | None) -> None:
+        """Replace a key's record, where None means absent, and update the size and the sorted keys."""
         if old is not None:
             self.size_bytes -= record_bytes(old)
         elif new is not None:
@@ -241,9 +243,10 @@ class Keys:
     def events(
         self, key: str, end: str | None, after: int, limit: int, load: Load = parse
     ) -> tuple[list[Json], int]:
-        """Return the changes after a revision, in order, and the revision up to which that list is complete.
+        """Return the events after the revision `after`, in order, and the revision up to which that list is complete.
 
-        All changes of one revision come together, so `limit` and `PAGE_BYTES_MAX` may be exceeded by one entry's.
+        With `end` None, only events of `key` count. Otherwise those from `key` up to `end` do, where "" means no upper
+        bound. A revision is never split, so the last one may take the list beyond `limit` and `PAGE_BYTES_MAX`.
         """
         matching: list[StoredRecord] = []
         for event in reversed(self._events):

@@ -7,7 +7,14 @@ Rules of this module
        then expire before the entry's command runs.
     3. Everything is bounded. Leases and opened sessions are rejected at their limit. Implicit sessions and watch events
        are evicted, oldest in the log first. `raft.limits` bounds the cost of one entry.
-    4. An entry changes the keys atomically, as one revision.
+    4. An entry changes the keys atomically, as one revision: `keys.commit` ends it, and `keys.rollback` undoes it.
+
+Terms
+    `raft.api` defines the commands and responses. Values are stored as *canonical* JSON text, with sorted members.
+    A *session* caches the response to a client's last write, so that a retry is not applied twice. Every client has an
+    *implicit* one, unless it has *opened* one with a time to live.
+    The *quota* is the limit on the size of the state. `Cost` counts the bytes and keys that one request touches:
+    `charge` adds to the count, and `load` parses a stored value for the response.
 """
 
 from __future__ import annotations
@@ -90,7 +97,10 @@ class _Logged(msgspec.Struct, frozen=True, array_like=True):
 
 
 class _Limited(_Logged, frozen=True, array_like=True):
-    """A logged request with a quota, as which all entries are decoded. Limits reject it only if the quota is set."""
+    """A logged request with a quota. Every entry is decoded as this type, so an entry without a quota has 0.
+
+    Limits can reject only an entry that has a quota; `raft.limits` explains why.
+    """
 
     quota_bytes: int = 0
 
@@ -176,7 +186,7 @@ class KeyValue:
         self.sessions = Sessions(sessions_max)
         self.leases = LeaseTable()
         self.clock_us = 0
-        self._named = 0  # counter for generated names of leases and sessions
+        self._named = 0  # how many names of leases and sessions have been generated
         self.raw_replies = False
         self._cost = Cost()  # of the current request
 
@@ -199,6 +209,7 @@ class KeyValue:
         return answer
 
     def _execute_within_limits(self, logged: Any) -> Response:
+        """Execute a request. At a limit, roll it back; if it has no quota, keep its writes but drop the reply."""
         cost = self._cost = Cost(enforced=logged.quota_bytes > 0, raw=self.raw_replies)
         try:
             if cost.enforced:
@@ -220,7 +231,10 @@ class KeyValue:
         return OverLimit(cost.exceeded)
 
     def _check_growth(self, used_bytes: int, leased: int, quota_bytes: int) -> None:
-        """Reject growth beyond a limit. A state that is already beyond it may still shrink."""
+        """Reject growth beyond a limit. A state that is already beyond it may still shrink.
+
+        `used_bytes` and `leased` (the number of keys with a lease) are the values from before the request.
+        """
         if self.used_bytes > max(used_bytes, quota_bytes):
             raise LimitExceeded(
                 f"the store would hold {self.used_bytes} bytes, and its quota is {quota_bytes}; "
@@ -249,7 +263,7 @@ class KeyValue:
         deleted = 0
         for lease in self.leases.deadlines.due(clock_us):
             deleted += self._end_lease(lease)
-            self.keys.expect(deleted)
+            self.keys.expect(deleted)  # only a hint, which makes many deletions faster
 
     @property
     def next_end_us(self) -> int | None:
@@ -327,12 +341,14 @@ class KeyValue:
         )
 
     def _on_txn(self, txn: Txn, _client: str) -> Response:
+        """Check the guards, then run the operations in order. Their kinds are "r" (read), "w" (write) and "append"."""
         for key, expected in txn.guards:
             if self.keys.text(key) != canonical(expected):
                 return self._mismatch(key)
         cost = self._cost
         results: list[list[Json]] = []
-        # Appends after a key's first wait here until it is read, so that a long list is not copied for each of them.
+        # The first append to a key is applied at once. Further appends collect here until the key is read or the
+        # transaction ends, so that a long list is not copied for each of them.
         deferred: dict[str, list[bytes]] = {}
         for kind, key, value in txn.ops:
             if kind == "r":
@@ -356,6 +372,7 @@ class KeyValue:
         return Done(results, revision=self.keys.revision + any(kind != "r" for kind, _, _ in txn.ops))
 
     def _read_appended(self, key: str, deferred: dict[str, list[bytes]]) -> Json:
+        """Apply the deferred appends to a key, and read it."""
         if deferred.get(key):
             self._append(key, deferred[key])
             deferred[key] = []
@@ -379,6 +396,7 @@ class KeyValue:
         return Done(value, revision=before + changed)
 
     def _decide(self, command: If) -> _Decided:
+        """Evaluate the conditions, and choose the branch of this `If` and of those nested in that branch."""
         succeeded = all(self._holds(compare) for compare in command.compare)
         commands = command.then if succeeded else command.otherwise
         return succeeded, [self._decide(step) if isinstance(step, If) else step for step in commands]
@@ -557,7 +575,8 @@ class KeyValue:
         state = self._stored()
         if self.keys.size_bytes + self.keys.events_bytes < _STREAMED_BYTES_MIN:
             return _encode(state)
-        # One call of msgspec reserves half as much again, and crashes the process if it cannot.
+        # msgspec allocates 1.5 times the size of its output, and crashes the process if that fails. So write the same
+        # JSON as `_encode(state)` piece by piece.
         keys, out = state.keys, io.BytesIO()
         out.write(b'{"keys":[%d,%d' % (keys.revision, keys.compacted))
         for records in (keys.records, keys.events):

@@ -1,5 +1,8 @@
 """The table of leases, and the queue of deadlines that leases and sessions use.
 
+A lease, as in etcd, has a time to live that its client renews. When it ends, the keys attached to it are deleted. Times
+are in microseconds of the cluster's clock, which advances by timestamps in the log (`raft.clock`).
+
 Rules of this module
     1. Nothing expires by itself: the state machine calls `Deadlines.due` when the log's clock advances, and only then.
     2. Names that are due together expire in the order of their deadlines, and then of the names.
@@ -32,7 +35,7 @@ class Deadlines:
         """Set or replace the deadline of a name."""
         self._by_name[name] = at_us
         heapq.heappush(self._heap, (at_us, name))
-        if len(self._heap) > 2 * len(self._by_name) + 64:
+        if len(self._heap) > 2 * len(self._by_name) + 64:  # most items are stale, so rebuild the heap
             self._heap = sorted((due_us, key) for key, due_us in self._by_name.items())
 
     def drop(self, name: str) -> None:
@@ -74,7 +77,7 @@ class Lease:
 
     def __init__(self, ttl_us: int) -> None:
         self.ttl_us = ttl_us
-        self.keys: dict[str, None] = {}
+        self.keys: dict[str, None] = {}  # an ordered set
 
 
 class LeaseTable:

@@ -1,14 +1,18 @@
-"""Limits on the cost of one request, and how all replicas come to enforce them alike.
+"""Limits on the cost of one request to the replicated store, which all replicas must enforce alike.
 
 Theory of operation
-    The size of a request is known when it arrives, so `oversized` rejects it before it reaches the log. Its cost
-    depends on the state at its place in the log, so the state machine counts it in a `Cost` and rolls the entry back
-    at a limit. The count is a function of the state and the entry: every replica reaches the same decision.
+    The size of a request is known when it arrives, so `oversized` rejects it before it reaches the log. But how much
+    the request reads or deletes depends on the state when its log entry is applied. So the state machine counts that
+    in a `Cost`, and rolls the entry back at a limit. The count depends only on the state and the entry, so every
+    replica reaches the same decision.
 
-    Only an entry that carries a quota can be rejected. Earlier versions wrote none and may have acknowledged entries
-    beyond the limits, whose writes must survive a replay. Such an entry is applied whole, but its reads stop at the
-    limit and its reply is dropped. A leader also omits the quota where `may_exceed` proves that no limit is in reach,
-    so the log of a small store has the format that earlier versions read.
+    The *quota* is the limit on the size of the state. The leader writes it into an entry, and only an entry that
+    carries a quota can be rejected. The reason is compatibility: earlier versions wrote no quota, and may have
+    acknowledged entries beyond the limits, whose writes must survive a replay of the log. Such an entry is applied
+    whole, but its reads stop at the limit and its reply is dropped.
+
+    A leader also omits the quota where `may_exceed` proves that no limit is in reach. So the log of a small store keeps
+    the format that earlier versions can read.
 """
 
 from __future__ import annotations
@@ -92,8 +96,9 @@ def may_exceed(
     Args:
         command: the command to be proposed.
         key_count: keys in the applied state.
-        state_bytes: their names, values and leases.
-        pending_bytes: entries that are not applied yet, this one included. None adds more than its length to the state.
+        state_bytes: the size of those keys, their values and the names of their leases.
+        pending_bytes: the size of the entries that are not applied yet, this one included. No entry adds more than its
+            own length to the state.
         quota_bytes: the limit on the state.
     """
     key_count += pending_bytes // _ENTRY_BYTES_PER_KEY_MIN
@@ -140,6 +145,10 @@ class Cost:
         return not self.exceeded
 
     def load(self, text: bytes) -> Json:
-        """Turn a stored value into part of the reply; with `raw`, the rest of a large reply stays JSON text."""
+        """Parse a stored JSON value for the reply.
+
+        If this `Cost` was created with `raw`, values beyond the first `PARSED_BYTES_MAX` bytes stay JSON text, to save
+        memory.
+        """
         self._parsed_bytes += len(text)
         return msgspec.Raw(text) if self._raw and self._parsed_bytes > PARSED_BYTES_MAX else _parse(text)

@@ -1,4 +1,4 @@
-"""The memory available to a server, and the quota on the state that fits into it."""
+"""The memory available to a server, and the quota (`state_bytes_max`) that keeps its keys and values within it."""
 
 from __future__ import annotations
 
@@ -40,13 +40,15 @@ def tune_allocator() -> None:
 def with_quota_for_this_process(settings: Settings) -> Settings:
     """Lower the default `state_bytes_max` to what the memory of this process can hold; any other value stays."""
     quota_bytes = min(_memory_limits_bytes()) // MEMORY_PER_STATE_BYTE
-    if not quota_bytes < settings.options.state_bytes_max == DEFAULTS.state_bytes_max:
+    is_default = settings.options.state_bytes_max == DEFAULTS.state_bytes_max
+    if not is_default or quota_bytes >= DEFAULTS.state_bytes_max:
         return settings
     logs.event("quota lowered to fit the memory", state_bytes_max=quota_bytes)
     return replace(settings, options=replace(settings.options, state_bytes_max=quota_bytes))
 
 
 def _memory_limits_bytes() -> Iterator[int]:
+    """Yield each limit on this process's memory: the physical memory, resource limits, and cgroup limits."""
     yield os.sysconf("SC_PAGE_SIZE") * os.sysconf("SC_PHYS_PAGES")
     for kind in (resource.RLIMIT_AS, resource.RLIMIT_DATA):
         if (soft := resource.getrlimit(kind)[0]) != resource.RLIM_INFINITY:

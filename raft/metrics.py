@@ -41,14 +41,19 @@ class Traffic:
 
 def text(server: Server, traffic: Traffic, connections: int) -> str:
     """Format all metrics. `connections` is the number of connected clients."""
-    lines = [*_gauges(server, connections), *_counters(server), *_answers(traffic), *_per_peer(server)]
+    lines = [
+        *_gauges(server, connections),
+        *_counters(server),
+        *_response_counts(traffic),
+        *_per_peer(server),
+    ]
     return "".join(f"{line}\n" for line in [*lines, *_latencies(traffic)])
 
 
 def _gauges(server: Server, connections: int) -> list[str]:
     node = server.node
     core, machine = node.core, node.machine
-    values = {
+    gauges = {
         "raft_term": (core.term, "Current term."),
         "raft_is_leader": (int(isinstance(core.role, Leader)), "1 if this server leads."),
         "raft_has_leader": (int(core.leader is not None), "1 if this server knows a leader."),
@@ -67,7 +72,7 @@ def _gauges(server: Server, connections: int) -> list[str]:
         "raft_leases": (len(machine.leases.leases), "Leases that are alive."),
         "raft_watches": (len(node.watches), "Waiting watches."),
         "raft_peer_connections": (
-            len(server.guests),
+            len(server.inbound_connections),
             "Inbound connections from other servers.",
         ),
         "raft_connections": (connections, "Connections of clients."),
@@ -76,7 +81,7 @@ def _gauges(server: Server, connections: int) -> list[str]:
             "Largest resident memory so far.",
         ),
     }
-    return [line for name, (value, text) in values.items() for line in _metric(name, "gauge", text, value)]
+    return [line for name, (value, text) in gauges.items() for line in _metric(name, "gauge", text, value)]
 
 
 def _counters(server: Server) -> list[str]:
@@ -90,8 +95,8 @@ def _counters(server: Server) -> list[str]:
     return [line for name, (value, text) in values.items() for line in _metric(name, "counter", text, value)]
 
 
-def _answers(traffic: Traffic) -> list[str]:
-    lines = _head("raft_answers_total", "counter", "Answers to clients, by kind.")
+def _response_counts(traffic: Traffic) -> list[str]:
+    lines = _header_lines("raft_answers_total", "counter", "Answers to clients, by kind.")
     answered = sorted(traffic.answered.items())
     return lines + [f'raft_answers_total{{kind="{kind}"}} {count}' for kind, count in answered]
 
@@ -100,34 +105,36 @@ def _per_peer(server: Server) -> list[str]:
     core = server.node.core
     lines = []
     for counter, text in (("sent", "Messages sent."), ("dropped", "Messages dropped unsent.")):
-        lines += _head(f"raft_messages_{counter}_total", "counter", text)
+        lines += _header_lines(f"raft_messages_{counter}_total", "counter", text)
         for name, peer in server.peers.items():
-            lines.append(f'raft_messages_{counter}_total{{peer="{_label(name)}"}} {getattr(peer, counter)}')
+            lines.append(
+                f'raft_messages_{counter}_total{{peer="{_escape_label(name)}"}} {getattr(peer, counter)}'
+            )
     if isinstance(core.role, Leader):
-        lines += _head("raft_peer_match_index", "gauge", "Last entry known to be on the peer's disk.")
+        lines += _header_lines("raft_peer_match_index", "gauge", "Last entry known to be on the peer's disk.")
         for name in core.peers:
             match_index = core.role.progress[name].match_index
-            lines.append(f'raft_peer_match_index{{peer="{_label(name)}"}} {match_index}')
+            lines.append(f'raft_peer_match_index{{peer="{_escape_label(name)}"}} {match_index}')
     return lines
 
 
 def _latencies(traffic: Traffic) -> list[str]:
     name = "raft_request_seconds"
-    lines = _head(name, "histogram", "Time from a client's request to its answer.")
+    lines = _header_lines(name, "histogram", "Time from a client's request to its answer.")
     bounds = [f"{bound:g}" for bound in LATENCY_BOUNDS_S]
     for bound, count in zip([*bounds, "+Inf"], itertools.accumulate(traffic.latencies), strict=True):
         lines.append(f'{name}_bucket{{le="{bound}"}} {count}')
     return [*lines, f"{name}_sum {traffic.sum_s:.6f}", f"{name}_count {sum(traffic.latencies)}"]
 
 
-def _label(text: str) -> str:
+def _escape_label(text: str) -> str:
     """Escape a label's value."""
     return text.replace("\\", "\\\\").replace('"', '\\"')
 
 
-def _head(name: str, kind: str, text: str) -> list[str]:
+def _header_lines(name: str, kind: str, text: str) -> list[str]:
     return [f"# HELP {name} {text}", f"# TYPE {name} {kind}"]
 
 
 def _metric(name: str, kind: str, text: str, value: float) -> list[str]:
-    return [*_head(name, kind, text), f"{name} {value}"]
+    return [*_header_lines(name, kind, text), f"{name} {value}"]

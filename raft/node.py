@@ -1,10 +1,13 @@
 """A Raft node: it connects the protocol core, the state machine and the clients, and runs on a `Host`.
 
+The *core* (`raft.core`) is the Raft protocol without I/O: it takes events, and returns the work to do as `Ready`
+values. The *host* (`raft.host`) supplies the clock, the timers, the network and the disk, real or simulated.
+
 Theory of operation
-    Every event (a message, a request, a timer, a finished sync) ends in a *turn*. `_turn` takes the core's `Ready`
-    values until none is left, and carries each out in the only safe order: send, write, sync, send the messages held
-    for the sync, apply, reply. One sync is in flight at a time. The next one covers all that was written meanwhile,
-    so a slow disk leads to larger batches rather than longer queues.
+    Every event (a message, a request, a timer, a finished sync) ends in a *turn*. `_run_turn` takes the core's
+    `Ready` values until none is left, and carries each out in the only safe order: send, write, sync, send the messages
+    held for the sync, apply, reply. One sync is in flight at a time. The next one covers all that was written
+    meanwhile, so a slow disk leads to larger batches rather than longer queues.
 
     The core has one timer. It is armed for the core's deadline, and left alone when the deadline moves later, as it
     does with every heartbeat that a follower receives. If it fires early, it is armed again for the remaining time.
@@ -72,15 +75,27 @@ class Status(NamedTuple):
     revision: int
 
 
+class _Leadership(NamedTuple):
+    """A node's role and term, and the leader that it knows."""
+
+    role: str
+    term: int
+    leader: str | None
+
+
 class _Proposal(NamedTuple):
+    """A write that is in the log and awaits its response."""
+
     term: int
     reply: Reply
 
 
 class _Read(NamedTuple):
+    """A read that waits until the core releases it."""
+
     command: Query
     reply: Reply
-    asked_us: int
+    received_us: int
 
 
 class Node:
@@ -123,11 +138,11 @@ class Node:
 
         self._proposals: dict[int, _Proposal] = {}  # by log index
         self._reads: dict[int, _Read] = {}  # by serial number, which is the read's context in the core
-        self._read_count = 0
+        self._last_read_id = 0
         # Messages that wait for a sync, each group with the number of batches that must be durable first.
         self._held: deque[tuple[int, Sequence[Message]]] = deque()
-        self._written = 0  # batches passed to the storage
-        self._durable = 0  # batches that are synced
+        self._batches_written = 0  # batches passed to the storage
+        self._batches_durable = 0  # batches that are synced
         self._syncing = False
         self._in_turn = False
         self._timer: Timer | None = None
@@ -136,9 +151,9 @@ class Node:
         self._expiry_timer_us = 0  # by the cluster's clock
         self._expiry_changed = False  # the next expiry, or the node responsible for it, may have changed
         # The core's state after the previous turn, to detect changes.
-        self._seen: tuple[str, int, str | None] = ("follower", 0, None)  # role, term, leader
-        self._seen_role: object = None
-        self._seen_config: Config | None = None
+        self._last_leadership = _Leadership("follower", 0, None)
+        self._last_role: object = None  # the core's role object, which is replaced whenever the role changes
+        self._last_config: Config | None = None
 
     # -- events ------------------------------------------------------------------------------------
 
@@ -155,11 +170,11 @@ class Node:
         )
         if self.core.snapshot is not None:
             self._restore(self.core.snapshot)
-        self._seen = (self.core.role.name, self.core.term, None)
-        self._seen_config = self.core.config
+        self._last_leadership = _Leadership(self.core.role.name, self.core.term, None)
+        self._last_config = self.core.config
         if self.observer:
             self.observer("started", term=self.core.term, last_index=self.core.log.last_index)
-        self._turn()
+        self._run_turn()
 
     def stop(self, reason: str = "asked to") -> None:
         """Ignore all further events. As in a crash, nothing is flushed."""
@@ -176,7 +191,7 @@ class Node:
             if type(message) is InstallSnapshot and self.observer:
                 self._trace_chunk(message)
             self.core.step(message, self.host.now_us())
-            self._turn()
+            self._run_turn()
 
     def on_request(self, request: Request, reply: Reply) -> None:
         """Handle a client's request. `reply` is called once, now or later, unless the node stops first."""
@@ -205,7 +220,7 @@ class Node:
             }
             target = max(rank, key=rank.__getitem__, default=self.name)
         started = self.core.transfer(target, self.host.now_us())
-        self._turn()
+        self._run_turn()
         return started
 
     def change_config(
@@ -216,7 +231,7 @@ class Node:
     ) -> int | str:
         """Start a membership change; return the index of its first entry, or an error message."""
         outcome = self.core.change_config(voters, learners, addresses, now_us=self.host.now_us())
-        self._turn()
+        self._run_turn()
         return outcome
 
     def status(self) -> Status:
@@ -240,12 +255,12 @@ class Node:
             reply(Refused("too many reads are waiting"))
             return
         now_us = self.host.now_us()
-        self._read_count += 1
-        if not self.core.read(self._read_count, now_us):
+        self._last_read_id += 1
+        if not self.core.read(self._last_read_id, now_us):
             reply(NotLeader(self.core.leader))
             return
-        self._reads[self._read_count] = _Read(command, reply, now_us)
-        self._turn()
+        self._reads[self._last_read_id] = _Read(command, reply, now_us)
+        self._run_turn()
 
     def _propose(self, request: Request, reply: Reply) -> None:
         core = self.core
@@ -257,10 +272,14 @@ class Node:
             reply(Refused("leadership is being handed over"))
             return
         self._proposals[index] = _Proposal(core.term, reply)
-        self._turn()
+        self._run_turn()
 
     def _encode_entry(self, request: Request) -> bytes:
-        """Encode a request, with the quota if it may reach a limit when it is applied."""
+        """Encode a request as the data of a log entry.
+
+        The entry carries the quota on the size of the state only if it may reach a limit when applied (see
+        `raft.limits`).
+        """
         clock_us = self._cluster_us() if needs_clock(request) else 0
         data = encode_command(request, clock_us)
         keys, quota_bytes = self.machine.keys, self.options.state_bytes_max
@@ -281,7 +300,7 @@ class Node:
 
     # -- the turn ----------------------------------------------------------------------------------
 
-    def _turn(self) -> None:
+    def _run_turn(self) -> None:
         """Carry out the core's output until it produces no more."""
         if self._in_turn:
             return  # a sync finished at once, and the turn that started it continues
@@ -294,11 +313,11 @@ class Node:
                 if ready is not None:
                     self._handle_ready(ready)
                     may_have_changed = True
-                elif self._durable == self._written or not self._sync():
+                elif self._batches_durable == self._batches_written or not self._sync():
                     break
         finally:
             self._in_turn = False
-        if may_have_changed or core.role is not self._seen_role or core.term != self._seen[1]:
+        if may_have_changed or core.role is not self._last_role or core.term != self._last_leadership.term:
             self._finish_turn()
 
     def _handle_ready(self, ready: Ready) -> None:
@@ -318,10 +337,14 @@ class Node:
     def _finish_turn(self) -> None:
         """Handle changes of configuration and role, and arm the timers."""
         core = self.core
-        if core.config is not self._seen_config:
-            self._note_config(core.config)
-        if core.role is not self._seen_role or core.term != self._seen[1] or core.leader != self._seen[2]:
-            self._note_role()
+        if core.config is not self._last_config:
+            self._on_config_change(core.config)
+        if (
+            core.role is not self._last_role
+            or core.term != self._last_leadership.term
+            or core.leader != self._last_leadership.leader
+        ):
+            self._on_role_change()
         if self._timer is None or core.deadline_us < self._timer_us:
             self._arm_timer()
         if self._expiry_changed:
@@ -344,21 +367,21 @@ class Node:
                 elif type(record) is SaveSnapshot and record.snapshot.index <= self.applied_index:
                     self.observer("snapshot", index=record.snapshot.index)
         self.host.storage.write(records)
-        self._written += 1
+        self._batches_written += 1
 
     def _hold(self, messages: Sequence[Message]) -> None:
         """Delay messages until all earlier writes are durable."""
-        if self._durable == self._written:
+        if self._batches_durable == self._batches_written:
             self._deliver(messages)
         else:
-            self._held.append((self._written, messages))
+            self._held.append((self._batches_written, messages))
 
     def _sync(self) -> bool:
         """Start a sync unless one is in flight; return whether it finished at once, which may have produced work."""
         if self._syncing:
             return False
         self._syncing = True
-        self.host.storage.sync(partial(self._on_synced, self._written))
+        self.host.storage.sync(partial(self._on_synced, self._batches_written))
         return not self._syncing
 
     def _on_synced(self, written: int) -> None:
@@ -366,23 +389,23 @@ class Node:
         if self.stopped:
             return
         self._syncing = False
-        self._durable = written
+        self._batches_durable = written
         while self._held and self._held[0][0] <= written:
             self._deliver(self._held.popleft()[1])
-        self._turn()
+        self._run_turn()
 
     def _apply(self, entries: Sequence[Entry]) -> None:
         if self.observer:
             self.observer("committed", first=entries[0].index, last=entries[-1].index)
         for entry in entries:
             self._log_bytes += len(entry.data)
-            answer = self.machine.apply(entry.data) if entry.kind is _COMMAND else None
+            response = self.machine.apply(entry.data) if entry.kind is _COMMAND else None
             self.applied_index = entry.index
             proposal = self._proposals.pop(entry.index, None) if self._proposals else None
             if proposal is None:
                 continue
-            if proposal.term == entry.term and answer is not None:
-                proposal.reply(answer)
+            if proposal.term == entry.term and response is not None:
+                proposal.reply(response)
             else:
                 proposal.reply(NotLeader(self.core.leader))
         self._on_state_changed()
@@ -399,11 +422,13 @@ class Node:
             self.watches.notify()
 
     def _snapshot_is_due(self) -> bool:
-        last = self.core.snapshot
-        covered, size = (last.index, len(last.data)) if last is not None else (0, 0)
-        if self.applied_index - covered >= self.options.snapshot_entries:
+        last_snapshot = self.core.snapshot
+        snapshot_index, snapshot_bytes = (
+            (last_snapshot.index, len(last_snapshot.data)) if last_snapshot is not None else (0, 0)
+        )
+        if self.applied_index - snapshot_index >= self.options.snapshot_entries:
             return True
-        return self._log_bytes >= self.options.snapshot_log_bytes and self._log_bytes >= size
+        return self._log_bytes >= self.options.snapshot_log_bytes and self._log_bytes >= snapshot_bytes
 
     def _restore(self, snapshot: Snapshot) -> None:
         """Load a snapshot into the state machine. The snapshot is never older than the applied state."""
@@ -453,10 +478,11 @@ class Node:
         clock_us = self._cluster_us()
         if clock_us >= due_us:
             self._expire_due(clock_us)
-            # Long enough for the entry to be applied; otherwise it is proposed again.
+            # Check again after one heartbeat interval, and propose again if the entry has not been applied by then.
+            # The due time 0 keeps `_arm_expiry_timer` from replacing this timer.
             self._expiry_timer_us = 0
             self._expiry_timer = self.host.call_later(self.options.heartbeat_us, self._on_expiry_timer)
-        self._turn()
+        self._run_turn()
 
     def _expire_due(self, clock_us: int) -> None:
         if not self.core.is_full:
@@ -464,16 +490,16 @@ class Node:
 
     # -- role and timer ----------------------------------------------------------------------------
 
-    def _note_role(self) -> None:
+    def _on_role_change(self) -> None:
         """Handle a change of role, term or leader."""
         core = self.core
-        previous, current = self._seen, (core.role.name, core.term, core.leader)
-        self._seen_role = core.role
+        previous, current = self._last_leadership, _Leadership(core.role.name, core.term, core.leader)
+        self._last_role = core.role
         self._expiry_changed = True
         if current == previous:
             return
-        deposed = previous[0] == "leader" and previous[:2] != current[:2]
-        self._seen = current
+        deposed = previous.role == "leader" and (current.role != "leader" or current.term != previous.term)
+        self._last_leadership = current
         if deposed or self._reads:
             self._fail_pending_requests()
         if self.observer:
@@ -493,12 +519,12 @@ class Node:
         """Return the response to a write whose entry was still uncommitted when this node lost leadership."""
         return Unknown("the leader stepped down before it knew whether the entry is committed")
 
-    def _note_config(self, config: Config) -> None:
-        if self.observer and config != self._seen_config:
+    def _on_config_change(self, config: Config) -> None:
+        if self.observer and config != self._last_config:
             self.observer(
                 "configured", voters=config.voters, outgoing=config.outgoing, learners=config.learners
             )
-        self._seen_config = config
+        self._last_config = config
 
     def _trace_chunk(self, chunk: InstallSnapshot) -> None:
         """Report the first chunk of a snapshot that is ahead of the commit index."""
@@ -528,11 +554,11 @@ class Node:
         if self._reads and not isinstance(self.core.role, Leader):
             self._expire_reads(now_us)
         self.core.tick(now_us)
-        self._turn()
+        self._run_turn()
 
     def _expire_reads(self, now_us: int) -> None:
         """Reject follower reads that the leader has not confirmed in time."""
         limit_us = now_us - self.options.election_timeout_us_max
-        late = [number for number, read in self._reads.items() if read.asked_us < limit_us]
+        late = [number for number, read in self._reads.items() if read.received_us < limit_us]
         for number in late:
             self._reads.pop(number).reply(Refused("the leader did not answer this follower"))

@@ -23,4 +23,4 @@ def for_connections(wanted: int) -> int:
             soft = goal
     if soft == resource.RLIM_INFINITY or soft >= needed:
         return wanted
-    return max(soft - RESERVED, soft // 2)
+    return max(soft - RESERVED, soft // 2)  # under a very low limit, reserve only half of it

@@ -3,8 +3,8 @@
 Theory of operation
     Each server dials every other one. It only sends on the connections that it dialled, and only receives on those that
     it accepted. A connection starts with a `Hello` that names the cluster and the sender, so that two misconfigured
-    clusters do not mix. All messages for a peer from one turn of the node go in one frame and one system call. Messages
-    are pipelined, up to the window of the core.
+    clusters do not mix. All messages for a peer from one batch of the node's work go in one frame and one system
+    call. Messages are pipelined; the protocol core limits how many are unacknowledged.
 
     With TLS both sides present a certificate (`raft.security`). The sender of each message must be the member that the
     `Hello` and the certificate name.
@@ -43,7 +43,7 @@ _REDIAL_S_MIN = 0.02
 _REDIAL_S_MAX = 1.0
 _ACCEPTED_S_MIN = 0.1  # a connection that closes sooner counts as rejected
 _DIAL_S_MAX = 2.0
-_GUESTS_MAX = 64
+_INBOUND_MAX = 64  # incoming connections, before and again after their `Hello`
 _UNACKNOWLEDGED_MS_MAX = 2_000  # TCP_USER_TIMEOUT
 _VERSION = 2
 _encode = msgspec.msgpack.Encoder().encode
@@ -77,7 +77,7 @@ class Peer(asyncio.Protocol):
         self.address = address
         self.sent = self.dropped = 0
         self._last_tls_error = ""
-        self._identified = identified  # whether its certificate must name it
+        self._verifies_identity = identified  # whether its certificate must name it
         self._identity_error: str | None = None  # set if its certificate does not
         self._hello = frame(_encode(hello))
         self._tls = tls
@@ -159,7 +159,7 @@ class Peer(asyncio.Protocol):
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         """Verify the peer's identity, and send the `Hello`."""
-        if self._identified:
+        if self._verifies_identity:
             self._identity_error = wrong_identity(transport.get_extra_info("peercert"), self.name)
             if self._identity_error is not None:
                 transport.close()
@@ -195,63 +195,66 @@ def _pack_frames(messages: list[bytes]) -> bytes:
         return frame(b"".join((b"\xdd", len(messages).to_bytes(4), *messages)))
     half = len(messages) // 2
     if not half:
-        return frame(b"\xdd\0\0\0\1" + messages[0])
+        return frame(b"\xdd\0\0\0\1" + messages[0])  # a list of one message, which cannot be split
     return _pack_frames(messages[:half]) + _pack_frames(messages[half:])
 
 
 def _decode_messages(body: bytes) -> list[Message]:
     """Decode a frame. Its messages are counted first: small ones take ten times their size in memory."""
     if len(body) > _QUEUE_MESSAGES_MAX:
-        count_bytes = {0xDC: 2, 0xDD: 4}.get(body[0], 0)  # the heads of long lists in msgpack
+        # In msgpack, a long list starts with 0xdc and a two-byte count, or with 0xdd and a four-byte count.
+        count_bytes = {0xDC: 2, 0xDD: 4}.get(body[0], 0)
         if (count := int.from_bytes(body[1 : 1 + count_bytes])) > _QUEUE_MESSAGES_MAX:
             raise BadFrame(f"a frame of {count} messages; at most {_QUEUE_MESSAGES_MAX} are allowed")
     return _decode(body)
 
 
-class Guests:
+class InboundConnections:
     """The bounded set of incoming connections.
 
     A peer's new connection replaces its old one, which after a partition could stay half-open forever. Identified and
     unidentified connections each have a limit, beyond which the oldest is closed.
     """
 
-    def __init__(self, guests_max: int = _GUESTS_MAX) -> None:
-        self._max = guests_max  # of each kind
+    def __init__(self, connections_max: int = _INBOUND_MAX) -> None:
+        self._max = connections_max  # of each kind
         self._unidentified: dict[Inbound, None] = {}
-        self._named: dict[str, Inbound] = {}
+        self._by_peer_name: dict[str, Inbound] = {}
 
     def __len__(self) -> int:
-        return len(self._unidentified) + len(self._named)
+        return len(self._unidentified) + len(self._by_peer_name)
 
-    def came(self, inbound: Inbound) -> None:
+    def add(self, inbound: Inbound) -> None:
         """Register a new, unidentified connection."""
         self._unidentified[inbound] = None
         if len(self._unidentified) > self._max:
-            next(iter(self._unidentified)).end()
+            next(iter(self._unidentified)).disconnect()
 
-    def greeted(self, inbound: Inbound, name: str) -> None:
+    def on_hello(self, inbound: Inbound, name: str) -> None:
         """Register a connection under the name in its `Hello`."""
         self._unidentified.pop(inbound, None)
-        former = self._named.pop(name, None)
-        self._named[name] = inbound
+        former = self._by_peer_name.pop(name, None)
+        self._by_peer_name[name] = inbound
         if former is not None:
-            former.end()
-        if len(self._named) > self._max:
-            next(iter(self._named.values())).end()
+            former.disconnect()
+        if len(self._by_peer_name) > self._max:
+            next(iter(self._by_peer_name.values())).disconnect()
 
     def limit_unfinished(self) -> None:
         """Close the oldest connections with a large unfinished frame until the rest fit `_UNFINISHED_BYTES_MAX`."""
-        large = [inbound for inbound in self._named.values() if inbound.unfinished_bytes > _HELLO_BYTES_MAX]
+        large = [
+            inbound for inbound in self._by_peer_name.values() if inbound.unfinished_bytes > _HELLO_BYTES_MAX
+        ]
         while sum(inbound.unfinished_bytes for inbound in large) > _UNFINISHED_BYTES_MAX:
             reason = f"unfinished frames of more than {_UNFINISHED_BYTES_MAX} bytes"
             logs.event("peer's connection ended", level=logging.WARNING, reason=reason)
-            large.pop(0).end()
+            large.pop(0).disconnect()
 
-    def went(self, inbound: Inbound, name: str | None) -> None:
+    def remove(self, inbound: Inbound, name: str | None) -> None:
         """Unregister a closed connection."""
         self._unidentified.pop(inbound, None)
-        if name is not None and self._named.get(name) is inbound:
-            del self._named[name]
+        if name is not None and self._by_peer_name.get(name) is inbound:
+            del self._by_peer_name[name]
 
 
 class Inbound(asyncio.Protocol):
@@ -260,19 +263,19 @@ class Inbound(asyncio.Protocol):
     def __init__(
         self,
         cluster: str,
-        take: Callable[[list[Message]], None],
-        greeted: Callable[[str], None],
-        guests: Guests,
+        deliver: Callable[[list[Message]], None],
+        on_hello: Callable[[str], None],
+        connections: InboundConnections,
         *,
         me: str,
         identified: bool = False,
     ) -> None:
-        self._guests = guests
-        self._me = me
+        self._connections = connections
+        self._own_name = me
         self._cluster = cluster
-        self._on_greeted = greeted
-        self._deliver = take
-        self._identified = identified  # whether the peer's certificate must name it
+        self._on_hello = on_hello
+        self._deliver = deliver
+        self._verifies_identity = identified  # whether the peer's certificate must name it
         self._name: str | None = None  # the peer's name, after its `Hello`
         self._unframer = Unframer(_FRAME_BYTES_MAX, first_bytes_max=_HELLO_BYTES_MAX)
         self._transport: asyncio.BaseTransport
@@ -280,21 +283,21 @@ class Inbound(asyncio.Protocol):
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         """Register the connection."""
         self._transport = transport
-        self._guests.came(self)
+        self._connections.add(self)
 
     def connection_lost(self, exc: Exception | None) -> None:
         """Unregister the connection."""
         del exc
-        self._guests.went(self, self._name)
+        self._connections.remove(self, self._name)
 
     @property
     def unfinished_bytes(self) -> int:
         """How much of the next frame has arrived."""
         return self._unframer.unfinished_bytes
 
-    def end(self) -> None:
+    def disconnect(self) -> None:
         """Unregister and close the connection."""
-        self._guests.went(self, self._name)
+        self._connections.remove(self, self._name)
         self._transport.close()
 
     def data_received(self, data: bytes) -> None:
@@ -309,26 +312,26 @@ class Inbound(asyncio.Protocol):
             logs.event("peer's connection ended", level=logging.WARNING, reason=str(error))
             self._transport.close()
         if self.unfinished_bytes > _HELLO_BYTES_MAX:
-            self._guests.limit_unfinished()
+            self._connections.limit_unfinished()
 
     def _check_hello(self, hello: Hello) -> None:
         if hello.cluster != self._cluster or hello.version != _VERSION:
             raise BadFrame(f"it is {hello.name} of cluster {hello.cluster!r}, version {hello.version}")
-        if self._identified:
+        if self._verifies_identity:
             identity_error = wrong_identity(self._transport.get_extra_info("peercert"), hello.name)
             if identity_error is not None:
                 raise BadFrame(identity_error)
-        self._guests.greeted(self, hello.name)
+        self._connections.on_hello(self, hello.name)
         self._name = hello.name
-        self._on_greeted(hello.name)
+        self._on_hello(hello.name)
 
     def _validated(self, messages: list[Message]) -> list[Message]:
         """Return the messages, or raise `BadFrame` if one has another sender or recipient."""
         for message in messages:
             if message.src != self._name:
                 raise BadFrame(f"{self._name} speaks for {message.src}")
-            if message.dst != self._me:
+            if message.dst != self._own_name:
                 raise BadFrame(
-                    f"{self._name} takes this server, {self._me}, for {message.dst}: compare their --member lines"
+                    f"{self._name} takes this server, {self._own_name}, for {message.dst}: compare their --member lines"
                 )
         return messages

@@ -1,5 +1,7 @@
 """Forwarding of a client's HTTP request to the leader, for clients that cannot follow a redirect.
 
+A `Call` is an HTTP request, and an `Answer` is an HTTP response.
+
 Rules of this module
     1. A request is sent once. If no connection could be made, nothing was sent, and the response is 503. After any
        later failure the request may have taken effect, and the response is 504.
@@ -84,11 +86,11 @@ class Proxy:
         target = f"{call.path}?{call.query}" if call.query else call.path
         return f"{call.method} {target} HTTP/1.1\r\n{lines}\r\n".encode("latin-1")
 
-    async def _exchange(self, connection: _Connection, call: bytes) -> tuple[Answer, bool]:
+    async def _exchange(self, connection: _Connection, request_bytes: bytes) -> tuple[Answer, bool]:
         """Send a request; return the response, and whether the connection may be reused."""
-        connection.writer.write(call)
+        connection.writer.write(request_bytes)
         head = (await connection.reader.readuntil(b"\r\n\r\n")).decode("latin-1")
-        first, *lines = head.split("\r\n")
+        status_line, *lines = head.split("\r\n")
         headers = {}
         for line in lines:
             name, _, value = line.partition(":")
@@ -101,7 +103,9 @@ class Proxy:
             body = await connection.reader.readexactly(length)
         finally:
             self._receiving_bytes -= length
-        passed = [
+        kept_headers = [
             (name, headers[name.lower()]) for name in ("Location", "Content-Type") if name.lower() in headers
         ]
-        return Answer(int(first.split(" ")[1]), body, tuple(passed)), headers.get("connection") != "close"
+        return Answer(int(status_line.split(" ")[1]), body, tuple(kept_headers)), headers.get(
+            "connection"
+        ) != "close"

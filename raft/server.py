@@ -1,5 +1,8 @@
 """The asyncio host: the same `Node` that runs in the simulator, on sockets, files and the real clock.
 
+A `Node` (`raft.node`) is one member of the Raft cluster. Its *host* supplies the clock, timers, network and disk. After
+each event the node runs a *turn*, in which it sends, writes and applies what the event has produced.
+
 Theory of operation
     All calls into the node happen in the event loop's thread, one callback at a time. Only disk syncs run in another
     thread, one at a time, and they report back through a callback.
@@ -28,7 +31,7 @@ from splitbrain.raft.file_storage import DiskThread, FileStorage, OpenDisk, Work
 from splitbrain.raft.http import HttpFront
 from splitbrain.raft.http1 import CONNECTIONS_MAX
 from splitbrain.raft.node import Node
-from splitbrain.raft.peers import Guests, Hello, Inbound, Peer
+from splitbrain.raft.peers import Hello, Inbound, InboundConnections, Peer
 from splitbrain.raft.settings import Address, Member, Settings, SettingsError, parse_member
 from splitbrain.raft.wal import CorruptLog, Wal
 
@@ -37,7 +40,7 @@ class Broken(Exception):
     """The node raised an unexpected exception, so the server stopped."""
 
 
-def _in_batches(node_class: type[Node]) -> type[Node]:
+def _with_batched_turns(node_class: type[Node]) -> type[Node]:
     """Return a node class that handles all arrived events in one turn, and stops the server on an unexpected exception.
 
     Requests that arrive together share one message to each follower, one write and one sync. An exception in the middle
@@ -45,7 +48,7 @@ def _in_batches(node_class: type[Node]) -> type[Node]:
     entries or forget its promises.
     """
 
-    class Batched(node_class):  # type: ignore[valid-type, misc]
+    class BatchingNode(node_class):  # type: ignore[valid-type, misc]
         _turn_is_due = False
 
         def on_message(self, message: Message) -> None:
@@ -60,7 +63,7 @@ def _in_batches(node_class: type[Node]) -> type[Node]:
         def _on_expiry_timer(self) -> None:
             self.host.guard(super()._on_expiry_timer)
 
-        def _turn(self) -> None:
+        def _run_turn(self) -> None:
             if not self._turn_is_due:
                 self._turn_is_due = True
                 self.host.loop.call_soon(self._run_deferred_turn)
@@ -68,22 +71,22 @@ def _in_batches(node_class: type[Node]) -> type[Node]:
         def _run_deferred_turn(self) -> None:
             self._turn_is_due = False
             if not self.stopped:
-                self.host.guard(super()._turn)
+                self.host.guard(super()._run_turn)
                 self.host.flush()
 
-    return Batched
+    return BatchingNode
 
 
 def _with_digests(node_class: type[Node]) -> type[Node]:
     """Return a node class that takes a digest of its state at the scheduled index (see `raft.digests`)."""
 
-    class Digested(node_class):  # type: ignore[valid-type, misc]
+    class DigestingNode(node_class):  # type: ignore[valid-type, misc]
         def _apply(self, entries: Sequence[Entry]) -> None:
             for batch in self.host.digests.split(entries):
                 super()._apply(batch)
                 self.host.digests.applied(batch[-1].index, self.machine)
 
-    return Digested
+    return DigestingNode
 
 
 class Server:
@@ -110,11 +113,11 @@ class Server:
         self._make_wal = wal
         self._observer = observer
         self.tls = security.contexts(settings.peer_tls, settings.client_tls)
-        self._identified = bool(settings.peer_tls.cert) and settings.peer_identity == "name"
-        self.received = 0
+        self._verifies_identity = bool(settings.peer_tls.cert) and settings.peer_identity == "name"
+        self.received = 0  # messages from peers; this and the next two counters are for the metrics
         self.leader_changes = self.elections = 0
         self.peers: dict[str, Peer] = {}
-        self.guests = Guests()
+        self.inbound_connections = InboundConnections()
         self.digests = Digests()
         self._members: dict[str, Member] = {}
         self.storage: FileStorage
@@ -122,7 +125,7 @@ class Server:
         self._random = random.Random()
         self._stopping = asyncio.Event()
         self._failure: BaseException | None = None
-        self._leader_seen: str | None = None
+        self._last_leader: str | None = None
 
     # -- the host of the node ----------------------------------------------------------------------
 
@@ -160,17 +163,17 @@ class Server:
             disk = self._disk or _open_disk(settings)
         self.storage = FileStorage(
             self._make_wal(disk),
-            self._fail,
+            self._on_disk_failure,
             self._make_worker(),
             at_once=settings.unsafe_no_sync,
-            quick=self._disk is None,
+            quick=self._disk is None,  # on a real disk, small batches may be synced in the event loop
         )
         names = [] if settings.join else [member.name for member in settings.members]
-        node_class = _in_batches(_with_digests(assemble(settings.bugs)))
+        node_class = _with_batched_turns(_with_digests(assemble(settings.bugs)))
         self.node = node_class(
             settings.name, names, self, settings.options, self._observe, joining=settings.join
         )
-        self.node.machine.raw_replies = True
+        self.node.machine.raw_replies = True  # large values stay JSON text, since they are only sent on
         async with contextlib.AsyncExitStack() as stack:
             stack.callback(disk.close)
             stack.callback(self.storage.close)
@@ -200,7 +203,7 @@ class Server:
         for name, member in self._members.items():
             if name != self.settings.name and name not in self.peers:
                 self.peers[name] = Peer(
-                    hello, name, member.peers, self.tls.dial_peers, identified=self._identified
+                    hello, name, member.peers, self.tls.dial_peers, identified=self._verifies_identity
                 )
 
     def _disconnect_peers(self) -> None:
@@ -211,19 +214,19 @@ class Server:
         settings, loop = self.settings, asyncio.get_running_loop()
         address = settings.listen_peers or settings.me.peers
         with _listen_errors("peers", address):
-            inbound = await loop.create_server(
-                self._inbound, address.host, address.port, ssl=self.tls.accept_peers
+            peer_listener = await loop.create_server(
+                self._new_inbound, address.host, address.port, ssl=self.tls.accept_peers
             )
-        stack.callback(inbound.close)
+        stack.callback(peer_listener.close)
         front = HttpFront(self)
         address = settings.listen_clients or settings.me.clients
         with _listen_errors("clients", address):
-            clients = await loop.create_server(
+            client_listener = await loop.create_server(
                 front.http1.connection, address.host, address.port, ssl=self.tls.accept_clients
             )
         stack.callback(front.close)
-        stack.callback(clients.close)
-        host, port = _bound_address(clients)
+        stack.callback(client_listener.close)
+        host, port = _bound_address(client_listener)
         logs.event("listens to clients", host=host, port=port, tls=self.tls.accept_clients is not None)
         for warning in settings.exposed:
             logs.event(warning, level=logging.WARNING)
@@ -267,7 +270,7 @@ class Server:
                 raise
             raise explained from error
 
-    def _fail(self, error: BaseException) -> None:
+    def _on_disk_failure(self, error: BaseException) -> None:
         error = self._explain_disk_error(error)
         logs.event("the disk failed, so this server stops", level=logging.CRITICAL, reason=str(error))
         self._failure = error
@@ -279,7 +282,7 @@ class Server:
         try:
             event(*args)
         except OSError as error:  # with `unsafe_no_sync`, the disk is written inside the event
-            self._fail(error)
+            self._on_disk_failure(error)
         except Exception as error:  # noqa: BLE001 - after any exception, the node's state cannot be trusted
             self._on_node_error(error)
 
@@ -300,8 +303,8 @@ class Server:
             self._update_peers(self.node.core.config.addresses)
         self.elections += event == "candidate"
         leader = self.settings.name if event == "leader" else fields.get("leader")
-        if leader is not None and leader != self._leader_seen:
-            self._leader_seen = leader
+        if leader is not None and leader != self._last_leader:
+            self._last_leader = leader
             self.leader_changes += 1
         logs.event(event, **fields)
 
@@ -311,14 +314,14 @@ class Server:
         for message in messages:
             self.node.on_message(message)
 
-    def _inbound(self) -> Inbound:
+    def _new_inbound(self) -> Inbound:
         return Inbound(
             self.settings.cluster,
             self._on_messages,
             self._on_peer_hello,
-            self.guests,
+            self.inbound_connections,
             me=self.settings.name,
-            identified=self._identified,
+            identified=self._verifies_identity,
         )
 
     def _on_peer_hello(self, name: str) -> None:

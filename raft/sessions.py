@@ -2,11 +2,13 @@
 
 Rules of this module
     1. A session holds the sequence number of its client's last applied request, and the reply.
-    2. The number of implicit sessions is bounded. The one whose last write is oldest in the log is evicted first.
+    2. A client gets an *implicit* session with its first write. Their number is bounded, and the one whose last write
+       is oldest in the log is evicted first.
     3. Opened sessions (`api.OpenSession`; their names begin with "@") end only when they are closed or expire by the
        cluster's clock. At the bound, no more can be opened.
-    4. Replies are cached as JSON text. Those above `SMALL_REPLY_BYTES` share `REPLIES_BYTES_MAX`; beyond that the one
-       of the oldest revision is replaced by Unknown. Its sequence number stays, so a retry is never applied again.
+    4. Replies are cached as JSON text. A reply above `SMALL_REPLY_BYTES` is *large*. If all large replies together
+       exceed `REPLIES_BYTES_MAX`, the one with the oldest store revision is replaced by the response Unknown. Its
+       sequence number stays, so a retry is still not applied again.
 """
 
 from __future__ import annotations
@@ -78,7 +80,10 @@ class Sessions:
         return len(self._opened) >= self._max
 
     def answered(self, request: Request, *, raw: bool = False) -> Response | None:
-        """Return the cached response to a request, or None if it is new. For `raw`, see `limits.Cost.load`."""
+        """Return the cached response to a request, or None if the request is new.
+
+        With `raw`, the values in a large response stay JSON text, which saves the memory for parsing them.
+        """
         client = request.client
         last = self._implicit.get(client)
         if last is None:
@@ -88,6 +93,7 @@ class Sessions:
             if session is None:
                 return Expired("session", client)
             last = (session.seq, session.answer)
+        # `last` is the sequence number of the client's last applied request, and the reply to it.
         if last[0] < request.seq:
             return None
         if last[0] == request.seq:
@@ -119,6 +125,7 @@ class Sessions:
     def _count(self, client: str, reply: msgspec.Raw) -> None:
         """Count a large reply towards `REPLIES_BYTES_MAX`. Its revision is its last field, which is read unparsed."""
         if len(reply) > SMALL_REPLY_BYTES:
+            # A reply is a JSON array such as `["done",value,7,9]`; take the digits after its last comma.
             last_field = bytes(memoryview(reply)[-32:]).rpartition(b",")[2].removesuffix(b"]")
             revision = int(last_field) if last_field.isdigit() else 0
             self._large[client] = (revision, client, len(reply))
@@ -133,7 +140,7 @@ class Sessions:
         """Drop large replies by rule 4. The order is derived from the replies, so a snapshot preserves it."""
         if self._large_bytes <= REPLIES_BYTES_MAX:
             return
-        # `keep` goes last: only if its reply alone is too large.
+        # The reply of the client `keep` sorts last, so it is dropped only if it exceeds the limit by itself.
         for _, client, _ in sorted(self._large.values(), key=lambda large: (large[1] == keep, large)):
             self._uncount(client)
             if client in self._implicit:

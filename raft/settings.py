@@ -130,7 +130,7 @@ def parse_member(text: str) -> Member:
         )
     if not name.isprintable():  # it appears in logs and metrics
         raise SettingsError(f"member name {name!r} has characters that cannot be printed; leave them out")
-    return Member(name=name, peers=_address(parts[0]), clients=_address(parts[1]))
+    return Member(name=name, peers=_parse_address(parts[0]), clients=_parse_address(parts[1]))
 
 
 def _is_loopback(address: Address) -> bool:
@@ -142,7 +142,7 @@ def _is_loopback(address: Address) -> bool:
         return False  # a host name, which may resolve to any address
 
 
-def _address(text: str) -> Address:
+def _parse_address(text: str) -> Address:
     text = text.strip()
     host, colon, port = (f"127.0.0.1:{text}" if text.isdigit() else text).rpartition(":")
     if not (host and colon and port.isascii() and port.isdigit() and len(port) < 6 and int(port) < 1 << 16):
@@ -161,11 +161,14 @@ def load(argv: Sequence[str], environment: Mapping[str, str] = os.environ) -> Se
     }
     path = flags.get("config") or from_environment.get("config")
     values = {**(_read_toml(Path(path), known) if path else {}), **from_environment, **flags}
-    return _build(values)
+    return _build_settings(values)
 
 
-MESSAGE_BYTES_MAX = 32 << 20  # half a frame: a peer never accepts a longer frame, however often it is sent
+# The cap on the options that set a message's size. It is half of the largest frame that a peer accepts, because a
+# longer frame would be rejected and resent forever.
+MESSAGE_BYTES_MAX = 32 << 20
 SETTINGS_BYTES_MAX = 64 << 10
+# Matches a TOML key with at least 100 dots, such as `a.b.c...`, whose parts may be quoted.
 _LONG_DOTTED_KEY = re.compile(rb"""(?:\.[ \t]*+(?:[\w-]++|"(?:[^"\\\n]|\\.)*+"|'[^'\n]*+')[ \t]*+){100}""")
 
 
@@ -178,7 +181,7 @@ def _read_toml(path: Path, known: set[str]) -> dict[str, Any]:
                 f"the file is longer than {SETTINGS_BYTES_MAX} bytes, which is the limit; shorten it"
             )
         if _LONG_DOTTED_KEY.search(data):  # tomllib needs quadratic memory for it
-            raise RecursionError  # noqa: TRY301 - the same error as for brackets
+            raise RecursionError  # noqa: TRY301 - reported like deeply nested brackets, below
         values = tomllib.loads(data.decode("utf-8-sig"))
     except RecursionError:
         raise SettingsError(
@@ -192,24 +195,26 @@ def _read_toml(path: Path, known: set[str]) -> dict[str, Any]:
     return values
 
 
-def _build(values: Mapping[str, Any]) -> Settings:
+def _build_settings(values: Mapping[str, Any]) -> Settings:
     for needed in ("name", "member", "data_dir"):
         if not values.get(needed):
             raise SettingsError(
                 f"{needed} is not set: use --{needed.replace('_', '-')}, RAFT_{needed.upper()} or a file"
             )
-    members = tuple(parse_member(text) for text in _texts("member", values["member"]))
+    members = tuple(parse_member(text) for text in _strings("member", values["member"]))
     names = [member.name for member in members]
     if values["name"] not in names or len(set(names)) != len(names):
         raise SettingsError(
             f"name {values['name']!r} must be one of the members, each named once: {', '.join(names)}"
         )
-    listen = {key: _address(str(values[key])) for key in ("listen_peers", "listen_clients") if key in values}
+    listen = {
+        key: _parse_address(str(values[key])) for key in ("listen_peers", "listen_clients") if key in values
+    }
     return Settings(
         name=values["name"],
         members=members,
-        data_dir=Path(_text("data_dir", values["data_dir"])),
-        cluster=_text("cluster", values.get("cluster", "raft")),
+        data_dir=Path(_string("data_dir", values["data_dir"])),
+        cluster=_string("cluster", values.get("cluster", "raft")),
         unsafe_no_sync=_boolean("unsafe_no_sync", values.get("unsafe_no_sync", False)),
         join=_boolean("join", values.get("join", False)),
         bugs=_bugs(values),
@@ -230,7 +235,7 @@ def _build(values: Mapping[str, Any]) -> Settings:
 
 def _tls_files(side: str, values: Mapping[str, Any]) -> TlsFiles:
     paths = {
-        kind: Path(_text(f"{side}_{kind}", values[f"{side}_{kind}"]))
+        kind: Path(_string(f"{side}_{kind}", values[f"{side}_{kind}"]))
         for kind in ("cert", "key", "ca")
         if values.get(f"{side}_{kind}")
     }
@@ -248,9 +253,9 @@ def _tls_files(side: str, values: Mapping[str, Any]) -> TlsFiles:
 def _token(values: Mapping[str, Any]) -> str:
     path = values.get("token_file")
     if not path:
-        return _text("token", values.get("token", ""))
+        return _string("token", values.get("token", ""))
     try:
-        token = Path(_text("token_file", path)).read_text().strip()
+        token = Path(_string("token_file", path)).read_text().strip()
     except (OSError, UnicodeDecodeError) as error:
         raise SettingsError(f"cannot read the token in {path}: {error}") from error
     if not token:
@@ -261,7 +266,7 @@ def _token(values: Mapping[str, Any]) -> str:
 
 
 def _bugs(values: Mapping[str, Any]) -> tuple[str, ...]:
-    bugs = _texts("bug", values.get("bug") or ())
+    bugs = _strings("bug", values.get("bug") or ())
     unknown = [bug for bug in bugs if bug not in BUGS]
     if unknown:
         raise SettingsError(f"bug is {unknown[0]!r}; it must be one of {', '.join(BUGS)}")
@@ -275,19 +280,19 @@ def _request_timeout_ms(values: Mapping[str, Any]) -> int:
     return timeout_ms
 
 
-def _text(name: str, value: Any) -> str:
+def _string(name: str, value: Any) -> str:
     if not isinstance(value, str):
         raise SettingsError(f"{name} is {value!r}; it must be text")
     return value
 
 
-def _texts(name: str, value: Any) -> tuple[str, ...]:
+def _strings(name: str, value: Any) -> tuple[str, ...]:
     """Parse a list of strings, or one string of words separated by whitespace."""
     if isinstance(value, str):
         return tuple(value.split())
     if not isinstance(value, (list, tuple)):
         raise SettingsError(f"{name} is {value!r}; it must be text, or a list of texts")
-    return tuple(_text(name, item) for item in value)
+    return tuple(_string(name, item) for item in value)
 
 
 def _choice(name: str, value: Any, choices: tuple[str, ...]) -> str:

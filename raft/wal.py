@@ -176,7 +176,7 @@ class Wal:
         self.disk.remove(name)
 
     def _is_checkpoint(self, number: int) -> bool | None:
-        """Whether a segment begins with a whole checkpoint; None if it is an ordinary segment."""
+        """Return True if a segment begins with a whole checkpoint, False if with a torn one, and None if with none."""
         data = self.disk.read(_segment_name(number))
         if not data.startswith(_CHECKPOINT_MAGIC):
             return None
@@ -188,6 +188,7 @@ class Wal:
         data = self.disk.read(name)
         self._segment, self._segment_used, self._segment_reserved = number, len(data), 0
         records: list[Record] = []
+        # Both magic strings have the same length. Offset 0 means that the magic string itself is torn or damaged.
         offset = len(_SEGMENT_MAGIC) if data.startswith((_SEGMENT_MAGIC, _CHECKPOINT_MAGIC)) else 0
         while offset and offset < len(data):
             framed = unframe(data, offset)  # the body, and the offset of the next frame
@@ -321,7 +322,8 @@ def _snapshot_file(snapshot: Snapshot) -> tuple[bytes, ...]:
     """Encode a snapshot's file in parts, so that large data are written without a copy."""
     if len(snapshot.data) < _LARGE_BYTES:
         return (_SNAPSHOT_MAGIC + frame(_encode(snapshot)),)
-    # The data are the last field: replace the empty "bin 8" of msgpack by the head of a "bin 32".
+    # Avoid copying the data, which are the last field. Encode the snapshot with empty data, which msgpack writes as two
+    # bytes, and replace those by the header of a long byte string: 0xc6 and a four-byte length.
     head = (
         _encode(msgspec.structs.replace(snapshot, data=b""))[:-2] + b"\xc6" + len(snapshot.data).to_bytes(4)
     )
@@ -337,7 +339,8 @@ def _log_discarded(description: str, name: str, offset: int, size: int) -> None:
 def _intact_frame_after(data: bytes, broken_offset: int) -> int | None:
     """Return the offset of the first intact frame after a broken one, or None. Trailing zeros are skipped."""
     end = min(len(data) - HEADER_BYTES, len(data.rstrip(b"\0")))
-    # The fourth byte of a frame is the highest of its length, which the file must hold. JSON text has no such byte.
+    # Trying every offset would be slow. A frame starts with its length as four little-endian bytes, and must fit into
+    # the file, so its fourth byte is at most `len(data) >> 24`. Such small bytes are rare, since JSON text has none.
     high_byte = re.compile(b"[\\x00-\\x%02x]" % min(len(data) >> 24, 255))
     offsets = (match.start() - 3 for match in high_byte.finditer(data, broken_offset + 4, max(0, end + 3)))
     return next((offset for offset in offsets if unframe(data, offset) is not None), None)

@@ -1,22 +1,18 @@
-"""Seeded bugs: known bugs of real Raft systems, which a test run can switch on.
+"""Seeded bugs: known bugs of real Raft systems, which a test run can switch on to see whether the checkers find them.
 
 Theory of operation
-    The core, the node and the state machine keep each decision in a small method. A bug is a subclass that overrides
-    one of them. If real systems with the bug lacked a rule that would hide it, the subclass removes that rule too.
-    `assemble(names)` builds a node class with any set of bugs. The code under test has no `if bug`.
+    The store has three layers: the *core* (`raft.core`, the protocol without I/O), the *state machine* (`raft.kv`),
+    and the *node* (`raft.node`), which connects them to the clients, the network and the disk. Each layer keeps each
+    decision in a small method. A bug is a subclass that overrides one of these methods, so the store has no `if bug`.
+    `assemble(names)` builds a node class with any set of bugs.
+
+    Sometimes another safeguard of this store would hide a bug. If the real systems with the bug lacked that safeguard,
+    the subclass removes it too.
 
     A core with a bug ignores its own assertions (`_impossible`). The systems that had these bugs did not notice them
     either, and detecting them is the job of the checkers.
 
-Codes in `Bug.breaks`
-    LW  lost write                   DU  a write applied twice, or      LE  a lease that ends early
-    SR  stale read                       although reported as failed    WG  a watch that misses changes
-    SB  two leaders of one term      LV  liveness                       TX  a transaction that is not atomic
-    DV  diverging replicas
-
-Codes in `Bug.needs`
-    P  partition      R  restart of all nodes                           Z  pause      E  an even number of nodes
-    C  crash          D  delay, reordering, duplication or loss         M  membership changes
+`raft.bugs.bug` defines the codes in `Bug.breaks` and `Bug.needs`, such as "LW" (lost write) and "P" (partition).
 """
 
 from splitbrain.raft.bugs.bug import Bug

@@ -1,4 +1,11 @@
-"""The catalogue of seeded bugs, and the function that builds a node class with some of them."""
+"""The catalogue of seeded bugs (deliberate defects of the Raft store), and `assemble`, which switches them on.
+
+Each `Bug` names the subclasses that implement it: of the protocol core (`core`), of the state machine (`machine`) or of
+the node (`node`). `breaks` is what goes wrong, and `needs` lists the faults that expose the bug.
+
+The bugs of `defects`, `coordination` and `transactions` are described here. The other modules of this package describe
+their own bugs, in tuples such as `ELECTIONS`.
+"""
 
 from __future__ import annotations
 
@@ -7,7 +14,25 @@ from types import MappingProxyType
 from typing import Any
 
 from splitbrain.raft.bugs import coordination, defects, transactions
-from splitbrain.raft.bugs.bug import Bug
+from splitbrain.raft.bugs.bug import (
+    CRASH,
+    DIVERGING_REPLICAS,
+    EARLY_LEASE_END,
+    EVEN_NODE_COUNT,
+    LOST_WRITE,
+    MEMBERSHIP_CHANGE,
+    NO_PROGRESS,
+    NON_ATOMIC_TXN,
+    PARTITION,
+    PAUSE,
+    RESTART_OF_ALL_NODES,
+    STALE_READ,
+    TWO_LEADERS,
+    UNEXPECTED_WRITE,
+    UNRELIABLE_NETWORK,
+    WATCH_GAP,
+    Bug,
+)
 from splitbrain.raft.bugs.clients import CLIENTS
 from splitbrain.raft.bugs.elections import ELECTIONS
 from splitbrain.raft.bugs.equivalent import EQUIVALENT
@@ -33,14 +58,14 @@ def assemble(names: Iterable[str]) -> type[Node]:
     cores = [bug.core for bug in bugs if bug.core]
     machines = [bug.machine for bug in bugs if bug.machine]
     nodes = [bug.node for bug in bugs if bug.node]
-    slots: dict[str, Any] = {"__slots__": ()}
+    no_new_slots: dict[str, Any] = {"__slots__": ()}
     return type(
         "BuggyNode",
         (*nodes, Node),
         {
-            "core_class": type("BuggyCore", (*cores, defects.Unguarded), slots),
+            "core_class": type("BuggyCore", (*cores, defects.UnguardedCore), no_new_slots),
             "forced_options": {name: value for bug in bugs for name, value in bug.options.items()},
-            "machine_class": type("BuggyKeyValue", (*machines, KeyValue), slots),
+            "machine_class": type("BuggyKeyValue", (*machines, KeyValue), no_new_slots),
         },
     )
 
@@ -55,16 +80,16 @@ _ALL = (
     Bug(
         name="stale-read",
         summary="the leader answers reads from its memory without confirming that it still leads",
-        breaks=("SR",),
-        needs=("P",),
+        breaks=(STALE_READ,),
+        needs=(PARTITION,),
         reference="etcd-io/etcd#741; hashicorp/consul#54; Ongaro's Raft thesis, section 6.4",
         core=defects.StaleRead,
     ),
     Bug(
         name="read-before-own-commit",
         summary="a new leader serves reads before an entry of its own term is committed",
-        breaks=("SR",),
-        needs=("P", "C"),
+        breaks=(STALE_READ,),
+        needs=(PARTITION, CRASH),
         reference="etcd-io/etcd#7331; tikv/tikv#6340; Ongaro's Raft thesis, section 6.4",
         core=defects.ReadBeforeOwnCommit,
     ),
@@ -74,115 +99,115 @@ _ALL = (
             "the leader accepts a response to an old heartbeat as confirmation of its leadership for a "
             "later read"
         ),
-        breaks=("SR",),
-        needs=("P", "Z"),
+        breaks=(STALE_READ,),
+        needs=(PARTITION, PAUSE),
         reference="etcd-io/raft#397; etcd-io/etcd#20418",
         core=defects.ReadRoundReused,
     ),
     Bug(
         name="read-quorum-short",
         summary="the leader serves a read while it is still one confirmation short of a majority",
-        breaks=("SR",),
-        needs=("P",),
+        breaks=(STALE_READ,),
+        needs=(PARTITION,),
         reference="openraft d60f1e85",
         core=defects.ReadQuorumShort,
     ),
     Bug(
         name="vote-not-persisted",
         summary="a vote is granted without being persisted",
-        breaks=("SB", "LW"),
-        needs=("C",),
+        breaks=(TWO_LEADERS, LOST_WRITE),
+        needs=(CRASH,),
         reference="bakwc/PySyncObj#84; vesoft-inc/nebula#3415; Raft paper, Figure 2",
         core=defects.VoteNotPersisted,
     ),
     Bug(
         name="term-not-persisted",
         summary="the term is not persisted: a restarted node starts at term 0",
-        breaks=("SB", "LW"),
-        needs=("R", "P"),
+        breaks=(TWO_LEADERS, LOST_WRITE),
+        needs=(RESTART_OF_ALL_NODES, PARTITION),
         reference="bakwc/PySyncObj#201; wenweihu86/raft-java#57",
         core=defects.TermNotPersisted,
     ),
     Bug(
         name="duplicate-vote-counted",
         summary="a candidate counts a duplicated vote reply as a second vote",
-        breaks=("SB",),
-        needs=("D",),
+        breaks=(TWO_LEADERS,),
+        needs=(UNRELIABLE_NETWORK,),
         reference="xnnyygn/xraft#27; jgroups-extras/jgroups-raft#24",
         core=defects.DuplicateVoteCounted,
     ),
     Bug(
         name="stale-vote-reply-counted",
         summary="a candidate counts a vote from an earlier term",
-        breaks=("SB",),
-        needs=("D",),
+        breaks=(TWO_LEADERS,),
+        needs=(UNRELIABLE_NETWORK,),
         reference="andreev-io/little-raft#44",
         core=defects.StaleVoteReplyCounted,
     ),
     Bug(
         name="vote-twice",
         summary="a follower grants its vote to every candidate, even twice in one term",
-        breaks=("SB", "LW"),
-        needs=("P",),
+        breaks=(TWO_LEADERS, LOST_WRITE),
+        needs=(PARTITION,),
         reference="Raft paper, Figure 2, RequestVote rule 2",
-        core=defects.VoteTwice,
+        core=defects.DoubleVote,
     ),
     Bug(
         name="vote-cleared-same-term",
         summary="a candidate that steps down within its term forgets that it has voted",
-        breaks=("SB",),
-        needs=("D",),
+        breaks=(TWO_LEADERS,),
+        needs=(UNRELIABLE_NETWORK,),
         reference="microsoft/CCF#8094; ktoso/akka-raft#56",
         core=defects.VoteClearedSameTerm,
     ),
     Bug(
         name="uptodate-wrong-order",
         summary="voters compare logs by length first, instead of by last term first",
-        breaks=("LW",),
-        needs=("P", "C"),
+        breaks=(LOST_WRITE,),
+        needs=(PARTITION, CRASH),
         reference="openraft a48a3282; Raft paper, section 5.4.1",
-        core=defects.UptodateWrongOrder,
+        core=defects.LengthFirstLogComparison,
     ),
     Bug(
         name="uptodate-skipped",
         summary="a voter grants its vote in a new term without checking that the candidate's log is up to date",
-        breaks=("LW",),
-        needs=("P",),
+        breaks=(LOST_WRITE,),
+        needs=(PARTITION,),
         reference="Raft paper, section 5.4.1",
-        core=defects.UptodateSkipped,
+        core=defects.SkippedLogComparison,
     ),
     Bug(
         name="commit-prior-term",
         summary="an entry of an earlier term is committed by counting its replicas",
-        breaks=("LW", "DV"),
-        needs=("P", "C"),
+        breaks=(LOST_WRITE, DIVERGING_REPLICAS),
+        needs=(PARTITION, CRASH),
         reference="logcabin/logcabin#44; bakwc/PySyncObj#169; canonical/raft#220; Raft paper, Figure 8",
-        core=defects.CommitPriorTerm,
-        node=defects.WaitsOn,
+        core=defects.PriorTermCommit,
+        node=defects.PendingWritesKeptNode,
     ),
     Bug(
         name="ack-before-majority",
         summary=(
             "a write is acknowledged and applied as soon as it is on the leader's disk, before a majority has it"
         ),
-        breaks=("LW",),
-        needs=("P", "C"),
+        breaks=(LOST_WRITE,),
+        needs=(PARTITION, CRASH),
         reference="RedisLabs/redisraft#14; Raft paper, section 5.3",
         core=defects.AckBeforeMajority,
     ),
     Bug(
         name="quorum-one-short",
         summary="an entry is committed while it is still one replica short of a majority",
-        breaks=("LW",),
-        needs=("P", "C"),
+        breaks=(LOST_WRITE,),
+        needs=(PARTITION, CRASH),
         reference="hashicorp/raft 163a55f; Raft paper, section 5.3",
         core=defects.QuorumOneShort,
     ),
     Bug(
         name="quorum-even-off-by-one",
         summary="with an even number of nodes, exactly half counts as a majority",
-        breaks=("SB", "LW"),
-        needs=("P", "E"),
+        breaks=(TWO_LEADERS, LOST_WRITE),
+        needs=(PARTITION, EVEN_NODE_COUNT),
         reference="hashicorp/raft 163a55f",
         core=defects.QuorumEvenOffByOne,
     ),
@@ -192,18 +217,18 @@ _ALL = (
             "a follower removes all entries after prev_index before it appends new ones, even if none of them "
             "conflicts"
         ),
-        breaks=("LW",),
-        needs=("D", "C"),
+        breaks=(LOST_WRITE,),
+        needs=(UNRELIABLE_NETWORK, CRASH),
         reference="hashicorp/raft 0f31a01; openraft 9540c904; Raft paper, section 5.3",
-        core=defects.TruncateWithoutConflict,
+        core=defects.TruncationWithoutConflict,
     ),
     Bug(
         name="follower-commits-unchecked",
         summary="a follower adopts the leader's commit index before it knows that the logs agree",
-        breaks=("DV",),
-        needs=("P",),
+        breaks=(DIVERGING_REPLICAS,),
+        needs=(PARTITION,),
         reference="Raft paper, Figure 2, AppendEntries rule 5",
-        core=defects.FollowerCommitsUnchecked,
+        core=defects.UncheckedFollowerCommit,
     ),
     Bug(
         name="stale-suffix-retained",
@@ -211,8 +236,8 @@ _ALL = (
             "a follower keeps entries that conflict with the leader's log, and appends the leader's "
             "later entries after them"
         ),
-        breaks=("DV", "LW"),
-        needs=("P",),
+        breaks=(DIVERGING_REPLICAS, LOST_WRITE),
+        needs=(PARTITION,),
         reference="microsoft/CCF#2803; Raft paper, section 5.3",
         core=defects.StaleSuffixRetained,
     ),
@@ -222,41 +247,41 @@ _ALL = (
             "votes and acknowledgements are sent before the data is synced; the disk is synced only five times a "
             "second"
         ),
-        breaks=("LW", "SB"),
-        needs=("C",),
+        breaks=(LOST_WRITE, TWO_LEADERS),
+        needs=(CRASH,),
         reference="tikv/tikv#994; bakwc/PySyncObj#84; nats-io/nats-server#7564",
         core=defects.AckBeforeFsync,
-        node=defects.SyncsNowAndThen,
+        node=defects.PeriodicSyncNode,
     ),
     Bug(
         name="never-syncs",
         summary="writes are never synced: a crash loses the log",
-        breaks=("LW", "SB"),
-        needs=("C",),
+        breaks=(LOST_WRITE, TWO_LEADERS),
+        needs=(CRASH,),
         reference="bakwc/PySyncObj#84; goraft/raft#150",
-        node=defects.NeverSyncs,
+        node=defects.NoSyncNode,
     ),
     Bug(
         name="retry-not-deduped",
         summary="a retried write is applied again",
-        breaks=("DU",),
-        needs=("P", "C", "D"),
+        breaks=(UNEXPECTED_WRITE,),
+        needs=(PARTITION, CRASH, UNRELIABLE_NETWORK),
         reference="etcd-io/jetcd#1444; etcd-io/etcd#14890; Ongaro's Raft thesis, section 6.3",
         machine=defects.RetryNotDeduped,
     ),
     Bug(
         name="definite-error-for-maybe",
         summary="a deposed leader reports a definite failure for writes that may still be committed",
-        breaks=("DU",),
-        needs=("P",),
+        breaks=(UNEXPECTED_WRITE,),
+        needs=(PARTITION,),
         reference="RedisLabs/redisraft#23; hashicorp/raft#561",
-        node=defects.DefiniteErrorForMaybe,
+        node=defects.DefiniteErrorForUnknownOutcome,
     ),
     Bug(
         name="prevote-counted-as-vote",
         summary="a candidate counts a pre-vote as a real vote",
-        breaks=("SB", "LW"),
-        needs=("D", "P"),
+        breaks=(TWO_LEADERS, LOST_WRITE),
+        needs=(UNRELIABLE_NETWORK, PARTITION),
         reference="canonical/raft#196",
         core=defects.PreVoteCountedAsVote,
     ),
@@ -266,8 +291,8 @@ _ALL = (
             "a leader's read lease is longer than the election timeout, so a new leader can be elected "
             "during the lease"
         ),
-        breaks=("SR",),
-        needs=("P", "D", "Z"),
+        breaks=(STALE_READ,),
+        needs=(PARTITION, UNRELIABLE_NETWORK, PAUSE),
         reference="tikv/tikv#964; sofastack/sofa-jraft#34; Ongaro's Raft thesis, section 6.4.1",
         core=defects.LeaseTooLong,
         options={"lease_reads": True},
@@ -275,8 +300,8 @@ _ALL = (
     Bug(
         name="session-not-in-snapshot",
         summary="a snapshot stores the keys and values, but not the client sessions that detect retried writes",
-        breaks=("DU", "DV"),
-        needs=("C", "P"),
+        breaks=(UNEXPECTED_WRITE, DIVERGING_REPLICAS),
+        needs=(CRASH, PARTITION),
         reference="logcabin 445f383; Ongaro's Raft thesis, section 6.3",
         machine=defects.SessionNotInSnapshot,
         options={"snapshot_entries": 8, "snapshot_trailing": 0},
@@ -284,40 +309,40 @@ _ALL = (
     Bug(
         name="config-not-rolled-back",
         summary="a membership configuration stays active after its log entry was truncated",
-        breaks=("SB", "LV"),
-        needs=("M", "P"),
+        breaks=(TWO_LEADERS, NO_PROGRESS),
+        needs=(MEMBERSHIP_CHANGE, PARTITION),
         reference="camunda/camunda#57393; canonical/raft#250; Raft paper, section 6",
         core=defects.ConfigNotRolledBack,
     ),
     Bug(
         name="joint-one-majority",
         summary=("during joint consensus, only the new voters need a majority; the old voters are ignored"),
-        breaks=("SB", "LW"),
-        needs=("M", "P"),
+        breaks=(TWO_LEADERS, LOST_WRITE),
+        needs=(MEMBERSHIP_CHANGE, PARTITION),
         reference="Raft paper, section 6; etcd-io/raft e515a67",
-        core=defects.JointOneMajority,
+        core=defects.SingleMajorityInJointConfig,
     ),
     Bug(
         name="lease-expired-locally",
         summary="each node ends leases by its own timer, without an entry in the log",
-        breaks=("LE", "DV"),
-        needs=("P",),
+        breaks=(EARLY_LEASE_END, DIVERGING_REPLICAS),
+        needs=(PARTITION,),
         reference="etcd-io/etcd#12528; etcd-io/etcd#15247",
         node=coordination.LeaseExpiredLocally,
     ),
     Bug(
         name="keep-alive-not-replicated",
         summary="the leader renews a lease only in its own memory, so the next leader treats the lease as expired",
-        breaks=("LE",),
-        needs=("P", "C"),
+        breaks=(EARLY_LEASE_END,),
+        needs=(PARTITION, CRASH),
         reference="etcd-io/etcd#2660; etcd-io/etcd#15247",
         node=coordination.KeepAliveNotReplicated,
     ),
     Bug(
         name="session-expiry-not-replicated",
         summary="each node forgets client sessions by its own timer, without an entry in the log",
-        breaks=("DU", "DV"),
-        needs=("P",),
+        breaks=(UNEXPECTED_WRITE, DIVERGING_REPLICAS),
+        needs=(PARTITION,),
         reference="Ongaro's Raft thesis, section 6.3",
         node=coordination.SessionExpiryNotReplicated,
     ),
@@ -327,8 +352,8 @@ _ALL = (
             "a node that restores a snapshot loses the earlier change events, and does not tell watchers that "
             "they missed events"
         ),
-        breaks=("WG",),
-        needs=("C", "P"),
+        breaks=(WATCH_GAP,),
+        needs=(CRASH, PARTITION),
         reference="etcd-io/etcd#18089; etcd-io/etcd#19179",
         machine=coordination.WatchGap,
         options={"snapshot_entries": 8, "snapshot_trailing": 0},
@@ -336,7 +361,7 @@ _ALL = (
     Bug(
         name="guards-unchecked",
         summary="a transaction is applied even if its conditions do not hold",
-        breaks=("TX",),
+        breaks=(NON_ATOMIC_TXN,),
         needs=(),
         reference="Berenson et al. 1995, P4 (lost update)",
         machine=transactions.GuardsUnchecked,
@@ -347,7 +372,7 @@ _ALL = (
             "a transaction's first write is applied at once, but its other writes only after the next "
             "log entry"
         ),
-        breaks=("TX",),
+        breaks=(NON_ATOMIC_TXN,),
         needs=(),
         reference="Bailis et al. 2014 (fractured reads)",
         machine=transactions.TxnInTwoParts,

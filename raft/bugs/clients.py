@@ -1,4 +1,11 @@
-"""Seeded bugs in the responses to clients, and in how their requests are applied."""
+"""Seeded bugs (deliberate defects) in the responses to clients, and in how their requests are applied.
+
+Each class overrides one step of the node (`Node`) or of its state machine (`KeyValue`). `CLIENTS`, at the end, gives
+each bug its name, what it `breaks`, and the faults that it `needs`.
+
+A client's *session* caches the response to its last write, so that a retry is not applied twice. A *proposal* is a
+write that the leader has appended to its log and not answered yet.
+"""
 
 from __future__ import annotations
 
@@ -8,8 +15,19 @@ from typing import Any
 import msgspec
 
 from splitbrain.raft.api import Compacted, Done, Expired, Query, Refused, Reply, Request, Response, Txn, Watch
-from splitbrain.raft.bugs.bug import Bug
-from splitbrain.raft.bugs.defects import WaitsOn
+from splitbrain.raft.bugs.bug import (
+    CRASH,
+    DIVERGING_REPLICAS,
+    EARLY_LEASE_END,
+    LOST_WRITE,
+    NON_ATOMIC_TXN,
+    PARTITION,
+    UNEXPECTED_WRITE,
+    UNRELIABLE_NETWORK,
+    WATCH_GAP,
+    Bug,
+)
+from splitbrain.raft.bugs.defects import PendingWritesKeptNode
 from splitbrain.raft.core import Entry
 from splitbrain.raft.kv import KeyValue, encode_command, needs_clock
 from splitbrain.raft.node import Node
@@ -22,37 +40,38 @@ class SessionsForgottenEarly(KeyValue):
 
     def __init__(self, sessions_max: int = 1, *limits: int) -> None:
         del sessions_max
-        super().__init__(1, *limits)
+        super().__init__(1, *limits)  # room for one session
 
 
-class AbandonedReportedDone(Node):
+class SuccessForUnknownOutcome(Node):
     """A deposed leader reports its pending writes as successful."""
 
     def _answer_abandoned(self) -> Response:
+        """Return success for a write that is still uncommitted; the correct response is `Unknown`."""
         return Done()
 
 
-class AnsweredByIndex(WaitsOn):
+class SuccessForReplacedEntry(PendingWritesKeptNode):
     """A write is reported as successful when any entry is applied at its index, even one of another term."""
 
     def _apply(self, entries: Sequence[Entry]) -> None:
         for entry in entries:
-            if entry.index in self._proposals:
+            if entry.index in self._proposals:  # defeat the check that the entry has the proposal's term
                 self._proposals[entry.index] = self._proposals[entry.index]._replace(term=entry.term)
         super()._apply(entries)
 
 
-class RefusedAndDone(Node):
+class RejectionOfAppendedWrite(Node):
     """An overloaded leader rejects a write, but appends it to the log anyway."""
 
     def _propose(self, request: Request, reply: Reply) -> None:
-        if not self.core.is_full:
+        if not self.core.is_full:  # the number and size of uncommitted entries are below their limits
             super()._propose(request, reply)
             return
         clock_us = self._cluster_us() if needs_clock(request) else 0
         self.core.propose(encode_command(request, clock_us), self.host.now_us())
         reply(Refused("too many writes are waiting"))
-        self._turn()
+        self._run_turn()  # save and replicate the new entry
 
 
 class TxnReadsAfterWrites(KeyValue):
@@ -61,30 +80,30 @@ class TxnReadsAfterWrites(KeyValue):
     __slots__ = ()
 
     def _on_txn(self, txn: Txn, client: str) -> Response:
-        answer = super()._on_txn(txn, client)
-        if not isinstance(answer, Done):
-            return answer
-        results: Any = answer.value
+        response = super()._on_txn(txn, client)
+        if not isinstance(response, Done):
+            return response
+        results: Any = response.value
         final_reads = [
             [kind, key, self.value_of(key) if kind == "r" else value] for kind, key, value in results
         ]
-        return msgspec.structs.replace(answer, value=final_reads)
+        return msgspec.structs.replace(response, value=final_reads)
 
 
-class WatchToldOfLastChange(KeyValue):
+class WatchOfLastChangeOnly(KeyValue):
     """A watch receives only the last of several changes."""
 
     __slots__ = ()
 
     def events(self, watch: Watch, after: int) -> Done | Compacted:
-        answer = super().events(watch, after)
-        if isinstance(answer, Done):
-            value: Any = answer.value
-            answer = Done({**value, "events": value["events"][-1:]}, revision=answer.revision)
-        return answer
+        response = super().events(watch, after)
+        if isinstance(response, Done):
+            value: Any = response.value
+            response = Done({**value, "events": value["events"][-1:]}, revision=response.revision)
+        return response
 
 
-class AppliedInAnyOrder(Node):
+class ReversedApplyOrder(Node):
     """Entries that are committed together are applied in reverse order."""
 
     def _apply(self, entries: Sequence[Entry]) -> None:
@@ -92,33 +111,34 @@ class AppliedInAnyOrder(Node):
         self.applied_index = entries[-1].index
 
 
-class ApplyUsesClock(Node):
+class LocalClockInApply(Node):
     """Before applying entries, each node expires leases and sessions by its own estimate of the time."""
 
     def _apply(self, entries: Sequence[Entry]) -> None:
-        if self.machine.clock_us:
+        if self.machine.clock_us:  # 0 until the first lease or session has put a timestamp into the log
             self.machine.advance(self.clock.read(self.host.now_us()))
         super()._apply(entries)
 
 
-class ReadChangesState(KeyValue):
+class StateChangingRead(KeyValue):
     """A read increments the counter from which the names of leases and sessions are generated."""
 
     __slots__ = ()
 
     def query(self, command: Query, clock_us: int = 0) -> Response:
-        self._named += 1
+        self._named += 1  # the number of names generated so far, which is part of the replicated state
         return super().query(command, clock_us)
 
 
-class ExpiredSessionRuns(KeyValue):
+class ExpiredSessionAccepted(KeyValue):
     """A request of an expired session is executed, even if it was executed before."""
 
     __slots__ = ()
 
     def _answered(self, request: Request) -> Response | None:
-        answer = super()._answered(request)
-        return None if isinstance(answer, Expired) else answer
+        """Return the cached response, or None to execute the request, as wrongly happens for an expired session."""
+        response = super()._answered(request)
+        return None if isinstance(response, Expired) else response
 
 
 CLIENTS = (
@@ -128,18 +148,18 @@ CLIENTS = (
             "a node remembers only the last client's request, so a retry that follows another client's "
             "request is applied again"
         ),
-        breaks=("DU",),
-        needs=("P", "C", "D"),
+        breaks=(UNEXPECTED_WRITE,),
+        needs=(PARTITION, CRASH, UNRELIABLE_NETWORK),
         reference="Ongaro's Raft thesis, section 6.3",
         machine=SessionsForgottenEarly,
     ),
     Bug(
         name="abandoned-reported-done",
         summary="a deposed leader reports success for writes that may never be committed",
-        breaks=("LW",),
-        needs=("P",),
+        breaks=(LOST_WRITE,),
+        needs=(PARTITION,),
         reference="Raft paper, section 8; hashicorp/raft#561",
-        node=AbandonedReportedDone,
+        node=SuccessForUnknownOutcome,
     ),
     Bug(
         name="answered-by-index",
@@ -147,24 +167,24 @@ CLIENTS = (
             "another leader's entry replaces a write in the log, but the lost write is still reported as "
             "successful"
         ),
-        breaks=("LW",),
-        needs=("P",),
+        breaks=(LOST_WRITE,),
+        needs=(PARTITION,),
         reference="Raft paper, section 5.3",
-        node=AnsweredByIndex,
+        node=SuccessForReplacedEntry,
     ),
     Bug(
         name="refused-and-done",
         summary="an overloaded leader reports a write as rejected, although it has appended the write to its log",
-        breaks=("DU",),
-        needs=("P",),
+        breaks=(UNEXPECTED_WRITE,),
+        needs=(PARTITION,),
         reference="RedisLabs/redisraft#23",
-        node=RefusedAndDone,
+        node=RejectionOfAppendedWrite,
         options={"uncommitted_entries_max": 3},
     ),
     Bug(
         name="txn-reads-after-writes",
         summary="a read in a transaction sees writes that come later in the same transaction",
-        breaks=("TX",),
+        breaks=(NON_ATOMIC_TXN,),
         needs=(),
         reference="Adya 1999, 4.2.2",
         machine=TxnReadsAfterWrites,
@@ -172,41 +192,41 @@ CLIENTS = (
     Bug(
         name="watch-told-of-last-change",
         summary="a watcher receives only the last of several changes",
-        breaks=("WG",),
+        breaks=(WATCH_GAP,),
         needs=(),
         reference="etcd-io/etcd#18089",
-        machine=WatchToldOfLastChange,
+        machine=WatchOfLastChangeOnly,
     ),
     Bug(
         name="applied-in-any-order",
         summary="entries that are committed together are applied out of order",
-        breaks=("DV",),
+        breaks=(DIVERGING_REPLICAS,),
         needs=(),
         reference="eBay/NuRaft 972f02d",
-        node=AppliedInAnyOrder,
+        node=ReversedApplyOrder,
     ),
     Bug(
         name="apply-uses-clock",
         summary="the result of applying an entry depends on the node's local clock",
-        breaks=("DV", "LE"),
-        needs=("D",),
+        breaks=(DIVERGING_REPLICAS, EARLY_LEASE_END),
+        needs=(UNRELIABLE_NETWORK,),
         reference="hashicorp/nomad#13725",
-        node=ApplyUsesClock,
+        node=LocalClockInApply,
     ),
     Bug(
         name="read-changes-state",
         summary="a read changes the state of the node that answers it",
-        breaks=("DV",),
+        breaks=(DIVERGING_REPLICAS,),
         needs=(),
         reference="multigres#1028",
-        machine=ReadChangesState,
+        machine=StateChangingRead,
     ),
     Bug(
         name="expired-session-runs",
         summary="requests from an expired session are applied, so a retry can be applied twice",
-        breaks=("DU",),
-        needs=("D",),
+        breaks=(UNEXPECTED_WRITE,),
+        needs=(UNRELIABLE_NETWORK,),
         reference="Ongaro's Raft thesis, section 6.3",
-        machine=ExpiredSessionRuns,
+        machine=ExpiredSessionAccepted,
     ),
 )

@@ -1,4 +1,10 @@
-"""Seeded bugs in leases, sessions and watches. Their descriptions are in `raft.bugs.catalogue`."""
+"""Seeded bugs in leases, sessions and watches. Their descriptions are in `raft.bugs.catalogue`.
+
+Each class overrides a step that the correct store does as follows. Only the leader runs the expiry timer
+(`_drives_expiry`). When a lease or session is due, the leader proposes a log entry that carries the cluster's time
+(`_expire_due`), and every node expires the lease or session when it applies that entry. A keep-alive goes through the
+log like any write (`_propose`).
+"""
 
 from __future__ import annotations
 
@@ -27,6 +33,7 @@ class SessionExpiryNotReplicated(Node):
 
     def _expire_due(self, clock_us: int) -> None:
         self.machine.sessions.expire(clock_us)
+        # Leases still expire correctly, through the log. `next_end_us` is None if nothing is left to expire.
         if isinstance(self.core.role, Leader) and self.machine.next_end_us is not None:
             super()._expire_due(clock_us)
 
@@ -36,7 +43,7 @@ class KeepAliveNotReplicated(Node):
 
     def _propose(self, request: Request, reply: Reply) -> None:
         lease = request.command.lease if isinstance(request.command, KeepAlive) else ""
-        if lease not in self.machine.leases.leases:
+        if lease not in self.machine.leases.leases:  # anything but the renewal of an existing lease
             super()._propose(request, reply)
             return
         ttl_us = self.machine.leases.keep_alive(lease, self._cluster_us())

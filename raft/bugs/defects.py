@@ -1,6 +1,15 @@
-"""The seeded bugs that `raft.bugs.catalogue` describes, and base classes that other bugs share.
+"""Seeded bugs (deliberate defects) of the Raft store, and base classes that the bugs of other modules share.
 
-Each class overrides only the decision that it gets wrong.
+Each bug is a subclass of the protocol core (`Core`), the state machine (`KeyValue`) or the node (`Node`), and overrides
+only the decision that it gets wrong. `raft.bugs.catalogue` gives each bug its name and its source.
+
+Terms
+    A *read round* is a round of heartbeats by which a leader confirms that it still leads, before it serves reads.
+    Rounds are numbered (`read_seq`), and `_confirmed_seq` returns the newest one that a majority has acknowledged.
+    The *hard state* is the term and the vote. `_hard_state` returns the record that saves them, or None for no write.
+    `role.progress[name]` is what the leader knows of a member, such as its `match_index`.
+    `_quorum_index` returns the highest index that a majority has stored.
+    `_first_new` returns the index from which a follower replaces its log by the received entries, or None to keep it.
 """
 
 from __future__ import annotations
@@ -27,8 +36,10 @@ from splitbrain.raft.kv import KeyValue
 from splitbrain.raft.node import Node
 from splitbrain.raft.sessions import Sessions
 
+_SYNC_PERIOD_US = 200_000  # of `PeriodicSyncNode`
 
-class Unguarded(Core):
+
+class UnguardedCore(Core):
     """A core that continues after a protocol violation, instead of raising; the base of every core with a bug."""
 
     __slots__ = ()
@@ -37,7 +48,7 @@ class Unguarded(Core):
         """Ignore the violation."""
 
 
-class AsInThePaper(Core):
+class BasicRaftCore(Core):
     """A core without PreVote, CheckQuorum and leader stickiness, like most systems that had these bugs.
 
     These extensions do not remove such a bug, but make it harder to reach.
@@ -46,13 +57,16 @@ class AsInThePaper(Core):
     __slots__ = ()
 
     def _lost_contact(self, role: Leader) -> bool:
+        """No CheckQuorum: a leader that hears from no majority does not step down."""
         del role
         return False
 
     def _asks_first(self) -> bool:
+        """No PreVote: a node starts an election without asking whether it could win."""
         return False
 
     def _withholds_vote(self, request: RequestVote) -> bool:
+        """No stickiness: a node considers candidates even while it hears from a leader."""
         del request
         return False
 
@@ -60,7 +74,7 @@ class AsInThePaper(Core):
 # -- reads -----------------------------------------------------------------------------------------
 
 
-class StaleRead(AsInThePaper):
+class StaleRead(BasicRaftCore):
     """The leader answers reads from its memory without confirming that it still leads."""
 
     __slots__ = ()
@@ -78,7 +92,7 @@ class ReadBeforeOwnCommit(Core):
         return True
 
 
-class ReadRoundReused(AsInThePaper):
+class ReadRoundReused(BasicRaftCore):
     """All reads of a term share one round number, so the reply to an earlier message confirms a later read."""
 
     __slots__ = ()
@@ -88,13 +102,14 @@ class ReadRoundReused(AsInThePaper):
         return 1
 
 
-class ReadQuorumShort(AsInThePaper):
+class ReadQuorumShort(BasicRaftCore):
     """One reply less than a majority confirms a read."""
 
     __slots__ = ()
 
     def _confirmed_seq(self, role: Leader) -> int:
         acks = sorted((role.progress[peer].read_seq for peer in self.peers), reverse=True)
+        # The list is sorted newest first, and the correct position in it is `majority - 1`.
         return [role.read_seq, *acks][max(0, majority(len(self.voters)) - 2)]
 
 
@@ -124,7 +139,7 @@ class TermNotPersisted(Core):
         return 0
 
 
-class DuplicateVoteCounted(AsInThePaper):
+class DuplicateVoteCounted(BasicRaftCore):
     """Votes are a count, not a set: a repeated reply is a second vote."""
 
     __slots__ = ()
@@ -133,7 +148,7 @@ class DuplicateVoteCounted(AsInThePaper):
         role.granted.append(voter)
 
 
-class StaleVoteReplyCounted(AsInThePaper):
+class StaleVoteReplyCounted(BasicRaftCore):
     """A vote of an earlier term counts in this one."""
 
     __slots__ = ()
@@ -145,7 +160,7 @@ class StaleVoteReplyCounted(AsInThePaper):
             super()._on_older_term(message)
 
 
-class UptodateWrongOrder(AsInThePaper):
+class LengthFirstLogComparison(BasicRaftCore):
     """Logs are compared by length first and last term second."""
 
     __slots__ = ()
@@ -154,7 +169,7 @@ class UptodateWrongOrder(AsInThePaper):
         return (last_index, last_term) >= (self.log.last_index, self.log.last_term)
 
 
-class UptodateSkipped(AsInThePaper):
+class SkippedLogComparison(BasicRaftCore):
     """Any candidate of a new term gets the vote, whatever its log lacks."""
 
     __slots__ = ()
@@ -164,7 +179,7 @@ class UptodateSkipped(AsInThePaper):
         return True
 
 
-class VoteClearedSameTerm(AsInThePaper):
+class VoteClearedSameTerm(BasicRaftCore):
     """A candidate that steps down within its term forgets that it has voted."""
 
     __slots__ = ()
@@ -175,7 +190,7 @@ class VoteClearedSameTerm(AsInThePaper):
         super()._become_follower(term, leader)
 
 
-class VoteTwice(AsInThePaper):
+class DoubleVote(BasicRaftCore):
     """A follower grants its vote to every up-to-date candidate, even twice in one term."""
 
     __slots__ = ()
@@ -187,7 +202,7 @@ class VoteTwice(AsInThePaper):
 # -- replication and commitment --------------------------------------------------------------------
 
 
-class CommitPriorTerm(AsInThePaper):
+class PriorTermCommit(BasicRaftCore):
     """The leader commits entries of earlier terms by counting their replicas (Figure 8).
 
     As in the systems that had the bug, the no-op that would hide it is missing too. A new leader appends nothing until
@@ -201,21 +216,26 @@ class CommitPriorTerm(AsInThePaper):
         return True
 
     def _open_term(self) -> None:
+        """Append no no-op. The leader's own log counts as replicated at once, since no append will acknowledge it."""
         assert isinstance(self.role, Leader)
         self.role.progress[self.name].match_index = self.log.last_index
 
     def _can_read(self) -> bool:
+        """Whether the last entry of the earlier terms is committed."""
         inherited, _ = self.log.last_not_above(self.log.last_index, self.term - 1)
         return self.commit_index >= inherited
 
 
-class WaitsOn(Node):
-    """A deposed leader keeps its writes pending, and responds if their entries are committed. Other bugs need this."""
+class PendingWritesKeptNode(Node):
+    """A node that keeps its writes pending when it loses leadership, and responds if their entries are committed later.
+
+    This is no bug by itself. The correct node responds "unknown" at once, which would hide some bugs from the clients.
+    """
 
     def _fail_pending_requests(self) -> None:
-        waiting, self._proposals = self._proposals, {}
+        pending_writes, self._proposals = self._proposals, {}
         super()._fail_pending_requests()
-        self._proposals = waiting
+        self._proposals = pending_writes
 
 
 class AckBeforeMajority(Core):
@@ -237,7 +257,7 @@ class QuorumOneShort(Core):
 
     def _quorum_index(self, role: Leader) -> Index:
         matches = sorted((role.progress[voter].match_index for voter in self.voters), reverse=True)
-        return matches[max(0, len(matches) // 2 - 1)]
+        return matches[max(0, len(matches) // 2 - 1)]  # the correct position is `len(matches) // 2`
 
 
 class QuorumEvenOffByOne(Core):
@@ -253,7 +273,7 @@ class QuorumEvenOffByOne(Core):
         return matches[(len(matches) + 1) // 2 - 1]
 
 
-class TruncateWithoutConflict(Core):
+class TruncationWithoutConflict(Core):
     """A follower removes everything after prev_index before it appends, conflict or not."""
 
     __slots__ = ()
@@ -262,7 +282,7 @@ class TruncateWithoutConflict(Core):
         return prev_index + 1 if entries else None
 
 
-class FollowerCommitsUnchecked(Core):
+class UncheckedFollowerCommit(Core):
     """A follower adopts the leader's commit index before it knows that the logs agree."""
 
     __slots__ = ()
@@ -292,18 +312,20 @@ class AckBeforeFsync(Core):
         return False
 
 
-class SyncsNowAndThen(Node):
-    """A node that syncs its disk only five times a second, as some servers do for speed. Other bugs need this.
+class PeriodicSyncNode(Node):
+    """A node that syncs its disk only five times a second, as some servers do for speed.
 
-    The timers of the nodes are out of phase, so one node can lose what another still has.
+    This is no bug by itself, but it widens the window for bugs that reply before a sync. The timers of the nodes are
+    out of phase, so one node can lose what another still has.
     """
 
     _synced_us = 0
 
     def _sync(self) -> bool:
+        """Start a sync, unless one was already started in the current period."""
         shift_us = sum(self.name.encode()) * 77_000  # each node's timer has its own phase
         now_us = self.host.now_us() + shift_us
-        if now_us // 200_000 == self._synced_us // 200_000:
+        if now_us // _SYNC_PERIOD_US == self._synced_us // _SYNC_PERIOD_US:
             return False
         self._synced_us = now_us
         return super()._sync()
@@ -318,26 +340,27 @@ class RetryNotDeduped(KeyValue):
     __slots__ = ()
 
     def _answered(self, request: Request) -> Response | None:
+        """Find no cached response, so that every request counts as new."""
         del request
         return None
 
 
-class DefiniteErrorForMaybe(Node):
+class DefiniteErrorForUnknownOutcome(Node):
     """A deposed leader reports a definite failure for writes that may still be committed."""
 
     def _answer_abandoned(self) -> Response:
         return NotLeader(self.core.leader)
 
 
-class NeverSyncs(Node):
+class NoSyncNode(Node):
     """Writes are never synced: a crash loses the log."""
 
     def _sync(self) -> bool:
-        self._on_synced(self._written)
+        self._on_synced(self._batches_written)
         return True
 
 
-# -- leases, snapshots, membership ----------------------------------------------------------------------------
+# -- pre-votes, leases, snapshots, membership ------------------------------------------------------
 
 
 class PreVoteCountedAsVote(Core):
@@ -346,7 +369,8 @@ class PreVoteCountedAsVote(Core):
     __slots__ = ()
 
     def _answers(self, role: Candidate, reply: VoteReply) -> bool:
-        return role.pre <= reply.pre
+        """Whether to count a reply. A real candidate counts any; a pre-candidate still counts only pre-votes."""
+        return reply.pre or not role.pre
 
 
 class LeaseTooLong(Core):
@@ -355,11 +379,13 @@ class LeaseTooLong(Core):
     __slots__ = ()
 
     def _extend_lease(self, role: Leader) -> None:
+        # `sent_us` holds (round number, send time) for each unconfirmed heartbeat, oldest first.
         if role.sent_us and role.sent_us[0][0] <= self._confirmed_seq(role):
             role.sent_us.clear()
             role.lease_us = self.now_us + 4 * self.options.election_timeout_us_max
 
     def _lost_contact(self, role: Leader) -> bool:
+        """Never step down for lack of contact (CheckQuorum), which would end the lease in time."""
         del role
         return False
 
@@ -370,7 +396,7 @@ class SessionNotInSnapshot(KeyValue):
     __slots__ = ()
 
     def snapshot(self) -> bytes:
-        sessions, self.sessions = self.sessions, Sessions(1)
+        sessions, self.sessions = self.sessions, Sessions(sessions_max=1)  # an empty table
         data = super().snapshot()
         self.sessions = sessions
         return data
@@ -386,12 +412,13 @@ class ConfigNotRolledBack(Core):
         return False
 
 
-class JointOneMajority(AsInThePaper):
+class SingleMajorityInJointConfig(BasicRaftCore):
     """While the membership is joint, a majority of the new voters decides alone."""
 
     __slots__ = ()
 
     def _reached(self, role: Leader, value_of: Callable[[Progress], int]) -> int:
+        """Return the largest value, such as a match index, that a majority of the new voters has reached."""
         return reached([value_of(role.progress[voter]) for voter in self.voters])
 
     def _is_majority(self, names: Sequence[NodeId]) -> bool:

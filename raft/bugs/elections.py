@@ -1,11 +1,31 @@
-"""Seeded bugs in elections: which nodes may vote or campaign, and which votes count."""
+"""Seeded bugs (deliberate defects) in elections: which nodes may vote or campaign, and which votes count.
+
+Each class overrides one decision of the protocol core (`Core`). `ELECTIONS`, at the end, gives each bug its name, what
+it `breaks`, and the faults that it `needs`.
+
+The correct core has three extensions of Raft. `BasicRaftCore` switches them off, for bugs that they would mask.
+    PreVote (`_asks_first`): before a node starts an election, it asks its peers whether it could win.
+    CheckQuorum (`_lost_contact`): a leader steps down if it has not heard from a majority for an election timeout.
+    Stickiness (`_withholds_vote`): a node that has recently heard from a leader ignores candidates, unless the leader
+        has asked for the election in a leadership *transfer*.
+
+`heard_us` is the time when a node last heard from another, and `election_us` is the deadline of its election timer.
+"""
 
 from __future__ import annotations
 
 import msgspec
 
-from splitbrain.raft.bugs.bug import Bug
-from splitbrain.raft.bugs.defects import AsInThePaper
+from splitbrain.raft.bugs.bug import (
+    CRASH,
+    LOST_WRITE,
+    MEMBERSHIP_CHANGE,
+    NO_PROGRESS,
+    PARTITION,
+    TWO_LEADERS,
+    Bug,
+)
+from splitbrain.raft.bugs.defects import BasicRaftCore
 from splitbrain.raft.core import (
     AppendEntries,
     AppendReply,
@@ -31,7 +51,7 @@ class VoteClearedByPreVote(Core):
         super()._start_pre_vote()
 
 
-class RefusalCounted(AsInThePaper):
+class RejectionCountedAsVote(BasicRaftCore):
     """A candidate counts every reply as a vote, even a rejection."""
 
     __slots__ = ()
@@ -40,7 +60,7 @@ class RefusalCounted(AsInThePaper):
         super()._on_vote_reply(msgspec.structs.replace(reply, granted=True))
 
 
-class VoteFromOutsider(AsInThePaper):
+class VoteFromNonVoter(BasicRaftCore):
     """A candidate counts votes without checking that they come from voters."""
 
     __slots__ = ()
@@ -49,7 +69,7 @@ class VoteFromOutsider(AsInThePaper):
         return len(role.granted) >= majority(len(self.voters))
 
 
-class QuorumOfAnswers(AsInThePaper):
+class MajorityOfReplies(BasicRaftCore):
     """A candidate wins with a majority of the nodes that have replied."""
 
     __slots__ = ()
@@ -58,7 +78,7 @@ class QuorumOfAnswers(AsInThePaper):
         return len(role.granted) > len(role.refused)
 
 
-class SelfVoteTwice(AsInThePaper):
+class RepeatedSelfVote(BasicRaftCore):
     """Each timeout of a candidate adds its own vote once more, in the same term."""
 
     __slots__ = ()
@@ -75,7 +95,7 @@ class SelfVoteTwice(AsInThePaper):
             self._become_leader()
 
 
-class UptodateByTerm(AsInThePaper):
+class TermOnlyLogComparison(BasicRaftCore):
     """A voter compares only the last terms of the logs, and ignores their lengths."""
 
     __slots__ = ()
@@ -85,7 +105,7 @@ class UptodateByTerm(AsInThePaper):
         return last_term >= self.log.last_term
 
 
-class UptodateByCommit(AsInThePaper):
+class CommitIndexLogComparison(BasicRaftCore):
     """A voter accepts any log that reaches its own commit index."""
 
     __slots__ = ()
@@ -101,6 +121,7 @@ class ReplyTermIgnored(Core):
     __slots__ = ()
 
     def _settle_term(self, message: Message) -> bool:
+        """Drop a reply of a newer term instead of stepping down; return whether to handle the message."""
         if isinstance(message, AppendReply) and message.term > self.term:
             return False
         return super()._settle_term(message)
@@ -113,7 +134,7 @@ class ReplyTermIgnored(Core):
         return False
 
 
-class StickinessNeverEnds(Core):
+class EndlessStickiness(Core):
     """A node that has ever heard from a leader ignores all candidates, except in a transfer."""
 
     __slots__ = ()
@@ -122,22 +143,22 @@ class StickinessNeverEnds(Core):
         return self.heard_us > 0 and not request.transfer
 
 
-class LeaderNotCountedInContact(Core):
+class CheckQuorumWithoutLeader(Core):
     """CheckQuorum does not count the leader itself towards the majority."""
 
     __slots__ = ()
 
     def _lost_contact(self, role: Leader) -> bool:
-        others = sorted(
+        last_heard_us = sorted(
             (role.progress[peer].heard_us for peer in self.peers if peer in self.voters), reverse=True
         )
-        needed = majority(len(self.voters))
-        if not self.options.check_quorum or len(others) < needed:
+        majority_size = majority(len(self.voters))
+        if not self.options.check_quorum or len(last_heard_us) < majority_size:
             return super()._lost_contact(role)
-        return self.now_us - others[needed - 1] > self.options.election_timeout_us_max
+        return self.now_us - last_heard_us[majority_size - 1] > self.options.election_timeout_us_max
 
 
-class OutsiderCampaigns(Core):
+class CampaigningNonVoter(Core):
     """Learners and former members ask for votes."""
 
     __slots__ = ()
@@ -146,7 +167,7 @@ class OutsiderCampaigns(Core):
         return True
 
 
-class PreVoteLeaderKept(Core):
+class OldLeaderKeptInPreVote(Core):
     """A pre-candidate still believes in its old leader, and a node with a leader ignores all candidates."""
 
     __slots__ = ()
@@ -160,17 +181,17 @@ class PreVoteLeaderKept(Core):
         return self.leader is not None and not request.transfer
 
 
-class RecoveringFollowerElects(Core):
+class CampaignWhileCatchingUp(Core):
     """A follower that lacks earlier entries does not reset its election timer on the leader's messages."""
 
     __slots__ = ()
 
     def _on_append_entries(self, append: AppendEntries) -> None:
-        lacks = append.prev_index >= self.log.offset and not self._log_matches(append)
-        election_us = self.election_us
+        lacks_earlier_entries = append.prev_index >= self.log.offset and not self._log_matches(append)
+        old_deadline_us = self.election_us
         super()._on_append_entries(append)
-        if lacks:
-            self.election_us = election_us
+        if lacks_earlier_entries:
+            self.election_us = old_deadline_us
 
 
 class OwnVoteBeforeFsync(Core):
@@ -179,11 +200,13 @@ class OwnVoteBeforeFsync(Core):
     __slots__ = ()
 
     def _hold_until_durable(self, message: Message) -> bool:
-        is_own = isinstance(message, VoteReply) and message.dst == self.name
-        return not isinstance(message, RequestVote) and not is_own and super()._hold_until_durable(message)
+        is_own_vote = isinstance(message, VoteReply) and message.dst == self.name
+        return (
+            not isinstance(message, RequestVote) and not is_own_vote and super()._hold_until_durable(message)
+        )
 
 
-class CandidateIgnoresLeader(Core):
+class LeaderIgnoredByCandidate(Core):
     """A candidate does not follow the leader that the others have elected in its term."""
 
     __slots__ = ()
@@ -197,26 +220,26 @@ ELECTIONS = (
     Bug(
         name="vote-cleared-by-prevote",
         summary="a node that asks for pre-votes forgets its vote of the current term",
-        breaks=("SB",),
-        needs=("P",),
+        breaks=(TWO_LEADERS,),
+        needs=(PARTITION,),
         reference="canonical/raft#196",
         core=VoteClearedByPreVote,
     ),
     Bug(
         name="refusal-counted-as-vote",
         summary="a candidate counts every response as a vote, even a rejection",
-        breaks=("SB", "LW"),
-        needs=("P",),
+        breaks=(TWO_LEADERS, LOST_WRITE),
+        needs=(PARTITION,),
         reference="openraft b06cbb37; Raft paper, section 5.2",
-        core=RefusalCounted,
+        core=RejectionCountedAsVote,
     ),
     Bug(
         name="vote-from-outsider",
         summary="a candidate counts the votes of learners and former members",
-        breaks=("SB", "LW"),
-        needs=("M", "P"),
+        breaks=(TWO_LEADERS, LOST_WRITE),
+        needs=(MEMBERSHIP_CHANGE, PARTITION),
         reference="jgroups-extras/jgroups-raft#24; hashicorp/raft#398",
-        core=VoteFromOutsider,
+        core=VoteFromNonVoter,
     ),
     Bug(
         name="quorum-of-answers",
@@ -224,18 +247,18 @@ ELECTIONS = (
             "a candidate wins with votes from a majority of the nodes that responded, instead of a majority of "
             "all voters"
         ),
-        breaks=("SB", "LW"),
-        needs=("P",),
+        breaks=(TWO_LEADERS, LOST_WRITE),
+        needs=(PARTITION,),
         reference="Raft paper, section 5.2",
-        core=QuorumOfAnswers,
+        core=MajorityOfReplies,
     ),
     Bug(
         name="self-vote-twice",
         summary="a candidate adds its own vote again whenever its election times out",
-        breaks=("SB", "LW"),
-        needs=("P",),
+        breaks=(TWO_LEADERS, LOST_WRITE),
+        needs=(PARTITION,),
         reference="ktoso/akka-raft#50",
-        core=SelfVoteTwice,
+        core=RepeatedSelfVote,
     ),
     Bug(
         name="uptodate-by-term",
@@ -243,50 +266,50 @@ ELECTIONS = (
             "logs are compared by their last term only: a candidate with a shorter log of the same term "
             "can win"
         ),
-        breaks=("LW",),
-        needs=("P", "C"),
+        breaks=(LOST_WRITE,),
+        needs=(PARTITION, CRASH),
         reference="Raft paper, section 5.4.1",
-        core=UptodateByTerm,
+        core=TermOnlyLogComparison,
     ),
     Bug(
         name="uptodate-by-commit-index",
         summary="a voter compares the candidate's log only with its own commit index, which may lag",
-        breaks=("LW",),
-        needs=("P", "C"),
+        breaks=(LOST_WRITE,),
+        needs=(PARTITION, CRASH),
         reference="Raft paper, section 5.4.1",
-        core=UptodateByCommit,
+        core=CommitIndexLogComparison,
     ),
     Bug(
         name="reply-term-ignored",
         summary="a leader ignores newer terms in responses, so a node in a newer term never rejoins",
-        breaks=("LV",),
-        needs=("P",),
+        breaks=(NO_PROGRESS,),
+        needs=(PARTITION,),
         reference="redpanda-data/redpanda#31547",
         core=ReplyTermIgnored,
     ),
     Bug(
         name="stickiness-never-ends",
         summary="a node that has had a leader rejects all other candidates, even after that leader is gone",
-        breaks=("LV",),
-        needs=("C",),
+        breaks=(NO_PROGRESS,),
+        needs=(CRASH,),
         reference="etcd-io/etcd#8334; Ongaro's Raft thesis, section 4.2.3",
-        core=StickinessNeverEnds,
+        core=EndlessStickiness,
     ),
     Bug(
         name="leader-not-counted-in-contact",
         summary="a leader does not count itself when it checks that it still reaches a majority (CheckQuorum)",
-        breaks=("LV",),
-        needs=("C",),
+        breaks=(NO_PROGRESS,),
+        needs=(CRASH,),
         reference="Ongaro's Raft thesis, section 6.2",
-        core=LeaderNotCountedInContact,
+        core=CheckQuorumWithoutLeader,
     ),
     Bug(
         name="outsider-campaigns",
         summary="learners and former members ask for votes",
-        breaks=("LV",),
-        needs=("M",),
+        breaks=(NO_PROGRESS,),
+        needs=(MEMBERSHIP_CHANGE,),
         reference="hashicorp/raft#524; logcabin#205",
-        core=OutsiderCampaigns,
+        core=CampaigningNonVoter,
     ),
     Bug(
         name="prevote-leader-kept",
@@ -294,10 +317,10 @@ ELECTIONS = (
             "a node that asks for pre-votes still treats the old leader as alive, and so rejects all other "
             "candidates"
         ),
-        breaks=("LV",),
-        needs=("C",),
+        breaks=(NO_PROGRESS,),
+        needs=(CRASH,),
         reference="etcd-io/etcd#8334; etcd-io/etcd#9586",
-        core=PreVoteLeaderKept,
+        core=OldLeaderKeptInPreVote,
     ),
     Bug(
         name="recovering-follower-elects",
@@ -305,25 +328,25 @@ ELECTIONS = (
             "a follower that is catching up does not reset its election timer, so it starts elections against a "
             "live leader"
         ),
-        breaks=("LV",),
-        needs=("P",),
+        breaks=(NO_PROGRESS,),
+        needs=(PARTITION,),
         reference="redpanda-data/redpanda#31547",
-        core=RecoveringFollowerElects,
+        core=CampaignWhileCatchingUp,
     ),
     Bug(
         name="own-vote-before-fsync",
         summary="a candidate asks for votes before its vote for itself is on disk",
-        breaks=("SB",),
-        needs=("C",),
+        breaks=(TWO_LEADERS,),
+        needs=(CRASH,),
         reference="vesoft-inc/nebula#3415",
         core=OwnVoteBeforeFsync,
     ),
     Bug(
         name="candidate-ignores-leader",
         summary="a candidate does not follow the leader of its own term",
-        breaks=("LV",),
-        needs=("P",),
+        breaks=(NO_PROGRESS,),
+        needs=(PARTITION,),
         reference="Raft paper, section 5.2",
-        core=CandidateIgnoresLeader,
+        core=LeaderIgnoredByCandidate,
     ),
 )

@@ -1,6 +1,7 @@
-"""Equivalent mutants: changes of order or timing that break no guarantee, so no checker may report them.
+"""Equivalent mutants: changes to the Raft core that break no guarantee, so no checker may report them.
 
-Each docstring gives the change, and why it is harmless.
+They are switched on like seeded bugs, and test that the checkers raise no false alarm. Each class overrides one method
+of the protocol core, and its docstring gives the change and why it is harmless.
 """
 
 from __future__ import annotations
@@ -10,8 +11,11 @@ from splitbrain.raft.core import AppendReply, Core, Leader, TimeoutNow
 from splitbrain.raft.core.types import Index
 
 
-class LateAckLowersMatch(Core):
-    """A late acknowledgement lowers `match_index`. The commit index never falls, and the next one raises it again."""
+class MatchIndexLoweredByLateAck(Core):
+    """A late acknowledgement lowers the leader's `match_index` for a follower.
+
+    This is harmless: the commit index never falls, and the next acknowledgement raises `match_index` again.
+    """
 
     __slots__ = ()
 
@@ -22,7 +26,10 @@ class LateAckLowersMatch(Core):
 
 
 class SnapshotOneEntryOld(Core):
-    """A snapshot's index is one too low. After a restore, the session deduplicates the entry that is reapplied."""
+    """A snapshot's index is one too low, so a node that restores the snapshot applies its last entry again.
+
+    This is harmless: the client's session recognizes the entry as a duplicate.
+    """
 
     __slots__ = ()
 
@@ -31,18 +38,24 @@ class SnapshotOneEntryOld(Core):
 
 
 class TransferTooEarly(Core):
-    """The leader sends TimeoutNow before the target has caught up. A candidate that lacks committed entries loses."""
+    """In a leadership transfer, the leader tells the target to campaign (TimeoutNow) before the target has caught up.
+
+    This is harmless: a candidate that lacks committed entries loses the election.
+    """
 
     __slots__ = ()
 
     def _finish_transfer(self, role: Leader) -> None:
         if role.transfer_to is not None:
-            role.has_asked = True
+            role.has_asked = True  # records that TimeoutNow was sent, which voids the leader's read lease
             self._send(TimeoutNow(self.name, role.transfer_to, self.term))
 
 
 class WritesDuringTransfer(Core):
-    """The leader accepts writes during a transfer. They are either committed or reported as unknown."""
+    """The leader accepts writes during a leadership transfer.
+
+    This is harmless: each such write is either committed, or reported to its client as having an unknown outcome.
+    """
 
     __slots__ = ()
 
@@ -50,7 +63,7 @@ class WritesDuringTransfer(Core):
         role = self.role
         if not isinstance(role, Leader):
             return None
-        target, role.transfer_to = role.transfer_to, None
+        target, role.transfer_to = role.transfer_to, None  # hide the transfer from `super().propose`
         index = super().propose(data, now_us)
         role.transfer_to = target
         return index
@@ -76,7 +89,7 @@ EQUIVALENT = (
     _mutant(
         "late-ack-lowers-match",
         "a late acknowledgement lowers the leader's match index for a follower",
-        LateAckLowersMatch,
+        MatchIndexLoweredByLateAck,
     ),
     _mutant(
         "snapshot-one-entry-old",

@@ -1,4 +1,17 @@
-"""Seeded bugs in membership changes and leadership transfers."""
+"""Seeded bugs (deliberate defects) in membership changes and leadership transfers.
+
+Each class overrides one decision of the protocol core (`Core`). `MEMBERSHIP`, at the end, gives each bug its name, what
+it `breaks`, and the faults that it `needs`.
+
+Terms
+    A *configuration* (`Config`) lists the voters and the *learners*, which receive the log but do not vote.
+    During a change it is *joint*: `outgoing` holds the old voters, and decisions need a majority of both sets.
+    `_configs` lists (log index, configuration) pairs, from the snapshot's or initial configuration to the newest.
+    `_adopt_config` makes the last of them the active one.
+    `_finish_config_change` runs after each commit. It leaves a committed joint configuration, or makes a removed leader
+    step down.
+    `reached(values)` returns the largest number that a majority of the values has reached, such as the commit index.
+"""
 
 from __future__ import annotations
 
@@ -7,7 +20,15 @@ from typing import Any
 
 import msgspec
 
-from splitbrain.raft.bugs.bug import Bug
+from splitbrain.raft.bugs.bug import (
+    CRASH,
+    LOST_WRITE,
+    MEMBERSHIP_CHANGE,
+    NO_PROGRESS,
+    PARTITION,
+    TWO_LEADERS,
+    Bug,
+)
 from splitbrain.raft.core import (
     Config,
     Core,
@@ -25,12 +46,13 @@ from splitbrain.raft.core.quorum import reached
 from splitbrain.raft.core.types import Index, NodeId
 
 
-class ChangeWhileOpen(Core):
+class OverlappingConfigChanges(Core):
     """A leader starts a membership change while another one is in progress."""
 
     __slots__ = ()
 
     def _refuses_config(self, new: Config) -> str | None:
+        """Return the reason to reject a change, or None to allow it."""
         refusal = super()._refuses_config(new)
         return None if refusal == CHANGE_IN_PROGRESS else refusal
 
@@ -40,13 +62,13 @@ class ConfigLostAtRestart(Core):
 
     __slots__ = ()
 
-    def __init__(self, name: NodeId, members: Sequence[NodeId], saved: Saved | None, **rest: Any) -> None:
-        super().__init__(name, members, saved, **rest)
+    def __init__(self, name: NodeId, members: Sequence[NodeId], saved: Saved | None, **keywords: Any) -> None:
+        super().__init__(name, members, saved, **keywords)
         del self._configs[1:]
         self._adopt_config()
 
 
-class ChangeNotTakenOver(Core):
+class InheritedChangeUnfinished(Core):
     """Only the leader that started a membership change finishes it."""
 
     __slots__ = ()
@@ -118,23 +140,24 @@ class TransferWithoutElection(Core):
             self._become_leader()
 
 
-class TransferNeverGivenUp(Core):
+class TransferWithoutTimeout(Core):
     """A leader waits forever for the target of a transfer, and rejects writes meanwhile."""
 
     __slots__ = ()
 
     def _start_transfer(self, role: Leader, target: NodeId) -> bool:
         has_begun = super()._start_transfer(role, target)
-        role.transfer_until_us = 1 << 62
+        role.transfer_until_us = 1 << 62  # a deadline that never comes
         return has_begun
 
 
-class TransferOutlastsReads(Core):
+class TransferProlongedByReads(Core):
     """Only the heartbeat timer aborts a transfer, and each round of reads postpones that timer."""
 
     __slots__ = ()
 
     def _do_chores(self, role: Leader) -> None:
+        """Abort an overdue transfer only if the heartbeat timer is due; the correct core also does so before reads."""
         if self.now_us >= self.heartbeat_us:
             super()._do_chores(role)
 
@@ -151,7 +174,7 @@ class JointLeftEarly(Core):
             super()._finish_config_change()
 
 
-class OldConfigOutlivesSnapshot(Core):
+class OldConfigKeptAfterSnapshot(Core):
     """A node that installs a snapshot keeps its old configuration."""
 
     __slots__ = ()
@@ -169,8 +192,9 @@ class ConfigInForceAtCommit(Core):
     __slots__ = ()
 
     def _adopt_config(self) -> None:
-        configs, committed = self._configs, getattr(self, "commit_index", 0)
-        self._configs = [item for item in configs if item[0] <= committed] or configs[:1]
+        """Activate the newest committed configuration, by hiding the later ones from the correct method."""
+        configs, commit_index = self._configs, getattr(self, "commit_index", 0)
+        self._configs = [(index, config) for index, config in configs if index <= commit_index] or configs[:1]
         super()._adopt_config()
         self._configs = configs
 
@@ -179,7 +203,7 @@ class ConfigInForceAtCommit(Core):
         return super()._take_committed()
 
 
-class RemovedLeaderStays(Core):
+class RemovedLeaderKept(Core):
     """A leader that was removed from the cluster keeps leading."""
 
     __slots__ = ()
@@ -189,33 +213,33 @@ class RemovedLeaderStays(Core):
             super()._finish_config_change()
 
 
-class LearnerCannotVote(Core):
+class NonVotingFormerLearner(Core):
     """A node that was ever a non-voter grants no votes."""
 
-    _was_outside = False
+    _was_non_voter = False
 
     def _adopt_config(self) -> None:
         super()._adopt_config()
-        self._was_outside = self._was_outside or self.name not in self.voters
+        self._was_non_voter = self._was_non_voter or self.name not in self.voters
 
     def _may_grant(self, request: RequestVote) -> bool:
-        return not self._was_outside and super()._may_grant(request)
+        return not self._was_non_voter and super()._may_grant(request)
 
 
 MEMBERSHIP = (
     Bug(
         name="config-change-while-open",
         summary="a second change of membership begins while the first one is not committed",
-        breaks=("SB", "LW"),
-        needs=("M", "P"),
+        breaks=(TWO_LEADERS, LOST_WRITE),
+        needs=(MEMBERSHIP_CHANGE, PARTITION),
         reference="Ongaro's Raft thesis, section 4.1; Raft paper, section 6",
-        core=ChangeWhileOpen,
+        core=OverlappingConfigChanges,
     ),
     Bug(
         name="config-lost-at-restart",
         summary="a restarted node ignores the membership changes in its log",
-        breaks=("SB", "LW"),
-        needs=("M", "C"),
+        breaks=(TWO_LEADERS, LOST_WRITE),
+        needs=(MEMBERSHIP_CHANGE, CRASH),
         reference="eBay/NuRaft#67; openraft 6c0ccaf3",
         core=ConfigLostAtRestart,
     ),
@@ -225,24 +249,24 @@ MEMBERSHIP = (
             "a new leader does not finish the membership change that the old leader began, which blocks "
             "all later changes"
         ),
-        breaks=("LV",),
-        needs=("M", "C"),
+        breaks=(NO_PROGRESS,),
+        needs=(MEMBERSHIP_CHANGE, CRASH),
         reference="Raft paper, section 6",
-        core=ChangeNotTakenOver,
+        core=InheritedChangeUnfinished,
     ),
     Bug(
         name="learner-counted",
         summary="learners and former members count towards the majority that commits an entry",
-        breaks=("LW",),
-        needs=("M", "P"),
+        breaks=(LOST_WRITE,),
+        needs=(MEMBERSHIP_CHANGE, PARTITION),
         reference="hashicorp/raft#81; hashicorp/raft#398",
         core=LearnerCounted,
     ),
     Bug(
         name="removed-leader-counted",
         summary="a leader that is being removed counts itself towards the majority of the new configuration",
-        breaks=("LW",),
-        needs=("M", "P"),
+        breaks=(LOST_WRITE,),
+        needs=(MEMBERSHIP_CHANGE, PARTITION),
         reference="hashicorp/raft#81; Ongaro's Raft thesis, section 4.2.2",
         core=RemovedLeaderCounted,
     ),
@@ -252,16 +276,16 @@ MEMBERSHIP = (
             "several members change in one step, without joint consensus, so the old and new majorities may be "
             "disjoint"
         ),
-        breaks=("SB", "LW"),
-        needs=("M", "P"),
+        breaks=(TWO_LEADERS, LOST_WRITE),
+        needs=(MEMBERSHIP_CHANGE, PARTITION),
         reference="Raft paper, section 6",
         core=JointSkipped,
     ),
     Bug(
         name="joint-left-early",
         summary="a leader moves to the new configuration before the joint configuration is committed",
-        breaks=("SB", "LW"),
-        needs=("M", "P"),
+        breaks=(TWO_LEADERS, LOST_WRITE),
+        needs=(MEMBERSHIP_CHANGE, PARTITION),
         reference="Raft paper, section 6",
         core=JointLeftEarly,
     ),
@@ -271,73 +295,73 @@ MEMBERSHIP = (
             "continuous reads keep a failed leadership transfer from being aborted, and the leader "
             "rejects all writes during a transfer"
         ),
-        breaks=("LV",),
-        needs=("M", "P"),
+        breaks=(NO_PROGRESS,),
+        needs=(MEMBERSHIP_CHANGE, PARTITION),
         reference="a bug in splitbrain 0.1.0; Ongaro's Raft thesis, section 3.10",
-        core=TransferOutlastsReads,
+        core=TransferProlongedByReads,
     ),
     Bug(
         name="config-of-later-entry-in-snapshot",
         summary="a snapshot records an uncommitted membership, which may still be removed from the log",
-        breaks=("SB",),
-        needs=("M", "P"),
+        breaks=(TWO_LEADERS,),
+        needs=(MEMBERSHIP_CHANGE, PARTITION),
         reference="canonical/raft#250",
         core=LatestConfigInSnapshot,
     ),
     Bug(
         name="joint-lost-in-snapshot",
         summary="a snapshot that is taken during a change of membership forgets the old voters",
-        breaks=("SB",),
-        needs=("M", "C"),
+        breaks=(TWO_LEADERS,),
+        needs=(MEMBERSHIP_CHANGE, CRASH),
         reference="etcd-io/raft e515a67",
         core=JointLostInSnapshot,
     ),
     Bug(
         name="transfer-without-election",
         summary="a node that is asked to take over becomes leader without an election",
-        breaks=("SB",),
-        needs=("M", "P"),
+        breaks=(TWO_LEADERS,),
+        needs=(MEMBERSHIP_CHANGE, PARTITION),
         reference="Ongaro's Raft thesis, section 3.10",
         core=TransferWithoutElection,
     ),
     Bug(
         name="transfer-never-given-up",
         summary="a leader rejects writes forever if the target of a leadership transfer does not answer",
-        breaks=("LV",),
-        needs=("M", "C"),
+        breaks=(NO_PROGRESS,),
+        needs=(MEMBERSHIP_CHANGE, CRASH),
         reference="Ongaro's Raft thesis, section 3.10",
-        core=TransferNeverGivenUp,
+        core=TransferWithoutTimeout,
     ),
     Bug(
         name="old-config-outlives-snapshot",
         summary="a node that installs a snapshot keeps its old membership instead of the snapshot's",
-        breaks=("SB", "LV"),
-        needs=("M", "P"),
+        breaks=(TWO_LEADERS, NO_PROGRESS),
+        needs=(MEMBERSHIP_CHANGE, PARTITION),
         reference="databendlabs/openraft#1808; eBay/NuRaft#566",
-        core=OldConfigOutlivesSnapshot,
+        core=OldConfigKeptAfterSnapshot,
     ),
     Bug(
         name="config-in-force-at-commit",
         summary="a membership change takes effect only at commit; it should take effect as soon as it is appended",
-        breaks=("SB",),
-        needs=("M", "P"),
+        breaks=(TWO_LEADERS,),
+        needs=(MEMBERSHIP_CHANGE, PARTITION),
         reference="etcd-io/raft#456",
         core=ConfigInForceAtCommit,
     ),
     Bug(
         name="removed-leader-stays",
         summary="a leader that was removed from the cluster keeps leading",
-        breaks=("LV",),
-        needs=("M",),
+        breaks=(NO_PROGRESS,),
+        needs=(MEMBERSHIP_CHANGE,),
         reference="etcd-io/raft#77; qdrant/qdrant#10691",
-        core=RemovedLeaderStays,
+        core=RemovedLeaderKept,
     ),
     Bug(
         name="learner-cannot-vote",
         summary="a node that was once a non-voter never grants votes, even after it becomes a voter",
-        breaks=("LV",),
-        needs=("M", "C"),
+        breaks=(NO_PROGRESS,),
+        needs=(MEMBERSHIP_CHANGE, CRASH),
         reference="tikv/raft-rs#57",
-        core=LearnerCannotVote,
+        core=NonVotingFormerLearner,
     ),
 )

@@ -1,4 +1,17 @@
-"""Seeded bugs in log replication and commitment."""
+"""Seeded bugs (deliberate defects) in log replication and commitment.
+
+Each class overrides one decision of the protocol core (`Core`) or of the node (`Node`). `REPLICATION`, at the end,
+gives each bug its name, what it `breaks`, and the faults that it `needs`.
+
+Terms
+    `Progress` is what the leader knows of one follower. The leader *probes* a follower, one message at a time, until it
+    finds where their logs agree. The *in-flight window* limits the messages that are not acknowledged yet.
+    `log.offset` is the last index that was compacted into a snapshot.
+    `_hold_until_durable` decides whether a message waits for the disk's sync. The leader acknowledges its own entries
+    by such a message to itself.
+    `BasicRaftCore` lacks PreVote, CheckQuorum and leader stickiness, and `PeriodicSyncNode` syncs only five times a
+    second. Both make some bugs easier to reach.
+"""
 
 from __future__ import annotations
 
@@ -7,17 +20,25 @@ from typing import Any
 
 import msgspec
 
-from splitbrain.raft.bugs.bug import Bug
-from splitbrain.raft.bugs.defects import AsInThePaper, SyncsNowAndThen
+from splitbrain.raft.bugs.bug import (
+    CRASH,
+    DIVERGING_REPLICAS,
+    LOST_WRITE,
+    NO_PROGRESS,
+    PARTITION,
+    UNRELIABLE_NETWORK,
+    Bug,
+)
+from splitbrain.raft.bugs.defects import BasicRaftCore, PeriodicSyncNode
 from splitbrain.raft.core import AppendEntries, AppendReply, Core, Entry, Leader, Message
 from splitbrain.raft.core.progress import Progress
 from splitbrain.raft.core.types import Index, NodeId, Term
 from splitbrain.raft.node import Node
 
-NEVER: Index = 1 << 62  # an index that no follower ever acknowledges
+NEVER_ACKED_INDEX: Index = 1 << 62  # an index that no follower ever acknowledges
 
 
-class AckOwnLastIndex(Core):
+class AckOfOwnLastIndex(Core):
     """A follower acknowledges its whole log, including entries that the leader does not have.
 
     As in the systems that had the bug, a new leader probes with empty messages. The correct store's first message
@@ -35,8 +56,8 @@ class AckOwnLastIndex(Core):
 
     def _on_append_reply(self, reply: AppendReply) -> None:
         """Limit an acknowledgement to the length of the leader's log."""
-        known = min(reply.index, self.log.last_index)
-        super()._on_append_reply(msgspec.structs.replace(reply, index=known) if reply.ok else reply)
+        capped_index = min(reply.index, self.log.last_index)
+        super()._on_append_reply(msgspec.structs.replace(reply, index=capped_index) if reply.ok else reply)
 
 
 class MismatchAcked(Core):
@@ -49,7 +70,7 @@ class MismatchAcked(Core):
         super()._reply(append, ok=True, index=index)
 
 
-class LogMatchesByIndex(Core):
+class IndexOnlyConsistencyCheck(Core):
     """The consistency check requires an entry at `prev_index`, but ignores its term."""
 
     __slots__ = ()
@@ -58,7 +79,7 @@ class LogMatchesByIndex(Core):
         return self.log.term(append.prev_index) is not None
 
 
-class PurgedPrefixConflicts(Core):
+class CompactedPrefixAsConflict(Core):
     """A follower treats a message that starts in its compacted prefix as a conflict, and truncates its log."""
 
     __slots__ = ()
@@ -69,15 +90,15 @@ class PurgedPrefixConflicts(Core):
         super()._on_append_entries(append)
 
 
-class Remembering(Core):
-    """A core with a slot for `ProgressKept`: the followers' match indexes when this node last led."""
+class PastProgressCore(Core):
+    """A core with a slot for `ProgressOfEarlierTerm`: the followers' match indexes when this node last led."""
 
-    __slots__ = ("reached_once",)
+    __slots__ = ("past_match_indexes",)
 
-    reached_once: Mapping[NodeId, Index]
+    past_match_indexes: Mapping[NodeId, Index]
 
 
-class ProgressKept(AsInThePaper, Remembering):
+class ProgressOfEarlierTerm(BasicRaftCore, PastProgressCore):
     """A re-elected leader reuses its followers' match indexes from its earlier term."""
 
     __slots__ = ()
@@ -85,13 +106,15 @@ class ProgressKept(AsInThePaper, Remembering):
     def _become_leader(self) -> None:
         super()._become_leader()
         assert isinstance(self.role, Leader)
-        for name, index in getattr(self, "reached_once", {}).items():
+        for name, index in getattr(self, "past_match_indexes", {}).items():
             if name in self.role.progress:
                 self.role.progress[name].match_index = index
 
     def _become_follower(self, term: Term, leader: NodeId | None) -> None:
         if isinstance(self.role, Leader):
-            self.reached_once = {name: progress.match_index for name, progress in self.role.progress.items()}
+            self.past_match_indexes = {
+                name: progress.match_index for name, progress in self.role.progress.items()
+            }
         super()._become_follower(term, leader)
 
 
@@ -104,7 +127,7 @@ class QuorumUnsorted(Core):
         return role.progress[self.voters[len(self.voters) // 2]].match_index
 
 
-class CommitsWhatItReceives(Core):
+class CommitOnReceipt(Core):
     """A follower treats every entry that it receives as committed."""
 
     __slots__ = ()
@@ -113,10 +136,10 @@ class CommitsWhatItReceives(Core):
         self.commit_index = max(self.commit_index, append.prev_index + len(append.entries))
 
 
-class CommitsWholeLog(Core):
+class CommitOfUnmatchedEntries(Core):
     """A follower commits up to the leader's commit index, including stale entries that the leader never sent.
 
-    A new leader probes with empty messages, as in `AckOwnLastIndex`.
+    A new leader probes with empty messages, as in `AckOfOwnLastIndex`.
     """
 
     __slots__ = ()
@@ -128,7 +151,7 @@ class CommitsWholeLog(Core):
         super()._send_append(peer, progress, 0 if progress.probing else count_max)
 
 
-class CommitFollowsEachMessage(Core):
+class FallingCommitIndex(Core):
     """A follower adopts the commit index of every message, so a late one lowers it."""
 
     __slots__ = ()
@@ -137,25 +160,25 @@ class CommitFollowsEachMessage(Core):
         self.commit_index = min(append.commit_index, append.prev_index + len(append.entries))
 
 
-class HeartbeatAcksUnsynced(Core):
+class HeartbeatAckBeforeSync(Core):
     """A reply waits for the sync of its own message's entries, but not for earlier writes still in flight."""
 
     __slots__ = ()
 
     def _hold_until_durable(self, message: Message) -> bool:
         if isinstance(message, AppendReply) and message.dst != self.name:
-            return bool(self._unsaved or self._records)
+            return bool(self._unsaved or self._records)  # only what the current event has to write
         return super()._hold_until_durable(message)
 
 
-class LeaderCountsUnsynced(Core):
+class UnsyncedLeaderCounted(Core):
     """The leader counts itself as a replica of entries that are not on its disk yet."""
 
     __slots__ = ()
 
     def _hold_until_durable(self, message: Message) -> bool:
-        is_own = isinstance(message, AppendReply) and message.dst == self.name
-        return not is_own and super()._hold_until_durable(message)
+        is_own_ack = isinstance(message, AppendReply) and message.dst == self.name
+        return not is_own_ack and super()._hold_until_durable(message)
 
 
 class RejectionIgnored(Core):
@@ -178,8 +201,9 @@ class InflightLeak(Core):
         progress = role.progress.get(reply.src) if isinstance(role, Leader) else None
         if progress is not None and reply.ok:
             window = progress._inflight  # noqa: SLF001 - the bug is in this private state
+            # Each item is the last index and the size of a message. It leaves when that index is acknowledged.
             for position, (_, size) in enumerate(window):
-                window[position] = (NEVER, size)
+                window[position] = (NEVER_ACKED_INDEX, size)
         super()._on_append_reply(reply)
 
 
@@ -197,7 +221,8 @@ class UncommittedBytesLeak(Core):
 class DurableIndexKept(Node):
     """An index that was once synced counts as durable, even after its entry has been replaced."""
 
-    _syncing_index = _durable_index = 0
+    _syncing_index = 0  # the log's last index when the running sync began
+    _durable_index = 0  # the highest index that was ever synced; a truncation should lower it
 
     def _sync(self) -> bool:
         if not self._syncing:
@@ -209,20 +234,21 @@ class DurableIndexKept(Node):
         super()._on_synced(written)
 
     def _hold(self, messages: Sequence[Message]) -> None:
-        at_once = [
+        """Hold messages for the next sync, but send the acknowledgements of supposedly durable indexes at once."""
+        early_acks = [
             message
             for message in messages
             if isinstance(message, AppendReply) and message.index <= self._durable_index
         ]
-        self._deliver(at_once)
-        super()._hold([message for message in messages if message not in at_once])
+        self._deliver(early_acks)
+        super()._hold([message for message in messages if message not in early_acks])
 
 
 class EntryCacheStale(Core):
     """A leader sends entries from a cache, which still holds those that were truncated from its log."""
 
-    def __init__(self, *args: Any, **rest: Any) -> None:
-        super().__init__(*args, **rest)
+    def __init__(self, *args: Any, **keywords: Any) -> None:
+        super().__init__(*args, **keywords)
         self._cache: dict[Index, Entry] = {}
 
     def _append(self, entries: Sequence[Entry]) -> None:
@@ -244,16 +270,16 @@ REPLICATION = (
             "a follower acknowledges the last index of its own log, instead of the last index that the leader "
             "sent"
         ),
-        breaks=("LW", "DV"),
-        needs=("P",),
+        breaks=(LOST_WRITE, DIVERGING_REPLICAS),
+        needs=(PARTITION,),
         reference="microsoft/CCF#6016; apache/ratis#1519",
-        core=AckOwnLastIndex,
+        core=AckOfOwnLastIndex,
     ),
     Bug(
         name="mismatch-acked",
         summary="a follower acknowledges entries that do not match its log, without storing them",
-        breaks=("LW",),
-        needs=("P",),
+        breaks=(LOST_WRITE,),
+        needs=(PARTITION,),
         reference="Raft paper, Figure 2, AppendEntries rule 2",
         core=MismatchAcked,
     ),
@@ -263,10 +289,10 @@ REPLICATION = (
             "a follower checks only the index of the entry that precedes new entries, and ignores that entry's "
             "term"
         ),
-        breaks=("LW", "DV"),
-        needs=("P",),
+        breaks=(LOST_WRITE, DIVERGING_REPLICAS),
+        needs=(PARTITION,),
         reference="Raft paper, Figure 2, AppendEntries rule 2",
-        core=LogMatchesByIndex,
+        core=IndexOnlyConsistencyCheck,
     ),
     Bug(
         name="purged-prefix-taken-for-conflict",
@@ -274,18 +300,18 @@ REPLICATION = (
             "a delayed AppendEntries starts inside the purged (compacted) prefix of a follower's log. "
             "The follower takes this for a conflict, and removes its remaining entries"
         ),
-        breaks=("LW",),
-        needs=("D",),
+        breaks=(LOST_WRITE,),
+        needs=(UNRELIABLE_NETWORK,),
         reference="databendlabs/openraft#511",
-        core=PurgedPrefixConflicts,
+        core=CompactedPrefixAsConflict,
     ),
     Bug(
         name="progress-of-earlier-term",
         summary="a re-elected leader reuses its followers' match indexes from its earlier term",
-        breaks=("LW",),
-        needs=("P",),
+        breaks=(LOST_WRITE,),
+        needs=(PARTITION,),
         reference="ktoso/akka-raft#58; Raft paper, Figure 2, matchIndex",
-        core=ProgressKept,
+        core=ProgressOfEarlierTerm,
     ),
     Bug(
         name="quorum-order-broken",
@@ -293,18 +319,18 @@ REPLICATION = (
             "the leader takes the middle of the voters' match indexes as the commit index, without "
             "sorting them first"
         ),
-        breaks=("LW",),
-        needs=("P", "C"),
+        breaks=(LOST_WRITE,),
+        needs=(PARTITION, CRASH),
         reference="databendlabs/openraft#1802",
         core=QuorumUnsorted,
     ),
     Bug(
         name="follower-commits-what-it-receives",
         summary="a follower applies entries as soon as it has them, before they are committed",
-        breaks=("DV",),
-        needs=("P",),
+        breaks=(DIVERGING_REPLICAS,),
+        needs=(PARTITION,),
         reference="Raft paper, Figure 2, AppendEntries rule 5",
-        core=CommitsWhatItReceives,
+        core=CommitOnReceipt,
     ),
     Bug(
         name="follower-commits-whole-log",
@@ -312,42 +338,42 @@ REPLICATION = (
             "a follower commits up to the leader's commit index, including entries that it has not "
             "matched against the leader's log"
         ),
-        breaks=("DV",),
-        needs=("P",),
+        breaks=(DIVERGING_REPLICAS,),
+        needs=(PARTITION,),
         reference="Raft paper, Figure 2, AppendEntries rule 5",
-        core=CommitsWholeLog,
+        core=CommitOfUnmatchedEntries,
     ),
     Bug(
         name="commit-index-falls",
         summary="a late message lowers the commit index of a follower",
-        breaks=("DV",),
-        needs=("D",),
+        breaks=(DIVERGING_REPLICAS,),
+        needs=(UNRELIABLE_NETWORK,),
         reference="bakwc/PySyncObj#166",
-        core=CommitFollowsEachMessage,
+        core=FallingCommitIndex,
     ),
     Bug(
         name="heartbeat-acks-unsynced",
         summary="a follower's reply to a heartbeat acknowledges entries that are not yet synced",
-        breaks=("LW",),
-        needs=("C",),
+        breaks=(LOST_WRITE,),
+        needs=(CRASH,),
         reference="cloud-software-foundation/c5#263",
-        core=HeartbeatAcksUnsynced,
-        node=SyncsNowAndThen,
+        core=HeartbeatAckBeforeSync,
+        node=PeriodicSyncNode,
     ),
     Bug(
         name="leader-counts-unsynced",
         summary="a leader counts itself as a replica of entries that are not on its disk yet",
-        breaks=("LW",),
-        needs=("C",),
+        breaks=(LOST_WRITE,),
+        needs=(CRASH,),
         reference="goraft/raft#150",
-        core=LeaderCountsUnsynced,
-        node=SyncsNowAndThen,
+        core=UnsyncedLeaderCounted,
+        node=PeriodicSyncNode,
     ),
     Bug(
         name="rejection-ignored",
         summary="a leader keeps resending the same entries to a follower that lacks earlier ones",
-        breaks=("LV",),
-        needs=("P",),
+        breaks=(NO_PROGRESS,),
+        needs=(PARTITION,),
         reference="cubefs/cubefs#2428",
         core=RejectionIgnored,
     ),
@@ -357,7 +383,7 @@ REPLICATION = (
             "acknowledged messages stay in a follower's in-flight window, so the window fills up and the leader "
             "stops sending to the follower"
         ),
-        breaks=("LV",),
+        breaks=(NO_PROGRESS,),
         needs=(),
         reference="etcd-io/raft e419ba5",
         core=InflightLeak,
@@ -369,7 +395,7 @@ REPLICATION = (
             "committed entries still count towards the limit on uncommitted bytes, so the leader eventually "
             "rejects every write"
         ),
-        breaks=("LV",),
+        breaks=(NO_PROGRESS,),
         needs=(),
         reference="etcd-io/raft a370b6f",
         core=UncommittedBytesLeak,
@@ -381,16 +407,16 @@ REPLICATION = (
             "after a node replaces synced entries with new ones, it treats the new entries as synced "
             "before they are on disk"
         ),
-        breaks=("LW",),
-        needs=("P", "C"),
+        breaks=(LOST_WRITE,),
+        needs=(PARTITION, CRASH),
         reference="rabbitmq/ra 39490978; ClickHouse/ClickHouse#102629",
         node=DurableIndexKept,
     ),
     Bug(
         name="entry-cache-stale",
         summary="a node truncates its log but not its entry cache, so as leader it sends outdated entries",
-        breaks=("DV", "LW"),
-        needs=("P",),
+        breaks=(DIVERGING_REPLICAS, LOST_WRITE),
+        needs=(PARTITION,),
         reference="cockroachdb/cockroach#63302",
         core=EntryCacheStale,
     ),

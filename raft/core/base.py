@@ -1,7 +1,8 @@
 """The state that all parts of the core share: Figure 2's "State" box, and the output of the current turn.
 
 A *turn* ends with a call of `Core.ready`, which returns the output that has accumulated since the previous call.
-
+`Core` is assembled from subclasses of `Base`, one for each topic (elections, replication, ...). "Figure" and "section"
+refer to the Raft paper, and "thesis" to Ongaro's dissertation. A name that ends in `_us` is a time in microseconds.
 Rules of this module
     1. `term` and `voted_for` change only through `_set_term` and `_record_vote`, so that each change is saved before
        the next reply.
@@ -86,6 +87,7 @@ class Base:
         self.now_us = now_us
 
         self.snapshot: Snapshot | None = saved.snapshot
+        # The index and term of the last entry that the snapshot covers.
         covered, covered_term = (saved.snapshot.index, saved.snapshot.term) if saved.snapshot else (0, 0)
         self.log = Log(saved.entries, covered, covered_term)
         self.term: Term = self._restored_term(saved)
@@ -102,18 +104,20 @@ class Base:
 
         self.election_us = 0  # the deadlines of the two timers
         self.heartbeat_us = 0
-        # When a leader was last heard from. Before a restart the node may have promised a lease.
+        # When a leader was last heard from; for an election timeout after that, the node votes for no other. A leader's
+        # read lease relies on this promise, so with leases a restarted node assumes that it has just heard from one.
         self.heard_us = now_us if options.lease_reads else now_us - options.election_timeout_us_max
         # The output of the current turn; see `Ready`.
         self._messages: list[Message] = []
-        self._held: list[Message] = []
+        self._held: list[Message] = []  # to be sent only after the next sync
         self._records: list[Record] = []
         self._unsaved: list[Entry] = []  # appended, and not in `_records` yet
         self._unsaved_hard_state = False
         self._committed_out: Index = covered  # the last index that was returned as committed
-        self._reads: list[tuple[Any, Index]] = []
-        self._installed: Snapshot | None = None
-        # Random, so that a reply to an earlier incarnation of this node cannot match a new read.
+        self._reads: list[tuple[Any, Index]] = []  # reads that may be served: (caller's context, read index)
+        self._installed: Snapshot | None = None  # from the leader, for the state machine to restore
+        # The id of the last read that this node, as a follower, has forwarded to the leader. It starts at a random
+        # number, so that a reply from before a restart cannot match a new read.
         self._read_id = int(random() * (1 << 48)) if options.follower_reads else 0
         self._reset_election_timer()
 
@@ -157,6 +161,7 @@ class Base:
             self._adopt_config()
 
     def _flush_entries(self) -> None:
+        """Move the newly appended entries into a record for the disk, so that later records follow them."""
         if self._unsaved:
             self._records.append(SaveEntries(tuple(self._unsaved)))
             self._unsaved = []
@@ -193,6 +198,7 @@ class Base:
         return next(config for config_index, config in reversed(self._configs) if config_index <= index)
 
     def _adopt_config(self) -> None:
+        """Make the latest configuration the active one."""
         self.config = self._configs[-1][1]
         self.voters: tuple[NodeId, ...] = self.config.voters
         self.peers: tuple[NodeId, ...] = tuple(name for name in self.config.members if name != self.name)
@@ -211,7 +217,11 @@ class Base:
         return self.name in self.voters or self.name in self.config.outgoing
 
     def _reached(self, role: Leader, value_of: Callable[[Progress], int]) -> int:
-        """Return the largest value that a majority has reached; in a joint configuration, both (section 6)."""
+        """Return the largest value, such as a match index, that a majority of the voters has reached.
+
+        `value_of` extracts the value from the leader's record of a member. In a joint configuration, a majority of the
+        old voters (`outgoing`) must have reached the value too (section 6).
+        """
         progress_of = role.progress.__getitem__
         value = reached(map(value_of, map(progress_of, self.voters)))
         if self.config.outgoing:
@@ -219,13 +229,13 @@ class Base:
         return value
 
     def _new_seq(self, role: Leader, seq: int) -> None:
-        """Start a round of leadership confirmation, which the leader itself confirms at once."""
+        """Start round `seq` of leadership confirmation (`raft.core.reads`); the leader confirms it at once."""
         role.read_seq = seq
         role.progress[self.name].read_seq = seq
         role.rounds_moved = True
 
     def _is_majority(self, names: Sequence[NodeId]) -> bool:
-        """Whether these are a majority; in a joint configuration, of both (section 6)."""
+        """Whether these nodes are a majority of the voters; in a joint configuration, of the old voters too."""
         outgoing = self.config.outgoing
         return sum(name in self.voters for name in names) >= majority(len(self.voters)) and (
             not outgoing or sum(name in outgoing for name in names) >= majority(len(outgoing))

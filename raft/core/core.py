@@ -7,7 +7,7 @@ Theory of operation
     reads. `Ready` gives the order in which to do it. The driver supplies the time (`now_us`) and the random numbers, so
     the same inputs give the same outputs, byte for byte.
 
-Sections of the paper, and their modules
+Sections of the Raft paper ("thesis" is Ongaro's dissertation), and their modules
     Figure 2, state and persistence     base
     5.1         terms                   here, `step`
     5.2, 5.4.1  leader election         elections (and PreVote, stickiness, transfer of leadership)
@@ -142,6 +142,10 @@ class Core(Membership, Elections, Reads):
             self._request_votes()
 
     def _on_heartbeat_timeout(self, role: Leader) -> None:
+        """Step down if no majority answers any more (CheckQuorum); otherwise send heartbeats.
+
+        The heartbeats also start a *round*, which confirms the node's leadership for the waiting reads.
+        """
         if self._lost_contact(role):
             self._become_follower(self.term, None)
             return
@@ -211,12 +215,14 @@ class Core(Membership, Elections, Reads):
     def ready(self) -> Ready | None:
         """End the turn and return its output, or None if there is nothing to do."""
         role = self.role
+        # A leader has work left if there are new entries, new reads, or heartbeats that may extend its read lease.
         if type(role) is Leader and (self._unsaved or role.waiting_reads or role.sent_us):
             self._finish_turn_as_leader(role)
         records: Sequence[Record] = ()
         if self._unsaved or self._records or self._unsaved_hard_state:
             records = self._take_records()
         committed = self._take_committed() if self.commit_index > self._committed_out else ()
+        # Release the reads that were waiting for a confirmation of leadership or for committed entries.
         if type(role) is Leader:
             if role.read_rounds and (role.rounds_moved or committed):
                 self._finish_rounds(role)
@@ -242,6 +248,7 @@ class Core(Membership, Elections, Reads):
         if self._unsaved:
             for peer in self.peers:
                 self._replicate(peer, role.progress[peer])
+            # The leader acknowledges the entries to itself. Like any reply, this one is held until they are durable.
             self._send(
                 AppendReply(
                     self.name, self.name, self.term, ok=True, index=self.log.last_index,
@@ -250,6 +257,7 @@ class Core(Membership, Elections, Reads):
             )  # fmt: skip
 
     def _take_records(self) -> Sequence[Record]:
+        """Return the records that this turn has produced for the disk, and forget them."""
         self._flush_entries()
         records = self._records
         if self._unsaved_hard_state:
@@ -262,6 +270,7 @@ class Core(Membership, Elections, Reads):
         return records
 
     def _take_committed(self) -> Sequence[Entry]:
+        """Return the next batch of committed entries. `_committed_out` is the last index that was returned."""
         first = self._committed_out + 1
         last = min(self.commit_index, self._committed_out + self.options.committed_per_turn_max)
         self._committed_out = last

@@ -1,7 +1,11 @@
-"""Leader election: section 5.2, with the restriction of section 5.4.1.
+"""Leader election: section 5.2 of the Raft paper, with the restriction of section 5.4.1.
 
-It also has the extensions that keep elections rare: PreVote (thesis 9.6), leader stickiness (thesis 4.2.3), and
-leadership transfer (thesis 3.10).
+It also has three extensions from Ongaro's thesis:
+    PreVote (9.6): before a node starts an election, it asks its peers whether it could win. `pre` marks such messages.
+    Leader stickiness (4.2.3): a node that has recently heard from a leader (`heard_us`) ignores candidates.
+    Leadership transfer (3.10): the leader tells a follower that has caught up to campaign at once (`TimeoutNow`).
+
+`_send` holds each vote and vote request until the node's state is on disk. A node sends its own vote to itself.
 """
 
 from __future__ import annotations
@@ -82,7 +86,10 @@ class Elections(Base):
             role.refused.append(reply.src)
 
     def _answers(self, role: Candidate, reply: VoteReply) -> bool:
-        """Whether a reply belongs to this candidacy; a pre-vote is not a vote."""
+        """Whether a reply belongs to this candidacy.
+
+        A pre-vote is not a vote, and a granted pre-vote counts only if it is for the term that the node would enter.
+        """
         return role.pre == reply.pre and (not role.pre or not reply.granted or reply.term == self.term + 1)
 
     def _count_vote(self, role: Candidate, voter: NodeId) -> None:
@@ -167,9 +174,11 @@ class Elections(Base):
         return True
 
     def _finish_transfer(self, role: Leader) -> None:
+        """Tell the target of a pending transfer to campaign, if it has the leader's whole log."""
         target = role.transfer_to
         if target is not None and role.progress[target].match_index == self.log.last_index:
-            # The message may arrive after the transfer has timed out, so the lease is void for the rest of the term.
+            # The target may campaign even after the transfer has timed out, because the message can be late. So
+            # `has_asked` disables the leader's read lease for the rest of the term.
             role.has_asked = True
             self._send(TimeoutNow(self.name, target, self.term))
 

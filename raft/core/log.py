@@ -83,11 +83,11 @@ class Log:
         self._note_last()
 
     def last_not_above(self, index: Index, term: Term) -> tuple[Index, Term]:
-        """Return the last (index, term) that exceeds neither argument: the last point where two logs may agree.
+        """Return the index and term of this log's last entry with an index <= `index` and a term <= `term`.
 
-        If the other log has `term` at `index`, it has no entry of a higher term up to there, so one reply skips all
-        such entries (section 5.3). Terms never fall along a log, which allows bisection. Compacted entries are unknown,
-        so the logs may agree anywhere among them.
+        That is the last point where this log may agree with another log that has `term` at `index`: terms never
+        decrease along a log, so the other log has no higher term up to there. One rejection thus skips all entries of
+        higher terms (section 5.3). Compacted entries are unknown, so the logs may agree anywhere among them.
         """
         within = min(index, self.last_index)
         if within < self.offset:

@@ -3,7 +3,10 @@
 A change of the voters takes two entries. The first is the joint configuration: as soon as a server has it in its log,
 elections and commitment need both majorities. Once it is committed, the leader appends the new configuration alone. A
 leader that is not part of that one continues, without counting itself, until it is committed, and then steps down. A
-change that affects only learners takes one entry.
+change that affects only learners (members that receive the log but do not vote) takes one entry.
+
+In a joint `Config`, `voters` are the new voters and `outgoing` the old ones. `_configs` lists (log index,
+configuration) pairs, so `_configs[-1][0] > commit_index` means that the active configuration is not committed yet.
 
 A change starts only when the previous one is committed, and the leader has committed an entry of its own term. The
 second rule fixes a flaw found in single-server changes in 2015, and costs nothing here.
@@ -47,7 +50,7 @@ class Membership(Snapshots):
         if refusal is not None:
             return refusal
         if new.voters != self.voters:
-            new = Config(new.voters, self.voters, new.learners, known)
+            new = Config(new.voters, self.voters, new.learners, known)  # joint, with the old voters outgoing
         return self._append_config(new)
 
     def _refuses_config(self, new: Config) -> str | None:
@@ -96,7 +99,7 @@ class Membership(Snapshots):
         role = self.role
         if not isinstance(role, Leader):
             return
-        role.rounds_moved = True
+        role.rounds_moved = True  # with other voters, a pending read may already have its majority
         previous = role.progress
         members = (self.name, *self.peers)
         next_index = self.log.last_index  # a new member is probed from here

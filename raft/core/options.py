@@ -7,18 +7,22 @@ from dataclasses import dataclass
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Options:
-    """Timings in microseconds and limits; the defaults are those of section 9.3."""
+    """Timings in microseconds, and limits. The default timings are those of section 9.3 of the Raft paper.
+
+    "Thesis" is Ongaro's dissertation. `python -m splitbrain.raft --help` describes every option.
+    """
 
     election_timeout_us_min: int = 150_000
     election_timeout_us_max: int = 300_000
     heartbeat_us: int = 50_000
-    pre_vote: bool = True  # thesis 9.6
-    check_quorum: bool = True  # thesis 6.2, and leader stickiness: thesis 4.2.3
-    lease_reads: bool = False  # thesis 6.4.1; off by default, because it relies on clocks
+    pre_vote: bool = True  # ask whether an election could be won before starting it (thesis 9.6)
+    # A leader steps down if no majority answers (thesis 6.2), and its followers ignore candidates (thesis 4.2.3).
+    check_quorum: bool = True
+    lease_reads: bool = False  # serve reads without a round of heartbeats, relying on clocks (thesis 6.4.1)
     lease_drift_max: float = 0.1  # how much faster one clock may run than another
     priority: int = 0  # of two nodes with equal logs, the one with the higher priority gets the votes
     promotes_learners: bool = False  # a learner becomes a voter once it has caught up (thesis 4.2.1)
-    follower_reads: bool = False  # thesis 6.4, last paragraph
+    follower_reads: bool = False  # followers serve reads too (thesis 6.4, last paragraph)
     snapshot_entries: int = 10_000  # applied entries between two snapshots
     snapshot_log_bytes: int = 64 << 20  # or this many bytes of entries, and at least the last snapshot's size
     snapshot_trailing_bytes: int = 16 << 20  # limits the size of the `snapshot_trailing` entries
@@ -26,12 +30,12 @@ class Options:
     snapshot_chunk_bytes: int = 65_536
     entries_per_append_max: int = 64
     bytes_per_append_max: int = 1 << 20
-    inflight_appends_max: int = 64
+    inflight_appends_max: int = 64  # unacknowledged messages to one follower
     inflight_bytes_max: int = 4 << 20
     uncommitted_entries_max: int = 1024
     uncommitted_bytes_max: int = 64 << 20
     pending_reads_max: int = 1024
-    committed_per_turn_max: int = 256
+    committed_per_turn_max: int = 256  # entries that the state machine is given in one batch
     state_bytes_max: int = 512 << 20  # the quota on keys and values; a snapshot must stay below 1 GiB
     sessions_max: int = 10_000
     leases_max: int = 10_000

@@ -28,4 +28,4 @@ def reached(values: Iterable[int]) -> int:
     4
     """
     ordered = sorted(values)
-    return ordered[(len(ordered) - 1) // 2]  # from the bottom: all but a majority lie below
+    return ordered[(len(ordered) - 1) // 2]  # this value and those after it are exactly a majority

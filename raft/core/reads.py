@@ -11,6 +11,9 @@ Reads that arrive together share a *round* of confirmation. Its number is unique
 and the replies echo it, so the reply to an earlier message never confirms a later read. While a round is in flight, new
 reads wait for the next one. Every heartbeat starts a round if reads are waiting, since replies may have been lost.
 
+A round's number is called `seq`. A read's `context` is an opaque value by which the caller recognizes the read. The
+*driver* is the caller of the core (`raft.node`); `_committed_out` is the last index that it has received as committed.
+
 A follower may serve reads too: it asks the leader for the read index, and waits until it has applied that index.
 
 `lease_reads` skips step 3 (thesis 6.4.1). A majority that acknowledged a heartbeat elects no other leader within the
@@ -42,6 +45,7 @@ class Reads(Base):
         role.waiting_reads.append(context)
 
     def _can_start_round(self, role: Leader) -> bool:
+        """Whether waiting reads may proceed: no round is in flight, or the lease makes waiting for it unnecessary."""
         if not role.waiting_reads or (role.read_rounds and not self._lease_holds(role)):
             return False
         return self._can_read()
@@ -86,7 +90,7 @@ class Reads(Base):
     def _extend_lease(self, role: Leader) -> None:
         """Extend the lease, counting from when a confirmed heartbeat was sent rather than acknowledged."""
         confirmed = self._confirmed_seq(role)
-        sent_us = role.sent_us
+        sent_us = role.sent_us  # (round number, send time) of each unconfirmed heartbeat, oldest first
         lease_us = int(self.options.election_timeout_us_min * (1 - self.options.lease_drift_max))
         while sent_us and sent_us[0][0] <= confirmed:
             _, at_us = sent_us.popleft()
@@ -97,6 +101,7 @@ class Reads(Base):
         return self.options.lease_reads and not role.has_asked and self.now_us < role.lease_us
 
     def _read_by_lease(self, role: Leader) -> None:
+        """Queue the waiting reads under round 0, which always counts as confirmed."""
         waiting, role.waiting_reads = role.waiting_reads, []
         role.rounds_moved = True
         role.read_rounds.append(ReadRound(0, self.commit_index, tuple(waiting)))
@@ -129,6 +134,7 @@ class Reads(Base):
 
     def _finish_asked(self, role: Follower) -> None:
         """Release the follower reads whose index the driver has received as committed."""
+        # Each read is a pair (context, read index).
         ready = [read for read in role.answered_reads if read[1] <= self._committed_out]
         if ready:
             role.answered_reads = [read for read in role.answered_reads if read[1] > self._committed_out]

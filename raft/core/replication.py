@@ -1,4 +1,12 @@
-"""Log replication: section 5.3, with the commitment rule of section 5.4.2."""
+"""Log replication: section 5.3 of the Raft paper, with the commitment rule of section 5.4.2.
+
+The leader keeps a `Progress` for each member. It *probes* a follower, one message at a time, until it finds where their
+logs agree. Then it streams entries, as far as the *window* (the limit on unacknowledged messages and bytes) allows.
+
+Each message also carries `read_seq`, the number of the latest round of heartbeats by which the leader confirms its
+leadership for reads (`raft.core.reads`). `log.offset` is the last index that was compacted into a snapshot, and
+`heard_us` is the time of the last message from another node.
+"""
 
 from __future__ import annotations
 
@@ -36,6 +44,7 @@ class Replication(Base):
         self._append_own(EntryKind.NOOP, b"")
 
     def _append_own(self, kind: EntryKind, data: bytes) -> Index:
+        """Append a new entry of this leader's term, and return its index."""
         index = self.log.last_index + 1
         assert isinstance(self.role, Leader), "nobody else appends of its own accord"
         self.role.uncommitted_bytes += len(data)
@@ -52,7 +61,9 @@ class Replication(Base):
             role.sent_us.append((role.read_seq, self.now_us))
         for peer in self.peers:
             progress = role.progress[peer]
-            progress.probe_sent = False  # its answer may be lost
+            # The last probe or snapshot chunk may be lost. So allow another probe, and continue a snapshot from the
+            # offset that the follower has last reported.
+            progress.probe_sent = False
             progress.snapshot_offset = progress.snapshot_heard
             if not self._replicate(peer, progress):
                 self._send_append(peer, progress, 0)
@@ -69,6 +80,7 @@ class Replication(Base):
         return sent
 
     def _send_append(self, peer: NodeId, progress: Progress, count_max: int) -> None:
+        """Send up to `count_max` entries, or a snapshot if the entries that `peer` needs are compacted."""
         role = self.role
         assert isinstance(role, Leader)
         prev_index = progress.next_index - 1
@@ -100,12 +112,14 @@ class Replication(Base):
                     self._advance_commit(role)
                 self._finish_transfer(role)
         elif progress.snapshot is None:
+            # A rejection hints at the follower's last entry that may match. Continue where the logs may agree.
             try_index, _ = self.log.last_not_above(reply.hint_index, reply.hint_term)
             progress.rejected(reply.index, try_index)
         if progress.next_index <= self.log.last_index and reply.src != self.name and self.role is role:
             self._replicate(reply.src, progress)
 
     def _hear_read_seq(self, role: Leader, progress: Progress, read_seq: int) -> None:
+        """Record that a member has confirmed a read round, and have the pending reads checked again."""
         if read_seq > progress.read_seq:
             progress.read_seq = read_seq
             role.rounds_moved = True

@@ -1,4 +1,9 @@
-"""The roles of Figure 4. Each holds only its own state, so a follower has no `next_index` to get wrong."""
+"""The roles of a Raft server (Figure 4 of the paper). Each role holds only the state that it needs.
+
+Reads (`raft.core.reads`) account for most fields. Before a leader serves reads, it confirms that it still leads by a
+numbered *round* of heartbeats, unless it holds a *lease*. A read's *context* is an opaque value by which the caller
+recognizes the read. A name that ends in `_us` is a time in microseconds.
+"""
 
 from __future__ import annotations
 
@@ -32,9 +37,10 @@ class Follower:
     name: ClassVar[str] = "follower"
     asked_reads: dict[int, Any] = field(default_factory=dict)  # read id -> context, until the leader replies
     answered_reads: list[tuple[Any, Index]] = field(default_factory=list)  # until their index is committed
-    partial_index: Index = 0  # of the snapshot that is being received
-    partial_term: int = 0  # of the leader that sends it
-    partial: bytearray = field(default_factory=bytearray)  # its chunks so far
+    # The snapshot that is being received: its last index, the term of its sender, and its bytes so far.
+    partial_index: Index = 0
+    partial_term: int = 0
+    partial: bytearray = field(default_factory=bytearray)
 
 
 @dataclass(slots=True)
@@ -45,7 +51,7 @@ class Candidate:
     pre: ClassVar[bool] = False
     granted: list[NodeId] = field(default_factory=list)
     refused: list[NodeId] = field(default_factory=list)
-    transfer: bool = False
+    transfer: bool = False  # the leader has asked for this election, to hand over its leadership
 
 
 @dataclass(slots=True)
@@ -70,8 +76,8 @@ class Leader:
     sent_us: deque[tuple[int, int]] = field(default_factory=lambda: deque(maxlen=64))
     lease_us: int = 0  # until when no other leader can be elected
     has_asked: bool = False  # TimeoutNow was sent in this term, so another node may campaign at any time
-    transfer_to: NodeId | None = None
-    transfer_until_us: int = 0
+    transfer_to: NodeId | None = None  # the target of a pending leadership transfer
+    transfer_until_us: int = 0  # when that transfer is aborted
     uncommitted_bytes: int = 0  # of the entries of this term
 
 

@@ -1,13 +1,17 @@
 """Log compaction: section 7.
 
-The driver owns the state machine, so it decides when to compact, and passes the bytes to `Core.compact`. A snapshot is
-sent in chunks, one at a time, each identified by the snapshot's index and its offset. The follower replies with the
-number of bytes that it has, also to a chunk that is out of order. It keeps a partial snapshot only in memory, so after
-a crash the leader starts again.
+The core's caller (`raft.node`) owns the state machine, so it decides when to compact, and passes the bytes to
+`Core.compact`. `log.offset` is the last compacted index, and `_committed_out` the last one given to the caller to
+apply.
+
+A snapshot is sent in chunks, one at a time, each identified by the snapshot's index and its offset. The follower
+replies with the number of bytes that it has, also to a chunk that is out of order. It keeps a partial snapshot only in
+memory, so after a crash the leader starts again.
 
 A reply that reports progress triggers the next chunk at once. One that reports less may be late, so it only sets the
 offset for the next heartbeat. If it triggered a chunk too, duplicated and reordered messages would multiply the streams
-of chunks.
+of chunks. In the leader's `Progress` for a follower, `snapshot_offset` is the start of the chunk that was last sent,
+and `snapshot_heard` is the number of bytes that the follower has last reported.
 """
 
 from __future__ import annotations
@@ -42,13 +46,14 @@ class Snapshots(Replication):
         log, options = self.log, self.options
         first, size = index + 1, 0
         while first > max(log.offset, index - options.snapshot_trailing) + 1:
-            size += len(log.entries[first - 2 - log.offset].data)
+            size += len(log.entries[first - 2 - log.offset].data)  # the entry at index `first - 1`
             if size > options.snapshot_trailing_bytes:
                 break
             first -= 1
         return first
 
     def _drop_old_configs(self, index: Index) -> None:
+        """Forget the configurations that precede the one that is active at `index`."""
         while len(self._configs) > 1 and self._configs[1][0] <= index:
             del self._configs[0]
 
@@ -77,6 +82,7 @@ class Snapshots(Replication):
                 self.role.read_seq,
             )
         )
+        # Send nothing more to this follower until it replies or the next heartbeat is due.
         progress.probing = True
         progress.probe_sent = True
 

@@ -1,4 +1,7 @@
-"""The bounds of a search, and for each seeded bug of the core, small bounds that expose it."""
+"""The bounds that make a search of the model checker (`raft.explore.search`) finite.
+
+`BUG_BOUNDS` gives small bounds that expose each seeded bug (`raft.bugs`) of the protocol core.
+"""
 
 from __future__ import annotations
 
@@ -16,7 +19,7 @@ class Bounds:
     writes: int = 2
     crashes: int = 1
     reads: int = 0
-    changes: tuple[str, ...] = ()  # memberships that leaders may propose, in this order: "a", "ab", ...
+    changes: tuple[str, ...] = ()  # sets of voters to propose in turn; "ab" means the nodes a and b
     kept_per_link: int = 1  # messages in flight on each link in each direction
     pre_vote: bool = False
     heartbeats: int = 0  # without them, a leader sends only when it has something new
@@ -29,9 +32,9 @@ class Bounds:
 
 DEFAULT = Bounds()
 
-_SMALL = Bounds(writes=0, crashes=0)
-_READ = Bounds(writes=1, crashes=0, reads=1)
-_WRITE = Bounds(writes=1, crashes=0)
+_ELECTIONS_ONLY = Bounds(writes=0, crashes=0)
+_WRITE_AND_READ = Bounds(writes=1, crashes=0, reads=1)
+_ONE_WRITE = Bounds(writes=1, crashes=0)
 LEASE = Bounds(writes=0, crashes=0, reads=1, passes=3)
 
 # Each bug violates a property within its bounds. The core's other bugs need more states than a search can visit, or
@@ -39,44 +42,46 @@ LEASE = Bounds(writes=0, crashes=0, reads=1, passes=3)
 # never, its bounds have more nodes, or initial logs that earlier leaders could have left.
 BUG_BOUNDS: Mapping[str, Bounds] = MappingProxyType(
     {
-        "stale-read": _READ,
-        "read-before-own-commit": _READ,
-        "read-round-reused": replace(_READ, reads=2),
-        "read-quorum-short": _READ,
-        "vote-not-persisted": replace(_SMALL, crashes=1),
-        "term-not-persisted": replace(_SMALL, crashes=1),
-        "duplicate-vote-counted": replace(_SMALL, nodes=4, term_max=1),
-        "stale-vote-reply-counted": _SMALL,
-        "vote-twice": _SMALL,
-        "vote-cleared-same-term": _SMALL,
-        "uptodate-wrong-order": replace(_SMALL, term_max=3, logs=((1, 1, 1), (1,), (1,))),
-        "uptodate-skipped": _WRITE,
-        "commit-prior-term": replace(_SMALL, term_max=4, logs=((1,), (), (2,))),  # Figure 8 (b)
-        "ack-before-majority": _WRITE,
-        "quorum-one-short": _WRITE,
-        "quorum-even-off-by-one": replace(_SMALL, nodes=4, term_max=1),
-        "truncate-without-conflict": replace(_WRITE, writes=2, term_max=1, kept_per_link=2),
+        "stale-read": _WRITE_AND_READ,
+        "read-before-own-commit": _WRITE_AND_READ,
+        "read-round-reused": replace(_WRITE_AND_READ, reads=2),
+        "read-quorum-short": _WRITE_AND_READ,
+        "vote-not-persisted": replace(_ELECTIONS_ONLY, crashes=1),
+        "term-not-persisted": replace(_ELECTIONS_ONLY, crashes=1),
+        "duplicate-vote-counted": replace(_ELECTIONS_ONLY, nodes=4, term_max=1),
+        "stale-vote-reply-counted": _ELECTIONS_ONLY,
+        "vote-twice": _ELECTIONS_ONLY,
+        "vote-cleared-same-term": _ELECTIONS_ONLY,
+        "uptodate-wrong-order": replace(_ELECTIONS_ONLY, term_max=3, logs=((1, 1, 1), (1,), (1,))),
+        "uptodate-skipped": _ONE_WRITE,
+        "commit-prior-term": replace(_ELECTIONS_ONLY, term_max=4, logs=((1,), (), (2,))),  # Figure 8 (b)
+        "ack-before-majority": _ONE_WRITE,
+        "quorum-one-short": _ONE_WRITE,
+        "quorum-even-off-by-one": replace(_ELECTIONS_ONLY, nodes=4, term_max=1),
+        "truncate-without-conflict": replace(_ONE_WRITE, writes=2, term_max=1, kept_per_link=2),
         "follower-commits-unchecked": replace(
-            _SMALL, term_max=3, heartbeats=1, logs=((1, 1), (1, 2), (1, 2))
+            _ELECTIONS_ONLY, term_max=3, heartbeats=1, logs=((1, 1), (1, 2), (1, 2))
         ),
-        "stale-suffix-retained": _WRITE,
-        "ack-before-fsync": replace(_SMALL, crashes=1),
-        "prevote-counted-as-vote": replace(_SMALL, pre_vote=True, term_max=1),
-        "config-not-rolled-back": replace(_SMALL, changes=("a",)),
+        "stale-suffix-retained": _ONE_WRITE,
+        "ack-before-fsync": replace(_ELECTIONS_ONLY, crashes=1),
+        "prevote-counted-as-vote": replace(_ELECTIONS_ONLY, pre_vote=True, term_max=1),
+        "config-not-rolled-back": replace(_ELECTIONS_ONLY, changes=("a",)),
         "lease-too-long": LEASE,
-        "joint-one-majority": replace(_SMALL, changes=("a",)),
-        "vote-cleared-by-prevote": replace(_SMALL, pre_vote=True),
-        "refusal-counted-as-vote": _SMALL,
-        "vote-from-outsider": replace(_SMALL, changes=("a",)),
-        "quorum-of-answers": _SMALL,
-        "self-vote-twice": _SMALL,
-        "uptodate-by-term": _WRITE,
-        "uptodate-by-commit-index": _SMALL,
-        "mismatch-acked": _READ,
-        "log-matches-by-index": replace(_SMALL, term_max=3, heartbeats=1, logs=((1, 1), (1, 2), (1, 2))),
-        "quorum-order-broken": replace(_SMALL, pre_vote=True),
-        "follower-commits-what-it-receives": replace(_SMALL, crashes=1),
-        "vote-before-fsync": replace(_SMALL, crashes=1),
-        "last-entry-cut-at-restart": _SMALL,
+        "joint-one-majority": replace(_ELECTIONS_ONLY, changes=("a",)),
+        "vote-cleared-by-prevote": replace(_ELECTIONS_ONLY, pre_vote=True),
+        "refusal-counted-as-vote": _ELECTIONS_ONLY,
+        "vote-from-outsider": replace(_ELECTIONS_ONLY, changes=("a",)),
+        "quorum-of-answers": _ELECTIONS_ONLY,
+        "self-vote-twice": _ELECTIONS_ONLY,
+        "uptodate-by-term": _ONE_WRITE,
+        "uptodate-by-commit-index": _ELECTIONS_ONLY,
+        "mismatch-acked": _WRITE_AND_READ,
+        "log-matches-by-index": replace(
+            _ELECTIONS_ONLY, term_max=3, heartbeats=1, logs=((1, 1), (1, 2), (1, 2))
+        ),
+        "quorum-order-broken": replace(_ELECTIONS_ONLY, pre_vote=True),
+        "follower-commits-what-it-receives": replace(_ELECTIONS_ONLY, crashes=1),
+        "vote-before-fsync": replace(_ELECTIONS_ONLY, crashes=1),
+        "last-entry-cut-at-restart": _ELECTIONS_ONLY,
     }
 )

@@ -1,5 +1,9 @@
 """The model of a node with a clock, for checking leader leases under clock drift.
 
+It extends `raft.explore.model.Automaton`, which computes a node's transitions with the real protocol core and refers to
+each `NodeState` by an integer (`node`). With a *lease*, a leader serves reads without asking its followers, because
+they vote for no other node within an election timeout after its last heartbeat.
+
 Theory of operation
     Only differences of times matter, so a node's state holds ages instead of times, and "now" is a constant. All ages
     beyond an election timeout are equivalent. When time passes, all clocks advance by `FAST_TICKS`, except one, which
@@ -38,28 +42,30 @@ class ClockedAutomaton(Automaton):
 
     now_us = _NOW_US
 
-    def initial(self, at: int, terms: Sequence[int]) -> int:
+    def initial(self, position: int, terms: Sequence[int]) -> int:
         """Return an initial state whose last contact with a leader is so old that it may vote for any candidate."""
         entries = tuple(Entry(index, term, EntryKind.COMMAND) for index, term in enumerate(terms, 1))
         durable = (HardState(terms[-1] if terms else 0), entries)
-        core = self._core(self.names[at], durable)
+        core = self._core(self.names[position], durable)
         core.heard_us -= ELECTION_TICKS
-        return self._freeze(core, durable)
+        return self._intern_state(core, durable)
 
     def may_campaign(self, state: NodeState) -> bool:
         """Whether a node's election timeout may have passed."""
         assert state.clock is not None
         return state.role != "leader" and state.clock.heard >= ELECTION_TICKS
 
-    def later(self, at: int, node: int, ticks: int) -> int:
+    def later(self, position: int, node: int, ticks: int) -> int:
         """Return a node's state after its clock has advanced by `ticks`."""
-        outcome = self.react(at, node, ("pass", ticks))
+        outcome = self.react(position, node, ("pass", ticks))
         assert not outcome.sent, "by itself, time changes ages only"
         return outcome.node
 
     def _apply_event(self, core: Core, event: object) -> None:
         match event:
             case ("pass", int(ticks)):
+                # "Now" is constant, so time passes by moving the stored times into the past: the last contact with a
+                # leader, the end of the lease, and the send times of unconfirmed heartbeats.
                 core.heard_us -= ticks
                 role = core.role
                 if isinstance(role, Leader):

@@ -1,11 +1,13 @@
-"""One node as a finite automaton, whose transitions the real core computes once and a table then caches.
+"""One Raft node as a finite automaton, for the model checker (`raft.explore.search`).
 
 Theory of operation
-    The core is deterministic, so its behaviour is a table: (state, event) -> (state, messages, ...). `Automaton` fills
-    the table on demand: it rebuilds a core from a `NodeState`, applies the event, lets the disk finish, and stores the
-    `Outcome`. States and messages are *interned* as small integers (`Table`). So the state of a cluster is a tuple of
-    integers, and most transitions cost one lookup. In this package, `at` is a node's position in the cluster, and
-    `node` is its interned state.
+    The *core* (`raft.core`) is the real protocol code, without I/O. It is deterministic, so its behaviour is a table:
+    (state, event) -> (state, messages, ...). `Automaton` fills the table on demand: it rebuilds a core from a
+    `NodeState`, applies the event, lets the disk finish, and stores the `Outcome`.
+
+    States and messages are *interned*: a `Table` gives each distinct value a small integer. So the state of a cluster
+    is a tuple of integers, and most transitions cost one lookup. A variable `node` holds such an interned `NodeState`,
+    and `position` is the node's index in the cluster. A *link* is an ordered pair of sender and recipient.
 
     Clocks are left out: time stands still, and a timeout is an ordinary event. So CheckQuorum, stickiness and leases,
     which depend on clocks, are off; `raft.explore.clocks` adds them.
@@ -40,8 +42,8 @@ from splitbrain.raft.core.records import Record, SaveEntries, SaveHardState
 from splitbrain.raft.core.roles import ReadRound
 
 _ROLES: dict[str, type[Any]] = {"candidate": Candidate, "pre-candidate": PreCandidate}
-NOTHING = -1  # an empty slot for a message
-Durable = tuple[HardState, tuple[Entry, ...]]
+NO_MESSAGE = -1  # an empty slot for a message
+Durable = tuple[HardState, tuple[Entry, ...]]  # what is on a node's disk: its term and vote, and its log
 
 
 class Ages(NamedTuple):
@@ -60,10 +62,12 @@ class NodeState(NamedTuple):
     voted_for: str | None
     entries: tuple[Entry, ...]
     commit_index: int
-    granted: tuple[str, ...]  # a candidate's
-    configs: tuple[tuple[int, Config], ...]
+    granted: tuple[str, ...]  # the nodes that have voted for this candidate
+    configs: tuple[tuple[int, Config], ...]  # the memberships in the log, each with its index
     durable: Durable
-    progress: tuple[tuple[Any, ...], ...] = ()  # a leader's: name, match, next, probing, read_seq
+    # For a leader, (name, match_index, next_index, probing, read_seq) of each member.
+    progress: tuple[tuple[Any, ...], ...] = ()
+    # For a leader, its pending reads; see `raft.core.roles.Leader`.
     read_seq: int = 0
     read_rounds: tuple[ReadRound, ...] = ()
     waiting_reads: tuple[int, ...] = ()
@@ -86,8 +90,8 @@ class Outcome(NamedTuple):
     committed: tuple[Entry, ...] = ()
     reads: tuple[tuple[int, int], ...] = ()  # for each read, the index that it had to see and the one it saw
     crashed: Crashed | None = None  # the alternative outcome, if the event wrote to the disk
-    wrong: str | None = None  # the message of a violated single-node property
-    nothing: bool = False  # the event had no effect
+    violation: str | None = None  # the message of a violated single-node property
+    is_no_op: bool = False  # the event had no effect
 
 
 class Table:
@@ -122,36 +126,36 @@ class Automaton:
         self._links = list(permutations(names, 2))
         self._outcomes: dict[tuple[int, int, Any], Outcome] = {}
 
-    def initial(self, at: int, terms: Sequence[int]) -> int:
+    def initial(self, position: int, terms: Sequence[int]) -> int:
         """Return the initial state of the node at a position, whose log has entries of these terms."""
-        entries = tuple(Entry(at, term, EntryKind.COMMAND) for at, term in enumerate(terms, 1))
+        entries = tuple(Entry(index, term, EntryKind.COMMAND) for index, term in enumerate(terms, 1))
         durable = (HardState(terms[-1] if terms else 0), entries)
-        return self._freeze(self._core(self.names[at], durable), durable)
+        return self._intern_state(self._core(self.names[position], durable), durable)
 
-    def react(self, at: int, node: int, event: Any) -> Outcome:
+    def react(self, position: int, node: int, event: Any) -> Outcome:
         """Return the cached outcome of an event: an interned message, a name, or a pair of a name and an argument."""
-        key = (at, node, event)
+        key = (position, node, event)
         outcome = self._outcomes.get(key)
         if outcome is None:
-            outcome = self._compute(at, node, event)
-            nothing = outcome.node == node and not (
-                outcome.sent or outcome.committed or outcome.reads or outcome.wrong
+            outcome = self._compute(position, node, event)
+            is_no_op = outcome.node == node and not (
+                outcome.sent or outcome.committed or outcome.reads or outcome.violation
             )
-            outcome = self._outcomes[key] = outcome._replace(nothing=nothing)
+            outcome = self._outcomes[key] = outcome._replace(is_no_op=is_no_op)
         return outcome
 
     # -- one transition ----------------------------------------------------------------------------
 
-    def _compute(self, at: int, node: int, event: Any) -> Outcome:
-        name, before = self.names[at], self.nodes.values[node]
+    def _compute(self, position: int, node: int, event: Any) -> Outcome:
+        name, before = self.names[position], self.nodes.values[node]
         if event == "crash":
-            return Outcome(self._freeze(self._core(name, before.durable), before.durable), ())
+            return Outcome(self._intern_state(self._core(name, before.durable), before.durable), ())
         core = self._rebuild(before, name)
         try:
             self._apply_event(core, event)
-            return self._settle(core, before)
+            return self._outcome_of(core, before)
         except AssertionError as error:
-            return Outcome(node, (), wrong=f"the core stopped: {error}")
+            return Outcome(node, (), violation=f"the core stopped: {error}")
 
     def _apply_event(self, core: Core, event: Any) -> None:
         match event:
@@ -170,15 +174,14 @@ class Automaton:
             case ("change", voters):
                 core.change_config(voters, now_us=self.now_us)
 
-    def _settle(self, core: Core, before: NodeState) -> Outcome:
+    def _outcome_of(self, core: Core, before: NodeState) -> Outcome:
         """Carry out the core's output with an instant disk, and also derive the outcome of a crash before the sync."""
         sent: list[Message] = []
         records: list[Record] = []
         committed: list[Entry] = []
         reads: list[tuple[int, int]] = []
-        before_sync: tuple[list[Message], list[Entry]] | None = (
-            None  # set once something has waited for the disk
-        )
+        # What had been sent and committed when a message first had to wait for the disk.
+        before_sync: tuple[list[Message], list[Entry]] | None = None
         while (ready := core.ready()) is not None:
             records += ready.records
             committed += ready.committed
@@ -190,22 +193,22 @@ class Automaton:
             for message in ready.held:
                 _route(core, message, sent)
         durable = _apply_records(before.durable, records)
-        after = self._freeze(core, durable)
+        after = self._intern_state(core, durable)
         crashed = None
         if records:
-            restarted = self._freeze(self._core(core.name, before.durable), before.durable)
+            restarted = self._intern_state(self._core(core.name, before.durable), before.durable)
             messages, entries = before_sync or (sent, committed)
-            crashed = Crashed(restarted, self._numbers(messages), tuple(entries))
+            crashed = Crashed(restarted, self._intern_messages(messages), tuple(entries))
         return Outcome(
             after,
-            self._numbers(sent),
+            self._intern_messages(sent),
             tuple(committed),
             tuple(reads),
             crashed,
             _step_violation(before, self.nodes.values[after]),
         )
 
-    def _numbers(self, messages: Sequence[Message]) -> tuple[int, ...]:
+    def _intern_messages(self, messages: Sequence[Message]) -> tuple[int, ...]:
         return tuple(dict.fromkeys(map(self.number, messages)))
 
     def number(self, message: Message) -> int:
@@ -246,7 +249,7 @@ class Automaton:
             core.role = _ROLES[state.role](granted=list(state.granted))
         return core
 
-    def _freeze(self, core: Core, durable: Durable) -> int:
+    def _intern_state(self, core: Core, durable: Durable) -> int:
         """Extract a core's `NodeState`, and intern it."""
         role = core.role
         state = NodeState(
@@ -306,8 +309,8 @@ def _apply_records(durable: Durable, records: Sequence[Record]) -> Durable:
 def _step_violation(before: NodeState, after: NodeState) -> str | None:
     """Return the message of the first single-node property that a step violates, or None."""
     same_term = after.term == before.term
-    leads_on = before.role == after.role == "leader" and same_term
-    changes = sum(entry.kind is EntryKind.CONFIG for entry in after.entries)
+    still_leads = before.role == after.role == "leader" and same_term
+    config_entries = sum(entry.kind is EntryKind.CONFIG for entry in after.entries)
     rules = (
         (after.term >= before.term, "Monotonic term: a node's term decreased"),
         (
@@ -320,11 +323,11 @@ def _step_violation(before: NodeState, after: NodeState) -> str | None:
             "Monotonic commit: a node's commit index lies beyond the end of its log",
         ),
         (
-            not leads_on or after.entries[: len(before.entries)] == before.entries,
+            not still_leads or after.entries[: len(before.entries)] == before.entries,
             "Leader Append-Only: a leader changed its own log",
         ),
         (
-            len(after.configs) == changes + 1,
+            len(after.configs) == config_entries + 1,
             "Membership: a node's active configuration is not the latest in its log",
         ),
     )

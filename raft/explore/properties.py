@@ -1,6 +1,7 @@
-"""The safety properties of Figure 3 of the Raft paper, checked in every state of a search.
+"""The safety properties of Figure 3 of the Raft paper, which the model checker checks in every state.
 
-Most depend on only two values (a node and the world, or two nodes), so the result is cached for each pair.
+The checker *interns* node states and worlds: it passes them as integers, which index the `values` of a `Table`. Each
+property depends on at most two such integers, so its result is cached.
 """
 
 from __future__ import annotations
@@ -29,8 +30,8 @@ class World(NamedTuple):
     changes: int = 0
     heartbeats: int = 0
     committed: tuple[Committed, ...] = ()  # everything that was ever committed anywhere, in order
-    led: tuple[tuple[int, str], ...] = ()  # (term, leader)
-    passes: int = 0
+    led: tuple[tuple[int, str], ...] = ()  # (term, leader) of every leader so far, sorted
+    passes: int = 0  # how often time has advanced
 
 
 class Properties:
@@ -87,7 +88,10 @@ def _check_world(world: World) -> str | None:
 
 
 def _check_leader(node: NodeState, world: World) -> str | None:
-    """Check Leader Completeness (5.4), from the term in which an entry was committed, which may be after its own."""
+    """Check Leader Completeness (5.4): a leader has every entry that was committed in an earlier term.
+
+    What counts is the term in which the entry was committed, which may be later than the entry's own term.
+    """
     if node.role == "leader":
         for entry, term in world.committed:
             if term < node.term and entry not in node.entries:
@@ -97,17 +101,17 @@ def _check_leader(node: NodeState, world: World) -> str | None:
 
 def _check_logs(one: NodeState, other: NodeState) -> str | None:
     """Check Log Matching (5.3): entries with the same index and term have the same content and predecessors."""
-    agree = True
+    prefixes_agree = True
     for a, b in zip(one.entries, other.entries, strict=False):
-        if a.term == b.term and (a != b or not agree):
+        if a.term == b.term and (a != b or not prefixes_agree):
             return (
                 f"Log Matching: two logs differ at or before entry {a.index}, which has term {a.term} in both"
             )
-        agree = agree and a == b
+        prefixes_agree = prefixes_agree and a == b
     return None
 
 
-def sights(nodes: Sequence[NodeState], world: World) -> Iterator[str]:
+def situations_in(nodes: Sequence[NodeState], world: World) -> Iterator[str]:
     """Yield the notable situations in a state. A search that never reaches them has tested little."""
     roles = [node.role for node in nodes]
     if "leader" in roles:

@@ -1,8 +1,12 @@
 """A model checker: breadth-first search over every order of events in a small cluster of real cores.
 
 Theory of operation
-    A state consists of the nodes' states, the messages in flight, and the history that the properties need: the
-    committed entries and past leaders. The search takes every possible next step: a message arrives, an election
+    A *core* is the real protocol code of one node; `raft.explore.model.Automaton` computes and caches its transitions.
+    A state consists of the nodes' states, the messages in flight, and the *world*: the number of writes, crashes and
+    other bounded events so far, and the history that the properties need (committed entries and past leaders). All
+    three are *interned*: `table.number(value)` gives an integer, and `table.values[number]` gives the value back.
+
+    The search takes every possible next step: a message arrives, an election
     timeout fires, a leader sends heartbeats, a client writes or reads, the membership changes, a node crashes before or
     after its sync, or, with clocks, time passes. The properties are checked in every state, so the first violation has
     a shortest counterexample.
@@ -30,8 +34,8 @@ from splitbrain.raft.bugs import assemble
 from splitbrain.raft.core import Entry, Options
 from splitbrain.raft.explore.bounds import Bounds
 from splitbrain.raft.explore.clocks import FAST_TICKS, OPTIONS, ClockedAutomaton
-from splitbrain.raft.explore.model import NOTHING, Automaton, NodeState, Outcome, Table, describe
-from splitbrain.raft.explore.properties import Properties, World, sights, with_committed
+from splitbrain.raft.explore.model import NO_MESSAGE, Automaton, NodeState, Outcome, Table, describe
+from splitbrain.raft.explore.properties import Properties, World, situations_in, with_committed
 from splitbrain.raft.explore.symmetry import Renaming
 
 _STATES_PER_LIMIT_CHECK = 1 << 12  # states between two checks of the limits
@@ -42,9 +46,9 @@ Trail: TypeAlias = "tuple[_Step, Trail] | None"  # the path to a state, as a lin
 
 
 class _Step(NamedTuple):
-    """A transition: an event at the node with the index `at`, which may crash before its sync."""
+    """A transition: an event at the node with the index `position`, which may crash before its sync."""
 
-    at: int
+    position: int
     event: Any
     crashes: bool = False
 
@@ -66,9 +70,9 @@ class Report:
 class _ViolationFound(Exception):
     """The exception that ends the search at a violation, with the path to it."""
 
-    def __init__(self, wrong: str, step: _Step, trail: Trail) -> None:
-        super().__init__(wrong)
-        self.wrong = wrong
+    def __init__(self, violation: str, step: _Step, trail: Trail) -> None:
+        super().__init__(violation)
+        self.violation = violation
         self.trail = (step, trail)
 
 
@@ -90,6 +94,7 @@ class Search:
         self.names = tuple("abcdefg"[: bounds.nodes])
         options = Options(pre_vote=bounds.pre_vote, check_quorum=False, snapshot_entries=1 << 30)
         core_class = assemble([bug] if bug else []).core_class
+        # `bounds.passes` is how often time may advance. If it is 0, the model has no clocks.
         self.clocks = ClockedAutomaton(core_class, self.names, OPTIONS) if bounds.passes else None
         self.automaton = self.clocks or Automaton(core_class, self.names, options)
         self.worlds = Table()
@@ -98,65 +103,67 @@ class Search:
             Renaming(self.automaton, self.worlds, order, bounds.kept_per_link)
             for order in permutations(range(bounds.nodes))
         ]
+        # Caches of `_local_events`, `_record_history` and `situations_in`, by their interned arguments.
         self._events: dict[tuple[int, int], list[tuple[Any, int]]] = {}
-        self._remembered: dict[tuple[int, int, int, tuple[Entry, ...]], int] = {}
-        self._sights: dict[tuple[int, ...], tuple[str, ...]] = {}
+        self._next_worlds: dict[tuple[int, int, int, tuple[Entry, ...]], int] = {}
+        self._situations: dict[tuple[int, ...], tuple[str, ...]] = {}
 
     def run(self, progress: Callable[[int, int, float], None] | None = None) -> Report:
         """Search level by level until no state is left, a limit is reached, or a property fails."""
         report, began = Report(), time.monotonic()
         frontier: list[tuple[State, Trail]] = [(self._initial_state(), None)]
-        seen = {self._fingerprint(frontier[0][0])}
+        visited = {self._fingerprint(frontier[0][0])}
         try:
-            while frontier and not self._is_over_limit(seen, began):
-                frontier = self._level(frontier, seen, report, began)
+            while frontier and not self._is_over_limit(visited, began):
+                frontier = self._expand_level(frontier, visited, report, began)
                 report.depth += bool(frontier)
                 if progress is not None:
-                    progress(report.depth, len(seen), time.monotonic() - began)
+                    progress(report.depth, len(visited), time.monotonic() - began)
             report.complete = not frontier
         except _ViolationFound as found:
-            report.violation = (found.wrong, tuple(self._unwind(found.trail)))
-        report.states = len(seen)
+            report.violation = (found.violation, tuple(self._unwind(found.trail)))
+        report.states = len(visited)
         report.seconds = time.monotonic() - began
         report.reactions = self.automaton.reactions
         return report
 
-    def _level(
-        self, frontier: list[tuple[State, Trail]], seen: set[int], report: Report, began: float
+    def _expand_level(
+        self, frontier: list[tuple[State, Trail]], visited: set[int], report: Report, began: float
     ) -> list[tuple[State, Trail]]:
         """Return the next level; if a limit is reached, return the unexpanded rest of this one."""
         next_level: list[tuple[State, Trail]] = []
         generated: set[State] = set()  # exact duplicates on this level are common, and can skip the renamings
         for count, (state, trail) in enumerate(frontier):
-            if not count % _STATES_PER_LIMIT_CHECK and self._is_over_limit(seen, began):
+            if not count % _STATES_PER_LIMIT_CHECK and self._is_over_limit(visited, began):
                 return frontier[count:]
-            for step, after in chain(self._steps(state, trail), self._time_steps(state)):
+            for step, successor in chain(self._steps(state, trail), self._time_steps(state)):
                 report.steps += 1
-                if after in generated:
+                if successor in generated:
                     continue
-                generated.add(after)
-                key = self._fingerprint(after)
-                if key in seen:
+                generated.add(successor)
+                fingerprint = self._fingerprint(successor)
+                if fingerprint in visited:
                     continue
-                seen.add(key)
-                violation = self.properties.violation(after[0], after[2])
+                visited.add(fingerprint)
+                nodes, _, world = successor
+                violation = self.properties.violation(nodes, world)
                 if violation is not None:
                     raise _ViolationFound(violation, step, trail)
-                self._note_sights(report.sights, after)
-                next_level.append((after, (step, trail)))
+                self._count_situations(report.sights, successor)
+                next_level.append((successor, (step, trail)))
         return next_level
 
-    def _is_over_limit(self, seen: set[int], began: float) -> bool:
+    def _is_over_limit(self, visited: set[int], began: float) -> bool:
         bounds = self.bounds
-        return len(seen) > bounds.states_max or time.monotonic() - began > bounds.seconds_max
+        return len(visited) > bounds.states_max or time.monotonic() - began > bounds.seconds_max
 
     def _initial_state(self) -> State:
         size = self.bounds.nodes
         logs = self.bounds.logs or ((),) * size
-        nodes = tuple(self.automaton.initial(at, terms) for at, terms in enumerate(logs))
+        nodes = tuple(self.automaton.initial(position, terms) for position, terms in enumerate(logs))
         return (
             nodes,
-            (NOTHING,) * (size * (size - 1) * self.bounds.kept_per_link),
+            (NO_MESSAGE,) * (size * (size - 1) * self.bounds.kept_per_link),
             self.worlds.number(World()),
         )
 
@@ -166,37 +173,39 @@ class Search:
         nodes, in_flight, world = state
         automaton = self.automaton
         for message in in_flight:
-            if message != NOTHING:
-                at = automaton.dst[message]
-                outcome = automaton.react(at, nodes[at], message)
-                if not outcome.nothing:
-                    yield from self._successors(state, world, _Step(at, message), outcome, trail)
-        for at, node in enumerate(nodes):
+            if message != NO_MESSAGE:
+                position = automaton.dst[message]
+                outcome = automaton.react(position, nodes[position], message)
+                if not outcome.is_no_op:
+                    yield from self._successors(state, world, _Step(position, message), outcome, trail)
+        for position, node in enumerate(nodes):
             key = (node, world)
             events = self._events.get(key)
             if events is None:
                 events = self._events[key] = [
-                    (event, self.worlds.number(changed))
-                    for event, changed in self._local_events(
+                    (event, self.worlds.number(next_world))
+                    for event, next_world in self._local_events(
                         automaton.nodes.values[node], self.worlds.values[world]
                     )
                 ]
-            for event, changed in events:
-                outcome = automaton.react(at, node, event)
-                if not outcome.nothing:
-                    yield from self._successors(state, changed, _Step(at, event), outcome, trail)
+            for event, next_world in events:
+                outcome = automaton.react(position, node, event)
+                if not outcome.is_no_op:
+                    yield from self._successors(state, next_world, _Step(position, event), outcome, trail)
 
     def _time_steps(self, state: State) -> Iterator[tuple[_Step, State]]:
         """Yield the steps in which time passes, with each node in turn having the slow clock."""
         nodes, in_flight, world = state
-        value = self.worlds.values[world]
-        if self.clocks is None or value.passes >= self.bounds.passes:
+        world_value = self.worlds.values[world]
+        if self.clocks is None or world_value.passes >= self.bounds.passes:
             return
-        changed = self.worlds.number(value._replace(passes=value.passes + 1))
+        next_world = self.worlds.number(world_value._replace(passes=world_value.passes + 1))
         for slow in range(len(nodes)):
-            ticks = [self.bounds.slow_ticks if at == slow else FAST_TICKS for at in range(len(nodes))]
+            ticks = [
+                self.bounds.slow_ticks if position == slow else FAST_TICKS for position in range(len(nodes))
+            ]
             later = tuple(map(self.clocks.later, range(len(nodes)), nodes, ticks))
-            yield _Step(slow, "pass"), (later, in_flight, changed)
+            yield _Step(slow, "pass"), (later, in_flight, next_world)
 
     def _local_events(self, node: NodeState, world: World) -> Iterator[tuple[Any, World]]:
         """Yield a node's possible events other than messages, each with the world that has counted it."""
@@ -207,6 +216,7 @@ class Search:
             if world.writes < bounds.writes:
                 yield ("write", b"w%d" % world.writes), world._replace(writes=world.writes + 1)
             if world.reads < bounds.reads:
+                # A linearizable read must see every entry that was committed before it began.
                 required = max((item.entry.index for item in world.committed), default=0)
                 yield ("read", required), world._replace(reads=world.reads + 1)
             if world.changes < len(bounds.changes):
@@ -222,56 +232,67 @@ class Search:
     ) -> Iterator[tuple[_Step, State]]:
         """Yield the state after an event at a node, and the one in which the node crashes before its sync."""
         nodes, in_flight, _ = state
-        at = step.at
-        violation = outcome.wrong or _check_reads(outcome)
+        position = step.position
+        violation = outcome.violation or _check_reads(outcome)
         if violation is not None:
             raise _ViolationFound(violation, step, trail)
-        after = self._remember(world, at, outcome.node, outcome.committed)
+        next_world = self._record_history(world, position, outcome.node, outcome.committed)
         yield (
             step,
-            ((*nodes[:at], outcome.node, *nodes[at + 1 :]), self._send(in_flight, outcome.sent), after),
+            (
+                (*nodes[:position], outcome.node, *nodes[position + 1 :]),
+                self._send(in_flight, outcome.sent),
+                next_world,
+            ),
         )
         crashed = outcome.crashed
         if crashed is not None and self.worlds.values[world].crashes < self.bounds.crashes:
-            value = self.worlds.values[world]
-            world = self.worlds.number(value._replace(crashes=value.crashes + 1))
-            after = self._remember(world, at, crashed.node, crashed.committed)
+            world_value = self.worlds.values[world]
+            world = self.worlds.number(world_value._replace(crashes=world_value.crashes + 1))
+            next_world = self._record_history(world, position, crashed.node, crashed.committed)
             yield (
                 step._replace(crashes=True),
-                ((*nodes[:at], crashed.node, *nodes[at + 1 :]), self._send(in_flight, crashed.sent), after),
+                (
+                    (*nodes[:position], crashed.node, *nodes[position + 1 :]),
+                    self._send(in_flight, crashed.sent),
+                    next_world,
+                ),
             )
 
     def _send(self, in_flight: tuple[int, ...], sent: tuple[int, ...]) -> tuple[int, ...]:
         """Add messages to those in flight; each new one evicts the oldest of its link."""
         if not sent:
             return in_flight
-        after = list(in_flight)
-        kept = self.bounds.kept_per_link
+        slots = list(in_flight)
+        slots_per_link = self.bounds.kept_per_link
         for message in sent:
-            first = self.automaton.link[message] * kept
-            if message not in after[first : first + kept]:
-                after[first : first + kept] = (*after[first + 1 : first + kept], message)
-        return tuple(after)
+            first_slot = self.automaton.link[message] * slots_per_link
+            if message not in slots[first_slot : first_slot + slots_per_link]:
+                slots[first_slot : first_slot + slots_per_link] = (
+                    *slots[first_slot + 1 : first_slot + slots_per_link],
+                    message,
+                )
+        return tuple(slots)
 
-    def _remember(self, world: int, at: int, node: int, committed: tuple[Entry, ...]) -> int:
+    def _record_history(self, world: int, position: int, node: int, committed: tuple[Entry, ...]) -> int:
         """Record a node's leadership and newly committed entries in the world, and return its number."""
-        key = (world, at, node, committed)
-        number = self._remembered.get(key)
+        key = (world, position, node, committed)
+        number = self._next_worlds.get(key)
         if number is None:
             value: World = self.worlds.values[world]
             state: NodeState = self.automaton.nodes.values[node]
             if committed:
                 value = value._replace(committed=with_committed(value.committed, committed, state.term))
-            led = (state.term, self.names[at])
+            led = (state.term, self.names[position])
             if state.role == "leader" and led not in value.led:
                 value = value._replace(led=tuple(sorted((*value.led, led))))
-            number = self._remembered[key] = self.worlds.number(value)
+            number = self._next_worlds[key] = self.worlds.number(value)
         return number
 
     # -- fingerprints and reports ------------------------------------------------------------------
 
     def _fingerprint(self, state: State) -> int:
-        """Return a hash that is the same for all renamings of the state."""
+        """Return a hash that is the same for all renamings of the state: the hash of the smallest renamed state."""
         nodes, in_flight, world = state
         renamed = [renaming.nodes(nodes) for renaming in self._renamings]
         least = min(renamed)
@@ -283,15 +304,16 @@ class Search:
             )
         )
 
-    def _note_sights(self, counts: dict[str, int], state: State) -> None:
+    def _count_situations(self, counts: dict[str, int], state: State) -> None:
+        """Count the notable situations in a state, such as "a second leader", for `Report.sights`."""
         nodes, _, world = state
         key = (*nodes, world)
-        situations = self._sights.get(key)
+        situations = self._situations.get(key)
         if situations is None:
             values = [self.automaton.nodes.values[node] for node in nodes]
-            situations = self._sights[key] = tuple(sights(values, self.worlds.values[world]))
-        for sight in situations:
-            counts[sight] = counts.get(sight, 0) + 1
+            situations = self._situations[key] = tuple(situations_in(values, self.worlds.values[world]))
+        for situation in situations:
+            counts[situation] = counts.get(situation, 0) + 1
 
     def _unwind(self, trail: Trail) -> list[str]:
         """Describe the steps of a trail, first to last."""
@@ -302,7 +324,7 @@ class Search:
         return steps
 
     def _describe_step(self, step: _Step) -> str:
-        name, event = self.names[step.at], step.event
+        name, event = self.names[step.position], step.event
         match event:
             case int():
                 text = f"{describe(self.automaton.messages.values[event])} arrives"

@@ -1,4 +1,12 @@
-"""Symmetry reduction: permutations of the nodes' names, applied to interned values and cached."""
+"""Symmetry reduction for the model checker: renaming the nodes in a state of the cluster.
+
+States that differ only by a permutation of the nodes' names behave alike, so the search visits only one of them.
+
+A state has three parts: the nodes' states, the messages in flight, and the *world* (the history of leaders and
+committed entries). Each value is *interned* as an integer: `table.number(value)` gives the integer, and
+`table.values[number]` the value. A `Renaming` maps these integers, and caches its results. The messages in flight are a
+flat tuple with `kept_per_link` slots for each *link*, which is an ordered pair of sender and recipient.
+"""
 
 from __future__ import annotations
 
@@ -8,7 +16,7 @@ from typing import Any
 import msgspec
 
 from splitbrain.raft.core import AppendEntries, Config, Entry, EntryKind, HardState, Message
-from splitbrain.raft.explore.model import NOTHING, Automaton, NodeState, Table
+from splitbrain.raft.explore.model import NO_MESSAGE, Automaton, NodeState, Table
 from splitbrain.raft.explore.properties import Committed
 
 
@@ -19,53 +27,57 @@ class Renaming:
         self, automaton: Automaton, worlds: Table, order: tuple[int, ...], kept_per_link: int
     ) -> None:
         self._automaton = automaton
-        self._values = worlds
+        self._world_table = worlds
         self._order = order
-        self._names = {automaton.names[old]: automaton.names[new] for new, old in enumerate(order)}
+        self._new_names = {automaton.names[old]: automaton.names[new] for new, old in enumerate(order)}
         links = list(permutations(range(len(order)), 2))
         link_positions = [links.index((order[src], order[dst])) for src, dst in links]
+        # For each message slot of the renamed state, the slot of the original state that moves there.
         self._slots = [
             link * kept_per_link + offset for link in link_positions for offset in range(kept_per_link)
         ]
+        # Caches, from the number of a value to the number of the renamed value.
         self._nodes: dict[int, int] = {}
-        self._messages: dict[int, int] = {NOTHING: NOTHING}
+        self._messages: dict[int, int] = {NO_MESSAGE: NO_MESSAGE}
         self._worlds: dict[int, int] = {}
 
     def nodes(self, nodes: tuple[int, ...]) -> list[int]:
         """Return the renamed nodes, in the order of their new names."""
-        table = self._nodes
+        cache = self._nodes
         try:
-            return [table[nodes[old]] for old in self._order]
+            return [cache[nodes[old]] for old in self._order]
         except KeyError:
-            known = self._automaton.nodes
+            node_table = self._automaton.nodes
             for node in nodes:
-                if node not in table:
-                    table[node] = known.number(_rename_node(known.values[node], self._names))
+                if node not in cache:
+                    cache[node] = node_table.number(_rename_node(node_table.values[node], self._new_names))
             return self.nodes(nodes)
 
     def messages(self, in_flight: tuple[int, ...]) -> list[int]:
         """Return the renamed messages, in the order of the new links."""
-        table = self._messages
+        cache = self._messages
         try:
-            return [table[in_flight[slot]] for slot in self._slots]
+            return [cache[in_flight[slot]] for slot in self._slots]
         except KeyError:
             automaton = self._automaton
             for message in in_flight:
-                if message not in table:
-                    renamed = _rename_message(automaton.messages.values[message], self._names)
-                    table[message] = automaton.number(renamed)
+                if message not in cache:
+                    renamed = _rename_message(automaton.messages.values[message], self._new_names)
+                    cache[message] = automaton.number(renamed)
             return self.messages(in_flight)
 
     def world(self, world: int) -> int:
         """Return the number of the renamed world."""
         renamed = self._worlds.get(world)
         if renamed is None:
-            value = self._values.values[world]
-            entries = rename_entries(tuple(item.entry for item in value.committed), self._names)
+            value = self._world_table.values[world]
+            entries = rename_entries(tuple(item.entry for item in value.committed), self._new_names)
             terms = [item.term for item in value.committed]
             committed = tuple(map(Committed, entries, terms))
-            led = tuple(sorted((term, self._names[name]) for term, name in value.led))
-            renamed = self._worlds[world] = self._values.number(value._replace(committed=committed, led=led))
+            led = tuple(sorted((term, self._new_names[name]) for term, name in value.led))
+            renamed = self._worlds[world] = self._world_table.number(
+                value._replace(committed=committed, led=led)
+            )
         return renamed
 
 

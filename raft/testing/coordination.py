@@ -1,5 +1,8 @@
 """A randomized test of locks, watches and sessions: clients run under random faults, and check what they see.
 
+The cluster runs on the simulator `raft.testing.world`, and `Disturber` injects the faults. The commands are those of
+`raft.api`. As in etcd, a lock is a key that is attached to a lease, and is deleted when the lease ends.
+
 Theory of operation
     A client is a generator that yields commands and receives their responses. Its `_Driver` retries each command on
     other nodes, with the same sequence number, until it gets a final response.
@@ -19,7 +22,7 @@ from __future__ import annotations
 from collections.abc import Callable, Generator
 from dataclasses import dataclass, field
 from random import Random
-from typing import Any
+from typing import Any, NamedTuple
 
 from splitbrain.raft.api import (
     Command,
@@ -62,9 +65,10 @@ class _Driver:
         self.world, self.name, self.steps = world, name, steps
         self.random = Random(world.random.random())
         self.target = world.names[0]
-        self.seq = self.attempt = self.done = 0
+        self.seq = 0
+        self.attempt = 0  # identifies the pending attempt, so that late responses and timeouts are ignored
         self.stopped = False
-        self.unsure = False  # an attempt at the current command may have taken effect
+        self.may_have_applied = False  # an attempt at the current command may have taken effect
         world.later(self.random.randrange(100_000), self._next, None)
 
     def _next(self, answer: Response | None) -> None:
@@ -72,7 +76,7 @@ class _Driver:
             return
         command = next(self.steps) if answer is None else self.steps.send(answer)
         self.seq += 1
-        self.unsure = False
+        self.may_have_applied = False
         self._send(command)
 
     def _send(self, step: Step) -> None:
@@ -81,7 +85,7 @@ class _Driver:
         attempt = self.attempt
 
         def reply(response: Response) -> None:
-            self.world.later(self._hop_us(), on_response, response)
+            self.world.later(self._network_delay_us(), on_response, response)
 
         def on_response(response: Response) -> None:
             if attempt == self.attempt:
@@ -90,7 +94,7 @@ class _Driver:
 
         def on_timeout() -> None:
             if attempt == self.attempt:
-                self.unsure = True
+                self.may_have_applied = True
                 self._switch_target(None)
                 self._send(step)
 
@@ -98,18 +102,18 @@ class _Driver:
             _ATTEMPT_US + (command.wait_ms * 1000 if isinstance(command, Watch) else 0), on_timeout
         )
         target, request = self.target, Request(client, self.seq, command)
-        self.world.later(self._hop_us(), self._arrive, target, request, reply, owner=target)
+        self.world.later(self._network_delay_us(), self._arrive, target, request, reply, owner=target)
 
     def _arrive(self, target: str, request: Request, reply: Callable[[Response], None]) -> None:
         self.world.nodes[target].on_request(request, reply)
 
     def _on_response(self, step: Step, response: Response) -> None:
         if isinstance(response, (NotLeader, Refused, Unknown)):
-            self.unsure = self.unsure or isinstance(response, Unknown)
+            self.may_have_applied = self.may_have_applied or isinstance(response, Unknown)
             self._switch_target(response.leader if isinstance(response, NotLeader) else None)
             self.world.later(_PAUSE_US, self._send, step)
             return
-        self.done += 1
+
         if isinstance(step, Watch):
             self._switch_target(None)  # every node serves watches, so test many
         self.world.later(1 + self.random.randrange(_PAUSE_US), self._next, response)
@@ -117,7 +121,7 @@ class _Driver:
     def _switch_target(self, leader: str | None) -> None:
         self.target = leader or self.random.choice(self.world.names)
 
-    def _hop_us(self) -> int:
+    def _network_delay_us(self) -> int:
         return self.random.randrange(500, 2_000)
 
 
@@ -133,10 +137,15 @@ class Coordination:
     """
 
     world: World
-    wrong: list[str] = field(default_factory=list)
+    violations: list[str] = field(default_factory=list)
     held: int = 0
     changes: int = 0
     appended: int = 0
+
+
+class _Holder(NamedTuple):
+    name: str
+    until_us: int  # the end of its lease
 
 
 class _Lock:
@@ -145,51 +154,55 @@ class _Lock:
     def __init__(self, result: Coordination, key: str) -> None:
         self.result, self.key = result, key
         self.token = 0
-        self.holder: tuple[str, int] | None = None  # its name, and the end of its lease
+        self.holder: _Holder | None = None
 
-    def taken(self, by: str, token: int, until_us: int) -> None:
+    def on_acquired(self, client_name: str, token: int, until_us: int) -> None:
         """Check an acquisition for mutual exclusion and a growing token, unless its lease is already over."""
         now_us = self.result.world.now_us
         if until_us <= now_us:
             return
         self.result.held += 1
-        if self.holder is not None and self.holder[1] > now_us:
-            self.result.wrong.append(f"{self.key}: {by} holds it at {now_us}, and so does {self.holder[0]}")
+        if self.holder is not None and self.holder.until_us > now_us:
+            self.result.violations.append(
+                f"{self.key}: {client_name} holds it at {now_us}, and so does {self.holder.name}"
+            )
         if token <= self.token:
-            self.result.wrong.append(f"{self.key}: the token went from {self.token} to {token}")
-        self.token, self.holder = max(token, self.token), (by, until_us)
+            self.result.violations.append(f"{self.key}: the token went from {self.token} to {token}")
+        self.token, self.holder = max(token, self.token), _Holder(client_name, until_us)
 
-    def extended(self, by: str, until_us: int) -> None:
+    def on_renewed(self, client_name: str, until_us: int) -> None:
         """Note a renewal of the holder's lease."""
-        if self.holder is not None and self.holder[0] == by:
-            self.holder = (by, until_us)
+        if self.holder is not None and self.holder.name == client_name:
+            self.holder = _Holder(client_name, until_us)
 
-    def released(self, by: str) -> None:
+    def on_released(self, client_name: str) -> None:
         """Note that the holder is about to release the lock."""
-        if self.holder is not None and self.holder[0] == by:
+        if self.holder is not None and self.holder.name == client_name:
             self.holder = None
 
 
 def _locker(world: World, name: str, lock: _Lock, random: Random) -> Steps:
+    """Yield the commands of a client that repeatedly takes a lock, renews it, and releases it or lets it expire."""
     key = lock.key
     for number in range(1 << 30):
         lease, until_us = f"{name}/{number}", world.now_us + _TTL_MS * 1000
         if not isinstance((yield Grant(_TTL_MS, lease)), Done):
             continue
+        # Create the key only if it is absent (creation revision 0), and read back its record for the fencing token.
         answer = yield If((Compare(key, "create", "=", 0),), (Put(key, name, lease), Get(key, detail=True)))
         if not isinstance(answer, Done) or not answer.value["succeeded"]:
             yield Revoke(lease)
             continue
-        me = f"{name}#{number}"
-        lock.taken(me, answer.value["results"][1]["create_revision"], until_us)
+        holder_name = f"{name}#{number}"
+        lock.on_acquired(holder_name, answer.value["results"][1]["create_revision"], until_us)
         for _ in range(random.randrange(12)):
             asked_us = world.now_us
             if not isinstance((yield KeepAlive(lease)), Done):
                 break
-            lock.extended(me, asked_us + _TTL_MS * 1000)
+            lock.on_renewed(holder_name, asked_us + _TTL_MS * 1000)
             yield Get(f"{name}/pause")  # lets some time pass
         if random.random() < 0.5:  # otherwise the lease expires
-            lock.released(me)
+            lock.on_released(holder_name)
             yield Revoke(lease)
 
 
@@ -197,7 +210,7 @@ class _Watcher:
     """A client that watches all keys, and records the events."""
 
     def __init__(self) -> None:
-        self.after = 0
+        self.after = 0  # the last revision that this watcher has seen
         self.events: list[Json] = []
         self.missed: list[tuple[int, int]] = []  # ranges of revisions that were reported as compacted
 
@@ -217,8 +230,8 @@ class _Appender:
 
     def __init__(self, world: World, key: str, random: Random) -> None:
         self.key, self.random = key, random
-        self.done: list[int] = []  # acknowledged
-        self.never: list[int] = []  # definitely rejected
+        self.acknowledged: list[int] = []  # acknowledged
+        self.rejected: list[int] = []  # definitely rejected
         self.driver = _Driver(world, key, self._steps())
 
     def _steps(self) -> Steps:
@@ -229,25 +242,25 @@ class _Appender:
                 number += 1
                 answer = yield opened.value["session"], Txn((("append", self.key, number),))  # type: ignore[union-attr]
                 if isinstance(answer, Done):
-                    self.done.append(number)
-                elif not self.driver.unsure:
-                    self.never.append(number)
+                    self.acknowledged.append(number)
+                elif not self.driver.may_have_applied:
+                    self.rejected.append(number)
                 for _ in range(self.random.choice((0, 1, 1, 3, 40))):  # 40 take longer than a session lives
                     yield Get(self.key)
                 if isinstance(answer, Expired):
                     break
 
-    def check(self, found: Any) -> list[str]:
+    def check(self, final_value: Any) -> list[str]:
         """Return a message for each violation in the final list."""
-        elements: list[int] = found or []
-        wrong = []
+        elements: list[int] = final_value or []
+        violations = []
         if sorted(set(elements)) != elements:
-            wrong.append(f"{self.key} holds {elements}: an element twice, or out of order")
-        if lost := sorted(set(self.done) - set(elements)):
-            wrong.append(f"{self.key} lacks {lost}, which were acknowledged")
-        if ghosts := sorted(set(self.never) & set(elements)):
-            wrong.append(f"{self.key} holds {ghosts}, which were refused for certain")
-        return wrong
+            violations.append(f"{self.key} holds {elements}: an element twice, or out of order")
+        if lost := sorted(set(self.acknowledged) - set(elements)):
+            violations.append(f"{self.key} lacks {lost}, which were acknowledged")
+        if unexpected := sorted(set(self.rejected) & set(elements)):
+            violations.append(f"{self.key} holds {unexpected}, which were refused for certain")
+        return violations
 
 
 def _writer(name: str, random: Random) -> Steps:
@@ -267,7 +280,7 @@ def _check_watcher(result: Coordination, number: int, watcher: _Watcher, all_eve
     if watcher.events != expected:
         pairs = zip(watcher.events, expected, strict=False)
         where = next((actual["mod_revision"] for actual, wanted in pairs if actual != wanted), "the end")
-        result.wrong.append(
+        result.violations.append(
             f"watcher {number} saw {len(watcher.events)} changes up to revision {watcher.after}, not the "
             f"{len(expected)} that there were; they differ from {where} on"
         )
@@ -279,17 +292,17 @@ def coordinate(
     """Run a cluster under random faults, with clients that lock, watch, write and append."""
     world = World(size, seed=seed, node=node, options=options)
     result = Coordination(world)
-    truth: list[Json] = []
-    newest = 0
+    all_events: list[Json] = []
+    recorded_revision = 0
 
     def record_changes() -> None:
         """Record new changes from the first node that applies them."""
-        nonlocal newest
+        nonlocal recorded_revision
         for node_ in world.nodes.values():
             keys = node_.machine.keys
-            if keys.revision > newest:
-                truth.extend(keys.events("", "", newest, 1 << 30)[0])
-                newest = keys.revision
+            if keys.revision > recorded_revision:
+                all_events.extend(keys.events("", "", recorded_revision, 1 << 30)[0])
+                recorded_revision = keys.revision
 
     world.after_event = record_changes
     locks = [_Lock(result, f"lock{number}") for number in range(2)]
@@ -311,9 +324,9 @@ def coordinate(
         driver.stopped = True
     world.run(ms=1500)
     for number, watcher in enumerate(watchers):
-        _check_watcher(result, number, watcher, truth)
+        _check_watcher(result, number, watcher, all_events)
     machine = world.nodes[world.leader()].machine
     for appender in appenders:
-        result.appended += len(appender.done)
-        result.wrong += appender.check(machine.value_of(appender.key))
+        result.appended += len(appender.acknowledged)
+        result.violations += appender.check(machine.value_of(appender.key))
     return result

@@ -2,7 +2,8 @@ r"""Raft scenarios as text scripts: commands, each followed by what the nodes do
 
 Lines that begin with `#` are comments, and lines that begin with `>` are commands. All other lines are output, which
 `play` regenerates. Nothing happens without a command: time advances only by `campaign` and `heartbeat`, messages move
-only by `deliver` and `drop`, and disks finish only by `sync`.
+only by `deliver` and `drop`, and disks finish only by `sync`. Each node is a bare *core* (`raft.core`), the protocol
+without I/O. Its votes and acknowledgements are *held* until its disk has synced.
 
     > options pre_vote=no               before `nodes`; any of `raft.core.Options`, and `bug=name`
     > nodes a b c                       new nodes; `a=1,1,2` gives the terms of a node's initial entries
@@ -58,7 +59,7 @@ class ScriptError(ValueError):
     """An invalid command."""
 
 
-class _Actor:
+class _ScriptedNode:
     """One node with its disk. `core` is None while it is down."""
 
     def __init__(self, name: str, records: list[Record]) -> None:
@@ -73,7 +74,7 @@ class Script:
     """The state of a running script. The command `name` is the method `do_name`."""
 
     def __init__(self) -> None:
-        self.actors: dict[str, _Actor] = {}
+        self.actors: dict[str, _ScriptedNode] = {}
         self.in_flight: list[Message] = []
         self.lines: list[str] = []
         self._options: dict[str, Any] = {}
@@ -105,12 +106,14 @@ class Script:
         """Create and start the members, with their initial logs."""
         for text in names:
             name, _, terms = text.partition("=")
-            numbers = [int(term) for term in terms.split(",") if term]
-            entries = tuple(Entry(index, term, EntryKind.COMMAND) for index, term in enumerate(numbers, 1))
-            records: list[Record] = (
-                [SaveHardState(numbers[-1], None), SaveEntries(entries)] if numbers else []
+            entry_terms = [int(term) for term in terms.split(",") if term]
+            entries = tuple(
+                Entry(index, term, EntryKind.COMMAND) for index, term in enumerate(entry_terms, 1)
             )
-            self.actors[name] = _Actor(name, records)
+            records: list[Record] = (
+                [SaveHardState(entry_terms[-1], None), SaveEntries(entries)] if entry_terms else []
+            )
+            self.actors[name] = _ScriptedNode(name, records)
         for name in self.actors:
             self._start(name)
 
@@ -118,31 +121,31 @@ class Script:
         """Fire a node's election timeout. Its own vote counts only after a sync."""
         core = self._core(name)
         core.tick(max(core.deadline_us, core.election_us))
-        self._collect(name)
+        self._handle_output(name)
 
     def do_heartbeat(self, name: str) -> None:
         """Fire a node's heartbeat timeout."""
         core = self._core(name)
         core.tick(core.heartbeat_us)
-        self._collect(name)
+        self._handle_output(name)
 
     def do_propose(self, name: str, data: str) -> None:
         """Propose a command for the log."""
         index = self._core(name).propose(data.encode(), self._core(name).now_us)
         self._print(f"{name}: {'is not the leader' if index is None else f'appended as {index}'}")
-        self._collect(name)
+        self._handle_output(name)
 
     def do_read(self, name: str, context: str) -> None:
         """Request a linearizable read."""
         if not self._core(name).read(context, self._core(name).now_us):
             self._print(f"{name}: is not the leader")
-        self._collect(name)
+        self._handle_output(name)
 
     def do_transfer(self, name: str, target: str) -> None:
         """Start a leadership transfer."""
         if not self._core(name).transfer(target, self._core(name).now_us):
             self._print(f"{name}: cannot")
-        self._collect(name)
+        self._handle_output(name)
 
     def do_config(self, name: str, *settings: str) -> None:
         """Start a membership change."""
@@ -152,12 +155,12 @@ class Script:
         )
         outcome = self._core(name).change_config(voters, learners, now_us=self._core(name).now_us)
         self._print(f"{name}: {outcome if isinstance(outcome, str) else f'appended as {outcome}'}")
-        self._collect(name)
+        self._handle_output(name)
 
     def do_compact(self, name: str, index: str) -> None:
         """Take a snapshot at an index."""
         self._core(name).compact(int(index), b"snapshot")
-        self._collect(name)
+        self._handle_output(name)
 
     def do_sync(self, *names: str) -> None:
         """Make the nodes' records durable, and send their held messages."""
@@ -168,7 +171,7 @@ class Script:
             held, actor.held = actor.held, []
             for message in held:
                 self._send(name, message)
-            self._collect(name)
+            self._handle_output(name)
 
     def do_deliver(self, *links: str) -> None:
         """Deliver the messages on these links, in the order in which they were sent."""
@@ -177,7 +180,7 @@ class Script:
             if actor is not None and actor.core is not None:
                 self._print(f"{message.src}->{message.dst}: {describe(message)}")
                 actor.core.step(message, actor.core.now_us)
-                self._collect(message.dst)
+                self._handle_output(message.dst)
 
     def do_drop(self, *links: str) -> None:
         """Discard the messages on these links."""
@@ -265,14 +268,14 @@ class Script:
         core = self._core(name)
         if message.dst == name:
             core.step(message, core.now_us)
-            self._note_role(name)
+            self._print_role_change(name)
         else:
             self.in_flight.append(message)
 
-    def _collect(self, name: str) -> None:
+    def _handle_output(self, name: str) -> None:
         """Carry out the core's output, and print what changed."""
         actor, core = self.actors[name], self._core(name)
-        self._note_role(name)
+        self._print_role_change(name)
         while (ready := core.ready()) is not None:
             actor.unsynced += ready.records
             if actor.unsynced:
@@ -282,7 +285,7 @@ class Script:
                     self._send(name, message)
             for message in ready.messages:
                 self._send(name, message)
-            self._note_role(name)
+            self._print_role_change(name)
             if ready.committed:
                 self._print(f"{name}: committed {ready.committed[0].index}..{ready.committed[-1].index}")
             for context, index in ready.reads:
@@ -290,11 +293,11 @@ class Script:
             if ready.snapshot is not None:
                 self._print(f"{name}: restored the snapshot at {ready.snapshot.index}")
 
-    def _note_role(self, name: str) -> None:
+    def _print_role_change(self, name: str) -> None:
         core = self._core(name)
-        seen = (core.role.name, core.term)
-        if seen != self._last_printed[name]:
-            self._last_printed[name] = seen
+        role_and_term = (core.role.name, core.term)
+        if role_and_term != self._last_printed[name]:
+            self._last_printed[name] = role_and_term
             self._print(f"{name}: {core.role.name} of term {core.term}")
 
 

@@ -1,4 +1,8 @@
-"""A randomized test of a Raft cluster: self-checking clients and the invariant monitor, under random faults."""
+"""A randomized test of a Raft cluster, called a *storm*, on the small simulator `raft.testing.world`.
+
+`Disturber` injects random faults, while `Owner` clients check their own responses and `Invariants` checks the nodes'
+internal state. `storm` sets all three up, and returns the violations.
+"""
 
 from __future__ import annotations
 
@@ -39,7 +43,7 @@ class Owner:
         self.world, self.name, self.floor, self.found, self.pause_us = world, name, floor, found, pause_us
         self.random = Random(world.random.random())
         self.value: int | None = None  # the key's value, according to the responses
-        self.tried = 0  # the latest value that it has tried to write
+        self.tried = 0  # the latest value that this client has tried to write
         self.seq = 0
         self.attempt = 0  # identifies the pending attempt, so that late responses and timeouts are ignored
         self.maybe = False  # an attempt of the current write may have taken effect
@@ -57,7 +61,7 @@ class Owner:
             self.maybe = False
             self._write()
 
-    def _finished(self) -> None:
+    def _finish_operation(self) -> None:
         self.ops += 1
         if self.stopped:
             return
@@ -82,13 +86,15 @@ class Owner:
                 timed_out()
 
         def reply(response: Response) -> None:
-            self.world.later(self._hop_us(), on_response, response)
+            self.world.later(self._network_delay_us(), on_response, response)
 
         timer.append(self.world.later(500_000, on_timeout))
         request = Request(self.name, self.seq, command)
-        self.world.later(self._hop_us(), self._arrive, self.target, request, reply, owner=self.target)
+        self.world.later(
+            self._network_delay_us(), self._arrive, self.target, request, reply, owner=self.target
+        )
 
-    def _hop_us(self) -> int:
+    def _network_delay_us(self) -> int:
         return self.random.randrange(500, 2_000)
 
     def _arrive(self, target: str, request: Request, reply: Callable[[Response], None]) -> None:
@@ -110,14 +116,14 @@ class Owner:
             case Done():
                 self.value = self.tried
                 self.floor[self.name] = self.tried
-                self._finished()
+                self._finish_operation()
             case Mismatch(current):
                 self.found.append(
                     f"{self.name}: key held {current}, not {self.value}, and nobody else writes it"
                 )
                 self.value = current
                 self.tried = max(self.tried, current or 0)
-                self._finished()
+                self._finish_operation()
             case Unknown():
                 self._write_timed_out()
             case NotLeader(leader):
@@ -125,28 +131,30 @@ class Owner:
                 if self.maybe:
                     self.world.later(20_000, self._write)
                 else:
-                    self._finished()  # a definite failure, so the write is not retried
+                    self._finish_operation()  # a definite failure, so the write is not retried
             case Refused():
                 self.world.later(20_000, self._write)
 
     def _read(self, key: str) -> None:
-        floor = self.floor[key]
+        acknowledged_before = self.floor[key]
 
         def answered(response: Response) -> None:
             match response:
                 case Done(value):
-                    if (value or 0) < floor:
-                        self.found.append(f"{self.name} read {value} of {key} after {floor} was acknowledged")
+                    if (value or 0) < acknowledged_before:
+                        self.found.append(
+                            f"{self.name} read {value} of {key} after {acknowledged_before} was acknowledged"
+                        )
                     self.floor[key] = max(self.floor[key], value or 0)
                 case NotLeader(leader):
                     self._switch_target(leader)
                 case _:
                     pass
-            self._finished()
+            self._finish_operation()
 
         def timed_out() -> None:
             self._switch_target(None)
-            self._finished()
+            self._finish_operation()
 
         self._send(Get(key), answered, timed_out)
 
@@ -174,10 +182,21 @@ class Disturber:
     def _next(self) -> None:
         if self.stopped:
             return
-        actions = (self._heal, self._split, self._split, self._isolate_leader, self._one_way)
-        others = (self._kill_some, self._kill_some, self._pause_leader, self._degrade_network)
-        rare = (self._transfer_leadership, self._change_members, self._ambush)
-        self.random.choice(actions + others + rare)()
+        network_actions = (
+            self._heal,
+            self._partition_randomly,
+            self._partition_randomly,
+            self._isolate_leader,
+            self._block_one_direction,
+        )
+        other_faults = (
+            self._crash_random_nodes,
+            self._crash_random_nodes,
+            self._pause_leader,
+            self._degrade_network,
+        )
+        leadership_faults = (self._transfer_leadership, self._change_members, self._isolate_next_leaders)
+        self.random.choice(network_actions + other_faults + leadership_faults)()
         self._later(self._next)
 
     def _heal(self) -> None:
@@ -189,7 +208,7 @@ class Disturber:
             if world.nodes[name].stopped:
                 world.start(name)
 
-    def _split(self) -> None:
+    def _partition_randomly(self) -> None:
         names = list(self.world.names)
         self.random.shuffle(names)
         cut = self.random.randrange(1, len(names))
@@ -203,7 +222,7 @@ class Disturber:
         rest = [name for name in self.world.names if name != leader and name not in companions]
         self.world.partition([leader, *companions], rest)
 
-    def _ambush(self) -> None:
+    def _isolate_next_leaders(self) -> None:
         """Isolate each of the next few leaders just after its election, and keep the others connected.
 
         This produces Figure 8 of the paper: leaders leave uncommitted entries behind, and later return.
@@ -219,20 +238,20 @@ class Disturber:
         if not self.stopped:
             self.world.partition([other for other in self.world.names if other != name])
 
-    def _one_way(self) -> None:
+    def _block_one_direction(self) -> None:
         victim = self.random.choice(self.world.names)
         others = [name for name in self.world.names if name != victim]
         inbound = self.random.random() < 0.5
         self.world.blocked |= {(other, victim) if inbound else (victim, other) for other in others}
 
-    def _kill_some(self) -> None:
+    def _crash_random_nodes(self) -> None:
         world = self.world
         for name in self.random.sample(world.names, self.random.randrange(1, len(world.names) + 1)):
             if not world.nodes[name].stopped:
                 world.crash(name)
-            world.later(self.random.randrange(1_000, 400_000), self._revive, name)
+            world.later(self.random.randrange(1_000, 400_000), self._restart_if_down, name)
 
-    def _revive(self, name: str) -> None:
+    def _restart_if_down(self, name: str) -> None:
         if self.world.nodes[name].stopped:
             self.world.start(name)
 
@@ -252,8 +271,10 @@ class Disturber:
     def _change_members(self) -> None:
         names = list(self.world.names)
         self.random.shuffle(names)
-        cut = self.random.randrange(len(names) // 2 + 1, len(names) + 1)
-        self.world.nodes[self._leader()].change_config(names[:cut], names[cut : self.random.randrange(6)])
+        voter_count = self.random.randrange(len(names) // 2 + 1, len(names) + 1)
+        self.world.nodes[self._leader()].change_config(
+            names[:voter_count], names[voter_count : self.random.randrange(6)]
+        )
 
     def _leader(self) -> str:
         try:
@@ -297,7 +318,14 @@ def storm(
 
 @dataclass(slots=True)
 class Storm:
-    """The result of `storm`: the violations that clients saw, the violated invariants, and the number of operations."""
+    """The result of `storm`.
+
+    Attributes:
+        world: the cluster at the end of the test.
+        client: a message for each violation that a client saw.
+        internal: a message for the first violated invariant, if any.
+        ops: the number of operations that the clients finished.
+    """
 
     world: World
     client: list[str]

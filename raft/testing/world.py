@@ -73,7 +73,7 @@ class Disk:
         self.crashes += 1
 
     def _synced(self, count: int, crashes: int, done: Callable[[], None]) -> None:
-        if crashes == self.crashes:
+        if crashes == self.crashes:  # the node has not crashed since the sync began
             self.durable.extend(self.pending[:count])
             del self.pending[:count]
             done()
@@ -114,16 +114,18 @@ class World:
     ) -> None:
         self.random = Random(seed)
         self.now_us = 0
-        self.delay_us = (500, 2_000)  # one way
-        self.sync_us = (100, 1_000)
-        self.loss = 0.0
+        self.delay_us = (500, 2_000)  # the range of a message's one-way delay
+        self.sync_us = (100, 1_000)  # the range of the duration of a disk sync
+        self.loss = 0.0  # the probability for each message, as is `duplication`
         self.duplication = 0.0
         self.blocked: set[tuple[str, str]] = set()  # directed links that lose everything
-        self.after_event: Callable[[], None] | None = None
-        self.on_start: Callable[[str], None] | None = None
+        self.after_event: Callable[[], None] | None = None  # called after each scheduled callback
+        self.on_start: Callable[[str], None] | None = None  # called with a node's name before it starts
+        # A node reports changes such as "leader" (see `raft.node`). `on_event` gets the node's name and the change,
+        # and `trace` records (time, node, change, fields).
         self.on_event: Callable[[str, str], None] | None = None
         self.trace: list[tuple[int, str, str, dict[str, Any]]] = []
-        self.events = 0
+        self.events = 0  # the number of scheduled callbacks that have run
         self.names = tuple(names) if names else tuple(f"n{number}" for number in range(1, size + 1))
         self.disks = {name: Disk(self, name) for name in self.names}
         self.nodes: dict[str, Node] = {}
@@ -131,8 +133,8 @@ class World:
         self._classes: dict[str, type[Node]] = {}
         self._hosts: dict[str, _Host] = {}
         self._heap: list[tuple[int, int, _Call]] = []
-        self._scheduled = 0
-        self._seq = 0
+        self._scheduled = 0  # numbers the callbacks, so that those due at the same time run in order
+        self._seq = 0  # the sequence number of the last request that `call` has sent
         self._paused: dict[str | None, list[_Call]] = {}
         for name in self.names:
             self.start(name)

@@ -54,7 +54,9 @@ def with_request_checks(node_class: type[Node], watch: Watch) -> type[Node]:
             super().start()
 
         def _read(self, command: Query, reply: Reply) -> None:
-            self._committed_before[self._read_count + 1] = watch.last_committed  # the node's next read number
+            self._committed_before[self._last_read_id + 1] = (
+                watch.last_committed
+            )  # the node's next read number
             read(self, command, reply)
 
         def _answer_read(self, context: int) -> None:  # `context` is the read's number

@@ -11,7 +11,7 @@ from tests.tiers import cases
 @pytest.mark.parametrize("seed", cases(range(2), default=[0]))
 def test_no_two_hold_a_lock_watchers_miss_nothing_and_sessions_write_once(seed):
     result = coordinate(Node, seed, seconds=25)
-    assert result.wrong == []
+    assert result.violations == []
     assert result.held > 20
     assert result.changes > 500
     assert result.appended > 50
@@ -26,4 +26,4 @@ def test_no_two_hold_a_lock_watchers_miss_nothing_and_sessions_write_once(seed):
 )
 @pytest.mark.long
 def test_the_bug_is_found(bug):
-    assert any(coordinate(assemble([bug]), seed, seconds=15).wrong for seed in range(4))
+    assert any(coordinate(assemble([bug]), seed, seconds=15).violations for seed in range(4))

@@ -154,7 +154,7 @@ def padded_frame(size, wrap):
 def test_frames_from_a_peer(is_first, extra):
     vote, taken = VoteReply("b", "a", 1, granted=True), []
     hello = peers.Hello("c", "b")
-    inbound, transport = connect(peers.Guests(), taken)
+    inbound, transport = connect(peers.InboundConnections(), taken)
     sizes = (peers._HELLO_BYTES_MAX + extra, 1_000) if is_first else (1_000, peers._FRAME_BYTES_MAX + extra)
     stream = padded_frame(sizes[0], lambda padding: [*msgspec.to_builtins(hello), padding])
     inbound.data_received(
@@ -165,7 +165,7 @@ def test_frames_from_a_peer(is_first, extra):
 
 def test_messages_in_a_frame():
     taken, votes = [], [VoteReply("b", "a", 1, granted=True)] * peers._QUEUE_MESSAGES_MAX
-    inbound, transport = connect(peers.Guests(), taken, "b")
+    inbound, transport = connect(peers.InboundConnections(), taken, "b")
     for messages, closed in ((votes, False), (votes + votes[:1], True), (votes * 16, True)):
         transport.closed = False
         inbound.data_received(framing.frame(msgspec.msgpack.encode(messages)))
@@ -174,7 +174,7 @@ def test_messages_in_a_frame():
 
 @pytest.mark.long
 def test_unfinished_frames_of_all_peers():
-    guests = peers.Guests()
+    guests = peers.InboundConnections()
     unfinished = peers._FRAME_BYTES_MAX.to_bytes(4, "little").ljust(peers._UNFINISHED_BYTES_MAX // 4, b"\0")
     connections = [connect(guests, [], name) for name in ("idle", "b", "c", "d", "e")]
     for inbound, _ in connections[1:]:

@@ -102,7 +102,7 @@ def test_a_slow_sync_now_and_then_changes_nothing(storage):
 
 
 def test_where_a_worker_is_brought_along_it_does_everything(storage):
-    storage._quick = False
+    storage._may_commit_in_loop = False
     assert synced(storage, ONE, 100) == 100
 
 

@@ -252,7 +252,7 @@ def test_a_perfect_disk_syncs_at_once():
     node = Node("a", ("a",), Host(), Options())
     node.start()
     node.core.tick(node.core.deadline_us)
-    node._turn()
+    node._run_turn()
     assert node.status().role == "leader"
     answers = []
     node.on_request(Request("c", 1, Put("x", 1)), answers.append)

@@ -8,7 +8,7 @@ import pytest
 from splitbrain.harness.config import Config
 from splitbrain.harness.systems.raft.leadership import Leadership
 from splitbrain.harness.systems.raft.promises import Promises
-from splitbrain.raft.bugs.snapshots import KeepsWrongTail
+from splitbrain.raft.bugs.snapshots import ConflictingSuffixKept
 from splitbrain.raft.core import (
     AppendEntries,
     Entry,
@@ -151,7 +151,7 @@ def test_a_log_goes_on_where_its_snapshot_ends():
     assert "entry 1 has term 1 in the log, but term 2 in the snapshot" in promises.check(core).event
 
 
-@pytest.mark.parametrize(("core_class", "follows"), [(Node, True), (KeepsWrongTail, False)])
+@pytest.mark.parametrize(("core_class", "follows"), [(Node, True), (ConflictingSuffixKept, False)])
 def test_a_follower_whose_log_does_not_refuses_all_that_comes_after_the_snapshot(core_class, follows):
     members = ("n1", "n2", "n3")
     saved = Saved(HardState(1), tuple(Entry(index, 1, EntryKind.NOOP) for index in range(1, 7)))

@@ -14,7 +14,7 @@ from splitbrain.raft.core import AppendEntries, Entry, EntryKind, Message, Reque
 from splitbrain.raft.disk import FileDisk
 from splitbrain.raft.framing import BadFrame, Unframer, frame
 from splitbrain.raft.http1 import BODY_BYTES_MAX
-from splitbrain.raft.peers import Guests, Hello, Inbound
+from splitbrain.raft.peers import Hello, Inbound, InboundConnections
 from tests.support.raft_processes import free_ports, running
 
 CALM = ("--election-timeout-ms-min", "2500", "--election-timeout-ms-max", "4000")  # on a busy machine
@@ -376,7 +376,7 @@ def guest(guests, name=None):
 
 
 def test_a_server_that_takes_this_one_for_another_is_told_in_the_log_and_not_listened_to(caplog):
-    inbound, transport = guest(Guests(), "n2")
+    inbound, transport = guest(InboundConnections(), "n2")
     taken.clear()
     for dst in ("n1", "n3"):
         message = RequestVote("n2", dst, 1, 0, 0)
@@ -389,7 +389,7 @@ def test_a_server_that_takes_this_one_for_another_is_told_in_the_log_and_not_lis
 
 
 def test_a_server_that_dials_again_takes_the_place_of_its_former_connection():
-    guests = Guests()
+    guests = InboundConnections()
     came = [guest(guests, name) for name in ("n2", "n3", "n2")]
     assert [transport.closed for _, transport in came] == [True, False, False]
     for (inbound, _), left in zip(came, (2, 1, 0), strict=True):
@@ -399,7 +399,7 @@ def test_a_server_that_dials_again_takes_the_place_of_its_former_connection():
 
 @pytest.mark.parametrize("name", [None, "n%d"])
 def test_those_who_dial_are_never_too_many(name):
-    guests = Guests(3)
+    guests = InboundConnections(3)
     came = [guest(guests, name and name % number) for number in range(5)]
     assert [transport.closed for _, transport in came] == [True, True, False, False, False]
     assert len(guests) == 3

@@ -203,7 +203,10 @@ def test_generated_requests_never_break_the_server_or_its_restart(requests):
     ids=["not UTF-8", "deep", "long greeting"],
 )
 def test_a_peer_that_sends_garbage_is_disconnected(stream):
-    inbound, transport = peers.Inbound("c", print, print, peers.Guests(), me="a"), MemoryTransport()
+    inbound, transport = (
+        peers.Inbound("c", print, print, peers.InboundConnections(), me="a"),
+        MemoryTransport(),
+    )
     inbound.connection_made(transport)
     inbound.data_received(stream)
     assert transport.closed
