@@ -30,6 +30,7 @@ from collections.abc import Callable, Sequence
 from pathlib import Path, PurePosixPath
 
 from splitbrain.harness.clusters.docker.run_containers import RunContainers
+from splitbrain.harness.clusters.real.host.process import describe_shell_exit
 from splitbrain.harness.errors import SetupError
 from splitbrain.nemesis.linux import launcher, tree
 
@@ -40,7 +41,6 @@ SHIM_FILES = PurePosixPath("/run/splitbrain")  # the files that control clock an
 
 WAIT_S = 10.0  # the time limit for a node to exit or to start
 POLL_S = 0.002
-SIGNAL_EXIT_BASE = 128  # a shell reports death by signal N as the exit code 128 + N
 
 # `keeper_command` fills in the two placeholders. The first line matters only with a user's image: there `CONTROL` is a
 # volume, which is not writable until the "helper", a sidecar container, has given it to the node's user (`user_image`).
@@ -123,12 +123,7 @@ def exit_status(containers: RunContainers, node: str) -> str | None:
             return None
     else:
         code = containers.run(node, f"cat {CONTROL}/exit 2>/dev/null || true")
-    if not code:
-        return None
-    signal_number = int(code) - SIGNAL_EXIT_BASE
-    if 0 < signal_number < signal.NSIG:
-        return f"signal {signal.Signals(signal_number).name}"
-    return f"exit code {code}"
+    return describe_shell_exit(int(code)) if code else None
 
 
 def add_options(containers: RunContainers, node: str, options: Sequence[str]) -> None:

@@ -30,6 +30,7 @@ from pathlib import Path, PurePosixPath
 from typing import Any
 
 from splitbrain.harness.clusters.real.host import bundle, scratch
+from splitbrain.harness.clusters.real.host.process import describe_shell_exit
 from splitbrain.harness.clusters.ssh.connections import COMMAND_TIMEOUT_S, CommandError, Pool
 from splitbrain.harness.clusters.ssh.hosts import Host
 from splitbrain.harness.errors import SetupError
@@ -279,12 +280,7 @@ class Site:
     def ended(self, node: str) -> str | None:
         """Describe how a node's process ended; return None while it runs."""
         code = self.pool.ask(node, f"cat {self.directory}/exit 2>/dev/null || true").decode().strip()
-        if not code:
-            return None
-        number = int(code) - 128
-        return (
-            f"signal {signal.Signals(number).name}" if number > 0 and code != "255" else f"exit code {code}"
-        )
+        return describe_shell_exit(int(code)) if code else None
 
     def stat(self, node: str) -> str:
         """Return the node's `/proc/PID/stat`, or "" if the process is gone."""

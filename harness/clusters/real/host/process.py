@@ -6,6 +6,9 @@ import signal
 
 from splitbrain.nemesis.target import ProcessState
 
+SIGNAL_EXIT_BASE = 128  # a shell reports death by signal N as the exit code 128 + N
+SIGNAL_MAX = 64  # the highest signal of Linux, on which nodes run even if the harness does not
+
 # Prints the wall clock twice: with the `LD_PRELOAD` library that shifts the node's clock, and without it. Each time it
 # subtracts the monotonic clock, which no fault shifts, so that the time between the two readings cancels out.
 CLOCK_SCRIPT = """
@@ -39,4 +42,17 @@ def describe_exit(code: int | None) -> str | None:
     """Describe a `subprocess.Popen.returncode`; None while the process runs."""
     if code is None:
         return None
-    return f"signal {signal.Signals(-code).name}" if code < 0 else f"exit code {code}"
+    return _describe_signal(-code) if code < 0 else f"exit code {code}"
+
+
+def describe_shell_exit(code: int) -> str:
+    """Describe an exit status that a shell has reported in `$?`."""
+    signal_number = code - SIGNAL_EXIT_BASE
+    return _describe_signal(signal_number) if 0 < signal_number <= SIGNAL_MAX else f"exit code {code}"
+
+
+def _describe_signal(number: int) -> str:
+    try:
+        return f"signal {signal.Signals(number).name}"
+    except ValueError:  # most real-time signals have no name
+        return f"signal {number}"
