@@ -5,7 +5,7 @@ import json
 import os
 import subprocess
 
-from splitbrain.harness.clusters.compose.project import tool
+from splitbrain.harness.clusters.compose.project import compose_command
 
 SERVER = """#!{python}
 import argparse, os, sys
@@ -88,7 +88,7 @@ def installed(folder, scripts):
     subprocess.run([scripts / "splitbrain", "images", "build"], check=True, capture_output=True)
     prefix = f"shop{os.getpid()}"
     (folder / "shop.yaml").write_text(compose_file(prefix))
-    project = [*tool(), "--file", folder / "shop.yaml", "--project-name", prefix]
+    project = [*compose_command(), "--file", folder / "shop.yaml", "--project-name", prefix]
     try:
         subprocess.run([*project, "up", "--detach"], check=True, capture_output=True)
         yield prefix

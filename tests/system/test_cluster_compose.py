@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from splitbrain.harness.clusters.compose.project import LABEL, PREFIX, tool
+from splitbrain.harness.clusters.compose.project import LABEL, PREFIX, compose_command
 from splitbrain.harness.clusters.docker import images
 from splitbrain.harness.clusters.docker.engine import connect_engine
 from splitbrain.harness.errors import SetupError
@@ -31,7 +31,7 @@ def file(tmp_path):
     if shutil.which("etcd") is None or os.geteuid() != 0:
         pytest.skip("not root, or no etcd; on Debian: apt-get install etcd-server")
     try:
-        tool()
+        compose_command()
         with closing(connect_engine()) as client:
             if images.why_unusable(client, images.BASE):
                 pytest.skip("no base image; make it with docker/make-base")
@@ -45,7 +45,7 @@ def file(tmp_path):
     services = {f"db{i}": {**service, "hostname": f"db{i}"} for i in (1, 2, 3)}
     path = tmp_path / "compose.yaml"
     path.write_text(json.dumps({"version": "3.8", "services": services}))
-    project = [*tool(), "--file", str(path), "--project-name", f"mine{os.getpid()}"]
+    project = [*compose_command(), "--file", str(path), "--project-name", f"mine{os.getpid()}"]
     subprocess.run([*project, "up", "--detach"], check=True, capture_output=True)
     yield path
     subprocess.run([*project, "down", "--volumes", "--timeout", "0"], check=True, capture_output=True)

@@ -1,10 +1,13 @@
 """The user's containers, controlled through the Docker API alone, with nothing installed in them.
 
+Network faults are injected by *helpers*: for each node, a sidecar container that shares its network namespace. An
+*incarnation* is one start of a container; Docker's `StartedAt` identifies it.
+
 Rules of this module
-    1. Only a container with a network namespace of its own is ever touched: a rule in any other place would break the
-       machine, or another container.
+    1. Only a container with a network namespace of its own is ever touched: in a shared namespace, network faults
+       would also hit the Docker host or another container.
     2. Addresses are read again after each start: Docker may assign others.
-    3. A pause uses the freezer, since the first process of a container ignores SIGSTOP from inside.
+    3. A pause uses the cgroup freezer (`docker pause`), since PID 1 of a container ignores SIGSTOP from inside.
 """
 
 from __future__ import annotations
@@ -40,7 +43,7 @@ from splitbrain.nemesis.target import ProcessState
 
 KILL_TIMEOUT_S = 10.0  # for a killed container to stop
 POLL_S = 0.005
-EXIT_NOTICE_S = 1.0  # by which the engine's state may lag behind an exit
+EXIT_NOTICE_S = 1.0  # how long the engine may still report a container as running after it has exited
 
 
 class Deployed:
@@ -64,16 +67,16 @@ class Deployed:
         self._containers = dict(containers)
         for node, container in containers.items():
             _require_own_network(node, container)
-        self._started = {
+        self._started_at = {
             node: container.attrs["State"]["StartedAt"] for node, container in containers.items()
         }
-        self._freezing = {node: threading.Lock() for node in containers}
+        self._pause_locks = {node: threading.Lock() for node in containers}
         self._can_pause = can_pause(client)
-        members = Counter(name for node in containers for name in self._networks(node))
+        members = Counter(name for node in containers for name in self._addresses_by_network(node))
         self.networks = [name for name, _ in members.most_common()]
         self.addresses = {node: self._address(node) for node in containers}
 
-    def _networks(self, node: str) -> dict[str, str]:
+    def _addresses_by_network(self, node: str) -> dict[str, str]:
         """Return a node's address in each network. A container that is down has only those that were fixed."""
         endpoints = self._containers[node].attrs["NetworkSettings"]["Networks"]
         return {
@@ -83,21 +86,21 @@ class Deployed:
         }
 
     def _address(self, node: str) -> str:
-        own = self._networks(node)
-        if not own:
+        addresses = self._addresses_by_network(node)
+        if not addresses:
             raise ConfigError(
                 f"{node} is {self._containers[node].status} and has no IPv4 address; give it a network, or name the "
                 "other nodes with --node"
             )
-        return next(own[name] for name in (*self.networks, *own) if name in own)
+        return next(addresses[name] for name in (*self.networks, *addresses) if name in addresses)
 
-    def is_near(self) -> bool:
-        """Return whether the first network's bridge is on this machine; else its addresses mean other hosts here."""
+    def has_local_bridge(self) -> bool:
+        """Return whether the first network's bridge is on this machine, so that the nodes' addresses work here."""
         network = self._client.networks.get(self.networks[0])
         bridge = (network.attrs["Options"] or {}).get(
             "com.docker.network.bridge.name", f"br-{id_of(network)[:12]}"
         )
-        container = min(self._containers.values(), key=lambda one: not one.attrs["State"]["Pid"])
+        container = min(self._containers.values(), key=lambda candidate: not candidate.attrs["State"]["Pid"])
         try:  # another engine's bridge may have the same name, so a container must be one of our processes too
             mounts = Path(f"/proc/{container.attrs['State']['Pid']}/mountinfo").read_text(encoding="utf-8")
             return id_of(container) in mounts and socket.if_nametoindex(bridge) > 0
@@ -105,15 +108,15 @@ class Deployed:
             return False
 
     def state(self, node: str) -> ProcessState:
-        """Return the state of the incarnation that the run knows; one that Docker has restarted is down."""
+        """Return a node's state. If Docker has restarted it by itself, it counts as down: its incarnation ended."""
         state = self._state(node)
-        if not state["Running"] or state.get("Restarting") or state["StartedAt"] != self._started[node]:
+        if not state["Running"] or state.get("Restarting") or state["StartedAt"] != self._started_at[node]:
             return "down"
         return "paused" if state["Paused"] else "running"
 
     def set_paused(self, node: str, *, is_paused: bool) -> None:
         """Freeze or thaw a container that runs."""
-        with self._freezing[node], self._unless_exited(node):
+        with self._pause_locks[node], self._unless_exited(node):
             if self._can_pause and self.state(node) == ("running" if is_paused else "paused"):
                 (self._containers[node].pause if is_paused else self._containers[node].unpause)()
 
@@ -165,7 +168,7 @@ class Deployed:
         """Start a container and its helper. Its network has no rules yet, so it is paused at once."""
         container = self._containers[node]
         container.start()
-        self._started[node] = self._state(node)["StartedAt"]
+        self._started_at[node] = self._state(node)["StartedAt"]
         self.set_paused(node, is_paused=True)
         if self.state(node) != "down":
             self.addresses[node] = self._address(node)
@@ -188,7 +191,7 @@ class Deployed:
         return state
 
     def how_it_ended(self, node: str) -> str:
-        """Describe how the incarnation that the run knows has ended."""
+        """Describe how the node's latest incarnation ended, not counting any that Docker has started by itself."""
         state = self._state(node)
         if state["Running"] and not state.get("Restarting"):
             return "a restart by Docker"
@@ -203,8 +206,8 @@ class Deployed:
         """Return the SDK's object for a node's container."""
         return self._containers[node]
 
-    def network_by(self, backend: Backend, client_port: int = 0) -> Network:
-        """Return their network, whose rules the helpers write."""
+    def fault_network(self, backend: Backend, client_port: int = 0) -> Network:
+        """Return the object that injects network faults among the nodes, through the helpers, with this backend."""
         return Network(
             self._helpers.reach(),
             self.addresses,
@@ -219,10 +222,14 @@ class Deployed:
         ports = self._containers[node].attrs["NetworkSettings"]["Ports"] or {}
         bindings = (binding for listed in ports.values() for binding in listed or ())
         return sorted(
-            {int(one["HostPort"]) for one in bindings if not one["HostIp"].startswith(("127.", "::1"))}
+            {
+                int(port_binding["HostPort"])
+                for port_binding in bindings
+                if not port_binding["HostIp"].startswith(("127.", "::1"))
+            }
         )
 
-    def names(self) -> str:
+    def hosts_lines(self) -> str:
         """Return the names by which the containers of these networks know each other, as lines of /etc/hosts."""
         lines = {}
         for network in reversed(self.networks):
@@ -241,7 +248,7 @@ class Deployed:
 
 
 def spec_of(container: Container) -> ServiceSpec:
-    """Describe a container that was started without a file."""
+    """Return the restart policy and stop timeout of a container that has no Compose file."""
     policy = container.attrs["HostConfig"].get("RestartPolicy") or {}
     return ServiceSpec(
         str(container.name),
@@ -250,7 +257,7 @@ def spec_of(container: Container) -> ServiceSpec:
     )
 
 
-def named(client: Engine, names: Sequence[str]) -> dict[str, Container]:
+def find_containers(client: Engine, names: Sequence[str]) -> dict[str, Container]:
     """Return the containers with these names, or raise `ConfigError` if one is missing or stopped."""
     containers = {}
     for name in names:
@@ -293,7 +300,7 @@ def restore(client: Engine, ids: Sequence[str], backend: Backend) -> None:
         try:
             deployed = Deployed(client, running, helpers)
             deployed.start_helpers()
-            asyncio.run(deployed.network_by(backend).heal())
+            asyncio.run(deployed.fault_network(backend).heal())
         finally:
             helpers.remove()
 

@@ -27,9 +27,10 @@ TRIES_MAX = 5
 def fix_addresses(
     client: Engine, network: Network, containers: Mapping[Container, Mapping[str, str]]
 ) -> None:
-    """Fix the addresses in a network, before any of these containers has started.
+    """Give containers static addresses in a network, before any of them has started.
 
-    Each comes with the service of each of its links. Compose 1 links a container only to those that run.
+    `containers` maps each container to its Compose `links`, as {alias: service}. The links are set here too, because
+    docker-compose 1 links a container only to those that are already running.
     """
     if network.attrs["Driver"] != "bridge" or not _ipv4_pool(network):
         return
@@ -38,21 +39,22 @@ def fix_addresses(
         for container in containers
         if (endpoint := container.attrs["NetworkSettings"]["Networks"].get(network.name)) is not None
     }
-    chosen = {container: endpoint.get("IPAMConfig") or {} for container, endpoint in endpoints.items()}
+    configured = {container: endpoint.get("IPAMConfig") or {} for container, endpoint in endpoints.items()}
     for container in endpoints:
         network.disconnect(container)
     network = _with_explicit_subnet(client, network)
-    free = _free_addresses(_ipv4_pool(network), {one.get("IPv4Address") for one in chosen.values()})
+    free = _free_addresses(_ipv4_pool(network), {config.get("IPv4Address") for config in configured.values()})
     for container, endpoint in endpoints.items():
         network.connect(
             container,
             # Compose 1 reconnects a container that lacks its short ID as an alias.
             aliases=[*(endpoint.get("Aliases") or ()), id_of(container)[:12]],
+            # A link is (target, alias); Docker reports an existing one as "target:alias".
             links=[link.partition(":")[::2] for link in endpoint.get("Links") or ()]
             or [(service, alias) for alias, service in containers[container].items() if alias != service],
-            ipv4_address=chosen[container].get("IPv4Address") or next(free, None),
-            ipv6_address=chosen[container].get("IPv6Address"),
-            link_local_ips=chosen[container].get("LinkLocalIPs"),
+            ipv4_address=configured[container].get("IPv4Address") or next(free, None),
+            ipv6_address=configured[container].get("IPv6Address"),
+            link_local_ips=configured[container].get("LinkLocalIPs"),
             driver_opt=endpoint.get("DriverOpts"),
             mac_address=endpoint.get("MacAddress") or None,
         )

@@ -1,4 +1,12 @@
-"""The machines of `--cluster compose`."""
+"""The machines of `--cluster compose`: starts, kills and inspects nodes that are the user's own containers.
+
+With a Compose file, the run starts a `Project`, its own copy of the deployment, and removes it at the end. Without one,
+the containers are already running, and are restored at the end. `Deployed` controls them in both cases.
+
+A *helper* is a sidecar container that injects network faults into a node's network namespace. The adapter's clients run
+on this machine if they can reach the nodes from here, and otherwise in a `ClientContainer`. The *supervisor* is the
+part of the harness that notices when a node exits, and applies its restart policy.
+"""
 
 from __future__ import annotations
 
@@ -15,14 +23,14 @@ from typing import Any, TypeVar
 
 from docker.models.containers import Container
 
-from splitbrain.harness.clusters.compose.deployed import Deployed, named, restore, spec_of
+from splitbrain.harness.clusters.compose.deployed import Deployed, find_containers, restore, spec_of
 from splitbrain.harness.clusters.compose.fixed_addresses import fix_addresses
 from splitbrain.harness.clusters.compose.project import (
     LABEL,
     UP_TIMEOUT_S,
     Project,
     deployment_with_nodes,
-    last_words,
+    error_tail,
 )
 from splitbrain.harness.clusters.deployment import Deployment
 from splitbrain.harness.clusters.docker.client_container import ClientContainer, has_route
@@ -51,7 +59,9 @@ T = TypeVar("T")
 HOSTS = Path("/etc/hosts")
 IDS = "containers"  # a file in the scratch directory: the IDs of the user's own containers, for `provider.sweep`
 SERVICE_LABEL, NUMBER_LABEL = "com.docker.compose.service", "com.docker.compose.container-number"
-INSPECTION_S = 3.0  # an exit ends a container's output, so the engine is rarely asked while that is open
+#: An exit closes a container's output stream. So while that is open, the engine is asked for the state only this often.
+INSPECTION_S = 3.0
+#: A shell script that mounts its first argument over /etc/hosts, and then runs the other arguments as a command.
 WITH_HOSTS = 'mount --bind "$0" /etc/hosts && exec "$@"'
 
 
@@ -69,9 +79,11 @@ class ComposeMachines(Machines):
         self._project = Project(Path(file)) if file else None
         self._deployed: Deployed | None = None
         self._scratch = scratch.make(plan.config.cluster)
-        self._changes_begun = self._changes_done = 0  # kills and starts of containers
+        self._changes_begun = self._changes_done = 0  # counts of kills and starts, for `probe_link`
         self._inspected_s: dict[str, float] = {}
-        self._key_prefix = f"sb{uuid.uuid4().hex[:8]}-"  # unique to the run
+        self._key_prefix = (
+            f"sb{uuid.uuid4().hex[:8]}-"  # for the clients' keys, so that old data cannot interfere
+        )
 
     @property
     def _deployed_nodes(self) -> Deployed:
@@ -91,12 +103,12 @@ class ComposeMachines(Machines):
             (self._scratch / IDS).write_text("\n".join(self._deployed.ids), encoding="utf-8")
         self._write_hosts()
         await self._call("a helper container was not started", self._deployed_nodes.start_helpers)
-        if self._project is None:  # only now, because a paused container refuses it
+        if self._project is None:  # attaching needs unpaused containers, and `start_helpers` has resumed them
             await self._call("cannot read the output of the nodes", self._attach_all)
         if not await self._can_run_clients_here():
             self._clients = ClientContainer(self._client, self._helpers, self)
             await self._clients.open(self._deployed_nodes.networks)
-        self.network = self._deployed_nodes.network_by(self.backend, self.service.client_port)
+        self.network = self._deployed_nodes.fault_network(self.backend, self.service.client_port)
         for node in self._names:
             if await self.state(node) == "down":
                 await self.network.leave(node)
@@ -109,7 +121,8 @@ class ComposeMachines(Machines):
         """Start the run's own copy of the file."""
         nodes = self._deployment.nodes
         self.specs |= {node: nodes[node] for node in self._names}
-        # In one call, Compose 1 would wait for the conditions of services that it does not start.
+        # Create the containers group by group. In a single call, docker-compose 1 would wait for the `depends_on`
+        # conditions of services that it has not started.
         for group in self._deployment.start_order():
             await self._compose(project, "up", "--no-start", "--no-deps", *group)
         await self._call("the volumes could not be inspected", self._refuse_shared_data)
@@ -121,21 +134,24 @@ class ComposeMachines(Machines):
     def _fix_addresses(self, project: Project) -> None:
         for network in self._client.networks.list(filters={"label": f"{LABEL}={project.name}"}):
             services = self._deployment.services
-            links = {one: services[one.labels[SERVICE_LABEL]].container.links for one in self._of_project()}
+            links = {
+                container: services[container.labels[SERVICE_LABEL]].container.links
+                for container in self._project_containers()
+            }
             fix_addresses(self._client, network, links)
 
     def _take_over_restarts(self) -> None:
-        """Leave restarts to the supervisor. After Docker's, a container would lack its network faults and its log."""
+        """Leave restarts to the supervisor. If Docker restarted a node, it would lose its network faults and log."""
         for node, container in self._node_containers().items():
             if self.specs[node].restart.condition != "never":
                 container.update(restart_policy={"Name": "no"})  # type: ignore[arg-type]  # the stubs lack "no"
 
     async def _can_run_clients_here(self) -> bool:
-        """Clients need a route to the nodes, and root for an /etc/hosts with their names."""
+        """Return whether clients can run locally: they need a route to the nodes, and root to mount an /etc/hosts."""
         up = [node for node in self._names if await self.state(node) != "down"] or self._names
         return (
             os.geteuid() == 0
-            and await self._call("the network could not be inspected", self._deployed_nodes.is_near)
+            and await self._call("the network could not be inspected", self._deployed_nodes.has_local_bridge)
             and await has_route(self._deployed_nodes.addresses[up[0]], self.service.client_port)
         )
 
@@ -150,9 +166,9 @@ class ComposeMachines(Machines):
             "services": services or {node: spec.name for node, spec in self.specs.items()},
         }
 
-    async def _compose(self, project: Project, *words: str) -> None:
+    async def _compose(self, project: Project, *arguments: str) -> None:
         process = await asyncio.create_subprocess_exec(
-            *project.command(*words), stdout=asyncio.subprocess.DEVNULL, stderr=asyncio.subprocess.PIPE
+            *project.command(*arguments), stdout=asyncio.subprocess.DEVNULL, stderr=asyncio.subprocess.PIPE
         )
         try:
             async with asyncio.timeout(UP_TIMEOUT_S):
@@ -167,11 +183,11 @@ class ComposeMachines(Machines):
                 await process.wait()
         if process.returncode:
             raise SetupError(
-                f"cluster 'compose': {self.plan.config.compose_file}: {last_words(messages.decode(errors='replace'))}"
+                f"cluster 'compose': {self.plan.config.compose_file}: {error_tail(messages.decode(errors='replace'))}"
                 f"; see the logs in {self.directory / 'nodes'}"
             )
 
-    def _of_project(self) -> list[Container]:
+    def _project_containers(self) -> list[Container]:
         assert self._project is not None, "there is a file"
         return self._client.containers.list(
             all=True, filters={"label": f"{LABEL}={self._project.name}"}, ignore_removed=True
@@ -179,19 +195,19 @@ class ComposeMachines(Machines):
 
     def _refuse_shared_data(self) -> None:
         """Reject a writable mount that a running container also has: two databases would destroy the files."""
-        ours = self._of_project()
-        our_ids = {one.id for one in ours}
-        used = {
-            mount["Source"]: one.name
-            for one in self._client.containers.list(ignore_removed=True)
-            for mount in one.attrs["Mounts"]
-            if one.id not in our_ids and mount["RW"]
+        ours = self._project_containers()
+        our_ids = {other.id for other in ours}
+        users_by_source = {
+            mount["Source"]: other.name
+            for other in self._client.containers.list(ignore_removed=True)
+            for mount in other.attrs["Mounts"]
+            if other.id not in our_ids and mount["RW"]
         }
         for container in ours:
             for mount in container.attrs["Mounts"]:
-                if mount["RW"] and mount.get("Source") in used:
+                if mount["RW"] and mount.get("Source") in users_by_source:
                     raise ConfigError(
-                        f"{mount['Source']} is in use by the container {used[mount['Source']]}, which is "
+                        f"{mount['Source']} is in use by the container {users_by_source[mount['Source']]}, which is "
                         "running; stop it, or test it as it is: remove --file, and name its containers with "
                         "--node"
                     )
@@ -199,11 +215,13 @@ class ComposeMachines(Machines):
     def _containers(self) -> dict[str, Container]:
         """Return the containers by the names of their logs, including jobs and other services that are no nodes."""
         if self._project is None:
-            return named(self._client, self._names)
-        containers = sorted(self._of_project(), key=lambda one: int(one.labels[NUMBER_LABEL]))
+            return find_containers(self._client, self._names)
+        containers = sorted(
+            self._project_containers(), key=lambda container: int(container.labels[NUMBER_LABEL])
+        )
         by_name: dict[str, Container] = {}
         for service in self._deployment.services:
-            replicas = [one for one in containers if one.labels[SERVICE_LABEL] == service]
+            replicas = [container for container in containers if container.labels[SERVICE_LABEL] == service]
             names = self._deployment.nodes_of(service)
             if len(replicas) != len(names):
                 raise SetupError(
@@ -222,12 +240,13 @@ class ComposeMachines(Machines):
             self._outputs.attach(node, container)
 
     async def _call(self, failure: str, call: Callable[[], T]) -> T:
+        """Run a blocking call to Docker in a thread; `failure` begins the message of any error."""
         return await in_thread("compose", failure, call)
 
     def _write_hosts(self) -> None:
         """Write the clients' /etc/hosts; in place, since it is a bind mount."""
         (self._scratch / HOSTS.name).write_text(
-            HOSTS.read_text(encoding="utf-8") + "\n" + self._deployed_nodes.names(), encoding="utf-8"
+            HOSTS.read_text(encoding="utf-8") + "\n" + self._deployed_nodes.hosts_lines(), encoding="utf-8"
         )
 
     def client_command(self, argv: Sequence[str]) -> Sequence[str]:
@@ -249,7 +268,9 @@ class ComposeMachines(Machines):
                     self._project.down()
                 elif self._deployed is not None:
                     restore(self._client, self._deployed.ids, self.backend)
-                shutil.rmtree(self._scratch, ignore_errors=True)  # until now, a sweep needs the ids in it
+                shutil.rmtree(
+                    self._scratch, ignore_errors=True
+                )  # last: `provider.sweep` needs its `IDS` file
 
     async def dial(self, node: str) -> Connection:
         if self._clients is not None:
@@ -290,7 +311,7 @@ class ComposeMachines(Machines):
     async def kill(self, node: str) -> None:
         assert self.network is not None, "the cluster is open"
         self._changes_begun += 1
-        await self.network.leave(node)  # its rules go with it
+        await self.network.leave(node)  # the kill destroys its network namespace, with the rules of faults
         await self._call(f"{node} was not killed", lambda: self._deployed_nodes.kill(node))
         self._changes_done += 1
 
@@ -307,23 +328,23 @@ class ComposeMachines(Machines):
             )
         if not is_down:
             return
-        before = self._deployed_nodes.addresses[node]
+        old_address = self._deployed_nodes.addresses[node]
         self._changes_begun += 1
         await self._call(f"{node} was not started", lambda: self._deployed_nodes.start_paused(node))
-        after = self._deployed_nodes.addresses[node]
-        if after != before:
+        new_address = self._deployed_nodes.addresses[node]
+        if new_address != old_address:
             await asyncio.to_thread(self._write_hosts)
         if self.network is not None and await self.state(node) != "down":
             async with self.network_lock:
-                await self.network.refresh(node, after)
+                await self.network.refresh(node, new_address)
         await self.send_signal(node, signal.SIGCONT)
         self._changes_done += 1
 
     async def probe_link(self, src: str, dst: str, count: int = 1) -> LinkProbe:
-        """Probe a link. A container answers without its network rules while it is being killed or started."""
-        done = self._changes_done
+        """Probe a link. Fail if a kill or start overlapped the probe, since a node then lacks its network rules."""
+        done_before = self._changes_done
         probe = await super().probe_link(src, dst, count)
-        if self._changes_begun != done:
+        if self._changes_begun != done_before:
             raise NetworkError("a container was killed or started during the probe")
         return probe
 

@@ -3,6 +3,8 @@
 Each run has a Compose project of its own, with new containers, networks and volumes, which are removed with the run. A
 project that the user has started from the same file is never touched. The project's name identifies the machine and the
 process that own it, so that the leftovers of a killed run can be found.
+
+"Compose 1" is `docker-compose` 1.x, and "Compose 2" is its successor. A `Deployment` is the parsed Compose file.
 """
 
 from __future__ import annotations
@@ -40,11 +42,11 @@ QUERY_TIMEOUT_S = 60.0
 UP_TIMEOUT_S = 900.0  # images may have to be fetched or built
 DOWN = ("down", "--volumes", "--remove-orphans", "--rmi", "local", "--timeout", "0")
 
-_numbers = itertools.count(1)
+_numbers = itertools.count(1)  # tells apart the projects of one process
 
 
 @functools.cache
-def tool() -> tuple[str, ...]:
+def compose_command() -> tuple[str, ...]:
     """Return the command of the installed Compose, or raise `SetupError`."""
     for command in (("docker", "compose"), ("docker-compose",)):
         with contextlib.suppress(OSError, subprocess.TimeoutExpired):
@@ -84,16 +86,23 @@ def deployment_with_nodes(file: Path, names: Sequence[str]) -> Deployment:
 
 
 def _document(file: Path) -> Any:
-    """Compose takes up to a second, so its result is reused until a variable or a file beside this one changes."""
-    names = (".env", "*.env", "*.yaml", "*.yml")
-    beside = [
-        (path, path.stat().st_mtime_ns) for name in names for path in file.parent.glob(name) if path.is_file()
+    """Return the file as `compose config` resolves it.
+
+    That takes up to a second, so the result is reused until an environment variable or a neighbouring file changes.
+    """
+    patterns = (".env", "*.env", "*.yaml", "*.yml")
+    neighbours = [
+        (path, path.stat().st_mtime_ns)
+        for pattern in patterns
+        for path in file.parent.glob(pattern)
+        if path.is_file()
     ]
-    return _resolved(file.absolute(), (file.stat().st_mtime_ns, *beside, *os.environ.items()))
+    return _resolved(file.absolute(), (file.stat().st_mtime_ns, *neighbours, *os.environ.items()))
 
 
 @functools.lru_cache(maxsize=8)
 def _resolved(file: Path, _inputs: object) -> Any:
+    """Run `compose config`. `_inputs` is only part of the cache key."""
     return yaml.safe_load(_run(file, "--project-name", PREFIX, "config", timeout_s=QUERY_TIMEOUT_S))
 
 
@@ -109,10 +118,11 @@ def built_image(file: Path, service: str, names: Sequence[str]) -> str:
     """Return which of these names the image of a service has. Like `compose up`, build it only if it is missing."""
     with contextlib.closing(connect_engine()) as client:
         if not any(map(client.images.list, names)):
+            user_project = built_names(file, "")[0].removesuffix("-")
             _run(
                 file,
                 "--project-name",
-                built_names(file, "")[0][:-1],
+                user_project,
                 "build",
                 service,
                 timeout_s=UP_TIMEOUT_S,
@@ -120,18 +130,18 @@ def built_image(file: Path, service: str, names: Sequence[str]) -> str:
         return next(filter(client.images.list, names), names[0])
 
 
-def _run(file: Path, *words: str, timeout_s: float) -> str:
-    command = [*tool(), "--file", str(file), *words]
+def _run(file: Path, *arguments: str, timeout_s: float) -> str:
+    command = [*compose_command(), "--file", str(file), *arguments]
     try:
         result = subprocess.run(command, capture_output=True, text=True, check=False, timeout=timeout_s)  # noqa: S603
     except subprocess.TimeoutExpired:
         raise SetupError(f"compose file {file}: Compose did not finish within {timeout_s:g} s") from None
     if result.returncode:
-        raise ConfigError(f"compose file {file}: {last_words(mask(result.stderr))}; fix the file")
+        raise ConfigError(f"compose file {file}: {error_tail(mask(result.stderr))}; fix the file")
     return result.stdout
 
 
-def last_words(output: str) -> str:
+def error_tail(output: str) -> str:
     """Return the last lines of a tool's error output as one short line."""
     lines = [line.strip() for line in output.splitlines() if line.strip()]
     return " ".join(lines[-3:])[-300:] or "no error message"
@@ -148,12 +158,12 @@ class Project:
     def __init__(self, file: Path) -> None:
         owner = owners.identity(os.getpid()).replace(":", "-")
         self.name = f"{_host_prefix()}{owner}-{next(_numbers)}"
-        self._command = [*tool(), "--file", str(file), "--project-name", self.name]
+        self._command = [*compose_command(), "--file", str(file), "--project-name", self.name]
         self._file = file
 
-    def command(self, *words: str) -> Sequence[str]:
+    def command(self, *arguments: str) -> Sequence[str]:
         """Return the command line that applies a Compose subcommand to the project."""
-        return [*self._command, *words]
+        return [*self._command, *arguments]
 
     def down(self) -> None:
         """Remove the project's containers, networks and volumes, or raise `SetupError`."""
@@ -162,12 +172,12 @@ class Project:
         )
         if result.returncode:
             raise SetupError(
-                f"cluster 'compose': {self.name} was not removed: {last_words(result.stderr)}; remove it with: "
+                f"cluster 'compose': {self.name} was not removed: {error_tail(result.stderr)}; remove it with: "
                 "splitbrain doctor --heal"
             )
 
 
-def left(client: Engine) -> list[tuple[str, Container | Network | Volume]]:
+def leftovers_of(client: Engine) -> list[tuple[str, Container | Network | Volume]]:
     """Return each leftover of a killed run with its kind; containers come first, because they keep the rest in use."""
     kinds: tuple[tuple[str, Sequence[Container | Network | Volume]], ...] = (
         ("container", client.containers.list(all=True, filters={"label": LABEL}, ignore_removed=True)),
@@ -178,14 +188,16 @@ def left(client: Engine) -> list[tuple[str, Container | Network | Volume]]:
         (kind, resource)
         for kind, resources in kinds
         for resource in resources
-        if is_left((resource.labels if isinstance(resource, Container) else resource.attrs["Labels"])[LABEL])
+        if is_leftover(
+            (resource.labels if isinstance(resource, Container) else resource.attrs["Labels"])[LABEL]
+        )
     ]
 
 
-def is_left(name: str) -> bool:
+def is_leftover(name: str) -> bool:
     """Whether a project belongs to a run on this machine whose process is gone.
 
-    >>> is_left("shop"), is_left(f"{_host_prefix()}1-gone-1")
+    >>> is_leftover("shop"), is_leftover(f"{_host_prefix()}1-gone-1")
     (False, True)
     """
     if not name.startswith(_host_prefix()):

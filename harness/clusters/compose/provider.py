@@ -1,4 +1,8 @@
-"""Checks, examines and creates `--cluster compose`; a `harness.clusters.registry.Provider`."""
+"""Checks, examines and creates `--cluster compose`; a `harness.clusters.registry.Provider`.
+
+The nodes are the user's containers: the services of a Compose file, or running containers that `--node` names
+(`Config.hosts`). *Helpers* are sidecar containers that inject network faults, with the Linux tools of a *backend*.
+"""
 
 from __future__ import annotations
 
@@ -13,11 +17,11 @@ from docker.models.containers import Container
 
 from splitbrain.harness.clusters import abilities
 from splitbrain.harness.clusters.abilities import Examination
-from splitbrain.harness.clusters.compose.deployed import Deployed, can_pause, named, restore
+from splitbrain.harness.clusters.compose.deployed import Deployed, can_pause, find_containers, restore
 from splitbrain.harness.clusters.compose.machines import IDS, ComposeMachines
 from splitbrain.harness.clusters.compose.project import (
     deployment_of,
-    left,
+    leftovers_of,
 )
 from splitbrain.harness.clusters.docker import images
 from splitbrain.harness.clusters.docker import provider as docker
@@ -40,6 +44,7 @@ from splitbrain.nemesis.plan.faults import FaultError
 from splitbrain.nemesis.target import CLIENTS
 
 HEAL_ERRORS: tuple[type[Exception], ...] = (*STEP_ERRORS, ConfigError)
+#: The faults that need the cgroup freezer, each with the reason for rejecting it on an engine without one.
 NO_FREEZER = dict.fromkeys(
     ("pause", "slow"), "this Docker engine has no control groups, so it cannot pause containers"
 )
@@ -55,23 +60,23 @@ def with_nodes(config: Config) -> Config:
     if config.compose_file:
         deployment = deployment_of(Path(config.compose_file))
         nodes = deployment.nodes
-        chosen = {name: [node for node in nodes if name in (node, nodes[node].name)] for name in names}
-        if unknown := next((name for name in names if not chosen[name]), None):
+        nodes_by_name = {name: [node for node in nodes if name in (node, nodes[node].name)] for name in names}
+        if unknown := next((name for name in names if not nodes_by_name[name]), None):
             problem = "only a job called" if unknown in deployment.services else "no service"
             raise ConfigError(
                 f"{config.compose_file} has {problem} {unknown!r}; it has {', '.join(nodes)}: name each "
                 "service that is a node with --node"
             )
-        names = tuple(node for name in names for node in chosen[name]) or tuple(nodes)
+        names = tuple(node for name in names for node in nodes_by_name[name]) or tuple(nodes)
     if not names:
         raise ConfigError(
             "cluster 'compose' needs containers; give --file compose.yaml, or name each running container with "
             "--node NAME"
         )
-    taken = next((name for name in names if name == CLIENTS or names.count(name) > 1), None)
-    if taken is not None:
+    conflicting_name = next((name for name in names if name == CLIENTS or names.count(name) > 1), None)
+    if conflicting_name is not None:
         raise ConfigError(
-            f"no node can be called {taken!r}; give each container once, by another name or its id"
+            f"no node can be called {conflicting_name!r}; give each container once, by another name or its id"
         )
     return msgspec.structs.replace(config, hosts=names, nodes=len(names))
 
@@ -91,12 +96,16 @@ def check(plan: Plan) -> None:
     """
     with contextlib.closing(connect_engine()) as client:
         if not plan.config.compose_file:
-            Deployed(client, named(client, plan.nodes), RunContainers(client))
+            Deployed(
+                client, find_containers(client, plan.nodes), RunContainers(client)
+            )  # raises if one is unsuitable
         images.ensure(client, _log)
-        others = _abilities(client)
+        other_faults = _abilities(client)
     try:
         faults = (event.fault for event in plan.faults)
-        backends.check_faults(faults, plan.nodes, backends.choose(docker.cached_probe()), others, NO_FREEZER)
+        backends.check_faults(
+            faults, plan.nodes, backends.choose(docker.cached_probe()), other_faults, NO_FREEZER
+        )
     except FaultError as error:
         raise ConfigError(str(error)) from None
 
@@ -113,12 +122,13 @@ def sweep() -> list[str]:
         return []  # the sweep of `docker` reports it
     messages = []
     with contextlib.closing(client):
-        for kind, resource in left(client):
+        for kind, resource in leftovers_of(client):
             try:
                 resource.remove(force=True, v=True) if isinstance(resource, Container) else resource.remove()
                 messages.append(f"removed {kind} {resource.name}")
             except STEP_ERRORS as error:
                 messages.append(f"could not remove {kind} {resource.name}: {error_summary(error)}")
+        # A killed run leaves its scratch directory, in which the file `IDS` lists the user's containers.
         for directory in scratch.abandoned():
             if os.access(directory, os.W_OK) and (directory / IDS).exists():
                 ids = (directory / IDS).read_text(encoding="utf-8").split()

@@ -1,5 +1,10 @@
 """The cluster of Maelstrom nodes: it starts their processes, and routes their messages over a simulated network.
 
+A Maelstrom node is a program that exchanges JSON messages on its standard input and output. A `Machine` holds a node's
+state across restarts. The `Pace` runs the processes between the simulator's events: on virtual time under the *tracer*
+(a ptrace program) if possible, and otherwise on real time. *Services* are Maelstrom's built-in stores, such as
+``lin-kv``. Clients are named c1, c2 and so on; c0 sends the setup requests.
+
 1. A node joins the run once it has responded to ``init``. Until then, messages for it wait.
 2. A request to a node that is down fails definitely, with `NotSent`. Input that a killed node had not handled is lost.
    A paused node gets its accumulated input when it resumes.
@@ -22,7 +27,7 @@ from splitbrain.harness.clusters.maelstrom.journal import Journal
 from splitbrain.harness.clusters.maelstrom.network import MessageNetwork
 from splitbrain.harness.clusters.maelstrom.pace import INIT_S, Machine, Pace
 from splitbrain.harness.clusters.maelstrom.real_time import RealTimePace
-from splitbrain.harness.clusters.maelstrom.services import served, services
+from splitbrain.harness.clusters.maelstrom.services import serve, services
 from splitbrain.harness.clusters.maelstrom.virtual_time import VirtualTimePace
 from splitbrain.harness.clusters.sim.base import SimulatedCluster
 from splitbrain.harness.clusters.tracing import find_tracer
@@ -47,8 +52,9 @@ from splitbrain.nemesis.target import ClockRule, ClusterEvent, Listener, Process
 
 T = TypeVar("T")
 
-BEGIN_S = 5.0  # the timeout of the workload's setup requests
-#: If real timers gained more than this fraction of the run, they sent too many messages to report a rate.
+SETUP_TIMEOUT_S = 5.0  # the timeout of the workload's setup requests
+#: On real time, the nodes' timers can run ahead of simulated time, and so send extra messages. If they are ahead by
+#: more than this fraction of the run, `messages_per_op` would mislead, and is not reported.
 DRIFT_SHARE_MAX = 0.05
 LOGS = "nodes"  # the folder of the nodes' logs in the run directory
 CLOCKS = ("auto", "virtual", "real")
@@ -72,7 +78,7 @@ def tracer_of(plan: Plan) -> Path | str:
 
 
 class _NoInvariants:
-    """The invariant monitor for programs whose state is unknown."""
+    """A stand-in for the invariant monitor that the base class needs; a Maelstrom node's state cannot be inspected."""
 
     def __init__(self) -> None:
         self.violations: list[InvariantViolation] = []
@@ -127,17 +133,17 @@ class MaelstromCluster(SimulatedCluster[Any]):
         network.reliable = frozenset(self._services)
         for name in self._services:
             network.attach(name, self._service_receiver(name))
-        self._waiting: dict[tuple[str, int], asyncio.Future[Body]] = {}  # by client and msg_id
+        self._pending_requests: dict[tuple[str, int], asyncio.Future[Body]] = {}  # by client and msg_id
         self._last_msg_ids: dict[str, int] = {}  # client -> its last msg_id
         self._init_msg_ids: dict[str, int] = {}  # node -> msg_id of its last "init"
-        self._misdirected: dict[str, tuple[Machine, bytes]] = {}  # client -> a response to no request
+        self._stray_responses: dict[str, tuple[Machine, bytes]] = {}  # client -> a response to no request
 
     def run(self, main: Callable[[], Coroutine[Any, Any, T]]) -> T:
         """Run `main` to completion on virtual time, then kill all nodes."""
         try:
             return sim_loop.run(main(), self.loop)
         finally:
-            self._end_all()
+            self._shut_down()
 
     def interrupt(self) -> None:
         """End the run soon, even during a wait for a node."""
@@ -151,10 +157,10 @@ class MaelstromCluster(SimulatedCluster[Any]):
         await self._start_nodes([*self.machines.values()])
         for node, body in self._workload.begin(self._nodes, self.settings):
             try:
-                answer = await self.ask("c0", node, body, BEGIN_S)
+                answer = await self.ask("c0", node, body, SETUP_TIMEOUT_S)
             except TimeoutError:
                 raise SetupError(
-                    f'{node} did not answer the request "{body["type"]}" within {BEGIN_S:g} s; the protocol '
+                    f'{node} did not answer the request "{body["type"]}" within {SETUP_TIMEOUT_S:g} s; the protocol '
                     f'requires the type "{body["type"]}_ok", with the msg_id of the request, a whole number, as '
                     '"in_reply_to"'
                 ) from None
@@ -169,11 +175,11 @@ class MaelstromCluster(SimulatedCluster[Any]):
     async def close(self) -> None:
         """Kill all nodes."""
         self.pace.settle()
-        self._end_all()
+        self._shut_down()
 
-    def _end_all(self) -> None:
+    def _shut_down(self) -> None:
         for machine in self.machines.values():
-            self._end(machine)
+            self._kill_process(machine)
         self._guard.close()
         self.journal.close()
         if self._scratch is not None:
@@ -200,7 +206,9 @@ class MaelstromCluster(SimulatedCluster[Any]):
         waiting = []
         logs = self._log_directory()
         for machine in machines:
-            new_process = machine.life = self.pace.start(machine, self._command, logs / f"{machine.name}.log")
+            new_process = machine.live_process = self.pace.start(
+                machine, self._command, logs / f"{machine.name}.log"
+            )
             self._guard.add(new_process.pid)
             machine.incarnation += 1
             for listener in self._listeners:
@@ -214,27 +222,27 @@ class MaelstromCluster(SimulatedCluster[Any]):
             }
             new_process.write(encode(Message("c0", machine.name, body)))
             waiting.append(machine)
-        started = {machine: machine.life for machine in machines}
-        early: list[tuple[Machine, bytes]] = []
+        started = {machine: machine.live_process for machine in machines}
+        early_lines: list[tuple[Machine, bytes]] = []
         while waiting:
-            late = await self.pace.await_output(waiting)
+            timed_out = await self.pace.await_output(waiting)
             waiting = [
                 machine
                 for machine in waiting
-                if machine.life is started[machine] and not self._is_ready(machine, early)
+                if machine.live_process is started[machine] and not self._is_ready(machine, early_lines)
             ]
-            if late in waiting:
-                self._raise_init_timeout(late)
+            if timed_out in waiting:
+                self._raise_init_timeout(timed_out)
         for machine, process in started.items():
-            if machine.life is process:  # or a fault killed it meanwhile
+            if machine.live_process is process:  # otherwise a fault has killed it meanwhile
                 self.pace.add(machine)
-        for machine, line in early:
+        for machine, line in early_lines:
             self._route(machine, line)
 
-    def _is_ready(self, machine: Machine, early: list[tuple[Machine, bytes]]) -> bool:
-        """Read a node's output, and return whether it has responded to ``init``. Other messages go into `early`."""
+    def _is_ready(self, machine: Machine, early_lines: list[tuple[Machine, bytes]]) -> bool:
+        """Read a node's output, and return whether it has answered ``init``. Other messages go into `early_lines`."""
         process = machine.process
-        has_ended = process.ended() is not None
+        has_ended = process.exit_code() is not None
         is_ready = False
         for line in process.lines():
             message = self._decode(machine, line)
@@ -247,29 +255,29 @@ class MaelstromCluster(SimulatedCluster[Any]):
                     )
                 is_ready = True
             elif message.dest in self._services:  # allowed before init_ok; the response is instant
-                answer = served(self._services[message.dest], machine.name, message.body)
+                answer = serve(self._services[message.dest], machine.name, message.body)
                 process.write(encode(Message(message.dest, machine.name, answer)))
             else:
-                early.append((machine, line))
+                early_lines.append((machine, line))
         if has_ended and not is_ready:
             raise SetupError(process.exit_message())
         return is_ready
 
     def _raise_init_timeout(self, machine: Machine) -> None:
         process = machine.process
-        output = f"it wrote {quote_line(process.last)}" if process.last else "it wrote nothing"
+        output = f"it wrote {quote_line(process.last_line)}" if process.last_line else "it wrote nothing"
         raise SetupError(
             f'{machine.name} did not answer "init" within {INIT_S:g} s. The node must print '
             '{"src": NODE_ID, "dest": REQUEST_SRC, "body": {"type": "init_ok", "in_reply_to": REQUEST_MSG_ID}} '
-            f"and flush standard output. Instead, {output}; {process.last_words()}"
+            f"and flush standard output. Instead, {output}; {process.stderr_tail()}"
         )
 
-    def _end(self, machine: Machine) -> None:
-        process = machine.life
+    def _kill_process(self, machine: Machine) -> None:
+        process = machine.live_process
         if process is None:
             return
         self.pace.remove(machine)
-        machine.life, machine.paused = None, False
+        machine.live_process, machine.paused = None, False
         machine.inbox.clear()
         process.end()
         self._guard.remove(process.pid)
@@ -280,7 +288,7 @@ class MaelstromCluster(SimulatedCluster[Any]):
         try:
             return decode(line, machine.name)
         except MistakeError as error:
-            raise CutShort(f"{machine.name} {error}; {machine.process.last_words()}") from None
+            raise CutShort(f"{machine.name} {error}; {machine.process.stderr_tail()}") from None
 
     def _route(self, machine: Machine, line: bytes) -> None:
         """Route a line that a node wrote to its destination."""
@@ -299,19 +307,21 @@ class MaelstromCluster(SimulatedCluster[Any]):
 
     def _respond_to_client(self, machine: Machine, message: Message, line: bytes) -> None:
         """Deliver a response to its client, unless the request has timed out."""
-        self.journal.at_once(message)
-        number = message.body.get("in_reply_to")
-        if number is None:
+        self.journal.log_client_message(message)
+        msg_id = message.body.get("in_reply_to")
+        if msg_id is None:
             raise CutShort(
                 f'{machine.name} answered a client with {quote_line(line)}, which has no "in_reply_to"; put the '
                 "msg_id of the request there, so that the client can match the reply"
             )
-        waiting = self._waiting.pop((message.dest, number), None) if isinstance(number, int) else None
-        if waiting is not None:
-            self._misdirected.pop(message.dest, None)
-            self.loop.post(self.network.answer_us(message.dest, number), _resolve, waiting, message.body)
-        elif type(number) is not int or not 0 < number <= self._last_msg_ids.get(message.dest, 0):
-            self._misdirected[message.dest] = machine, line
+        response = (
+            self._pending_requests.pop((message.dest, msg_id), None) if isinstance(msg_id, int) else None
+        )
+        if response is not None:
+            self._stray_responses.pop(message.dest, None)
+            self.loop.post(self.network.answer_us(message.dest, msg_id), _resolve, response, message.body)
+        elif type(msg_id) is not int or not 0 < msg_id <= self._last_msg_ids.get(message.dest, 0):
+            self._stray_responses[message.dest] = machine, line
 
     def _node_receiver(self, machine: Machine) -> Callable[[str, Message], None]:
         return lambda _src, message: self.pace.deliver(machine, encode(message))
@@ -320,7 +330,7 @@ class MaelstromCluster(SimulatedCluster[Any]):
         service = self._services[name]
 
         def arrive(src: str, message: Message) -> None:
-            self.network.send(name, src, Message(name, src, served(service, src, message.body)))
+            self.network.send(name, src, Message(name, src, serve(service, src, message.body)))
 
         return arrive
 
@@ -332,37 +342,37 @@ class MaelstromCluster(SimulatedCluster[Any]):
     async def ask(self, client: str, node: str, body: Body, timeout_s: float) -> Body:
         """Send a client's request and return the response; raise `NotSent` or `TimeoutError`."""
         machine = self.machines[node]
-        if machine.life is None:
+        if machine.live_process is None:
             raise NotSent(f"{node} is down")
-        number = self._next_msg_id(client)
-        message = Message(client, node, {**body, "msg_id": number})
+        msg_id = self._next_msg_id(client)
+        message = Message(client, node, {**body, "msg_id": msg_id})
         answer: asyncio.Future[Body] = self.loop.create_future()
-        self._waiting[client, number] = answer
-        timer = self.loop.schedule(int(timeout_s * 1_000_000), self._expire, client, number)
-        self.journal.at_once(message)
+        self._pending_requests[client, msg_id] = answer
+        timer = self.loop.schedule(int(timeout_s * 1_000_000), self._expire, client, msg_id)
+        self.journal.log_client_message(message)
         self.pace.deliver(machine, encode(message))
         try:
             return await answer
         finally:
             timer.cancel()
 
-    def _expire(self, client: str, number: int) -> None:
-        waiting = self._waiting.pop((client, number), None)
-        if waiting is None or waiting.done():
+    def _expire(self, client: str, msg_id: int) -> None:
+        response = self._pending_requests.pop((client, msg_id), None)
+        if response is None or response.done():
             return
-        waiting.set_exception(TimeoutError())
-        if client in self._misdirected:  # a stray response is an error only if the right one never comes
-            machine, line = self._misdirected[client]
+        response.set_exception(TimeoutError())
+        if client in self._stray_responses:  # a stray response is an error only if the right one never comes
+            machine, line = self._stray_responses[client]
             problem = (
                 f"{machine.name} sent {quote_line(line)}, but {client} sent no such request, and has no reply to its "
-                f'request with the msg_id {number}; put the msg_id of the request into "in_reply_to", as a '
+                f'request with the msg_id {msg_id}; put the msg_id of the request into "in_reply_to", as a '
                 "whole number"
             )
             self.loop.fail(CutShort(problem))
 
     def on_message(self, listener: MessageListener) -> None:
         """Report all messages between nodes to this listener from now on."""
-        self.journal.hearing = listener
+        self.journal.message_listener = listener
 
     # -- the interface to the harness and the nemesis ---------------------------------------------------------
 
@@ -401,30 +411,30 @@ class MaelstromCluster(SimulatedCluster[Any]):
     async def kill(self, node: str) -> None:
         """Kill the node (SIGKILL), once it is idle."""
         self.pace.settle()
-        self._end(self.machines[node])
+        self._kill_process(self.machines[node])
 
     async def start(self, node: str) -> None:
         """Start a new process for a node that is down, and send it ``init``."""
         machine = self.machines[node]
-        if machine.life is None:
+        if machine.live_process is None:
             await self._start_nodes([machine])
 
     async def pause(self, node: str) -> None:
         """Stop the node, once it is idle."""
         machine = self.machines[node]
-        if machine.life is not None and not machine.paused:
+        if machine.live_process is not None and not machine.paused:
             self.pace.pause(machine)
 
     async def resume(self, node: str) -> None:
         """Resume the node, which then reads the input that arrived during its pause."""
         machine = self.machines[node]
-        if machine.life is not None and machine.paused:
+        if machine.live_process is not None and machine.paused:
             self.pace.resume(machine)
 
     async def probe_process(self, node: str) -> ProcessState:
         """Return the node's state according to our own records."""
         machine = self.machines[node]
-        if machine.life is None:
+        if machine.live_process is None:
             return "down"
         return "paused" if machine.paused else "running"
 

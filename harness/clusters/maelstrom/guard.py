@@ -8,6 +8,7 @@ from __future__ import annotations
 import contextlib
 import subprocess
 
+# Each input line is "+ GROUP" or "- GROUP". The variable `left` lists the groups that are still running.
 _SCRIPT = """
 left=
 while read -r what group; do
@@ -15,7 +16,7 @@ while read -r what group; do
 done
 for group in $left; do kill -9 "-$group" 2>/dev/null; done
 """
-END_S = 5.0
+EXIT_TIMEOUT_S = 5.0
 
 
 class Guard:
@@ -48,4 +49,4 @@ class Guard:
         shell, self._shell = self._shell, None
         if shell is not None:
             with contextlib.suppress(OSError, subprocess.TimeoutExpired):
-                shell.communicate(timeout=END_S)
+                shell.communicate(timeout=EXIT_TIMEOUT_S)

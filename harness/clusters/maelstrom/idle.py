@@ -41,8 +41,12 @@ class State(Enum):
     GONE = "gone"
 
 
-# For each architecture, the blocking system calls by number: the index of the timeout argument, and its form. "" is no
-# timeout; "ms" is milliseconds, with -1 for none; "at" and "futex" are a pointer to the time, with null for none.
+# For each architecture, the blocking system calls by number: the index of the timeout argument, and its form:
+#   ""       no timeout: read, readv, recvfrom, recvmsg, accept, accept4, wait4, waitid, pause, rt_sigsuspend
+#   "ms"     milliseconds, or -1 for none: poll, epoll_wait, epoll_pwait
+#   "at"     the address of a duration, or null for none: select, pselect6, ppoll, epoll_pwait2, rt_sigtimedwait
+#   "futex"  like "at", but the time may be absolute: futex
+# Any other call, such as nanosleep, counts as a wait with a timer.
 _CALLS = {
     "x86_64": {
         0: (0, ""), 19: (0, ""), 45: (0, ""), 47: (0, ""), 43: (0, ""), 288: (0, ""), 61: (0, ""), 247: (0, ""),
@@ -57,6 +61,7 @@ _CALLS = {
 _BLOCKING_CALLS = _CALLS.get(platform.machine(), {})
 _FUTEX_BITSET = 9  # FUTEX_WAIT_BITSET, whose timeout is an absolute time
 _FUTEX_REALTIME = 256
+#: The JVM threads whose timers are ignored, by their names in /proc.
 _HOUSEKEEPERS = ("VM Periodic Tas", "Monitor Deflati", "Common-Cleaner", "G1 Service", "G1 Main Marker")
 
 
@@ -109,19 +114,20 @@ class _Thread:
             return State.BUSY
         if self.is_housekeeper:
             return State.WAITS
-        words = call_line.split()
-        index, kind = _BLOCKING_CALLS.get(int(words[0]), (0, "unknown"))
+        fields = call_line.split()  # the number of the call, and then its arguments in hexadecimal
+        index, kind = _BLOCKING_CALLS.get(int(fields[0]), (0, "unknown"))
         if not kind:
             return State.WAITS
         if kind == "unknown":
             return State.TIMED
-        timeout = int(words[1 + index], 16)
+        timeout = int(fields[1 + index], 16)
         if kind == "ms":
             ms = timeout & 0xFFFFFFFF
             return State.WAITS if ms >= 1 << 31 or ms > HOUSEKEEPING_S * 1000 else State.TIMED
         if timeout == 0:
             return State.WAITS
-        return State.WAITS if self._left_s(timeout, int(words[2], 16), kind) > HOUSEKEEPING_S else State.TIMED
+        futex_operation = int(fields[2], 16)
+        return State.WAITS if self._left_s(timeout, futex_operation, kind) > HOUSEKEEPING_S else State.TIMED
 
     def _is_dead(self) -> bool:
         """Whether the thread is a zombie or has exited."""
@@ -139,17 +145,17 @@ class _Thread:
         return float(seconds + nanoseconds / 1e9)
 
 
-class Watch:
-    """The monitor of a process and its descendants. It works only if `can_look` is true."""
+class IdleMonitor:
+    """The monitor of a process and its descendants. It works only if `is_available` is true."""
 
     def __init__(self, pid: int) -> None:
         self._pid = pid
-        self._threads: dict[tuple[int, int], _Thread] = {}
-        self._mems: dict[int, int] = {}
+        self._threads: dict[tuple[int, int], _Thread] = {}  # by pid and thread ID
+        self._mems: dict[int, int] = {}  # by pid: the descriptor of /proc/PID/mem
         self._known_pids: frozenset[int] = frozenset()
         self._scanned_ns = 0
         self._last_busy: _Thread | None = None
-        self.can_look = bool(_BLOCKING_CALLS) and self._try_scan()
+        self.is_available = bool(_BLOCKING_CALLS) and self._try_scan()
 
     def _try_scan(self) -> bool:
         try:
@@ -173,7 +179,7 @@ class Watch:
         """The number of threads at the last scan."""
         return len(self._threads)
 
-    def look(self) -> State:
+    def current_state(self) -> State:
         """Return the combined state of the process and its descendants; `BUSY` if in doubt."""
         if time.monotonic_ns() - self._scanned_ns > RESCAN_NS:
             self._refresh()
@@ -216,7 +222,7 @@ class Watch:
     def _count_threads(self) -> int:
         count = 0
         for pid in self._mems:
-            with contextlib.suppress(OSError):
+            with contextlib.suppress(OSError):  # a directory has two links, plus one for each subdirectory
                 count += os.stat(f"/proc/{pid}/task").st_nlink - 2  # noqa: PTH116 - a hot path
         return count
 
@@ -245,7 +251,7 @@ class Watch:
     def _refresh(self) -> None:
         """Scan for the threads of the process and all its descendants."""
         self._scanned_ns = time.monotonic_ns()
-        seen: set[tuple[int, int]] = set()
+        live_threads: set[tuple[int, int]] = set()
         pids = [self._pid]
         for pid in pids:
             try:
@@ -260,16 +266,16 @@ class Watch:
             for tid in tids:
                 path = f"/proc/{pid}/task/{tid}"
                 key = (pid, int(tid))
-                seen.add(key)
+                live_threads.add(key)
                 if key not in self._threads:
                     try:
                         self._threads[key] = _Thread(path, self._mems[pid], is_child=pid != self._pid)
                     except (FileNotFoundError, ProcessLookupError):
-                        seen.discard(key)
+                        live_threads.discard(key)
                         continue
                 with contextlib.suppress(OSError):
                     pids += self._threads[key].child_pids()
-        for key in [key for key in self._threads if key not in seen]:
+        for key in [key for key in self._threads if key not in live_threads]:
             self._threads.pop(key).close()
         self._known_pids = frozenset(pids)  # includes zombies, which have no threads to poll
         self._last_busy = None

@@ -2,6 +2,7 @@
 
 Each line is a JSON list: the times of sending and arrival in microseconds since the start of the run, the source, the
 destination, the type, the body as JSON text, and whether the message was lost. Lines are in order of arrival.
+As in Maelstrom, the names of clients begin with "c".
 """
 
 from __future__ import annotations
@@ -20,7 +21,7 @@ from splitbrain.harness.sim.kernel.loop import SimLoop
 from splitbrain.harness.workloads.maelstrom.messages import Body, Message
 
 LINES_MAX = 1_000_000
-PART_LINES = 4096  # the number of lines that are buffered for one write
+BUFFERED_LINES = 4096  # the number of lines that are buffered for one write
 _ENVELOPE_FIELDS = frozenset({"type", "msg_id", "in_reply_to"})
 _encode = msgspec.json.Encoder().encode
 
@@ -61,7 +62,7 @@ class Journal:
         requests: the number of client requests since the workload began.
         has_begun: whether the workload has begun.
         opened_us: when it began.
-        hearing: a listener for the messages between nodes, with times in nanoseconds since then.
+        message_listener: gets the messages between nodes, with times in nanoseconds since the workload began.
         shows_sent, shows_arrived: whether to print messages to standard error, in all runs of this process.
     """
 
@@ -76,7 +77,7 @@ class Journal:
         self.requests = 0
         self.opened_us = 0
         self.has_begun = False
-        self.hearing: MessageListener | None = None
+        self.message_listener: MessageListener | None = None
         self._sent_us: dict[int, int] = {}  # the sending time of each message in flight, by `id()`
 
     def sent(self, src: str, dst: str, message: Message) -> None:
@@ -96,7 +97,7 @@ class Journal:
         del src, dst
         self._log(message, lost=True)
 
-    def at_once(self, message: Message) -> None:
+    def log_client_message(self, message: Message) -> None:
         """Log a client's request or response, as arriving instantly."""
         self.requests += "in_reply_to" not in message.body and self.has_begun
         self._sent_us[id(message)] = self._loop.now_us
@@ -110,9 +111,9 @@ class Journal:
             return
         if self.shows_arrived and not lost:
             self._show("arrived", message)
-        if self.hearing is not None and not _involves_client(message):
+        if self.message_listener is not None and not _involves_client(message):
             sent_ns, now_ns = ((at_us - self.opened_us) * 1000 for at_us in (sent_us, self._loop.now_us))
-            self.hearing(sent_ns, now_ns, message.src, message.dest, _summarize(message.body), lost)
+            self.message_listener(sent_ns, now_ns, message.src, message.dest, _summarize(message.body), lost)
         if self._file is None or self._written >= LINES_MAX:
             return
         self._written += 1
@@ -122,7 +123,7 @@ class Journal:
             mask(_encode(body).decode()), lost,
         ]  # fmt: skip
         self._lines.append(_encode(row))
-        if len(self._lines) >= PART_LINES:
+        if len(self._lines) >= BUFFERED_LINES:
             self._flush()
 
     def _flush(self) -> None:

@@ -4,9 +4,9 @@ A message's delay, loss and duplication are derived from its identity: its link,
 `in_reply_to`, and how often that body was sent on this link before. So they depend neither on when a process wrote it
 nor on the other messages on the link.
 
-Each message gets the plan's skewed delay, which stands for processing time and a fast network; without it no two
-operations would ever overlap. ``--latency`` is added to that. The arrival time is rounded up to a whole millisecond, so
-that messages for several nodes often arrive together and the nodes compute in parallel.
+Each message gets a small random delay from the plan, which stands for processing time and a fast network; without it no
+two operations would ever overlap. ``--latency`` is added to that. The arrival time is rounded up to a whole
+millisecond, so that messages for several nodes often arrive together and the nodes compute in parallel.
 """
 
 from __future__ import annotations
@@ -31,7 +31,11 @@ _encode = msgspec.json.Encoder(order="deterministic").encode
 
 
 class _Identity:
-    """A fake clock. `seeds.TimedRandom` derives its numbers from `now_us`, which here holds a hash of the message."""
+    """The identity of the current message, disguised as a clock.
+
+    A `seeds.TimedRandom` derives its numbers from the `now_us` of a clock. With a hash of the message in that field, it
+    derives them from the message instead.
+    """
 
     now_us = 0
 
@@ -87,7 +91,7 @@ class MessageNetwork(SimNetwork):
     def _delay_us(self, link: Any) -> int:
         now_us = self._loop.now_us
         at_us = now_us + super()._delay_us(link) + int(self._extra_latency_us(link.rng))
-        return -(-at_us // GRID_US) * GRID_US - now_us
+        return -(-at_us // GRID_US) * GRID_US - now_us  # rounds the arrival up
 
     def _extra_latency_us(self, rng: HasRandom) -> float:
         """Draw the extra delay that ``--latency`` requests."""

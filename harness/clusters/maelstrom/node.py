@@ -1,7 +1,8 @@
-"""One incarnation of a Maelstrom node: its process, its pipes and its log.
+"""One process of a Maelstrom node, from its start to its end: its pipes and its log.
 
-No call blocks indefinitely: input that does not fit into the pipe is buffered, and every wait has a timeout. The
-process leads its own session, so `end` kills its descendants too.
+The node reads messages from standard input, writes messages to standard output, and logs to standard error. No call
+here blocks indefinitely: input that does not fit into the pipe is buffered, and every wait has a timeout. The process
+leads its own session, so `end` kills its descendants too.
 """
 
 from __future__ import annotations
@@ -16,21 +17,21 @@ import time
 from collections.abc import Sequence
 from pathlib import Path
 
-from splitbrain.harness.clusters.maelstrom.idle import State, Watch
+from splitbrain.harness.clusters.maelstrom.idle import IdleMonitor, State
 from splitbrain.harness.config.credentials.masking import read_tail
 from splitbrain.harness.errors import ConfigError, CutShort
 
-PART_BYTES = 1 << 16
+CHUNK_BYTES = 1 << 16
 LINE_BYTES_MAX = 1 << 26
 UNWRITTEN_BYTES_MAX = 1 << 28
 LOG_BYTES_MAX = 1 << 26  # of standard error; a longer log keeps its first and last `LOG_BYTES_KEPT`
 LOG_BYTES_KEPT = 1 << 20
 LOG_CUT = b"\nsplitbrain: this log exceeded 64 MiB, and lines were dropped here\n"
-QUIET_S = 0.005  # a process that `idle` cannot inspect counts as idle after this long without input or output
-ENDED_LOOKS = 32  # an exited process appears busy, so its exit status is checked once in this many polls
-WORDS_LINES = 12  # the most lines of standard error that a message quotes
-WORDS_BYTES = 4096
-KILL_S = 5.0
+QUIET_S = 0.005  # if /proc is unreadable, a process counts as idle after this long without input or output
+EXIT_CHECK_POLLS = 32  # an exited process appears busy, so its exit status is checked once in this many polls
+QUOTED_LINES = 12  # the most lines of standard error that a message quotes
+QUOTED_BYTES = 4096  # how much of a file is read for an error message
+EXIT_TIMEOUT_S = 5.0
 
 
 class NodeProcess:
@@ -41,7 +42,7 @@ class NodeProcess:
         pid: the id of the process and of its process group.
         stdout: the descriptor of its standard output, for polling.
         log: the file with its standard error.
-        last: the last line that it wrote to standard output.
+        last_line: the last line that it wrote to standard output.
     """
 
     def __init__(
@@ -55,10 +56,10 @@ class NodeProcess:
         self.name = name
         self.input_bytes = 0
         self.log = log
-        self.last = b""
+        self.last_line = b""
         self._unread = bytearray()
         self._unwritten = bytearray()
-        self._watch: Watch | None = None
+        self._monitor: IdleMonitor | None = None
         self._polls = 0
         self._last_io_s = time.monotonic()
         self._process = _spawn(name, command, log, wrapper, wrapper_fd)
@@ -71,7 +72,7 @@ class NodeProcess:
         os.set_blocking(self.stdout, False)
 
     def write(self, line: bytes) -> None:
-        """Send a line to standard input. A closed pipe is ignored here; `ended` detects the exit."""
+        """Send a line to standard input. A closed pipe is ignored here; `exit_code` detects the exit."""
         self._last_io_s = time.monotonic()
         self._unwritten += line
         if not self.flush() and len(self._unwritten) > UNWRITTEN_BYTES_MAX:
@@ -81,7 +82,7 @@ class NodeProcess:
         """Write as much buffered input as the pipe takes, and return whether the buffer is empty."""
         while self._unwritten:
             try:
-                sent = os.write(self.stdin, self._unwritten[:PART_BYTES])
+                sent = os.write(self.stdin, self._unwritten[:CHUNK_BYTES])
             except BlockingIOError:
                 return False
             except BrokenPipeError:
@@ -95,9 +96,9 @@ class NodeProcess:
         before = len(self._unread)
         with contextlib.suppress(BlockingIOError):
             while len(self._unread) <= LINE_BYTES_MAX:
-                part = os.read(self.stdout, PART_BYTES)
+                part = os.read(self.stdout, CHUNK_BYTES)
                 self._unread += part
-                if len(part) < PART_BYTES:
+                if len(part) < CHUNK_BYTES:
                     break
         if len(self._unread) > before:
             self._last_io_s = time.monotonic()
@@ -112,41 +113,43 @@ class NodeProcess:
         lines = [line for line in bytes(self._unread[:end]).split(b"\n") if line.strip()]
         del self._unread[:end]
         if lines:
-            self.last = lines[-1]
+            self.last_line = lines[-1]
         return lines
 
     def state(self) -> State:
         """Return the current activity of the process; see `harness.clusters.maelstrom.idle`."""
-        if self._watch is None:
-            self._watch = Watch(self._process.pid)
-        if self._watch.can_look:
-            state = self._watch.look()
+        if self._monitor is None:
+            self._monitor = IdleMonitor(self._process.pid)
+        if self._monitor.is_available:
+            state = self._monitor.current_state()
             self._polls += 1
-            is_gone = state is State.BUSY and self._polls % ENDED_LOOKS == 0 and self.ended() is not None
+            is_gone = (
+                state is State.BUSY and self._polls % EXIT_CHECK_POLLS == 0 and self.exit_code() is not None
+            )
             return State.GONE if is_gone else state
-        if self.ended() is not None:
+        if self.exit_code() is not None:
             return State.GONE
         return State.BUSY if time.monotonic() - self._last_io_s < QUIET_S else State.TIMED
 
     @property
     def has_one_thread(self) -> bool:
         """Whether the process is known to be single-threaded."""
-        return self._watch is not None and self._watch.threads == 1
+        return self._monitor is not None and self._monitor.threads == 1
 
-    def ended(self) -> int | None:
+    def exit_code(self) -> int | None:
         """Return the exit code, which is negative for a signal; None while the process runs."""
         return self._process.poll()
 
     def await_exit(self) -> None:
-        """Wait for a process that is ending, for at most `KILL_S`."""
+        """Wait for a process that is ending, for at most `EXIT_TIMEOUT_S`."""
         with contextlib.suppress(subprocess.TimeoutExpired):
-            self._process.wait(KILL_S)
+            self._process.wait(EXIT_TIMEOUT_S)
 
-    def stop(self) -> None:
+    def pause_process(self) -> None:
         """Send SIGSTOP to the process group."""
         self._signal(signal.SIGSTOP)
 
-    def go_on(self) -> None:
+    def resume_process(self) -> None:
         """Send SIGCONT to the process group."""
         self._signal(signal.SIGCONT)
 
@@ -156,18 +159,18 @@ class NodeProcess:
 
     def end(self) -> None:
         """Kill the process group, and close all descriptors. Idempotent."""
-        if self._watch is not None:
-            self._watch.close()
-            self._watch = None
+        if self._monitor is not None:
+            self._monitor.close()
+            self._monitor = None
         self._signal(signal.SIGKILL)
         self.await_exit()
-        self.bound_log()
+        self.trim_log()
         for pipe in (self._process.stdin, self._process.stdout):
             if pipe is not None:
                 with contextlib.suppress(OSError):
                     pipe.close()
 
-    def bound_log(self) -> None:
+    def trim_log(self) -> None:
         """Cut the middle out of an oversized log, so that it cannot fill the disk."""
         with contextlib.suppress(OSError):
             if self.log.stat().st_size <= LOG_BYTES_MAX:
@@ -182,14 +185,14 @@ class NodeProcess:
     def exit_message(self) -> str:
         """Describe the end of a process that was not killed by a fault."""
         self.await_exit()
-        code = self.ended()
+        code = self.exit_code()
         how = f"with exit code {code}" if code is not None and code >= 0 else f"by signal {-(code or 0)}"
         rule = "a node must keep running until its standard input is closed"
-        return f"{self.name} exited {how}; {rule}; {self.last_words()}"
+        return f"{self.name} exited {how}; {rule}; {self.stderr_tail()}"
 
-    def last_words(self) -> str:
+    def stderr_tail(self) -> str:
         """Return the tail of standard error, phrased as the last clause of an error message."""
-        lines = read_tail(self.log, WORDS_BYTES)[-WORDS_LINES:]
+        lines = read_tail(self.log, QUOTED_BYTES)[-QUOTED_LINES:]
         if not lines:
             return "it wrote nothing to standard error"
         return "its last output on standard error:\n" + "\n".join(f"    {line}" for line in lines)
@@ -221,14 +224,14 @@ def why_not_started(name: str, command: Sequence[str], error: OSError) -> str:
         return f"{prefix}: there is no such file; give the path of your program with --bin"
     if error.errno == errno.EACCES and not os.access(path, os.X_OK):
         return f"{prefix}: the file is not executable; run: chmod +x {shlex.quote(str(path))}"
-    first = _shebang(path)
-    if first.startswith(b"#!") and first.endswith(b"\r"):
+    shebang = _shebang(path)
+    if shebang.startswith(b"#!") and shebang.endswith(b"\r"):
         return (
             f"{prefix}: its first line ends with \\r\\n, (Windows line endings), so no interpreter is found; run: "
             f"sed -i 's/\\r$//' {shlex.quote(str(path))}"
         )
-    if first.startswith(b"#!"):
-        interpreter = first[2:].decode(errors="replace").strip()
+    if shebang.startswith(b"#!"):
+        interpreter = shebang[2:].decode(errors="replace").strip()
         return f"{prefix}: its #! line names {interpreter}, which does not exist; fix the line or install it"
     return (
         f"{prefix}: the system cannot run it ({error.strerror}); a script needs a first line such as "
@@ -240,7 +243,7 @@ def _shebang(path: Path) -> bytes:
     """Return a file's `#!` line; empty if it has none."""
     try:
         with path.open("rb") as file:
-            first = file.readline(WORDS_BYTES).rstrip(b"\n")
+            first = file.readline(QUOTED_BYTES).rstrip(b"\n")
             return first if first.startswith(b"#!") else b""
     except OSError:
         return b""

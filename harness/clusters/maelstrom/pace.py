@@ -1,8 +1,9 @@
-"""Delivers input to nodes, and holds back the simulator's next event until they have handled it.
+"""Delivers input to Maelstrom nodes, and holds back the simulator's next event until they have handled it.
 
-The simulator asks for its next event through `pop`. Before time moves, every node that was sent something runs until it
-is idle, and what it wrote is sent on at the present moment. Subclasses decide how a node is run and how its own timers
-are served: `virtual_time` sets the node's clock, and `real_time` follows the machine's.
+The nodes are real processes, but time is simulated. A *pace* keeps the two in step. The simulator asks for its next
+event through `pop`. Before time moves, every node that has input runs until it is *idle* (all its threads are blocked),
+and its output counts as sent at the current instant. Subclasses decide how a node is run and how its own timers fire:
+`virtual_time` sets the node's clock, and `real_time` follows this machine's clock.
 """
 
 from __future__ import annotations
@@ -28,7 +29,7 @@ class Machine:
     """The state of a node that outlives its individual processes.
 
     Attributes:
-        life: the current process; None while the node is down.
+        live_process: the current process; None while the node is down.
         inbox: the lines that have not been written to the process yet.
         paused: whether a fault has paused it.
         clock: the clock that its process reads on virtual time.
@@ -38,7 +39,7 @@ class Machine:
     def __init__(self, name: str, clock: SimClock) -> None:
         self.name = name
         self.clock = clock
-        self.life: NodeProcess | None = None
+        self.live_process: NodeProcess | None = None
         self.inbox: deque[bytes] = deque()
         self.paused = False
         self.incarnation = 0
@@ -50,19 +51,19 @@ class Machine:
     @property
     def process(self) -> NodeProcess:
         """The process of a machine that is known to have one."""
-        assert self.life is not None, "it was started"
-        return self.life
+        assert self.live_process is not None, "it was started"
+        return self.live_process
 
 
 class Pace(ABC):
-    """The scheduler of the nodes between the simulator's events; `heard` receives each line that a node writes."""
+    """The scheduler of the nodes between the simulator's events; `on_line` receives each line that a node writes."""
 
-    def __init__(self, loop: SimLoop, heard: Callable[[Machine, bytes], None]) -> None:
+    def __init__(self, loop: SimLoop, on_line: Callable[[Machine, bytes], None]) -> None:
         self._loop = loop
-        self._heard = heard
-        self._order: dict[str, int] = {}
-        self._members: dict[str, Machine] = {}  # have answered "init"
-        self._busy: dict[str, Machine] = {}  # must run before time moves
+        self._on_line = on_line
+        self._order: dict[str, int] = {}  # a fixed rank for each node, which orders the nodes' output
+        self._members: dict[str, Machine] = {}  # the live nodes that have answered "init"
+        self._busy: dict[str, Machine] = {}  # the nodes that must run before time moves
         self.is_interrupted = False
         loop.pop = self.pop
 
@@ -72,7 +73,7 @@ class Pace(ABC):
 
     @abstractmethod
     async def await_output(self, starting: Sequence[Machine]) -> Machine | None:
-        """Let nodes that have not answered ``init`` run for a moment; return one that has had `INIT_S` for it."""
+        """Let the nodes that have yet to answer ``init`` run briefly; return one that has exceeded `INIT_S`, if any."""
 
     @abstractmethod
     def facts(self) -> dict[str, Any]:
@@ -84,7 +85,7 @@ class Pace(ABC):
 
     @abstractmethod
     def _advance(self, at_us: int) -> bool:
-        """Let time pass until then, or until a node must run first; return whether it got there."""
+        """Let time pass until `at_us` and return True; or return False earlier, if a node must run first."""
 
     def add(self, machine: Machine) -> None:
         """Let a node take part that has answered ``init``."""
@@ -109,7 +110,7 @@ class Pace(ABC):
 
     def deliver(self, machine: Machine, line: bytes) -> None:
         """Send a node a line before time moves, after those that it was sent before."""
-        if machine.life is not None:
+        if machine.live_process is not None:
             machine.inbox.append(line)
             self._wake(machine)
 
@@ -120,7 +121,7 @@ class Pace(ABC):
     def pop(self, heap: list[Any]) -> Any:
         """Return the next event of the simulator, when its time has come."""
         while True:
-            at_us = heap[0][0]
+            at_us = heap[0][0]  # the time of the earliest event
             if at_us > self._loop.now_us:
                 if self._busy:
                     self.settle()
@@ -137,9 +138,9 @@ class Pace(ABC):
             self._busy.clear()
             output = self._run_until_idle(machines)
             for machine in machines:
-                machine.process.bound_log()
+                machine.process.trim_log()
                 for line in output[machine.name]:
-                    self._heard(machine, line)
+                    self._on_line(machine, line)
                 if machine.inbox:
                     self._wake(machine)
 
@@ -148,7 +149,7 @@ class Pace(ABC):
         if self.is_interrupted:
             raise Interrupted("interrupted")
         for machine in machines:
-            machine.process.bound_log()
+            machine.process.trim_log()
         if time.monotonic() - since_s > BUSY_S_MAX:
             raise CutShort(
                 f"{', '.join(machine.name for machine in machines)} computed for {BUSY_S_MAX:g} s without waiting for "

@@ -1,13 +1,14 @@
-"""Runs nodes whose clocks and timers are those of this machine.
+"""Runs Maelstrom nodes whose clocks and timers are those of this machine, although the run's time is simulated.
 
-Nodes that are sent messages at the same moment compute at the same time, and `idle` finds out when they are done. Two
-messages for one node go one after the other, so that their replies have one order even if the node handles each in a
-thread of its own.
+Nodes that get messages at the same simulated instant compute in parallel, and the module `idle` detects when they are
+done. A node with several threads gets one message at a time, so that its replies have a fixed order.
 
-While some node waits with a timeout, simulated time keeps step with real time. Simulated time stands still while a
-node computes, so it falls behind. It catches up with as much as `CREDIT_NS`; the rest is drift, by which the nodes'
-timers have run too fast. A node that has not blocked for `POLLING_S` polls its input in a loop; it is not waited for
-any more, and counts as one with a timer.
+While any node waits with a timeout, simulated time is slowed down to real time. But simulated time stands still while a
+node computes, so it falls behind. It later catches up by at most `CREDIT_NS`. The rest is *drift*: the amount by which
+the nodes' timers have run too fast.
+
+A node that has not blocked for `POLLING_S` is assumed to poll its input in a busy loop. The run no longer waits for it
+to become idle, and treats it as having a timer.
 """
 
 from __future__ import annotations
@@ -34,19 +35,19 @@ POLLING_S = 1.0
 class RealTimePace(Pace):
     """The `Pace` for unmodified processes; `reason` says why they are not on virtual time."""
 
-    def __init__(self, loop: SimLoop, heard: Callable[[Machine, bytes], None], reason: str) -> None:
-        super().__init__(loop, heard)
+    def __init__(self, loop: SimLoop, on_line: Callable[[Machine, bytes], None], reason: str) -> None:
+        super().__init__(loop, on_line)
         self._reason = reason
         self._poll = select.poll()
         self._by_stdout: dict[int, Machine] = {}
-        self._timed: dict[str, Machine] = {}  # wait with a timeout
-        self._polling: set[str] = set()  # never block
+        self._timed: dict[str, Machine] = {}  # the nodes that wait with a timeout
+        self._polling: set[str] = set()  # the nodes that are in a busy loop
         self._started_s: dict[str, float] = {}
         self._anchor_ns: int | None = None  # the real time that corresponds to the simulated time 0
         self._drift_ns = 0
 
     def start(self, machine: Machine, command: Sequence[str], log: Path) -> NodeProcess:
-        """Start the program as it is."""
+        """Start the program directly, without a tracer."""
         self._started_s[machine.name] = time.monotonic()
         return NodeProcess(machine.name, command, log)
 
@@ -69,12 +70,12 @@ class RealTimePace(Pace):
         }
 
     def add(self, machine: Machine) -> None:
-        """Also watch its output, which a timer may cause at any time."""
+        """Add a node, and watch its output, since a timer may make it write at any time."""
         super().add(machine)
         self._watch(machine)
 
     def remove(self, machine: Machine) -> None:
-        """Also stop watching its output."""
+        """Remove a node, and stop watching its output."""
         super().remove(machine)
         self._unwatch(machine)
 
@@ -82,11 +83,11 @@ class RealTimePace(Pace):
         """Send SIGSTOP."""
         super().pause(machine)
         self._unwatch(machine)
-        machine.process.stop()
+        machine.process.pause_process()
 
     def resume(self, machine: Machine) -> None:
         """Send SIGCONT."""
-        machine.process.go_on()
+        machine.process.resume_process()
         self._watch(machine)
         super().resume(machine)
 
@@ -107,6 +108,7 @@ class RealTimePace(Pace):
             self._anchor_ns = None
 
     def _count_drift(self, credit_ns: int) -> None:
+        """Count as drift the lag of simulated time behind real time, except `credit_ns` that it may yet catch up."""
         if self._anchor_ns is not None:
             drift_ns = max(0, time.monotonic_ns() - self._anchor_ns - self._loop.now_us * 1000 - credit_ns)
             self._drift_ns += drift_ns
@@ -135,6 +137,7 @@ class RealTimePace(Pace):
         return output
 
     def _is_idle(self, machine: Machine, output: list[bytes]) -> bool:
+        """Return whether a node has handled all its input. Once it is blocked, append its new lines to `output`."""
         process = machine.process
         is_sent = process.flush()
         state = process.state()
@@ -148,7 +151,7 @@ class RealTimePace(Pace):
         output += process.lines()
         if state is State.GONE:
             raise machine.crash()
-        if not is_sent and not process.flush():
+        if not is_sent and not process.flush():  # some input still does not fit into its pipe
             if len(output) > before or state is not State.TIMED:
                 return False
         elif sum(map(len, output[before:])) > select.PIPE_BUF:
@@ -175,7 +178,7 @@ class RealTimePace(Pace):
             if self.is_interrupted:
                 raise Interrupted("interrupted")
             machine = next(iter(self._timed.values()))
-            machine.process.bound_log()
+            machine.process.trim_log()
             if machine.process.state() is State.WAITS:  # its timer has ended, and it may just have written
                 self._wake(machine)
                 return False

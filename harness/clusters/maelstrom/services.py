@@ -25,7 +25,7 @@ REPLICAS = 5
 STATES_MAX = 32  # the number of recent states that a read of seq-kv may return
 _encode = msgspec.json.Encoder(order="deterministic").encode
 
-MALFORMED, NOT_SUPPORTED, NO_KEY, DIFFERS = 12, 10, 20, 22  # Maelstrom's error codes
+MALFORMED, NOT_SUPPORTED, NO_KEY, PRECONDITION_FAILED = 12, 10, 20, 22  # Maelstrom's error codes
 
 
 class Service(Protocol):
@@ -46,7 +46,7 @@ def _key(body: Body) -> str:
     return _encode(body["key"]).decode()
 
 
-def changed(state: Mapping[str, Any], body: Body) -> tuple[str, Any]:
+def _new_entry(state: Mapping[str, Any], body: Body) -> tuple[str, Any]:
     """Return the key and the new value that a write or a cas produces, without changing the state.
 
     Raises:
@@ -66,7 +66,7 @@ def changed(state: Mapping[str, Any], body: Body) -> tuple[str, Any]:
             return key, body["to"]
         raise RpcError(NO_KEY, "key does not exist")
     if _encode(state[key]) != _encode(body["from"]):
-        raise RpcError(DIFFERS, f"current value {state[key]!r} is not {body['from']!r}")
+        raise RpcError(PRECONDITION_FAILED, f"current value {state[key]!r} is not {body['from']!r}")
     return key, body["to"]
 
 
@@ -87,7 +87,7 @@ class LinKv:
         del client
         if body["type"] == "read":
             return _read(self._state, body)
-        key, value = changed(self._state, body)
+        key, value = _new_entry(self._state, body)
         self._state[key] = value
         return {"type": f"{body['type']}_ok"}
 
@@ -98,24 +98,24 @@ class SeqKv:
     def __init__(self, rng: HasRandom) -> None:
         self._rng = rng
         self._states: list[dict[str, Any]] = [{}]
-        self._first = 0  # the number of the oldest state that is kept
-        self._seen: dict[str, int] = {}  # the number of the newest state that each client has seen
+        self._oldest_number = 0  # the number of the oldest state that is kept
+        self._newest_seen: dict[str, int] = {}  # the number of the newest state that each client has seen
 
     def answer(self, client: str, body: Body) -> Body:
         """Serve a read from a random state that is new enough for the client, and a write from the newest."""
-        newest = self._first + len(self._states) - 1
+        newest = self._oldest_number + len(self._states) - 1
         if body["type"] == "read":
-            oldest = max(self._first, self._seen.get(client, 0))
-            at = self._seen[client] = oldest + below(self._rng, newest - oldest + 1)
-            return _read(self._states[at - self._first], body)
+            oldest = max(self._oldest_number, self._newest_seen.get(client, 0))
+            state_number = self._newest_seen[client] = oldest + below(self._rng, newest - oldest + 1)
+            return _read(self._states[state_number - self._oldest_number], body)
         state = self._states[-1]
-        self._seen[client] = newest  # a failed cas also reveals the newest state
-        key, value = changed(state, body)
+        self._newest_seen[client] = newest  # a failed cas also reveals the newest state
+        key, value = _new_entry(state, body)
         self._states.append({**state, key: value})
-        self._seen[client] = newest + 1
+        self._newest_seen[client] = newest + 1
         if len(self._states) > STATES_MAX:
             del self._states[0]
-            self._first += 1
+            self._oldest_number += 1
         return {"type": f"{body['type']}_ok"}
 
 
@@ -136,7 +136,7 @@ class LwwKv:
         state = {key: value for key, (_, _, value) in replica.items()} if body["type"] != "write" else {}
         if body["type"] == "read":
             return _read(state, body)
-        key, value = changed(state, body)
+        key, value = _new_entry(state, body)
         self._time += 1
         replica[key] = (self._time, number, value)
         return {"type": f"{body['type']}_ok"}
@@ -174,7 +174,7 @@ def services(streams: Streams) -> dict[str, Service]:
     return {name: factory() for name, factory in factories.items()}
 
 
-def served(service: Service, client: str, body: Body) -> Body:
+def serve(service: Service, client: str, body: Body) -> Body:
     """Return a service's response, or the error for a rejected request, with `in_reply_to` set."""
     try:
         answer = service.answer(client, body)

@@ -1,9 +1,11 @@
-"""Runs nodes on the simulator's clock, under the tracer (`harness.clusters.tracing`).
+"""Runs Maelstrom nodes on the simulator's clock.
 
-A step runs a node until it is idle. A node gets one for each message, and whenever one of its timeouts is due.
+Each node runs under the *tracer* (`harness.clusters.tracing`), a ptrace program that controls its clock and threads. A
+*step* lets the node run until all its threads are blocked. A node gets a step when it has input, and whenever one of
+its timeouts is due.
 
-A node that connects a socket talks to something on real time. From then on the run is no faster than real time, and
-the node gets a step every `EXTERNAL_STEP_US`.
+A node that connects a socket is *external*: it talks to something that runs on real time. From then on the run is no
+faster than real time, and the node gets a step every `EXTERNAL_STEP_US`.
 """
 
 from __future__ import annotations
@@ -36,14 +38,14 @@ class _Tracee(TracedProcess):
 
     def __init__(
         self,
-        program: Path,
+        tracer_path: Path,
         clock: SimClock,
         rng: HasRandom,
         streams: Streams,
         command: Sequence[str],
         now_us: int,
     ) -> None:
-        super().__init__(program, clock, rng, streams)
+        super().__init__(tracer_path, clock, rng, streams)
         self.command = command
         self.started_us = now_us
         self.is_external = False
@@ -51,15 +53,15 @@ class _Tracee(TracedProcess):
 
 
 class VirtualTimePace(Pace):
-    """The `Pace` for traced processes; `program` is the tracer."""
+    """The `Pace` for traced processes; `tracer_path` is the tracer's executable."""
 
     def __init__(
-        self, loop: SimLoop, heard: Callable[[Machine, bytes], None], program: Path, streams: Streams
+        self, loop: SimLoop, on_line: Callable[[Machine, bytes], None], tracer_path: Path, streams: Streams
     ) -> None:
-        super().__init__(loop, heard)
-        self._program = program
+        super().__init__(loop, on_line)
+        self._tracer_path = tracer_path
         self._streams = streams
-        self._starts: dict[str, int] = {}
+        self._start_counts: dict[str, int] = {}
         self._tracees: dict[str, _Tracee] = {}
         self._external: dict[str, None] = {}  # nodes that have ever connected a socket
         self._preemptions = 0
@@ -67,9 +69,9 @@ class VirtualTimePace(Pace):
 
     def start(self, machine: Machine, command: Sequence[str], log: Path) -> NodeProcess:
         """Start the tracer, which starts the program in its first step."""
-        number = self._starts[machine.name] = self._starts.get(machine.name, 0) + 1
+        number = self._start_counts[machine.name] = self._start_counts.get(machine.name, 0) + 1
         rng = self._streams.stream(f"maelstrom/process/{machine.name}/{number}")
-        tracee = _Tracee(self._program, machine.clock, rng, self._streams, command, self._loop.now_us)
+        tracee = _Tracee(self._tracer_path, machine.clock, rng, self._streams, command, self._loop.now_us)
         with tracee.starting(log=log) as (wrapper, descriptor):
             process = NodeProcess(machine.name, command, log, wrapper, descriptor)
         with contextlib.suppress(OSError):
@@ -97,7 +99,7 @@ class VirtualTimePace(Pace):
                 wait_us = min(wait_us, EXTERNAL_STEP_US)
                 time.sleep(wait_us / US_PER_S)  # noqa: ASYNC251 - real time must pass too
             await asyncio.sleep(wait_us / US_PER_S)
-            due = [node for node in starting if node.life is not None and not node.paused]
+            due = [node for node in starting if node.live_process is not None and not node.paused]
         for machine in due:
             try:
                 self._step(machine)
@@ -106,7 +108,7 @@ class VirtualTimePace(Pace):
         return None
 
     def facts(self) -> dict[str, Any]:
-        """Return what the seed did not control."""
+        """Return the sources of nondeterminism: external nodes, and thread switches that the seed did not determine."""
         return {
             "clock": "virtual",
             "timers_lost_s": 0.0,
@@ -115,7 +117,7 @@ class VirtualTimePace(Pace):
         }
 
     def remove(self, machine: Machine) -> None:
-        """Also close its tracer's socket, on which the tracer kills the program and exits."""
+        """Remove a node, and close the socket to its tracer, which then kills the program and exits."""
         super().remove(machine)
         if (tracee := self._tracees.pop(machine.name, None)) is not None:
             tracee.control.close()
@@ -132,7 +134,7 @@ class VirtualTimePace(Pace):
         return output
 
     def _step(self, machine: Machine) -> None:
-        """Run a node at the present time until it is idle. Its pipes are served only while it stands still."""
+        """Run a node until it is idle. Its pipes are served only between steps, so this may take several steps."""
         process, tracee = machine.process, self._tracees[machine.name]
         check_wait = functools.partial(self._check_wait, [machine], time.monotonic())
         preemptions = tracee.preemptions

@@ -3,8 +3,9 @@
 Rules of this module
     1. Host keys are checked against known_hosts, and an unknown one is rejected unless the configuration of ssh
        allows it: an impostor would receive the commands for `sudo`.
-    2. At most `CHANNELS_MAX` commands run on a host at a time. sshd allows ten sessions on one connection; four are
-       permanently in use, and two idle shells wait for the next command (`harness.clusters.ssh.shell`).
+    2. At most `CHANNELS_MAX` commands run on a host at a time. sshd allows ten sessions per connection, and the other
+       six are reserved: four for long-running programs, such as the watchdog and the log stream of `site`, and two for
+       idle shells that wait for the next command (`harness.clusters.ssh.shell`).
     3. A broken connection is reopened by its next user, with one attempt.
     4. Every wait has a timeout. paramiko blocks, so it runs in a bounded pool of threads.
 """
@@ -52,7 +53,7 @@ class Pool:
 
     def __init__(self, hosts: Mapping[str, Host], key: str | None, known_hosts: str | None) -> None:
         try:
-            self._ssh: Any = importlib.import_module("paramiko")
+            self._paramiko: Any = importlib.import_module("paramiko")
         except ImportError:
             raise SetupError(f"cluster 'ssh': paramiko is missing; {install_command('ssh')}") from None
         self.hosts = dict(hosts)
@@ -60,8 +61,8 @@ class Pool:
         self._known_hosts = known_hosts
         self._clients: dict[str, Any] = {}
         self._locks = {node: threading.Lock() for node in hosts}
-        self._channels = {node: threading.BoundedSemaphore(CHANNELS_MAX) for node in hosts}
-        self._shells: dict[tuple[str, str], Shells] = {}
+        self._channel_limits = {node: threading.BoundedSemaphore(CHANNELS_MAX) for node in hosts}
+        self._shells: dict[tuple[str, str], Shells] = {}  # by node and `sudo` prefix
         self._threads = ThreadPoolExecutor(
             min(THREADS_MAX, CHANNELS_MAX * len(hosts)), thread_name_prefix="ssh"
         )
@@ -85,22 +86,24 @@ class Pool:
             return client
 
     def _open(self, host: Host) -> Any:
-        ssh = self._ssh
-        client = ssh.SSHClient()
+        paramiko = self._paramiko
+        client = paramiko.SSHClient()
         client.load_system_host_keys()
         try:
-            # As system keys, which paramiko never writes back.
+            # Load these as system keys, so that paramiko never writes to the files.
             for file in (*host.known_hosts, *filter(None, [self._known_hosts])):
                 client.load_system_host_keys(file)
             client.set_missing_host_key_policy(
-                ssh.MissingHostKeyPolicy() if host.accepts_new_key else ssh.RejectPolicy()
+                paramiko.MissingHostKeyPolicy() if host.accepts_new_key else paramiko.RejectPolicy()
             )
-            name, port, link = host.name, host.port, None
-            if host.key_alias:  # paramiko looks the key up by the name that it is given
+            name, port, open_socket = host.name, host.port, None
+            if (
+                host.key_alias
+            ):  # paramiko looks the key up by host name, so give it the alias and an open socket
                 name, port = host.key_alias, PORT
-                link = socket.create_connection((host.name, host.port), CONNECT_TIMEOUT_S)
+                open_socket = socket.create_connection((host.name, host.port), CONNECT_TIMEOUT_S)
             client.connect(
-                name, port, host.user, sock=link, key_filename=self._key or [*host.keys] or None,
+                name, port, host.user, sock=open_socket, key_filename=self._key or [*host.keys] or None,
                 allow_agent=self._key is None and not (host.keys_only and host.keys), look_for_keys=self._key is None,
                 timeout=CONNECT_TIMEOUT_S, banner_timeout=CONNECT_TIMEOUT_S, auth_timeout=CONNECT_TIMEOUT_S,
                 channel_timeout=COMMAND_TIMEOUT_S,
@@ -112,14 +115,14 @@ class Pool:
         return client
 
     def _remedy(self, error: Exception, host: Host) -> str:
-        ssh, port = self._ssh, f"-p {host.port} " if host.port != PORT else ""
-        if isinstance(error, ssh.BadHostKeyException):
+        paramiko, port = self._paramiko, f"-p {host.port} " if host.port != PORT else ""
+        if isinstance(error, paramiko.BadHostKeyException):
             return (
                 "its host key is not the one in known_hosts: this is another machine, or it was reinstalled"
             )
-        if isinstance(error, ssh.AuthenticationException):
+        if isinstance(error, paramiko.AuthenticationException):
             return f"authentication failed; install a key with: ssh-copy-id {port}{host.user}@{host.name}"
-        if isinstance(error, ssh.SSHException) and "known_hosts" in str(error):
+        if isinstance(error, paramiko.SSHException) and "known_hosts" in str(error):
             return (
                 f"its host key is not in known_hosts; verify it, and add it with: ssh-keyscan {port}{host.name} "
                 ">> ~/.ssh/known_hosts"
@@ -153,7 +156,7 @@ class Pool:
             CommandError: it failed, or took too long.
             SetupError: there is no connection.
         """
-        with self._channels[node]:
+        with self._channel_limits[node]:
             channel = self.open_channel(node, command)
             try:
                 if stdin:
@@ -178,7 +181,7 @@ class Pool:
         It may be silent for all of `timeout_s`. Once a stream has more than `bytes_max`, it is abandoned with code -1.
         """
         out, error = bytearray(), bytearray()
-        with self._channels[node], contextlib.closing(self.open_channel(node, command)) as channel:
+        with self._channel_limits[node], contextlib.closing(self.open_channel(node, command)) as channel:
             channel.shutdown_write()
             deadline_s = time.monotonic() + timeout_s + COMMAND_TIMEOUT_S
             while max(len(out), len(error)) <= bytes_max:
@@ -198,6 +201,8 @@ class Pool:
     def ask(self, node: str, command: str, stdin: str = "", *, sudo: str = "") -> bytes:
         """Like `run`, but in a persistent shell, which takes only one round trip. The input must be text.
 
+        `sudo` is a prefix for the shell's command line, such as "sudo -n".
+
         Raises:
             CommandError: it failed, or took too long.
             SetupError: there is no connection.
@@ -206,7 +211,7 @@ class Pool:
             shells = self._shells.setdefault(
                 (node, sudo), Shells(functools.partial(self.open_channel, node, f"{sudo} sh".strip()))
             )
-        with self._channels[node]:
+        with self._channel_limits[node]:
             try:
                 with shells.borrow() as shell:
                     answer = shell.ask(command, stdin)
@@ -226,7 +231,7 @@ class Pool:
 
     def put(self, node: str, path: PurePosixPath, data: bytes) -> None:
         """Write a file on a host."""
-        with self._channels[node], self.connect(node).open_sftp() as sftp:
+        with self._channel_limits[node], self.connect(node).open_sftp() as sftp:
             sftp.get_channel().settimeout(COMMAND_TIMEOUT_S)
             with sftp.open(str(path), "w") as file:
                 file.write(data)
@@ -239,19 +244,19 @@ class Pool:
         offsets = [number for number, pair in enumerate(zip(old, new, strict=True)) if pair[0] != pair[1]]
         if not offsets:
             return
-        part = "".join(f"\\{byte:03o}" for byte in new[offsets[0] : offsets[-1] + 1])
+        escaped_bytes = "".join(f"\\{byte:03o}" for byte in new[offsets[0] : offsets[-1] + 1])
         write = f"dd of={path} bs=1 seek={offsets[0]} conv=notrunc"
-        self.ask(node, f"printf '{part}' | {write} 2>/dev/null")
+        self.ask(node, f"printf '{escaped_bytes}' | {write} 2>/dev/null")
 
     def read(self, node: str, path: PurePosixPath) -> bytes:
         """Return the contents of a small file on a host."""
         return bytes.fromhex(self.ask(node, f"od -An -v -tx1 {path}").decode())
 
-    def get(self, node: str, path: PurePosixPath, here: Path) -> None:
-        """Copy a file from a host to the local path `here`."""
-        with self._channels[node], self.connect(node).open_sftp() as sftp:
+    def get(self, node: str, path: PurePosixPath, local_file: Path) -> None:
+        """Copy a file from a host to the local path `local_file`."""
+        with self._channel_limits[node], self.connect(node).open_sftp() as sftp:
             sftp.get_channel().settimeout(COMMAND_TIMEOUT_S)
-            sftp.get(str(path), str(here))
+            sftp.get(str(path), str(local_file))
 
 
 def _read_to_end(receive: Callable[[int], bytes]) -> bytes:

@@ -1,6 +1,7 @@
-"""Resolution of a `--node` as by ssh: OpenSSH itself evaluates `~/.ssh/config`, with `Include` and `Match`.
+"""Resolves the value of a `--node` option to a user, host, port and keys, in the same way as the `ssh` command.
 
-Without an ssh client, paramiko reads the file, and `Include` is unsupported.
+If an ssh client is installed, it evaluates `~/.ssh/config` for us, including `Include` and `Match`. Otherwise paramiko
+reads the file, and `Include` is unsupported.
 """
 
 from __future__ import annotations
@@ -18,7 +19,7 @@ from typing import Any, NamedTuple
 from splitbrain.harness.errors import ConfigError
 
 PORT = 22
-SETTINGS = "~/.ssh/config"
+SSH_CONFIG = "~/.ssh/config"
 RESOLVE_TIMEOUT_S = 10.0
 _OFF = ("no", "false", "off")
 
@@ -65,33 +66,35 @@ def parse_host(text: str) -> Host:
     alias, _, port = where.partition(":")
     if not alias or alias.startswith("-") or (port and not (port.isdigit() and 0 < int(port) < 1 << 16)):
         raise ConfigError(f"node {text!r} is not of the form [user@]host[:port][=address]; fix --node")
-    settings = _by_openssh(alias, user, port) if shutil.which("ssh") else _by_paramiko(alias)
+    settings = (
+        _settings_from_openssh(alias, user, port) if shutil.which("ssh") else _settings_from_paramiko(alias)
+    )
 
-    def first(name: str, default: str = "") -> str:
+    def setting(name: str, default: str = "") -> str:
         return settings.get(name, [default])[0]
 
-    if (proxy := first("proxyjump") or first("proxycommand") or "none") != "none":
+    if (proxy := setting("proxyjump") or setting("proxycommand") or "none") != "none":
         raise ConfigError(
-            f"node {text!r} is reached through another host ({proxy}, says {SETTINGS}), and clients connect to nodes "
+            f"node {text!r} is reached through another host ({proxy}, says {SSH_CONFIG}), and clients connect to nodes "
             "directly; run splitbrain on a machine that reaches them"
         )
     host = Host(
-        user or first("user") or getpass.getuser(),
-        first("hostname", alias),
-        int(port or first("port", str(PORT))),
+        user or setting("user") or getpass.getuser(),
+        setting("hostname", alias),
+        int(port or setting("port", str(PORT))),
         address,
     )
-    known_hosts = f"{first('userknownhostsfile')} {first('globalknownhostsfile')}".split()
+    known_hosts = f"{setting('userknownhostsfile')} {setting('globalknownhostsfile')}".split()
     return host._replace(
-        keys=_existing(settings.get("identityfile", []), host, alias),
-        keys_only=first("identitiesonly") == "yes",
-        known_hosts=_existing(known_hosts, host, alias),
-        key_alias=first("hostkeyalias"),
-        accepts_new_key=first("stricthostkeychecking") in (*_OFF, "accept-new"),
+        keys=_existing_files(settings.get("identityfile", []), host, alias),
+        keys_only=setting("identitiesonly") == "yes",
+        known_hosts=_existing_files(known_hosts, host, alias),
+        key_alias=setting("hostkeyalias"),
+        accepts_new_key=setting("stricthostkeychecking") in (*_OFF, "accept-new"),
     )
 
 
-def _existing(paths: list[str], host: Host, alias: str) -> tuple[str, ...]:
+def _existing_files(paths: list[str], host: Host, alias: str) -> tuple[str, ...]:
     """Expand the tokens of ssh_config(5) in file names, and leave out missing files, as ssh does."""
     tokens = {
         "%": "%", "d": str(Path.home()), "h": host.name, "n": alias, "p": str(host.port), "r": host.user,
@@ -102,14 +105,14 @@ def _existing(paths: list[str], host: Host, alias: str) -> tuple[str, ...]:
     return tuple(str(file) for file in files if file.is_file())
 
 
-def _by_openssh(alias: str, user: str, port: str) -> Mapping[str, list[str]]:
+def _settings_from_openssh(alias: str, user: str, port: str) -> Mapping[str, list[str]]:
     """Return a host's settings as `ssh -G` prints them, by lower-case name."""
     import pwd  # noqa: PLC0415 - Windows has none
 
     command = ["ssh", "-G", *["-l", user] * bool(user), *["-p", port] * bool(port)]
-    file = Path(SETTINGS).expanduser()
+    file = Path(SSH_CONFIG).expanduser()
     homes = [entry.pw_dir for entry in pwd.getpwall() if entry.pw_uid == os.getuid()]
-    if file.exists() and str(Path.home()) not in homes:  # ssh ignores HOME
+    if file.exists() and str(Path.home()) not in homes:  # ssh ignores $HOME, so name the file explicitly
         command += ["-F", str(file)]
     try:
         result = subprocess.run(  # noqa: S603 - it only prints the configuration
@@ -117,9 +120,9 @@ def _by_openssh(alias: str, user: str, port: str) -> Mapping[str, list[str]]:
             stdin=subprocess.DEVNULL,
         )  # fmt: skip
     except (OSError, subprocess.TimeoutExpired) as error:
-        raise ConfigError(f"{SETTINGS} cannot be read: {error}; fix it") from None
+        raise ConfigError(f"{SSH_CONFIG} cannot be read: {error}; fix it") from None
     if result.returncode:
-        raise ConfigError(f"{SETTINGS} cannot be read: {' '.join(result.stderr.split())}; fix it")
+        raise ConfigError(f"{SSH_CONFIG} cannot be read: {' '.join(result.stderr.split())}; fix it")
     settings: dict[str, list[str]] = {}
     for line in result.stdout.splitlines():
         name, _, value = line.partition(" ")
@@ -127,8 +130,8 @@ def _by_openssh(alias: str, user: str, port: str) -> Mapping[str, list[str]]:
     return settings
 
 
-def _by_paramiko(alias: str) -> Mapping[str, list[str]]:
-    file = Path(SETTINGS).expanduser()
+def _settings_from_paramiko(alias: str) -> Mapping[str, list[str]]:
+    file = Path(SSH_CONFIG).expanduser()
     if not file.exists():
         return {}
     try:
@@ -138,9 +141,11 @@ def _by_paramiko(alias: str) -> Mapping[str, list[str]]:
     try:
         settings = ssh.SSHConfig.from_path(str(file)).lookup(alias)
     except (OSError, ValueError, ssh.SSHException) as error:
-        raise ConfigError(f"{SETTINGS} cannot be read: {error}; fix it") from None
+        raise ConfigError(f"{SSH_CONFIG} cannot be read: {error}; fix it") from None
     if "include" in settings:
-        raise ConfigError(f"{SETTINGS} uses Include, which needs the program ssh; install an OpenSSH client")
+        raise ConfigError(
+            f"{SSH_CONFIG} uses Include, which needs the program ssh; install an OpenSSH client"
+        )
     return {
         name: value if isinstance(value, list) else [str(value)] for name, value in settings.items() if value
     }

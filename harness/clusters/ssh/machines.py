@@ -1,7 +1,11 @@
 """The `Machines` of `--cluster ssh`: node processes, files and faults on remote hosts.
 
-A *shim file* is shared with a node's `LD_PRELOAD` shim: the harness writes fault settings into it, and the shim writes
-its counters. The harness keeps a local copy, and publishes each change to the host.
+The `Site` is the run's temporary installation on the hosts. Its methods block, so they are run in threads, through
+`pool.call`.
+
+A *shim* is an `LD_PRELOAD` library that injects clock or disk faults into a node. It shares a *shim file* with the
+harness, which writes fault settings into it, while the shim writes its counters. The harness keeps a local copy, and
+publishes each change to the host.
 """
 
 from __future__ import annotations
@@ -65,7 +69,7 @@ class SshMachines(Machines):
         await site.install(self.shim_kinds)
         if not self.service.is_bundled:
             await asyncio.gather(
-                *(site.pool.call(site.bring, node, self.service.programs) for node in self._names)
+                *(site.pool.call(site.upload_programs, node, self.service.programs) for node in self._names)
             )
         self._addresses = site.addresses
         for node in self._names:
@@ -129,6 +133,7 @@ class SshMachines(Machines):
         await self._site.close()
 
     async def _fetch_kept(self, node: str) -> None:
+        """Download the node's files that the adapter asks for (`Service.keep`), and its data if the run needs it."""
         keep = self.service.keep or ()
         if keep or self.fetches_data:
             with contextlib.suppress(SetupError, CommandError, OSError):  # best effort, like the log
@@ -162,7 +167,7 @@ class SshMachines(Machines):
     # -- processes ----------------------------------------------------------------------------------------------
 
     async def exit_status(self, node: str) -> str | None:
-        status = await self._site.pool.call(self._site.ended, node)
+        status = await self._site.pool.call(self._site.describe_exit, node)
         if status is not None:
             await self._fetch_log(node)
         return status
@@ -210,7 +215,7 @@ class SshMachines(Machines):
 
     async def wall_ahead_ms(self, node: str) -> float:
         environment = self._environment(node)
-        return ahead_ms(await self._site.pool.call(self._site.run_beside, node, CLOCK_SCRIPT, environment))
+        return ahead_ms(await self._site.pool.call(self._site.run_script, node, CLOCK_SCRIPT, environment))
 
     async def send_signal(self, node: str, number: signal.Signals) -> None:
         await self._site.pool.call(self._site.signal, node, number)
@@ -222,9 +227,9 @@ class SshMachines(Machines):
 
     async def _run_tool(self, node: str, argv: Sequence[str]) -> str:
         """Run one of splitbrain's own tools on a node's host, and return its output."""
-        code = {"PYTHONPATH": f"{self._site.directory}/code"}
-        output: str = await self._site.pool.call(self._site.run_beside, node, shlex.join(argv), code)
+        environment = {"PYTHONPATH": f"{self._site.directory}/code"}
+        output: str = await self._site.pool.call(self._site.run_script, node, shlex.join(argv), environment)
         return output
 
     async def wipe(self, node: str) -> None:
-        await self._site.pool.call(self._site.run_beside, node, f"rm -rf {self._data}", {})
+        await self._site.pool.call(self._site.run_script, node, f"rm -rf {self._data}", {})

@@ -1,4 +1,8 @@
-"""The `harness.clusters.registry.Provider` of `--cluster ssh`: it probes the hosts, and creates the cluster."""
+"""The `harness.clusters.registry.Provider` of `--cluster ssh`: it probes the hosts, and creates the cluster.
+
+A `Site` is a temporary installation on the hosts. Probing yields `Abilities`: for each Linux feature that network
+faults can use, the reason why it is unavailable (its *refusal*), or None. The *backend* is chosen from those.
+"""
 
 from __future__ import annotations
 
@@ -46,6 +50,7 @@ async def _probe(site: Site) -> Abilities:
         await site.close()
     finally:
         site.drop()
+    # A feature must work on every host. Keep the first refusal of each.
     merged: dict[str, str | None] = {}
     for node, result in zip(site.nodes, results, strict=True):
         for name, refusal in result.refusals.items():
@@ -55,7 +60,7 @@ async def _probe(site: Site) -> Abilities:
 
 
 async def _probe_host(site: Site, node: str) -> Abilities:
-    if site.facts[node].sudo == "false":
+    if site.facts[node].sudo == "false":  # the value for a host without root access
         reason = f"sudo asks for a password; let {site.pool.hosts[node].user} run a root shell without one (NOPASSWD)"
         return Abilities(dict.fromkeys(backends.PROBES, reason))
     try:
@@ -86,13 +91,13 @@ def check(plan: Plan) -> None:
 
 def _reject_duplicates(hosts: Sequence[str]) -> None:
     """Reject a host that is listed twice, because both nodes would use the same ports."""
-    seen: dict[tuple[str, int] | str, None] = {}
+    identities: dict[tuple[str, int] | str, None] = {}
     for text in hosts:
         host = parse_host(text)
         for identity in ((host.name, host.port), host.address):
-            if identity and identity in seen:
+            if identity and identity in identities:
                 raise ConfigError(f"node {text!r} is listed twice; give each node its own host")
-            seen[identity] = None
+            identities[identity] = None
 
 
 def abilities_for(plan: Plan) -> Collection[str]:

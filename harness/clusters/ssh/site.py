@@ -1,5 +1,8 @@
 """A run's files and processes on the hosts of an ssh cluster: a directory on each, with the node and the fault tools.
 
+The *site* is this temporary installation as a whole. Each node has its own host, so a node's name also selects its
+host. A *shim* is an `LD_PRELOAD` library that injects one kind of fault, such as "clock" or "disk", into a node.
+
 Rules of this module
     1. All files are below one directory, `/tmp/splitbrain-...`; nothing is installed on the host. If `/tmp` is mounted
        noexec on any host, all hosts use another of `PLACES`.
@@ -40,14 +43,14 @@ from splitbrain.nemesis.linux.probers import Conversation
 
 SBIN = "PATH=$PATH:/usr/sbin:/sbin"
 PYTHON_MIN = (3, 11)
-CLOCK_TRIES = 3
+CLOCK_TRIES = 3  # the number of round trips in `Site.ahead_ns`
 SILENCE_S = 30.0
 BEAT_S = 5.0
 
 PLACES = ("/tmp", "/var/tmp", "/dev/shm")  # noqa: S108 - the run's directory has a random name
 
 # Prints five lines: user id, architecture, Python version, whether sudo works, and the `PLACES` that allow execution.
-_FACTS = """
+_PROBE_SCRIPT = """
 id -u
 uname -m
 python3 -c 'import sys; print("%d.%d" % sys.version_info[:2])' 2>&1 | tail -n 1
@@ -60,6 +63,7 @@ echo
 """
 
 # The watchdog: it creates the directory, waits for the end of its input or of the heartbeats, and cleans up.
+# Here and in `_KILL`, {tree} defines the shell function `signal`, which signals a process and all its descendants.
 _WATCHDOG = """
 umask 022
 dir={directory}
@@ -132,7 +136,7 @@ class Site:
         self.directory = PurePosixPath(PLACES[0], f"splitbrain-{uuid.uuid4().hex[:8]}")
         self.facts: dict[str, HostFacts] = {}
         self._watchdogs: dict[str, Any] = {}
-        self._followers: list[tuple[Any, threading.Thread]] = []
+        self._followers: list[tuple[Any, threading.Thread]] = []  # the channel and thread of each `follow`
         self._is_closing = threading.Event()
 
     @property
@@ -153,21 +157,21 @@ class Site:
         """
         await asyncio.gather(*(self.pool.call(self._probe_host, node) for node in self.nodes))
         self.directory = PurePosixPath(self._choose_place(), self.directory.name)
-        await asyncio.gather(*(self.pool.call(self._open, node) for node in self.nodes))
+        await asyncio.gather(*(self.pool.call(self._start_watchdog, node) for node in self.nodes))
 
     def _choose_place(self) -> str:
         for place in PLACES:
             if all(place in facts.places for facts in self.facts.values()):
                 return place
-        shown = ", ".join(self.pool.hosts[node].shown for node in self.nodes)
+        host_list = ", ".join(self.pool.hosts[node].shown for node in self.nodes)
         raise SetupError(
-            f"cluster 'ssh': none of {', '.join(PLACES)} allows execution on all hosts ({shown}); mount one of "
+            f"cluster 'ssh': none of {', '.join(PLACES)} allows execution on all hosts ({host_list}); mount one of "
             "them there without noexec"
         )
 
     def _probe_host(self, node: str) -> None:
         host = self.pool.hosts[node]
-        lines = self.pool.run(node, _FACTS.format(places=" ".join(PLACES))).decode().splitlines()
+        lines = self.pool.run(node, _PROBE_SCRIPT.format(places=" ".join(PLACES))).decode().splitlines()
         uid, machine, python, may_sudo, places = (*lines, "", "", "", "", "")[:5]
         version = tuple(int(part) for part in python.split(".") if part.isdigit())
         if version < PYTHON_MIN:
@@ -177,7 +181,7 @@ class Site:
         sudo = "" if uid == "0" else "sudo -n" if may_sudo == "yes" else "false"
         self.facts[node] = HostFacts(sudo, machine, python, _address(host), tuple(places.split()))
 
-    def _open(self, node: str) -> None:
+    def _start_watchdog(self, node: str) -> None:
         host, sudo = self.pool.hosts[node], self.facts[node].sudo
         heal = tc.heal_script("$1") + nfqueue.heal_script()
         script = _WATCHDOG.format(
@@ -197,7 +201,7 @@ class Site:
                 watchdog.sendall(b"\n")
 
     async def install(self, kinds: Sequence[str]) -> None:
-        """Copy the code, the wheels and the `LD_PRELOAD` shims of these kinds to all hosts."""
+        """Copy splitbrain's code, its dependencies, and the shims of these kinds to all hosts."""
         await asyncio.gather(*(self.pool.call(self._install, node, tuple(kinds)) for node in self.nodes))
 
     def _install(self, node: str, kinds: tuple[str, ...]) -> None:
@@ -214,7 +218,7 @@ class Site:
         except CommandError as error:
             raise SetupError(f"cluster 'ssh': {self.pool.hosts[node].shown}: {error}") from None
 
-    def bring(self, node: str, programs: Sequence[Path]) -> None:
+    def upload_programs(self, node: str, programs: Sequence[Path]) -> None:
         """Copy local programs into the subdirectory `programs` on a node's host."""
         directory = self.directory / "programs"
         self.pool.run(node, f"mkdir {directory}")
@@ -277,7 +281,7 @@ class Site:
         """Send a signal to a node."""
         self.pool.ask(node, f"{tree.SHELL}; signal {int(number)} $(cat {self.directory}/pid)")
 
-    def ended(self, node: str) -> str | None:
+    def describe_exit(self, node: str) -> str | None:
         """Describe how a node's process ended; return None while it runs."""
         code = self.pool.ask(node, f"cat {self.directory}/exit 2>/dev/null || true").decode().strip()
         return describe_shell_exit(int(code)) if code else None
@@ -286,42 +290,43 @@ class Site:
         """Return the node's `/proc/PID/stat`, or "" if the process is gone."""
         return self.pool.ask(node, f"cat /proc/$(cat {self.directory}/pid)/stat 2>/dev/null || true").decode()
 
-    def run_beside(self, node: str, script: str, environment: Mapping[str, str]) -> str:
+    def run_script(self, node: str, script: str, environment: Mapping[str, str]) -> str:
         """Run a shell script on a node's host with these environment variables, and return its output."""
         variables = [f"{name}={value}" for name, value in environment.items()]
         return self.pool.ask(node, shlex.join(["env", *variables, "sh", "-c", script])).decode()
 
     def ahead_ns(self, node: str) -> int:
         """Measure how far the host's monotonic clock is ahead of the local one, to within half the best round trip."""
-        best = (1 << 62, 0)
+        samples = []
         for _ in range(CLOCK_TRIES):
             sent_ns = time.monotonic_ns()
-            theirs_ns = int(self.pool.ask(node, "python3 -SEc 'import time; print(time.monotonic_ns())'"))
-            took_ns = time.monotonic_ns() - sent_ns
-            best = min(best, (took_ns, theirs_ns - sent_ns - took_ns // 2))
-        return best[1]
+            remote_ns = int(self.pool.ask(node, "python3 -SEc 'import time; print(time.monotonic_ns())'"))
+            round_trip_ns = time.monotonic_ns() - sent_ns
+            samples.append((round_trip_ns, remote_ns - sent_ns - round_trip_ns // 2))
+        _, offset_ns = min(samples)
+        return offset_ns
 
-    def log(self, node: str, here: Path) -> None:
-        """Copy a node's log to the local file `here`."""
-        self.pool.get(node, self.directory / "log", here)
+    def log(self, node: str, local_file: Path) -> None:
+        """Copy a node's log to the local file `local_file`."""
+        self.pool.get(node, self.directory / "log", local_file)
 
-    def follow(self, node: str, here: Path) -> None:
-        """Stream a node's log into the local file `here`, in a thread, until the connection closes."""
+    def follow(self, node: str, local_file: Path) -> None:
+        """Stream a node's log into the local file `local_file`, in a thread, until the connection closes."""
         script = f"cd {self.directory} && touch log && exec python3 -Sc {shlex.quote(_FOLLOW)}"
         channel = self.pool.open_channel(node, script)
         channel.settimeout(None)
-        here.touch()
-        thread = threading.Thread(target=_copy, args=(channel, here), daemon=True)
+        local_file.touch()
+        thread = threading.Thread(target=_copy_to_file, args=(channel, local_file), daemon=True)
         self._followers.append((channel, thread))
         thread.start()
 
     # -- for the network ----------------------------------------------------------------------------------------
 
-    def _for_root(self, argv: Sequence[str]) -> str:
+    def _root_command(self, argv: Sequence[str]) -> str:
         return f"{SBIN} PYTHONPATH={self.directory}/code {shlex.join(argv)}"
 
     def _ask_root(self, node: str, argv: Sequence[str], stdin: str) -> str:
-        return self.pool.ask(node, self._for_root(argv), stdin, sudo=self.facts[node].sudo).decode()
+        return self.pool.ask(node, self._root_command(argv), stdin, sudo=self.facts[node].sudo).decode()
 
     async def run(self, node: str, argv: Sequence[str], stdin: str = "") -> str:
         """Run a command as root, and return its output; see `nemesis.linux.network.Reach`."""
@@ -333,13 +338,13 @@ class Site:
     async def talk(self, node: str, argv: Sequence[str]) -> Conversation:
         """Start a line-based program as root, and wait until it is ready; see `nemesis.linux.network.Reach`."""
         try:
-            script = f"{self.facts[node].sudo} sh -c {shlex.quote(self._for_root(argv))}"
+            script = f"{self.facts[node].sudo} sh -c {shlex.quote(self._root_command(argv))}"
             channel = await self.pool.call(self.pool.open_channel, node, script.strip())
         except (SetupError, OSError) as error:
             raise NetworkError(str(error)) from None
         conversation = _Conversation(self.pool, channel)
         try:
-            greeting = await conversation.hear()
+            greeting = await conversation.read_reply()
         except asyncio.CancelledError:
             channel.close()
             raise
@@ -362,12 +367,12 @@ class _Conversation:
             await self._pool.call(self._channel.sendall, f"{line}\n".encode())
         except OSError:
             return "nothing: it has ended"
-        return await self.hear()
+        return await self.read_reply()
 
     async def beat(self) -> None:
         await self._pool.call(self._channel.sendall, b"\n")
 
-    async def hear(self) -> str:
+    async def read_reply(self) -> str:
         return await self._pool.call(self._read_line)
 
     def _read_line(self) -> str:
@@ -396,14 +401,15 @@ class _Conversation:
             self._channel.close()
 
 
-def _copy(channel: Any, here: Path) -> None:
-    with contextlib.suppress(OSError), here.open("r+b") as copy:
+def _copy_to_file(channel: Any, local_file: Path) -> None:
+    with contextlib.suppress(OSError), local_file.open("r+b") as copy:
         while part := channel.recv(1 << 16):
             copy.write(part)
             copy.flush()
 
 
 def _address(host: Host) -> str:
+    """Return the IP address at which the other nodes reach a host."""
     if host.address:
         return host.address
     try:

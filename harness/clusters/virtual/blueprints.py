@@ -1,4 +1,9 @@
-"""Resolves an image or a Compose file into the settings of each container, and rejects what cannot be simulated."""
+"""Resolves an image or a Compose file into the settings of each container, and rejects what cannot be simulated.
+
+The virtual cluster runs containers without Docker, so it must combine the user's settings (a `ContainerSpec`) with the
+image's defaults itself. The result is a *blueprint*. Two kinds of service occur here: a `ServiceSpec` is a service of a
+Compose file, and a `Service` is the adapter's description of how to run its server.
+"""
 
 from __future__ import annotations
 
@@ -22,17 +27,22 @@ from splitbrain.harness.config.paths import is_image_archive
 from splitbrain.harness.errors import ConfigError
 from splitbrain.harness.systems.base import Service
 
-DATA = Path("/data")
+DATA = Path("/data")  # a node's data directory, with `--image`
 DEFAULT_PATH = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
-CONTAINERS_MAX = 254  # of one subnet
-SCRIPTS_MAX, SCRIPT_BYTES_MAX = 2000, 1 << 20
+CONTAINERS_MAX = 254  # the addresses of one /24 subnet
+#: The digest of a bind mount covers at most this many files, and this many bytes of each.
+DIGEST_FILES_MAX, DIGEST_FILE_BYTES_MAX = 2000, 1 << 20
 
 
 class Blueprint:
-    """The settings of a container, with the defaults of its image. `where` names it in error messages.
+    """The settings of a container, completed with the defaults of its image.
+
+    Args:
+        where: names the container in error messages.
+        check: the health check from the Compose file, which overrides the image's.
 
     Raises:
-        ConfigError: the image lacks its user, or its signal is unknown.
+        ConfigError: the image lacks the container's user or group, or the stop signal is unknown.
     """
 
     def __init__(
@@ -46,10 +56,10 @@ class Blueprint:
             *(Mount("volume", "", path) for path in sorted(config.get("Volumes") or ())),
             *spec.mounts,
         )
-        # An entry point in the file also discards the image's command.
-        default = () if spec.entry_point is not None else config.get("Cmd") or ()
+        # An entry point in the Compose file also discards the image's command.
+        default_command = () if spec.entry_point is not None else config.get("Cmd") or ()
         entry_point = spec.entry_point if spec.entry_point is not None else config.get("Entrypoint") or ()
-        self.words = (*entry_point, *(spec.command or default))
+        self.argv = (*entry_point, *(spec.command or default_command))
         try:
             account = tree.find_account(image.root, spec.user or config.get("User") or "")
             groups = (*account.groups, *(tree.find_group(image.root, name) for name in spec.groups))
@@ -59,7 +69,7 @@ class Blueprint:
         self.stop_signal = _signal_named(spec.stop_signal or config.get("StopSignal") or "SIGTERM", where)
 
     def variables(self, hostname: str) -> dict[str, str]:
-        """Return the environment of its programs."""
+        """Return the environment variables of the container's programs."""
         pairs = (pair.partition("=") for pair in self.image.config.get("Env") or ())
         defaults = {"PATH": DEFAULT_PATH, "HOSTNAME": hostname, "HOME": self.account.home}
         variables = defaults | {name: value for name, _, value in pairs} | self.spec.environment
@@ -71,20 +81,20 @@ class Blueprint:
 def _signal_named(name: str, where: str) -> int:
     if name.isdecimal() and 0 < int(name) < signal.NSIG:
         return int(name)
-    if (found := signal.Signals.__members__.get(f"SIG{name.upper().removeprefix('SIG')}")) is None:
+    if (number := signal.Signals.__members__.get(f"SIG{name.upper().removeprefix('SIG')}")) is None:
         raise ConfigError(
             f"{where} has the stop signal {name}, which is not supported; give one such as SIGTERM"
         )
-    return found
+    return number
 
 
 def of_plan(config: Config, service: Service) -> dict[str, Blueprint]:
-    """Return the container of each Compose service; or with `--image`, that of every node under the name ""."""
+    """Return the blueprint of each Compose service, by name. With `--image`, all nodes share one, under the name ""."""
     return of_services(config) if config.compose_file else {"": of_image(config, service)}
 
 
 def of_image(config: Config, service: Service) -> Blueprint:
-    """Return the container of every node of `--image`, with the rules of `--cluster docker`."""
+    """Return the blueprint that all nodes of `--image` share, with the same settings as on `--cluster docker`."""
     name = str(config.image)
     image = cache.from_archive(Path(name)) if is_image_archive(name) else cache.from_engine(name)
     spec = ContainerSpec(
@@ -99,7 +109,7 @@ def of_image(config: Config, service: Service) -> Blueprint:
 
 
 def of_services(config: Config) -> dict[str, Blueprint]:
-    """Return the container of each service of the Compose file."""
+    """Return the blueprint of each service of the Compose file, by name."""
     file = Path(str(config.compose_file))
     services = project.deployment_of(file).services
     if config.image is not None and not is_image_archive(config.image):
@@ -125,7 +135,7 @@ def of_services(config: Config) -> dict[str, Blueprint]:
             images[key] = _image_of(service, file, config.image)
         where = f"{file}: the service {name}"
         blueprints[name] = Blueprint(service.container, images[key], where, service.health_check)
-        if not blueprints[name].words:
+        if not blueprints[name].argv:
             raise ConfigError(f"{where} has no command, and neither has its image; give one")
     return blueprints
 
@@ -140,27 +150,33 @@ def _image_of(service: ServiceSpec, file: Path, archive: str | None) -> cache.Im
 
 
 def digests(blueprints: Mapping[str, Blueprint], store: Path) -> dict[str, str]:
-    """Return a digest of everything that the containers are made of, by a name for messages. "" names every node."""
-    found = {}
+    """Return a digest of each image, command and bind mount, so that a replay can report which of them has changed.
+
+    `blueprints` comes from `of_plan`. The keys of the result are phrases for that report. Secrets are left out, and so
+    is `store`, the directory of the stored runs.
+    """
+    by_phrase = {}
     for service, blueprint in blueprints.items():
         suffix = service and f" of {service}"
-        found[f"the image{suffix}"] = blueprint.image.digest[:12]
+        by_phrase[f"the image{suffix}"] = blueprint.image.digest[:12]
         if not service:
             continue
         spec = blueprint.spec
-        public = {name: value for name, value in spec.environment.items() if not is_secret(name, value)}
-        words = [
+        public_variables = {
+            name: value for name, value in spec.environment.items() if not is_secret(name, value)
+        }
+        public_arguments = [
             word for word in (*(spec.entry_point or ()), *(spec.command or ())) if not is_secret("", word)
         ]
-        found[f"the command or environment{suffix}"] = _digest(
-            [msgspec.json.encode([words, public, spec.user])]
+        by_phrase[f"the command or environment{suffix}"] = _digest(
+            [msgspec.json.encode([public_arguments, public_variables, spec.user])]
         )
         for mount in spec.mounts:
             if mount.kind == "bind" and not mount.target.startswith(SECRETS):
-                found[f"the mount {mount.target}{suffix}"] = _digest(
+                by_phrase[f"the mount {mount.target}{suffix}"] = _digest(
                     _contents(Path(mount.source), store.resolve())
                 )
-    return found
+    return by_phrase
 
 
 def _digest(parts: Iterator[bytes] | list[bytes]) -> str:
@@ -171,7 +187,10 @@ def _digest(parts: Iterator[bytes] | list[bytes]) -> str:
 
 
 def _contents(source: Path, store: Path) -> Iterator[bytes]:
-    """Yield the start of the first files, leaving out hidden ones and those that change without an edit."""
+    """Yield the beginning of each file of a bind mount.
+
+    Hidden files, `__pycache__` and the store are skipped, because they change even if the user edits nothing.
+    """
     files = [source]
     for directory, folders, names in os.walk(source):
         folders[:] = sorted(
@@ -180,9 +199,9 @@ def _contents(source: Path, store: Path) -> Iterator[bytes]:
             if not name.startswith((".", "__pycache__")) and Path(directory, name) != store
         )
         files += (Path(directory, name) for name in sorted(names) if not name.startswith("."))
-        if len(files) > SCRIPTS_MAX:
+        if len(files) > DIGEST_FILES_MAX:
             break
-    for file in files[:SCRIPTS_MAX]:
+    for file in files[:DIGEST_FILES_MAX]:
         if os.access(file, os.R_OK) and file.is_file():
             with file.open("rb") as content:
-                yield content.read(SCRIPT_BYTES_MAX)
+                yield content.read(DIGEST_FILE_BYTES_MAX)

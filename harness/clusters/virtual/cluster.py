@@ -1,4 +1,9 @@
-"""A cluster of real processes on the simulator's event loop, with the simulator's network and clock faults."""
+"""A cluster of real processes on the simulator's event loop, with the simulator's network and clock faults.
+
+`RealCluster` supervises the nodes as on any real cluster, and `VirtualMachines` runs their processes under a tracer.
+This module adds what only virtual time allows: a replay can stop at a given moment (`Plan.until_s`) and open a node in
+gdb, and a fault can be injected just before a chosen system call (a *site*; see `nemesis.sites`).
+"""
 
 from __future__ import annotations
 
@@ -26,8 +31,8 @@ from splitbrain.nemesis.sites import SiteListener
 from splitbrain.nemesis.target import ClockRule, Ruleset
 
 T = TypeVar("T")
-TAIL_BYTES = 16_384
-#: In the words of OpenSSL, Go, Java, rustls and GnuTLS.
+TAIL_BYTES = 16_384  # how much of the end of each log is searched for `CERTIFICATE_ERROR`
+#: Matches the errors of OpenSSL, Go, Java, rustls and GnuTLS for a certificate that is expired or not yet valid.
 CERTIFICATE_ERROR = re.compile(
     r"not.?(yet.?(valid|activated)|valid.?yet)|cert(ificate)?(.has)?.{0,2}expired|validity check failed",
     re.IGNORECASE,
@@ -35,7 +40,10 @@ CERTIFICATE_ERROR = re.compile(
 
 
 class _VirtualRunLoop(RunLoop):
-    """Runs a coroutine on virtual time. A run that ends early needs no healing: its nodes just get no more steps."""
+    """The runner of the main coroutine, on virtual time.
+
+    It needs no cleanup after a run that ends early: the nodes are simply never resumed.
+    """
 
     def __init__(self, loop: sim_loop.SimLoop) -> None:
         self._sim = loop
@@ -49,7 +57,7 @@ class _VirtualRunLoop(RunLoop):
     ) -> T:
         try:
             return sim_loop.run(main(), self._sim)
-        except Interrupted:  # `run` would take it for an error
+        except Interrupted:  # `RunLoop.run` expects an interrupt to arrive as a cancellation
             raise asyncio.CancelledError from None
 
     def interrupt(self) -> None:
@@ -60,7 +68,12 @@ class _VirtualRunLoop(RunLoop):
 
 
 class VirtualCluster(RealCluster):
-    """A `harness.clusters.base.Cluster` for one run. A replay compares `digests` and those of `programs`."""
+    """A `harness.clusters.base.Cluster` for one run.
+
+    Args:
+        programs: the files of the code under test. Their digests are stored, so that a replay can report a change.
+        digests: further digests to store, such as those of images, by the name to use in that report.
+    """
 
     machines: VirtualMachines
 
@@ -74,8 +87,9 @@ class VirtualCluster(RealCluster):
         self._digests = {program.name: _digest(program, program.stat().st_mtime_ns) for program in programs}
         self._digests |= digests or {}
         self._environment = fingerprints(programs, machines.project)
-        self._is_open = self._is_cut_short = False
-        self._until_us = sim_loop.NEVER_US
+        self._is_open = False
+        self._is_cut_short = False  # the simulation could not continue, as after an unsupported system call
+        self._until_us = sim_loop.NEVER_US  # the loop's time at which `Plan.until_s` stops the run
         self._debugger_messages: list[str] = []
 
     def run(self, main: Callable[[], Coroutine[Any, Any, T]]) -> T:
@@ -98,9 +112,11 @@ class VirtualCluster(RealCluster):
                 raise SetupError(f"{error}\n{advice}") from None
             raise
         self._is_open = True
-        for name in self.machines.nodes:  # a poll would give the lines of different nodes the same time
+        # Read a node's log whenever the node has run. Polling would give the lines of different nodes the same time.
+        for name in self.machines.nodes:
             self.machines.hosts[name].on_output = functools.partial(self.events.note_output, name)
         self.machines.finish_installation()
+        # A plan may switch to another random seed at a given time, to explore variations of a run.
         self.machines.links.streams.schedule(self.machines.plan.reseed, self.machines.loop.post)
         if (until_s := self.machines.plan.until_s) is not None:
             loop = self.machines.loop
@@ -108,7 +124,7 @@ class VirtualCluster(RealCluster):
             loop.post(self._until_us + 1 - loop.now_us, self._stop)
 
     def _stop(self) -> None:
-        """End a run that has a time for that, and first debug its node."""
+        """End the run at `Plan.until_s`. If the plan names a node to debug, first hand that node to gdb."""
         machines, self._until_us = self.machines, sim_loop.NEVER_US
         if (node := machines.plan.debugged_node) is not None:
             folder = machines.directory / "nodes"
@@ -116,13 +132,18 @@ class VirtualCluster(RealCluster):
         self.interrupt()
 
     async def kill(self, node: str) -> None:
-        if self.machines.loop.now_us >= self._until_us:  # the time of a kill stands for the moment before it
+        # If the run is to stop at the time of a kill, stop before the kill, so that the node can still be debugged.
+        if self.machines.loop.now_us >= self._until_us:
             self._stop()
-            await asyncio.Future()
+            await asyncio.Future()  # waits until the interrupt cancels this task
         await super().kill(node)
 
     def _advice_on_date(self, message: str = "") -> str:
-        """Name the setting `date` if a message, the end of a log or a client's error rejects a certificate's dates."""
+        """Return advice to set `--date` if a certificate was rejected for its validity period, and otherwise "".
+
+        The cluster's simulated date may be outside that period. The error is looked for in `message`, and at the ends
+        of the logs and the history.
+        """
         machines = self.machines
         files = [*map(machines.log_file, machines.hosts), machines.directory / HISTORY]
         lines = (line for file in files if file.exists() for line in read_tail(file, TAIL_BYTES))
@@ -147,7 +168,7 @@ class VirtualCluster(RealCluster):
         }
 
     def log_matches(self) -> Sequence[LogMatch] | str | None:
-        """Return the panics in the logs, unless a call that cannot be simulated may have caused them."""
+        """Return the panics in the logs; None if the run was cut short, as the simulation may have caused them."""
         return None if self._is_cut_short else super().log_matches()
 
     def watch_sites(self, listener: SiteListener) -> None:
@@ -169,5 +190,6 @@ class VirtualCluster(RealCluster):
 
 @functools.lru_cache(maxsize=64)
 def _digest(program: Path, _modified_ns: int) -> str:
+    """Return a short hash of a file. `_modified_ns` is only part of the cache key."""
     with program.open("rb") as file:
         return hashlib.file_digest(file, "sha256").hexdigest()[:12]

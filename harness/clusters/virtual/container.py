@@ -1,4 +1,8 @@
-"""A host of a virtual cluster that runs the programs of an image, as a container does."""
+"""A container of a virtual cluster: it runs the programs of an image as Docker would, but without Docker.
+
+A container combines a `Host` (the simulated machine, whose tracer runs the programs), a `ContainerView` (its mounts),
+and a `Blueprint` (its settings, such as the user and the health check).
+"""
 
 from __future__ import annotations
 
@@ -23,11 +27,11 @@ HEALTH_INTERVAL_S = 1.0
 
 
 class Container:
-    """The programs of one container. The end of any of them ends the container.
+    """The programs of one container. When any of them exits, the container exits.
 
     Attributes:
-        variables: those of its programs; the harness may add defaults.
-        on_prepared: called when the commands that prepare the first start have succeeded.
+        variables: the environment variables of its programs; the harness may add defaults.
+        on_prepared: called when the `preparations` of a start have succeeded.
     """
 
     def __init__(self, host: Host, view: ContainerView, blueprint: Blueprint) -> None:
@@ -35,17 +39,17 @@ class Container:
         host.hostname, host.preload = blueprint.spec.hostname or host.name, container_view.PRELOAD
         self.variables = blueprint.variables(host.hostname)
         self.on_prepared: Callable[[], None] = lambda: None
-        self._numbers: list[int] = []
+        self._program_numbers: list[int] = []  # the numbers that `Host.commands` gave the main programs
         self._task: asyncio.Task[None] | None = None
-        self._health = -math.inf, ""  # when the check last ended, and its problem
+        self._health_checked_s, self._health_problem = -math.inf, ""  # of the latest health check
 
     def command(
-        self, words: Sequence[str], directory: str = "", variables: Mapping[str, str] | None = None
+        self, argv: Sequence[str], directory: str = "", variables: Mapping[str, str] | None = None
     ) -> Command:
-        """Describe a program with the container's user; by default also with its directory and variables."""
+        """Return a command that runs as the container's user; by default also in its directory, with its variables."""
         blueprint = self.blueprint
         return Command(
-            words,
+            argv,
             self.variables | dict(variables or {}),
             directory or blueprint.directory,
             blueprint.account.identity,
@@ -58,11 +62,19 @@ class Container:
         on_site: SiteListener | None,
         preparations: Sequence[Command] = (),
     ) -> None:
-        """Start the container with these options for the tracer, and in it these programs."""
-        protection = ["--read-only", "/"] * self.blueprint.spec.is_read_only
-        mounts = [*self.view.prepare_start(), "--create", self.blueprint.directory, *protection]
+        """Start the container.
+
+        Args:
+            programs: the main programs, which run side by side.
+            options: further command-line options for the tracer.
+            on_site: called before each system call at which a fault can be injected (`nemesis.sites`).
+            preparations: setup commands that run first, in order. Each is retried until it succeeds or time runs out.
+        """
+        read_only_options = ["--read-only", "/"] * self.blueprint.spec.is_read_only
+        mounts = [*self.view.prepare_start(), "--create", self.blueprint.directory, *read_only_options]
         self.host.start((), {}, [*mounts, *options], on_site=on_site)
-        self._numbers, self._health = [], (-math.inf, "")
+        self._program_numbers = []
+        self._health_checked_s, self._health_problem = -math.inf, ""
         self._task = asyncio.create_task(self._run(programs, preparations))
 
     async def _run(self, programs: Sequence[Command], preparations: Sequence[Command]) -> None:
@@ -74,12 +86,14 @@ class Container:
                     return self.host.exit(code)
                 await asyncio.sleep(RETRY_PAUSE_S)
         self.on_prepared()
+        # Without an init process, a program is treated like PID 1 of a container, the kind "first".
         kind: CommandKind = "server" if self.blueprint.spec.has_init else "first"
-        exits = dict(commands.start(command._replace(kind=kind)) for command in programs)
-        self._numbers = list(exits)
-        await asyncio.wait(exits.values(), return_when=asyncio.FIRST_COMPLETED)
-        code = next(one.result() for one in exits.values() if one.done())
-        return self.host.exit(code if len(exits) == 1 else code or 1)
+        exit_codes = dict(commands.start(command._replace(kind=kind)) for command in programs)
+        self._program_numbers = list(exit_codes)
+        await asyncio.wait(exit_codes.values(), return_when=asyncio.FIRST_COMPLETED)
+        code = next(exit_code.result() for exit_code in exit_codes.values() if exit_code.done())
+        # If one of several programs exits, the container has failed, even if that program's code is 0.
+        return self.host.exit(code if len(exit_codes) == 1 else code or 1)
 
     def kill(self) -> None:
         """Kill all its programs."""
@@ -88,8 +102,8 @@ class Container:
         self.host.kill()
 
     def stop(self) -> None:
-        """Send the stop signal to the programs that it was started with, as `docker stop` does."""
-        for number in self._numbers:
+        """Send the stop signal to the main programs, as `docker stop` does."""
+        for number in self._program_numbers:
             self.host.commands.send_signal(number, self.blueprint.stop_signal)
 
     async def health_problem(self) -> str:
@@ -99,15 +113,16 @@ class Container:
             return ""
         if not self.host.is_running or self.host.is_paused:
             return "it is not running"
-        if loop.time() >= self._health[0] + min(check.interval_s, HEALTH_INTERVAL_S):
+        if loop.time() >= self._health_checked_s + min(check.interval_s, HEALTH_INTERVAL_S):
             try:
                 async with asyncio.timeout(check.timeout_s):
                     failure = (await self.host.commands.run(self.command(check.command))).failure
             except TimeoutError:
                 failure = f"no result within {check.timeout_s:g} s"
             failure = " ".join(mask(failure).split())[:HEALTH_CHARS]
-            self._health = loop.time(), failure and f"its health check failed with {failure}"
-        return self._health[1]
+            self._health_checked_s = loop.time()
+            self._health_problem = failure and f"its health check failed with {failure}"
+        return self._health_problem
 
     def give_to_user(self, path: Path) -> None:
         """Make the container's user the owner of a file that the harness has created."""

@@ -1,4 +1,9 @@
-"""The machines of `--cluster virtual` with an image: each node is a container."""
+"""The machines of `--cluster virtual` with an image: each node is a container.
+
+A `Blueprint` holds the settings of a container and its unpacked image. An `Order` (`nemesis.linux.programs`) is the
+adapter's specification of a node: the files to write and the commands to run before its first start, and the command
+lines of its servers.
+"""
 
 from __future__ import annotations
 
@@ -30,7 +35,7 @@ from splitbrain.nemesis.target import Damage
 
 
 class ContainerMachines(VirtualMachines):
-    """Containers with these blueprints, by their names. A subclass knows their programs."""
+    """One container for each blueprint, under the same name. Subclasses decide which programs run in them."""
 
     _private = container_view.PRIVATE
 
@@ -44,8 +49,10 @@ class ContainerMachines(VirtualMachines):
     def _add_servers(self, scratch: Path) -> None:
         volumes = Volumes(scratch / "volumes", self.directory.parent)
         for name, blueprint in self._blueprints.items():
-            own = scratch / "containers" / name
-            view = self._views[name] = ContainerView(own, blueprint.image.root, preload_of(self._tracer))
+            container_directory = scratch / "containers" / name
+            view = self._views[name] = ContainerView(
+                container_directory, blueprint.image.root, preload_of(self._tracer)
+            )
             container = self.containers[name] = Container(self._add_host(name), view, blueprint)
             view.describe_machine(
                 file_view.machine_files(container.host.hostname, self._addresses[name], self.epoch_s)
@@ -57,7 +64,7 @@ class ContainerMachines(VirtualMachines):
                 self._add_disk(name, volumes.root, view.volumes)
 
     def _name_files(self, name: str) -> dict[str, str]:
-        """Return the files by which a container resolves names."""
+        """Return the contents of a container's /etc/hosts and /etc/resolv.conf, by path."""
         del name
         return file_view.name_files(self._addresses)
 
@@ -74,13 +81,13 @@ class ContainerMachines(VirtualMachines):
         )
 
     def has_secrets(self) -> bool:
-        variables = (pair for one in self.containers.values() for pair in one.variables.items())
-        mounts = (mount for one in self._blueprints.values() for mount in one.mounts)
-        has_files = any(mount.target.startswith(SECRETS) for mount in mounts)
-        return super().has_secrets() or has_files or any(is_secret(*pair) for pair in variables)
+        variables = (pair for container in self.containers.values() for pair in container.variables.items())
+        mounts = (mount for blueprint in self._blueprints.values() for mount in blueprint.mounts)
+        has_secret_files = any(mount.target.startswith(SECRETS) for mount in mounts)
+        return super().has_secrets() or has_secret_files or any(is_secret(*pair) for pair in variables)
 
     def finish_installation(self) -> None:
-        """Make durable what the entry points have set up: a power loss is to test the servers."""
+        """Sync the files that the entry points have set up: a power loss should test the servers, not their setup."""
         for disk in self._disks.values():
             disk.sync_all()
 
@@ -102,21 +109,25 @@ class ContainerMachines(VirtualMachines):
             empty_directory(volume)
 
     def _save_data(self) -> None:
-        """Move the volumes into the run directory, each to the first node that has it."""
+        """Move the volumes into the run directory. A shared volume goes to the first node that mounts it."""
         for node in (name for name in self._names if name in self.containers):
             container = self.containers[node]
-            copies = {Path(mount.target) for mount in container.blueprint.mounts if mount.kind == "bind"}
-            places = {
-                self._data_of(node) / self._kept_name(target, volume): volume
-                for target, volume in container.view.volumes.items()
-                if target not in copies
+            bind_targets = {
+                Path(mount.target) for mount in container.blueprint.mounts if mount.kind == "bind"
             }
-            for place, volume in sorted(places.items()):
-                with contextlib.suppress(OSError):  # another node has it; no verdict depends on these files
-                    place.parent.mkdir(exist_ok=True)
-                    shutil.move(volume, place)
+            volumes_by_destination = {
+                self._data_of(node) / self._saved_name(target, volume): volume
+                for target, volume in container.view.volumes.items()
+                if target not in bind_targets
+            }
+            for destination, volume in sorted(volumes_by_destination.items()):
+                # A shared volume may have been moved already. No verdict depends on these files.
+                with contextlib.suppress(OSError):
+                    destination.parent.mkdir(exist_ok=True)
+                    shutil.move(volume, destination)
 
-    def _kept_name(self, target: Path, volume: Path) -> str:
+    def _saved_name(self, target: Path, volume: Path) -> str:
+        """Return the name under which a volume that is mounted at `target` is saved in its node's directory."""
         del target
         return volume.name
 
@@ -128,14 +139,14 @@ class ImageMachines(ContainerMachines):
         self, plan: Plan, service: Service, directory: Path, tracer: Path, blueprint: Blueprint
     ) -> None:
         super().__init__(plan, service, directory, tracer, dict.fromkeys(plan.nodes, blueprint))
-        self._prepared: set[str] = set()
+        self._prepared: set[str] = set()  # the nodes whose one-time setup has succeeded
 
     def _order(self, node: str) -> Order:
         return order_in(self._blueprints[node], self._argv("python3", node, DATA))
 
-    def _command(self, node: str, order: Order, words: Sequence[str], directory: str = "") -> Command:
+    def _command(self, node: str, order: Order, arguments: Sequence[str], directory: str = "") -> Command:
         variables = order.environment | {"PATH": order.search_path()}
-        return self.containers[node].command(words, str(DATA / directory), variables)
+        return self.containers[node].command(arguments, str(DATA / directory), variables)
 
     async def start(self, node: str) -> None:
         order, container = self._order(node), self.containers[node]
@@ -145,14 +156,14 @@ class ImageMachines(ContainerMachines):
 
         def finish_preparation() -> None:
             if is_new and node in self._disks:
-                self._disks[node].sync_all()  # a power loss is to test the server, not what prepared it
+                self._disks[node].sync_all()  # a power loss should test the server, not its setup
             self._prepared.add(node)
 
         container.on_prepared = finish_preparation
         self._start_container(
             node,
-            [self._command(node, order, words, order.working_directory) for words in order.commands],
-            [self._command(node, order, words) for words in order.prepare if is_new],
+            [self._command(node, order, arguments, order.working_directory) for arguments in order.commands],
+            [self._command(node, order, arguments) for arguments in order.prepare if is_new],
         )
 
     @staticmethod
@@ -165,9 +176,9 @@ class ImageMachines(ContainerMachines):
             for path in (file, *file.parents[: len(file.relative_to(data).parts) - 1]):
                 container.give_to_user(path)
 
-    def _command_beside(self, node: str, words: Sequence[str], timeout_s: float) -> Command:
+    def _command_beside(self, node: str, arguments: Sequence[str], timeout_s: float) -> Command:
         del timeout_s
-        return self._command(node, self._order(node), words)
+        return self._command(node, self._order(node), arguments)
 
     async def wipe(self, node: str) -> None:
         await super().wipe(node)
@@ -177,12 +188,16 @@ class ImageMachines(ContainerMachines):
         if self.keeps_all_data or self.fetches_data or self.service.keep:
             super()._save_data()
 
-    def _kept_name(self, target: Path, volume: Path) -> str:
+    def _saved_name(self, target: Path, volume: Path) -> str:
         return "" if target == DATA else volume.name
 
 
 def order_in(blueprint: Blueprint, argv: Sequence[str]) -> Order:
-    """Return a node's order as its image performs it; raise `ConfigError` if the image lacks a program."""
+    """Return the order in a node's command line, adapted to the image's settings and programs.
+
+    Raises:
+        ConfigError: the image lacks a program, or the order writes a file outside the node's directory.
+    """
     image = blueprint.image
 
     def is_file(path: str) -> bool:
@@ -192,6 +207,7 @@ def order_in(blueprint: Blueprint, argv: Sequence[str]) -> Order:
             return False
 
     config = image.config | {"Env": [f"PATH={DEFAULT_PATH}", *(image.config.get("Env") or ())]}
+    # The last argument of a node's command line is its encoded order.
     order = launcher.in_image(programs.order_of(argv[-1]), config, is_file, preloaded="")
     if outside := [name for name in order.files if not (DATA / name).is_relative_to(DATA)]:
         raise ConfigError(

@@ -1,4 +1,8 @@
-"""Checks and creates a virtual cluster whose servers come from an image or a Compose file."""
+"""Checks and creates a virtual cluster whose servers come from an image or a Compose file.
+
+No container engine runs them. The images are unpacked, and the `tracer`, the ptrace program that puts processes on
+virtual time, mounts and runs them. A *blueprint* holds the settings of one container.
+"""
 
 from __future__ import annotations
 
@@ -29,6 +33,7 @@ def check(plan: Plan, system: Driver, tracer: Path) -> None:
             )
     blueprint = next(iter(blueprints.of_plan(config, service).values()))
     if not config.compose_file:
+        # `order_in` raises if the image lacks a program that a node needs. The addresses do not matter for that.
         addresses = dict.fromkeys(plan.nodes, "10.0.0.1")
         for node in plan.nodes:
             order_in(blueprint, service.argv("python3", node, addresses, blueprints.DATA, None))
@@ -41,6 +46,7 @@ def check(plan: Plan, system: Driver, tracer: Path) -> None:
 
 @functools.lru_cache(maxsize=16)
 def _why_no_container(tracer: Path, image: Path) -> str:
+    """Start a trial container; return the reason why that fails on this machine, or "" if it works."""
     directory = scratch.make("virtual").resolve()
     try:
         mounts = ContainerView(directory, image, preload_of(tracer)).prepare_start()

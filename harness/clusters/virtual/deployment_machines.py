@@ -1,4 +1,9 @@
-"""The machines of `--cluster virtual` with a Compose file: its services, started and named as Compose does."""
+"""The machines of `--cluster virtual` with a Compose file: its services, started and named as Compose does.
+
+Each replica of a service is a container. The containers that the plan names are *nodes*: they get faults, and the
+cluster's supervisor restarts them. The others, such as *jobs* (services that run once and exit), get no faults, and
+this module restarts them. `self.service` is not a Compose service, but the adapter's description of its server.
+"""
 
 from __future__ import annotations
 
@@ -26,23 +31,25 @@ POLL_S, RESTART_DELAY_S = 0.1, 1.0
 
 
 class DeploymentMachines(ContainerMachines):
-    """A container for each replica of each service. Jobs, and services that are no nodes, get no faults."""
+    """The containers of a Compose file. `blueprints` has the container settings of each service, by its name."""
 
     def __init__(
         self, plan: Plan, service: Service, directory: Path, tracer: Path, blueprints: Mapping[str, Blueprint]
     ) -> None:
         self._deployment = deployment = deployment_with_nodes(Path(str(plan.config.compose_file)), plan.nodes)
         services = {
-            name: one for one in deployment.services.values() for name in deployment.nodes_of(one.name)
+            name: spec for spec in deployment.services.values() for name in deployment.nodes_of(spec.name)
         }
+        # The service of each container. Nodes come first, because addresses are assigned in this order.
         self._services = {node: services[node] for node in plan.nodes} | services
-        by_container = {name: blueprints[one.name] for name, one in self._services.items()}
+        by_container = {name: blueprints[spec.name] for name, spec in self._services.items()}
         super().__init__(plan, service, directory, tracer, by_container)
         self.specs |= {node: services[node] for node in plan.nodes}
 
     # -- names
 
     def _names_of(self, name: str, network: str) -> tuple[str, ...]:
+        """Return the DNS names of a container in a network: its own, its service's, and its aliases."""
         service = self._services[name]
         return name, service.name, *service.container.names[network]
 
@@ -54,20 +61,21 @@ class DeploymentMachines(ContainerMachines):
         return names
 
     def _name_files(self, name: str) -> dict[str, str]:
+        """Give a container its own DNS server, and return the files in /etc that make it use that server."""
         host, spec = self.hosts[name], self._services[name].container
         dns.NameServer(host.interface, functools.partial(self._look_up, name))
         return file_view.name_files({host.hostname: self._addresses[name], **spec.extra_hosts}, dns.ADDRESS)
 
-    def _look_up(self, asking: str, wanted: str) -> list[str]:
-        """As in Docker, a name stands for the running containers that share a network with the one that asks."""
-        spec = self._services[asking].container
-        wanted = spec.links.get(wanted, wanted).lower()
+    def _look_up(self, client_container: str, queried_name: str) -> list[str]:
+        """Answer a DNS query as Docker does, with the running containers of that name that share a network with it."""
+        spec = self._services[client_container].container
+        queried_name = spec.links.get(queried_name, queried_name).lower()
         return [
             self._addresses[name]
             for name, service in self._services.items()
             if self.hosts[name].is_running
             and any(
-                wanted in map(str.lower, self._names_of(name, network))
+                queried_name in map(str.lower, self._names_of(name, network))
                 for network in spec.names
                 if network in service.container.names
             )
@@ -86,16 +94,17 @@ class DeploymentMachines(ContainerMachines):
                     if name in self.nodes:
                         await launch(name)
                     else:
-                        self._start_unsupervised(name, 0)
+                        self._start_unsupervised(name, restarts=0)
 
-    async def _wait_for(self, name: str, condition: Condition, waiting: str) -> None:
+    async def _wait_for(self, name: str, condition: Condition, dependent_service: str) -> None:
+        """Wait until the container `name` meets a `depends_on` condition of another service, or raise `SetupError`."""
         host, loop, check = self.hosts[name], self.loop, self._blueprints[name].health_check
         if condition == "service_started":
             return
         is_job, problem = condition == "service_completed_successfully", "it has not finished"
         if not is_job and check is None:
             raise SetupError(
-                f"cluster 'virtual': {waiting} waits until {name} is healthy, but that has no health check"
+                f"cluster 'virtual': {dependent_service} waits until {name} is healthy, but that has no health check"
             )
         limit_s = (
             UP_TIMEOUT_S if is_job or check is None else check.start_period_s + self.service.ready_timeout_s
@@ -111,12 +120,12 @@ class DeploymentMachines(ContainerMachines):
                 return
             await asyncio.sleep(POLL_S)
         raise SetupError(
-            f"cluster 'virtual': {waiting} waited for {name}, but {problem}, last output: "
+            f"cluster 'virtual': {dependent_service} waited for {name}, but {problem}, last output: "
             f"{RealNode(name, self.log_file(name)).log_tail()}; see the logs in {self.directory / 'nodes'}"
         )
 
     def _start_unsupervised(self, name: str, restarts: int) -> None:
-        """Start a container that is no node, and apply its restart policy."""
+        """Start a container that is not a node, and apply its restart policy; it has had `restarts` restarts so far."""
         host = self.hosts[name]
 
         def on_exit() -> None:
@@ -124,14 +133,17 @@ class DeploymentMachines(ContainerMachines):
                 self.loop.call_later(RESTART_DELAY_S, self._start_unsupervised, name, restarts + 1)
 
         host.on_exit = on_exit
-        self._start_container(name, [self._command_beside(name, self._blueprints[name].words, 0)])
+        self._start_main_program(name)
 
     async def start(self, node: str) -> None:
-        self._start_container(node, [self._command_beside(node, self._blueprints[node].words, 0)])
+        self._start_main_program(node)
 
-    def _command_beside(self, node: str, words: Sequence[str], timeout_s: float) -> Command:
+    def _start_main_program(self, name: str) -> None:
+        self._start_container(name, [self.containers[name].command(self._blueprints[name].argv)])
+
+    def _command_beside(self, node: str, arguments: Sequence[str], timeout_s: float) -> Command:
         del timeout_s
-        return self.containers[node].command(words)
+        return self.containers[node].command(arguments)
 
     async def health_problem(self, node: str) -> str:
         return await self.containers[node].health_problem()

@@ -1,7 +1,14 @@
-"""Power loss and disk errors on a virtual cluster, with the journal and the crash model of the FUSE disk.
+"""Power loss and disk errors on a virtual cluster.
 
-The tracer reports each change of a node's data directory or volumes (`nemesis/linux/tracer/disk.c`). A sync counts
-when its delay ends, and only for the writes before its start.
+A node writes real files. Its tracer (`nemesis/linux/tracer/disk.c`) stops it at each system call that changes its data
+directory or volumes, and reports a `DiskCall`: once before the kernel makes the change, and again, named "end",
+afterwards. This module may fail the call. Otherwise it records the change in a `Journal`, which knows what has not been
+synced, and can undo that for a power loss. The FUSE disk of other clusters uses the same journal.
+
+During a sync the calling thread is *held* (suspended) for a simulated delay. The sync takes effect when the delay ends,
+and only for the writes that preceded its start.
+
+The path of a `DiskCall` begins with a digit, the index of its directory: "0/wal/1.log" is in the first directory.
 """
 
 from __future__ import annotations
@@ -28,25 +35,27 @@ from splitbrain.nemesis.linux.power import Loss
 from splitbrain.nemesis.linux.tracer.control import DiskCall
 from splitbrain.nemesis.target import HEALTHY_DISK
 
-KEEP_SIZE = 1  # a mode of fallocate
-STALL_POLL_US = 10_000
+KEEP_SIZE = 1  # FALLOC_FL_KEEP_SIZE, a mode of fallocate
+STALL_POLL_US = 10_000  # how often a held thread checks whether a stall has ended
 _NEEDS_SPACE = ("write", "create", "allocate")
 
 
 class _FailedCall(OSError):
-    """The kernel has not made the change that the journal expects."""
+    """The kernel has rejected a change. Raised inside the journal's context, so that the change is not recorded."""
 
 
 class VirtualDisk:
-    """The disk of one node. It takes the commands of a `harness.clusters.real.faults.fuse_disks.DiskServer`.
+    """The disk of one node. It takes the same commands as a `harness.clusters.real.faults.fuse_disks.DiskServer`.
 
     Args:
-        data: has all its directories.
-        directories: those, by their paths for the node; an inner one follows its outer one.
-        writers: the nodes that have changed each directory, shared by all disks of a cluster.
+        data: a real directory that contains all of `directories`.
+        directories: {path in the node: real directory}; a nested directory comes after its parent.
+        writers: the nodes that have changed each real directory; all disks of a cluster share this table.
+        is_strict: whether the journal uses the crash model "strict".
 
     Attributes:
-        counts: how many calls each fault has met.
+        rule: the disk faults that are active.
+        counts: how many calls each kind of fault has affected.
     """
 
     def __init__(
@@ -65,29 +74,34 @@ class VirtualDisk:
         self.counts: Counter[str] = Counter()
         self._host, self._data, self._rng, self._loop = host, data, rng, host.interface.internet.loop
         self._journal = Journal(is_strict=is_strict, root=str(data), now_ns=self._now_ns)
-        self._change, self._result = contextlib.ExitStack(), 0  # of the call that the kernel is making
-        self._waits: dict[int, contextlib.ExitStack] = {}  # by thread, with the file that it syncs
-        self._unreported: dict[
-            int, set[str]
-        ] = {}  # by inode: the descriptors that have yet to report a failed sync
-        self._mapped: dict[str, None] = {}
-        self._countdown: tuple[int, str] | None = None  # the syncs until one is blocked, and their files
-        self._is_blocked = asyncio.Event()
+        # The journal's open record of the change that the kernel is making, and the return value of that call.
+        self._open_change, self._change_result = contextlib.ExitStack(), 0
+        # The held threads by ID, each with a stack that closes the file which it is syncing.
+        self._held_threads: dict[int, contextlib.ExitStack] = {}
+        # By inode: the descriptors, as "PID/FD", that have yet to report a failed sync.
+        self._unreported_errors: dict[int, set[str]] = {}
+        self._mapped_files: dict[
+            str, None
+        ] = {}  # the files with writable mappings, whose writes cannot be seen
+        # For `hold`: the number of syncs until one is blocked, and the pattern of the files that count.
+        self._countdown: tuple[int, str] | None = None
+        self._is_blocked = asyncio.Event()  # set once the countdown has ended; no sync completes after that
 
     def _now_ns(self) -> int:
         return 1000 * self._loop.now_us
 
     def _source_of(self, path: str) -> Path:
+        """Return the real directory that contains the path of a `DiskCall`."""
         return self._sources[ord(path[0]) - ord("0")]
 
-    def _relative(self, path: str) -> str:
-        """Turn a path of a `DiskCall` into one for the journal."""
+    def _journal_path(self, path: str) -> str:
+        """Convert the path of a `DiskCall` into the journal's form, which is relative to `data`."""
         return f"{self._source_of(path).relative_to(self._data)}{path[1:]}"
 
     # -- the node's calls
 
     def perform(self, call: DiskCall) -> tuple[int, bool]:
-        """Return 0 or the negative error of a call, and whether its thread is held."""
+        """Handle a call; return 0 or a negative errno for it, and whether its thread must be held."""
         try:
             if call.name == "end":
                 return 0, self._end_change(call)
@@ -101,29 +115,30 @@ class VirtualDisk:
 
     def _begin_change(self, call: DiskCall) -> int:
         if call.name == "mmap":
-            self._mapped[os.path.normpath(self._relative(call.path))] = None
+            self._mapped_files[os.path.normpath(self._journal_path(call.path))] = None
         elif call.name == "allocate" and call.flags not in (0, KEEP_SIZE):
             return -errno.EOPNOTSUPP
-        elif call.name in _NEEDS_SPACE and self._happens("write_error", self.rule.write_error):
+        elif call.name in _NEEDS_SPACE and self._draw_fault("write_error", self.rule.write_error):
             return -errno.ENOSPC
         else:
             self._writers.setdefault(self._source_of(call.path), set()).add(self._host.name)
-            self._change.enter_context(self._recording(call))
+            self._open_change.enter_context(self._recording(call))
         return 0
 
     def _end_change(self, call: DiskCall) -> bool:
-        self._result = call.size
-        with contextlib.suppress(_FailedCall), self._change:
-            if self._result < 0:
+        """Complete the journal's record of a change; return whether the thread is held, because the disk is stalled."""
+        self._change_result = call.size  # in an "end", this field holds the return value
+        with contextlib.suppress(_FailedCall), self._open_change:
+            if self._change_result < 0:
                 raise _FailedCall
         if self.rule.stalled:
-            self._wait(call.tid, 0, lambda: None, contextlib.ExitStack())
+            self._hold_thread(call.tid, 0, lambda: None, contextlib.ExitStack())
         return self.rule.stalled
 
     @contextlib.contextmanager
     def _recording(self, call: DiskCall) -> Iterator[None]:
-        """Surround the kernel's change with the journal's record of it."""
-        journal, path = self._journal, self._relative(call.path)
+        """Record a change in the journal. The kernel makes the change at the `yield`."""
+        journal, path = self._journal, self._journal_path(call.path)
         if call.name in ("create", "link"):
             yield
             journal.created(path)
@@ -132,14 +147,14 @@ class VirtualDisk:
                 yield
         elif call.name == "rename" and call.flags & RENAME_EXCHANGE:
             yield
-            journal.exchanged(self._relative(call.source), path)
-        elif call.name == "rename" and os.path.lexists(self._data / self._relative(call.source)):
-            with journal.renaming(self._relative(call.source), path):
+            journal.exchanged(self._journal_path(call.source), path)
+        elif call.name == "rename" and os.path.lexists(self._data / self._journal_path(call.source)):
+            with journal.renaming(self._journal_path(call.source), path):
                 yield
         elif call.name == "write":
             with (
                 self._opened(call) as file,
-                journal.writing(file, call.offset, call.size, lambda: self._result),
+                journal.writing(file, call.offset, call.size, lambda: self._change_result),
             ):
                 yield
         elif call.name in ("truncate", "allocate") and self._real_path(call).is_file():
@@ -152,8 +167,8 @@ class VirtualDisk:
             yield
 
     def _real_path(self, call: DiskCall) -> Path:
-        """A file that has lost its name is reached through the node's /proc."""
-        path = self._data / self._relative(call.path)
+        """Return where the harness can open a call's file; for a deleted file, that is in the node's /proc."""
+        path = self._data / self._journal_path(call.path)
         return self._host.root / call.source.lstrip("/") if call.path.endswith(" (deleted)") else path
 
     @contextlib.contextmanager
@@ -171,7 +186,8 @@ class VirtualDisk:
         finally:
             os.close(file)
 
-    def _happens(self, name: str, probability: float) -> bool:
+    def _draw_fault(self, name: str, probability: float) -> bool:
+        """Decide at random whether the fault `name` affects this call, and count it if so."""
         happens = probability > 0 and self._rng.random() < probability
         self.counts[name] += happens
         return happens
@@ -186,72 +202,90 @@ class VirtualDisk:
             error, commit = self._outcome_of_sync(file, call)
         self.counts["sync_delay_ms"] += bool(self.rule.sync_delay_ms)
         self._count_down(call.path)
-        self._wait(call.tid, call.size // 1000 + round(1000 * self.rule.sync_delay_ms), commit, resources)
+        normal_delay_us = call.size // 1000  # in a sync, this field holds the duration in nanoseconds
+        self._hold_thread(
+            call.tid, normal_delay_us + round(1000 * self.rule.sync_delay_ms), commit, resources
+        )
         return error
 
     def _outcome_of_sync(self, file: int, call: DiskCall) -> tuple[int, Callable[[], object]]:
-        """Like Linux, report dropped writes once to each descriptor that is open when a sync fails."""
+        """Return 0 or the negative errno of a sync, and a function that makes its writes durable.
+
+        A failed sync drops the file's unsynced writes. Like Linux, report that once to each descriptor that was open.
+        """
         status = os.fstat(file)
-        fails = self._happens("sync_error", self.rule.sync_error)
+        fails = self._draw_fault("sync_error", self.rule.sync_error)
         if fails and self._journal.fail_sync(file):
-            self._unreported[status.st_ino] = set(self._descriptors_of(status))
+            self._unreported_errors[status.st_ino] = set(self._descriptors_of(status))
         if (
-            self._unreported.get(status.st_ino)
-            and (own := self._descriptor_in(call)) in self._unreported[status.st_ino]
+            self._unreported_errors.get(status.st_ino)
+            and (descriptor := self._descriptor_in(call)) in self._unreported_errors[status.st_ino]
         ):
-            self._unreported[status.st_ino].remove(own)
+            self._unreported_errors[status.st_ino].remove(descriptor)
             fails = True
-        if fails or self._happens("lying_sync", self.rule.lying_sync):
+        if fails or self._draw_fault("lying_sync", self.rule.lying_sync):
             return -errno.EIO if fails else 0, lambda: None
         if stat.S_ISDIR(status.st_mode):
             return 0, functools.partial(self._journal.sync_directory, file)
         return 0, functools.partial(self._journal.sync_file, file, until_ns=self._journal.last_change_ns)
 
     def _descriptors_of(self, file: os.stat_result) -> Iterator[str]:
+        """Yield each descriptor that the node has open for a file, as "PID/FD"."""
         for link in self._host.root.glob("proc/[0-9]*/fd/*"):
             with contextlib.suppress(OSError):
                 if os.path.samestat(link.stat(), file):
                     yield f"{link.parts[-3]}/{link.name}"
 
     def _descriptor_in(self, call: DiskCall) -> str:
+        """Return the descriptor that a call uses, as "PID/FD"."""
         status = (self._host.root / f"proc/{call.tid}/status").read_text(errors="replace")
         return f"{status.partition('Tgid:')[2].split()[0]}/{Path(call.source).name}"
 
     def _count_down(self, path: str) -> None:
-        if self._countdown is not None and fnmatch.fnmatchcase(path, f"*/{self._countdown[1]}"):
-            self._countdown = self._countdown[0] - 1, self._countdown[1]
-            if self._countdown[0] <= 0:
+        if self._countdown is None:
+            return
+        syncs_left, pattern = self._countdown
+        if fnmatch.fnmatchcase(path, f"*/{pattern}"):
+            self._countdown = syncs_left - 1, pattern
+            if syncs_left <= 1:
                 self._is_blocked.set()
 
-    def _wait(
+    def _hold_thread(
         self, tid: int, delay_us: int, commit: Callable[[], object], resources: contextlib.ExitStack
     ) -> None:
-        """Release a thread after a delay and any stall, unless its node has died or the power is about to fail."""
+        """Hold a thread for a delay and any stall; then call `commit`, close `resources` and release the thread.
+
+        It is never released if its node dies first, or if `hold` has blocked all syncs for a power loss.
+        """
 
         def finish() -> None:
-            if self._waits.get(tid) is not resources or self._is_blocked.is_set():
+            if self._held_threads.get(tid) is not resources or self._is_blocked.is_set():
                 return
             if self.rule.stalled:
                 self._loop.post(STALL_POLL_US, finish)
                 return
-            with self._waits.pop(tid):
+            with self._held_threads.pop(tid):
                 commit()
             self._host.release(tid)
 
         self.counts["stalled"] += self.rule.stalled
-        self._waits[tid] = resources
+        self._held_threads[tid] = resources
         self._loop.post(delay_us, finish)
 
     # -- the harness's commands; `nemesis.linux.fuse.server` has the same
 
     async def ask(self, *command: Any) -> Any:
-        """Perform a command."""
+        """Call the method that the first argument names, with the remaining arguments."""
         result = getattr(self, command[0])(*command[1:])
         return await result if inspect.isawaitable(result) else result
 
     async def hold(self, number: int, pattern: str, timeout_s: float) -> bool:
-        """Block the `number`th sync from now of a matching file, and every sync after it; return whether it came."""
-        if self._host.is_at_site and not self.rule.before_sync:  # the power is to fail right there
+        """Wait for the `number`th sync from now of a file that matches `pattern`, and block it and all later syncs.
+
+        This lets a power loss happen in the middle of a sync. Return whether that sync began within the timeout.
+        """
+        # If the nemesis already holds a thread before some system call, the power should fail at that point.
+        if self._host.is_at_site and not self.rule.before_sync:
             return False
         self._countdown = number, pattern or "*"
         with contextlib.suppress(TimeoutError):
@@ -260,29 +294,35 @@ class VirtualDisk:
         return self._is_blocked.is_set()
 
     def let_pass(self) -> None:
-        """Do nothing: no call keeps a virtual node from pausing."""
+        """Do nothing. A FUSE disk must finish its pending calls before a node can pause, but this disk need not."""
 
     def abort(self) -> None:
-        """Abandon the syncs of a node that is being killed, and note the mappings that `mprotect` has made writable."""
-        while self._waits:
-            self._waits.popitem()[1].close()
+        """Abandon the pending syncs of a node that is being killed.
+
+        Also record its writable shared mappings, since the tracer misses those that `mprotect` has made writable.
+        """
+        while self._held_threads:
+            self._held_threads.popitem()[1].close()
         for maps in sorted(self._host.root.glob("proc/[0-9]*/maps")) if self._host.is_running else ():
             with contextlib.suppress(OSError):
                 for line in maps.read_text(errors="replace").splitlines():
                     for directory in self.directories if " rw-s " in line else ():
                         if name := line.partition(f" {directory}/")[2]:
-                            self._mapped[name] = None
+                            self._mapped_files[name] = None
 
     def reset(self) -> None:
-        """Serve the next incarnation of the node."""
+        """Prepare for a restart of the node."""
         self.abort()
         self._is_blocked.clear()
-        self._unreported.clear()
+        self._unreported_errors.clear()
 
     def lose_power(self, torn_write: float) -> Loss:
-        """Discard what the dead node has not synced. If some writes were not followed, discard nothing."""
+        """Discard what the killed node has not synced; `torn_write` is the probability of a torn write.
+
+        If the journal may have missed writes, through `mmap` or by another node, discard nothing, and report why.
+        """
         self.abort()
-        unseen = [f"mmap on {name}" for name in self._mapped]
+        unseen = [f"mmap on {name}" for name in self._mapped_files]
         unseen += (
             f"the volume {source.name}, which {' and '.join(sorted(writers))} write"
             for source, writers in self._writers.items()
@@ -308,10 +348,12 @@ class VirtualDisk:
         return self._journal.has_dropped_writes()
 
     def evict(self) -> Loss:
-        """Discard those writes, while the node is down."""
+        """Discard the writes that a failed sync has dropped, as a page cache eviction does. The node is down."""
         discards = self._journal.evict()
         return Loss(
-            sum(one.end - one.start for one in discards), discards=summarize(discards), now_ns=self._now_ns()
+            sum(discard.end - discard.start for discard in discards),
+            discards=summarize(discards),
+            now_ns=self._now_ns(),
         )
 
     def sync_all(self) -> None:
@@ -320,7 +362,7 @@ class VirtualDisk:
         self._journal.evict()
 
     def problem(self) -> str:
-        """Return "": an error of this disk ends the run at once."""
+        """Return "". This disk has no stored error to report, because an internal error ends the run at once."""
         return ""
 
     def close(self) -> None:

@@ -1,7 +1,8 @@
-"""The command line and the variables of a host in a virtual cluster.
+"""The command line and the environment variables of a host (a simulated machine) in a virtual cluster.
 
-A program copies its variables, so their sizes move what it allocates later. Those that come from the user's shell are
-therefore padded to a fixed size, and one that is not set has a placeholder.
+A seed must give the same run in every shell. But a program copies its variables, so their sizes shift its later
+allocations, and with them its garbage collections. The variables that come from the user's shell are therefore padded
+with slashes to a fixed size, and an unset one is replaced by a placeholder of that size.
 """
 
 from __future__ import annotations
@@ -21,14 +22,15 @@ from splitbrain.nemesis.linux import programs
 #: The variables that a node inherits, with their sizes. Its adapter sets any others.
 SEARCH_PATHS = {"PATH": 3072, "PYTHONPATH": 1024, "LD_LIBRARY_PATH": 1024, "CLASSPATH": 1024}
 DIRECTORIES = {"PYTHONHOME": 256, "PYTHONUSERBASE": 256, "JAVA_HOME": 256}
-UNUSED_ENTRY = PRIVATE / "none"
+UNUSED_ENTRY = PRIVATE / "none"  # a nonexistent last entry of a search path, which takes the padding
+#: Keep the JVM from sharing a statistics file, and from reading the real machine's control groups.
 JAVA_OPTIONS = "-XX:-UsePerfData -XX:-UseContainerSupport"
 
-_VARIABLES = {
+_FIXED_VARIABLES = {
     "TMPDIR": str(TEMPORARY),
     "LANG": "C.UTF-8",
     "TZ": "UTC",
-    "PYTHONHASHSEED": "random",  # which the tracer makes depend on the seed
+    "PYTHONHASHSEED": "random",  # the tracer supplies the random bytes, from the run's seed
     "JAVA_TOOL_OPTIONS": f"{JAVA_OPTIONS} -Djava.io.tmpdir={TEMPORARY}",
 }
 
@@ -36,12 +38,12 @@ _VARIABLES = {
 def inherited() -> dict[str, str]:
     """Return the user's values of the variables that nodes inherit; empty for one that is not set."""
     values = {name: os.environ.get(name, "") for name in (*SEARCH_PATHS, *DIRECTORIES)}
-    # splitbrain may be installed below the real HOME.
+    # A node has another HOME, but must still find a splitbrain that was installed with `pip --user`.
     return values | {"PATH": values["PATH"] or os.defpath, "PYTHONUSERBASE": site.getuserbase()}
 
 
 def fingerprints(files: Sequence[Path], project: Path | None) -> dict[str, str]:
-    """Return a digest of each variable and path that hosts see of this machine, so that a replay can name a change."""
+    """Return a digest of each variable and path that hosts inherit, so that a replay can report which has changed."""
     values = {f"the variable {name}": value for name, value in inherited().items()}
     values["the version of splitbrain"] = splitbrain.__version__
     for file in (*files, Path(sys.executable)):
@@ -52,39 +54,42 @@ def fingerprints(files: Sequence[Path], project: Path | None) -> dict[str, str]:
 
 
 def node_launch(argv: Sequence[str], view: FileView) -> tuple[list[str], dict[str, str]]:
-    """Return the command line and the variables of a node, and add the files that they name to its view."""
+    """Return the command line and the variables of a node, and make the files that they name visible in its `view`."""
     values = inherited()
     view.reveal([*argv, *values.values(), *sys.path, sys.base_prefix, programs.__file__])
+    # The module `programs` starts a user's servers; its last argument is an `Order`, which lists their commands.
     if programs.__name__ in argv:
         order = programs.order_of(argv[-1])
         values["PATH"] = order.search_path()
         # Without `site` and our packages, Python starts in half the time.
-        argv = [argv[0], "-SP", programs.__file__, _as_seen(order, view).encode()]
+        argv = [argv[0], "-SP", programs.__file__, _translate_order(order, view).encode()]
     variables = dict(_padded(name, view.translate(value)) for name, value in values.items())
-    return list(argv), variables | _VARIABLES | {"HOME": str(DATA)}
+    return list(argv), variables | _FIXED_VARIABLES | {"HOME": str(DATA)}
 
 
-def _as_seen(order: programs.Order, view: FileView) -> programs.Order:
-    """Return an order with the paths that the node sees, and without the parts of its PATH."""
+def _translate_order(order: programs.Order, view: FileView) -> programs.Order:
+    """Return an order with its paths translated to those inside the node. The caller sets the PATH separately."""
 
-    def seen(text: str) -> str:
+    def translate_paths(text: str) -> str:
         view.reveal([text])
         return view.translate(text)
 
     view.reveal([order.search_path()])
     return dataclasses.replace(
         order,
-        commands=[list(map(seen, command)) for command in order.commands],
-        prepare=[list(map(seen, command)) for command in order.prepare],
-        files={name: seen(text) for name, text in order.files.items()},
-        environment={name: seen(value) for name, value in order.environment.items() if name != "PATH"},
+        commands=[list(map(translate_paths, command)) for command in order.commands],
+        prepare=[list(map(translate_paths, command)) for command in order.prepare],
+        files={name: translate_paths(text) for name, text in order.files.items()},
+        environment={
+            name: translate_paths(value) for name, value in order.environment.items() if name != "PATH"
+        },
         path=[],
         last_path=[],
     )
 
 
 def _padded(name: str, value: str) -> tuple[str, str]:
-    """Return a variable of a fixed size with the same meaning.
+    """Return the name and value of an equivalent variable of a fixed size. An unset variable gets a dummy name.
 
     >>> [(name, len(value)) for name, value in (_padded("JAVA_HOME", "/opt/java"), _padded("JAVA_HOME", ""))]
     [('JAVA_HOME', 256), ('_AVA_HOME', 256)]
@@ -98,4 +103,4 @@ def _padded(name: str, value: str) -> tuple[str, str]:
 
 def client_variables() -> dict[str, str]:
     """Return the environment of the clients' process, in which an adapter may read any variable."""
-    return dict(os.environ) | _VARIABLES
+    return dict(os.environ) | _FIXED_VARIABLES

@@ -1,7 +1,10 @@
-"""The files that a host of a virtual cluster sees, which must be the same in every run and in every checkout.
+"""The files that a host (a simulated machine) sees, which must be the same in every run and in every checkout.
 
-Even the length of a path moves what a program allocates after it, and with that the times of its garbage collections.
-So a node's data and the user's project are mounted at fixed paths.
+A host without an image sees this machine's file system, with some bind mounts on top. This module prepares their
+sources, and the host's tracer mounts them in a private mount namespace.
+
+Even the length of a path shifts a program's later allocations, and with them the times of its garbage collections. So
+a node's data and the user's *project* (the directory of the adapter) are mounted at fixed paths.
 """
 
 from __future__ import annotations
@@ -19,37 +22,39 @@ from splitbrain.harness.clusters.tracing import UPTIME_US
 from splitbrain.harness.clusters.virtual.net.internet import MTU
 from splitbrain.harness.sim.kernel.loop import US_PER_S
 
-#: Every machine has this directory, and a host must have its own anyway. So it holds all private files.
+#: Holds a host's private files. This mount point exists on every machine, and each host needs its own /dev/shm anyway.
 PRIVATE = Path("/dev/shm")  # noqa: S108
 DATA, TEMPORARY = PRIVATE / "node", PRIVATE / "tmp"
-PRELOAD = PRIVATE / "random.so"
-#: Its three nearest parents have links to the contents of the real ones, for paths such as `../lib`.
-PROJECT, MIRRORED_PARENTS, MIRRORED_ENTRIES_MAX = PRIVATE / ".src/_/_/.project", 3, 1000
+PRELOAD = PRIVATE / "random.so"  # the tracer's `LD_PRELOAD` library
+PROJECT = PRIVATE / ".src/_/_/.project"
+#: The nearest parents of `PROJECT` get links to the entries of the real project's parents, so that `../lib` works.
+MIRRORED_PARENTS, MIRRORED_ENTRIES_MAX = 3, 1000
 SHARED_TEMPORARIES = (Path("/tmp"), Path("/var/tmp"))  # noqa: S108
-NAME_CACHE = Path("/run/nscd")
+NAME_CACHE = Path("/run/nscd")  # hidden, or this machine's name service cache would answer the host's lookups
 INTERFACES = Path("/sys/class/net")
 
+# Regular expressions for a path within a text: the boundary before it, and its part after a known directory.
 _PATH_START = r"(?<![\w.-])"
 _PATH_TAIL = r"""(?:/[^\s"':;,=()<>|&*]*)?"""
 _NAME_SERVICES = "passwd: files\ngroup: files\nhosts: files dns\nservices: files\nprotocols: files\n"
-_FILES = {
+_FIXED_FILES = {
     "/proc/loadavg": "0.00 0.00 0.00 1/1 1\n",
     "/proc/meminfo": "MemTotal: 8388608 kB\nMemFree: 4194304 kB\nMemAvailable: 4194304 kB\nBuffers: 0 kB\n"
     "Cached: 0 kB\nSwapTotal: 0 kB\nSwapFree: 0 kB\n",
     "/sys/devices/system/cpu/online": "0-1\n",
-    # The tracer writes these before each reading.
+    # The tracer fills in these two each time a program reads them.
     "/proc/uptime": "",
     "/proc/sys/kernel/random/uuid": "",
 }
 
 
 def machine_files(name: str, address: str, epoch_s: int) -> dict[str, str]:
-    """Return the files from which programs learn about their machine."""
+    """Return the contents, by path, of the files in which programs look up their machine's name and hardware."""
     identity = uuid.uuid5(uuid.NAMESPACE_DNS, name)
     cpus = "".join(f"cpu{number} 1000 0 1000 98000 0 0 0 0 0 0\n" for number in " 01")
-    hardware = bytes([2, 2, *map(int, address.split("."))]).hex(":")  # as in `interfaces.c`
-    interfaces = {"eth0/address": hardware, "eth0/mtu": MTU, "eth0/operstate": "up", "lo/mtu": 65536}
-    return _FILES | {
+    mac_address = bytes([2, 2, *map(int, address.split("."))]).hex(":")  # as in `interfaces.c`
+    interfaces = {"eth0/address": mac_address, "eth0/mtu": MTU, "eth0/operstate": "up", "lo/mtu": 65536}
+    return _FIXED_FILES | {
         "/etc/hostname": f"{name}\n",
         "/etc/machine-id": f"{identity.hex}\n",
         "/proc/sys/kernel/random/boot_id": f"{identity}\n",
@@ -59,7 +64,7 @@ def machine_files(name: str, address: str, epoch_s: int) -> dict[str, str]:
 
 
 def name_files(addresses: Mapping[str, str], name_server: str = "127.0.0.1") -> dict[str, str]:
-    """Return the files by which programs resolve names."""
+    """Return the contents, by path, of the files by which programs resolve host names."""
     hosts = "".join(f"{address} {host}\n" for host, address in addresses.items())
     return {
         "/etc/hosts": f"127.0.0.1 localhost\n::1 localhost\n{hosts}",
@@ -73,26 +78,26 @@ class FileView:
     def __init__(self, scratch: Path, preload: Path) -> None:
         self._scratch, self._private = scratch, scratch / "private"
         self._project: Path | None = None
-        self._sources: dict[Path, Path] = {}  # by target
-        self._temporaries: dict[Path, Path] = {}  # the private form of each shared directory
-        self._outside(TEMPORARY).mkdir(parents=True)
-        self._outside(PRELOAD).touch()
-        self._sources[self._outside(PRELOAD)] = preload
+        self._sources: dict[Path, Path] = {}  # the source of each bind mount, by its target
+        self._own_tmp_directories: dict[Path, Path] = {}  # the host's own replacements for /tmp and /var/tmp
+        self._backing_path(TEMPORARY).mkdir(parents=True)
+        self._backing_path(PRELOAD).touch()
+        self._sources[self._backing_path(PRELOAD)] = preload
 
-    def _outside(self, path: Path) -> Path:
-        """Return the path that a private file has for the harness."""
+    def _backing_path(self, path: Path) -> Path:
+        """Return the path at which the harness finds a file that the host sees below `PRIVATE`."""
         return self._private / path.relative_to(PRIVATE)
 
     def real_path(self, path: Path) -> Path:
-        """Return the path that any file of the host has for the harness."""
+        """Return the path at which the harness finds a file that the host sees at `path`, anywhere."""
         for source, target in reversed(self._mounts()):
             if path.is_relative_to(target):
                 path = source / path.relative_to(target)
         return path
 
     def _mount_directory(self, source: Path, path: Path) -> None:
-        self._outside(path).mkdir(parents=True, exist_ok=True)
-        self._sources[self._outside(path)] = source
+        self._backing_path(path).mkdir(parents=True, exist_ok=True)
+        self._sources[self._backing_path(path)] = source
 
     def _write(self, path: Path, text: str) -> Path:
         file = self._scratch / path.relative_to("/")
@@ -101,7 +106,7 @@ class FileView:
         return file
 
     def describe_machine(self, files: Mapping[str, str]) -> None:
-        """Replace these files in /etc, /proc and /sys."""
+        """Replace files in /etc, /proc and /sys; `files` has their contents by path."""
         for path, text in {"/etc/nsswitch.conf": _NAME_SERVICES, **files}.items():
             file = self._write(Path(path), text)
             if Path(path).is_relative_to(INTERFACES):
@@ -114,15 +119,15 @@ class FileView:
         """Add what only nodes have: a data directory, the user's project, and their own /tmp and /var/tmp."""
         self._mount_directory(data, DATA)
         for number, shared in enumerate(filter(Path.is_dir, SHARED_TEMPORARIES)):
-            self._temporaries[shared] = PRIVATE / f".tmp{number}"
-            self._outside(self._temporaries[shared]).mkdir()
-            self._outside(self._temporaries[shared]).chmod(0o1777)
+            self._own_tmp_directories[shared] = PRIVATE / f".tmp{number}"
+            self._backing_path(self._own_tmp_directories[shared]).mkdir()
+            self._backing_path(self._own_tmp_directories[shared]).chmod(0o1777)
         if project is None or project == project.parent:
             return
         self._project = project
         self._mount_directory(project, PROJECT)
         for real, mirror in zip(
-            project.parents[:MIRRORED_PARENTS], self._outside(PROJECT).parents, strict=False
+            project.parents[:MIRRORED_PARENTS], self._backing_path(PROJECT).parents, strict=False
         ):
             with contextlib.suppress(OSError):
                 for entry in itertools.islice(sorted(real.iterdir()), MIRRORED_ENTRIES_MAX):
@@ -130,37 +135,45 @@ class FileView:
                         (mirror / entry.name).symlink_to(entry)
 
     def translate(self, text: str) -> str:
-        """Replace the paths of the project's files in a command line, a variable or a configuration file."""
+        """Rewrite the project's paths to begin with `PROJECT`, in an argument, a variable or a configuration file."""
         project = self._project
         if project is None:
             return text
-        # A path as short as /app may also be that of a URL.
+        # A project path as short as /app may also occur in a URL, so then only paths of regular files are replaced.
         is_present = os.path.exists if len(project.parts) > 2 else os.path.isfile
         pattern = rf"{_PATH_START}{re.escape(str(project))}(?![\w.-])({_PATH_TAIL})"
         return re.sub(
-            pattern, lambda found: f"{PROJECT}{found[1]}" if is_present(found[0]) else found[0], text
+            pattern, lambda match: f"{PROJECT}{match[1]}" if is_present(match[0]) else match[0], text
         )
 
     def reveal(self, texts: Iterable[str]) -> None:
-        """Make the entries of the real /tmp that these texts name visible in the node's own."""
-        for text, shared in itertools.product(texts, self._temporaries):
-            named = re.findall(f"{_PATH_START}{shared}{_PATH_TAIL}", text)
-            whole = [name for name in text.split(os.pathsep) if name.startswith("/") and os.path.exists(name)]  # noqa: PTH110 - a long word must not raise
-            for path in map(Path, (*map(os.path.normpath, [*named, *whole]), *map(os.path.realpath, whole))):
-                if shared in path.parents and os.path.isdir(path.parent):  # noqa: PTH112 - likewise
+        """Make the entries of the real /tmp and /var/tmp that these texts mention visible to the node."""
+        for text, shared in itertools.product(texts, self._own_tmp_directories):
+            embedded_paths = re.findall(f"{_PATH_START}{shared}{_PATH_TAIL}", text)
+            entries = [entry for entry in text.split(os.pathsep) if entry.startswith("/")]
+            existing = list(
+                filter(os.path.exists, entries)
+            )  # unlike `Path.exists`, this accepts overlong names
+            paths = [*map(os.path.normpath, [*embedded_paths, *existing]), *map(os.path.realpath, existing)]
+            for path in map(Path, paths):
+                if shared in path.parents and os.path.isdir(path.parent):  # noqa: PTH112 - must accept overlong names
                     with contextlib.suppress(OSError):  # the node could not read it either
                         self._reveal_entry(shared, path.parts[len(shared.parts)])
 
     def _reveal_entry(self, shared: Path, name: str) -> None:
-        source, path = shared / name, self._temporaries[shared] / name
+        source, path = shared / name, self._own_tmp_directories[shared] / name
         if source.is_dir():
             self._mount_directory(source, path)
-        elif source.is_file() and not self._outside(path).exists():
-            shutil.copy(source, self._outside(path))
+        elif source.is_file() and not self._backing_path(path).exists():
+            shutil.copy(source, self._backing_path(path))
 
     def _mounts(self) -> list[tuple[Path, Path]]:
+        """Return the source and target of each bind mount, in the order of mounting."""
         mounts = [(source, target) for target, source in self._sources.items() if target.exists()]
-        mounts += [(self._private, PRIVATE), *((own, shared) for shared, own in self._temporaries.items())]
+        mounts += [
+            (self._private, PRIVATE),
+            *((own, shared) for shared, own in self._own_tmp_directories.items()),
+        ]
         return mounts
 
     def options(self) -> list[str]:

@@ -1,4 +1,14 @@
-"""A host of a virtual cluster: one traced program at a time, which gets a step whenever it has something to do."""
+"""A *host*: one simulated machine of a virtual cluster, which runs one program at a time.
+
+The program and its children run under a *tracer*, a ptrace program that controls their clocks, threads and sockets.
+They advance in *steps*: a step lets them run until all their threads are blocked. The host schedules a step on the
+simulator's event loop whenever input arrives or a timeout is due. Each start of the program is an *incarnation*.
+
+A thread may be *held* (suspended) during a sync, or at a *site*: a system call before which a fault can be injected.
+
+Two kinds of system call cannot be simulated. An *unsupported* call ends the run at once. An *unavailable* call fails,
+as on a kernel without it, and most programs carry on. It ends the run only if the program crashes soon afterwards.
+"""
 
 from __future__ import annotations
 
@@ -28,33 +38,35 @@ from splitbrain.nemesis.sites import SiteListener
 
 #: The mean duration of a sync; each incarnation draws one.
 SYNC_LATENCIES_NS = (100_000, 500_000, 500_000, 3_000_000)
-#: A program that exits so soon after a call has failed as unavailable may have needed it.
+#: If a program crashes within this time of an unavailable call, that call is suspected, and not a bug of the program.
 SUSPECT_US = 3_000_000
-UNAVAILABLE_MAX = 100
+UNAVAILABLE_MAX = 100  # the number of different unavailable calls that are remembered
 #: As on a machine that stays up, each incarnation gets later process IDs than the one before.
 PIDS, PID_GAP = range(300, 30_000), 1000
 START_DELAY_US_MAX = 50_000
-STEP_S_MAX = 120.0
+STEP_S_MAX = 120.0  # the real time that one step may take
 EXIT_TIMEOUT_S = 30.0
 TAIL_BYTES = 1024
 REMEDY = "which the virtual cluster cannot simulate; switch that feature off, or use --cluster local"
 
 
 class Host:
-    """One machine.
+    """One simulated machine.
 
     Args:
-        file_times: the table that all hosts of the cluster share.
-        commands: a directory for `Commands`, and its path for the host.
+        interface: its name, address and clock.
+        streams: the run's seeded random number generators.
+        file_times: the file in which all tracers of the cluster keep the simulated timestamps of files.
+        commands: a real directory for `Commands`, and the path of that directory inside the host.
 
     Attributes:
-        preload: the path at which it sees the tracer's library.
-        exit_code: of the last program if it ended by itself; negative for a signal.
+        preload: the path, inside the host, of the tracer's `LD_PRELOAD` library.
+        exit_code: that of the last program, if it exited by itself; negative for a signal.
         preemptions: how often a thread was interrupted at a point that the seed does not determine.
-        root: its file system, while a program runs.
-        after_step: called whenever the program has run, and stands still again.
-        on_output: likewise, for a reader of its log.
-        on_exit: called when the program has ended by itself.
+        root: the path at which the harness sees the host's file system, while a program runs.
+        after_step: called after each step, to exchange data through the program's pipes.
+        on_output: called after each step, to read the program's log.
+        on_exit: called when the program has exited by itself.
     """
 
     def __init__(
@@ -83,13 +95,15 @@ class Host:
         self._running: tuple[TracedProcess, subprocess.Popen[bytes]] | None = None
         self._incarnation = self._pid_index = 0
         self.on_disk_call: DiskHandler | None = None
-        self._released: list[int] = []
+        self._threads_to_release: list[int] = []  # the held threads that are to continue, one in each step
         self._sites: HostSites | None = None
-        self._signal = 0
-        self._unavailable: dict[str, int] = {}  # when any incarnation first made each unavailable call
-        self._due_us = NEVER_US
-        self._posted: set[int] = set()  # the times for which the loop has an event
-        self._waiting_since_s: float | None = None
+        self._pending_signal = 0  # to send in the next step; 0 for none
+        self._unavailable_calls: dict[str, int] = {}  # when any incarnation first made each unavailable call
+        self._due_us = NEVER_US  # the time of the next step
+        self._scheduled_us: set[int] = set()  # the times for which `_on_due` is already scheduled
+        self._waiting_since_s: float | None = (
+            None  # the real time since which the current step has been awaited
+        )
         internet.network.attach(self.name, functools.partial(udp.deliver, self.interface))
 
     def start(
@@ -101,31 +115,37 @@ class Host:
         has_pipes: bool = False,
         on_site: SiteListener | None = None,
     ) -> subprocess.Popen[bytes]:
-        """Start a program with these options for the tracer, and if requested with pipes for input and output.
+        """Start a program. With an empty `argv` the host is a container, which runs `commands` until `exit` or `kill`.
 
-        Without a program it is a container, which runs only `commands`, until `exit` or `kill`.
+        Args:
+            argv: its command line.
+            variables: its environment.
+            options: further command-line options for the tracer.
+            has_pipes: whether standard input and output are pipes to the harness.
+            on_site: called at each site, and decides whether the thread is held there.
         """
-        if (
-            self._incarnation == 1 and self.exit_code is None
-        ):  # it ran without these calls until it was killed
-            self._unavailable = dict.fromkeys(self._unavailable, -SUSPECT_US)
+        if self._incarnation == 1 and self.exit_code is None:
+            # The first incarnation survived its unavailable calls until it was killed, so never suspect those.
+            self._unavailable_calls = dict.fromkeys(self._unavailable_calls, -SUSPECT_US)
         self._incarnation += 1
         rng = self._streams.stream(f"virtual/process/{self.name}/{self._incarnation}")
         tracee = TracedProcess(self._tracer, self.clock, rng, self._streams, self._sockets)
         self._pid_index += PID_GAP + below(rng, PID_GAP if self._incarnation > 1 else len(PIDS))
         last_pid = PIDS[self._pid_index % len(PIDS)]
-        host = [] if argv else ["--container"]
-        host += [
+        host_options = [] if argv else ["--container"]
+        host_options += [
             "--host",
             self.hostname,
             self.interface.address,
             str(pick(rng, SYNC_LATENCIES_NS)),
             str(last_pid),
         ]
-        host += ["--file-times", str(self._file_times), "--commands", str(self.commands.seen_as)]
+        host_options += ["--file-times", str(self._file_times), "--commands", str(self.commands.seen_as)]
         with (
             tracee.starting(
-                [*host, *options, *(["--sites"] if on_site else [])], log=self._log, preload=self.preload
+                [*host_options, *options, *(["--sites"] if on_site else [])],
+                log=self._log,
+                preload=self.preload,
             ) as (wrapper, descriptor),
             self._log.open("ab") as log,
         ):
@@ -163,16 +183,16 @@ class Host:
     def kill(self) -> None:
         """Kill the program; its peers see its connections end."""
         self.terminate()
-        self.is_paused, self._signal = False, 0
+        self.is_paused, self._pending_signal = False, 0
         self._sockets.close_all()
-        self._released.clear()
+        self._threads_to_release.clear()
         self.commands.abandon()
         if self._sites is not None:
             self._sites.holds.clear()
 
     @property
     def is_running(self) -> bool:
-        """Whether it has a program."""
+        """Whether a program has been started and has not ended; it may be paused."""
         return self._running is not None
 
     @property
@@ -189,11 +209,11 @@ class Host:
         assert self._running is not None, "it has a program"
         (tracee, process), self.is_paused, self._waiting_since_s = self._running, True, None
         tracee.control.step(0, 0, self._check_wait, detaches=True)
-        return list(tree.members(process.pid)[2:])  # after the two of the tracer
+        return list(tree.members(process.pid)[2:])  # the first two processes belong to the tracer
 
     def release(self, tid: int) -> None:
         """Let a held thread continue."""
-        self._released.append(tid)
+        self._threads_to_release.append(tid)
         self.wake(0)
 
     def resume(self) -> None:
@@ -203,20 +223,20 @@ class Host:
 
     def send_signal(self, number: int) -> None:
         """Send a signal to all processes, at the start of their next step."""
-        self._signal = number
+        self._pending_signal = number
         self.wake(0)
 
     def wake(self, delay_us: int) -> None:
-        """Give the program a step within this time."""
+        """Schedule a step after this delay, unless an earlier one is scheduled."""
         due_us = self._loop.now_us + delay_us
         if due_us < self._due_us:
             self._due_us = due_us
-            if due_us not in self._posted:
-                self._posted.add(due_us)
+            if due_us not in self._scheduled_us:
+                self._scheduled_us.add(due_us)
                 self._loop.post(delay_us, self._on_due)
 
     def _on_due(self) -> None:
-        self._posted.discard(self._loop.now_us)
+        self._scheduled_us.discard(self._loop.now_us)
         if self._due_us > self._loop.now_us:
             return
         self._due_us = NEVER_US
@@ -227,13 +247,14 @@ class Host:
                 raise CutShort(f"{self.name} called {call}, {REMEDY}") from None
 
     def _step(self, tracee: TracedProcess) -> None:
-        released, requests, self._waiting_since_s = self._released, self.commands.requests, None
-        command, signal = requests.popleft() if requests else (0, self._signal)
-        self._signal = self._signal if command else 0
+        released, requests, self._waiting_since_s = self._threads_to_release, self.commands.requests, None
+        # A step carries one request: for a numbered command, or else (as command 0) the signal for all processes.
+        command, signal = requests.popleft() if requests else (0, self._pending_signal)
+        self._pending_signal = self._pending_signal if command else 0
         reply = tracee.step(self._check_wait, signal, released.pop(0) if released else 0, command)
         if reply is None:
             raise CutShort(f"the tracer of {self.name} failed: {self._last_line()}")
-        if reply.unsupported[0]:
+        if reply.unsupported[0]:  # a C string, which is empty if its first byte is 0
             raise UnsupportedCall(call_name(reply.unsupported))
         if reply.unavailable[0]:
             self._note_unavailable(call_name(reply.unavailable))
@@ -243,7 +264,9 @@ class Host:
             self._handle_exit(os.waitstatus_to_exitcode(reply.exit_status))
             return
         self.commands.after_step(reply.ended_command, reply.command_status)
-        self.wake(1 if released or requests or self._signal else max(1, tracee.due_us() - self._loop.now_us))
+        self.wake(
+            1 if released or requests or self._pending_signal else max(1, tracee.due_us() - self._loop.now_us)
+        )
 
     def exit(self, code: int) -> None:
         """End a container as if by itself."""
@@ -251,14 +274,14 @@ class Host:
         self._loop.post(0, lambda: self._handle_exit(code) if running and running is self._running else None)
 
     def _note_unavailable(self, name: str) -> None:
-        if len(self._unavailable) < UNAVAILABLE_MAX:
-            self._unavailable.setdefault(name, self._loop.now_us)
+        if len(self._unavailable_calls) < UNAVAILABLE_MAX:
+            self._unavailable_calls.setdefault(name, self._loop.now_us)
 
     def _handle_exit(self, code: int) -> None:
         self.kill()
         self.exit_code = code
         suspects = [
-            name for name, at_us in self._unavailable.items() if self._loop.now_us - at_us < SUSPECT_US
+            name for name, at_us in self._unavailable_calls.items() if self._loop.now_us - at_us < SUSPECT_US
         ]
         if suspects and self.exit_code not in (0, -SIGTERM):
             raise CutShort(
@@ -267,6 +290,7 @@ class Host:
         self.on_exit()
 
     def _check_wait(self) -> None:
+        """Abort the wait for a step if the run was interrupted or the step takes too long. Called periodically."""
         self._loop.raise_if_halted()
         self._waiting_since_s = self._waiting_since_s or time.monotonic()
         if time.monotonic() - self._waiting_since_s > STEP_S_MAX:

@@ -1,4 +1,11 @@
-"""The machines of `--cluster virtual`, with the programs of this machine."""
+"""The machines of `--cluster virtual`, for servers that are installed locally; subclasses run them from images.
+
+`Machines` is the interface through which a real cluster starts, kills and inspects its nodes. Here each node is a
+*host*: a simulated machine whose processes run under the `tracer`, a ptrace program that puts them on virtual time. One
+more host, `CLIENTS`, runs the adapter's clients. Each host has a *view*, the mounts that determine which files it sees.
+
+`self.fuse`, of the base class, manages power loss and disk errors. Here it drives a `VirtualDisk` instead of FUSE.
+"""
 
 from __future__ import annotations
 
@@ -56,12 +63,24 @@ from splitbrain.nemesis.linux.tracer.control import Command
 from splitbrain.nemesis.sites import SiteListener, Visit
 from splitbrain.nemesis.target import Damage, DiskRule, LinkProbe, ProcessState
 
-#: Each node draws one. Go makes a quarter fewer calls on one processor, but two give more interleavings.
+#: Each node draws its GOMAXPROCS from these. With 1, Go makes a quarter fewer system calls; 2 gives more interleavings.
 GO_PROCESSORS = ("1", "1", "1", "2")
 
 
 class VirtualMachines(Machines):
-    """Traced processes of this machine, on simulated links. `servers` are the nodes, and then any other hosts."""
+    """Traced local processes on simulated links.
+
+    Args:
+        servers: the names of all hosts but the clients', with the nodes first; by default only the nodes.
+
+    Attributes:
+        links: the simulated network.
+        traffic: the record of the packets on it.
+        site_listener: called before each system call at which a fault can be injected (`nemesis.sites`).
+        epoch_s: the Unix time at which the simulated clocks start.
+        project: the directory of the user's adapter, if there is one.
+        keeps_all_data: whether the nodes' files are kept for inspection, as in a replay that stops early.
+    """
 
     _private = PRIVATE  # where servers see the harness's files
     poll_s_min = 0.5  # more frequent polls would cost more CPU time than a moderate load
@@ -83,9 +102,13 @@ class VirtualMachines(Machines):
         self.site_listener: SiteListener | None = None
         self._internet = Internet(self.loop, self.links, self.traffic)
         self._tracer = tracer
-        self._assertions: dict[str, Path] = {}  # as each node sees its file
+        self._assertion_files: dict[
+            str, Path
+        ] = {}  # each node's file of Antithesis assertions, as the node sees it
         self._disks: dict[str, VirtualDisk] = {}
-        self._writers: dict[Path, set[str]] = {}
+        self._writers: dict[
+            Path, set[str]
+        ] = {}  # the nodes that have written to each data directory or volume
         self._views: dict[str, FileView | ContainerView] = {}
         self.epoch_s = int(start_of(plan.config.date).timestamp()) if plan.config.date else EPOCH_S
         self.project = project_of(plan.config.system)
@@ -151,12 +174,10 @@ class VirtualMachines(Machines):
     def _add_disk(self, node: str, root: Path, directories: Mapping[Path, Path]) -> None:
         if not self.fuse.is_used:
             return
-        _, files_max = resource.getrlimit(resource.RLIMIT_NOFILE)  # a journal holds each unsynced file open
+        _, files_max = resource.getrlimit(resource.RLIMIT_NOFILE)  # the disk keeps each unsynced file open
         resource.setrlimit(resource.RLIMIT_NOFILE, (files_max, files_max))
-        rng, is_strict = (
-            self.links.streams.stream(f"virtual/disk/{node}"),
-            self.plan.config.crash_model == "strict",
-        )
+        rng = self.links.streams.stream(f"virtual/disk/{node}")
+        is_strict = self.plan.config.crash_model == "strict"
         disk = self._disks[node] = VirtualDisk(
             self.hosts[node], root, directories, self._writers, rng, is_strict=is_strict
         )
@@ -164,6 +185,7 @@ class VirtualMachines(Machines):
         self.fuse.attach(node, disk)
 
     def _disk_options(self, host: str) -> list[str]:
+        """Return the options that make a host's tracer report the changes to its data directories."""
         directories = self._disks[host].directories if host in self._disks else ()
         return [word for directory in directories for word in ("--disk", str(directory))]
 
@@ -172,10 +194,10 @@ class VirtualMachines(Machines):
         return bool(masking.known())
 
     def finish_installation(self) -> None:
-        """Note that the cluster is ready for the first time."""
+        """Do nothing. This hook for subclasses is called when the cluster is ready for the first time."""
 
     def _save_data(self) -> None:
-        """Bring the nodes' data into the run directory once they have ended, unless it is there anyway."""
+        """Do nothing. In this hook, subclasses that keep the nodes' data elsewhere move it into the run directory."""
 
     def remove(self) -> None:
         self._resources.close()
@@ -227,9 +249,9 @@ class VirtualMachines(Machines):
         )
 
     def _node_variables(self, node: str, data: Path) -> dict[str, str]:
-        self._assertions[node] = Path(self._assertions_file(node, data, self._private))
+        self._assertion_files[node] = Path(self._assertions_file(node, data, self._private))
         return {
-            SDK_OUTPUT_VARIABLE: str(self._assertions[node]),
+            SDK_OUTPUT_VARIABLE: str(self._assertion_files[node]),
             "GOMAXPROCS": pick(self.links.streams.stream(f"virtual/go/{node}"), GO_PROCESSORS),
         }
 
@@ -240,13 +262,13 @@ class VirtualMachines(Machines):
     async def run_command(self, node: str, command: Sequence[str], timeout_s: float) -> CommandResult:
         return await self.hosts[node].commands.run(self._command_beside(node, command, timeout_s))
 
-    def _command_beside(self, node: str, words: Sequence[str], timeout_s: float) -> Command:
-        """Describe a program with the user, the directory and the variables of a node."""
-        argv = command_as_node(self._argv(sys.executable, node, DATA), words, timeout_s)
+    def _command_beside(self, node: str, arguments: Sequence[str], timeout_s: float) -> Command:
+        """Return a command that runs next to a node's server, with the same user, directory and variables."""
+        argv = command_as_node(self._argv(sys.executable, node, DATA), arguments, timeout_s)
         return Command(*environment.node_launch(argv, self._file_view(node)), str(DATA))
 
     async def read_assertions(self, node: str) -> bytes:
-        return read_local_assertions(self._views[node].real_path(self._assertions[node]))
+        return read_local_assertions(self._views[node].real_path(self._assertion_files[node]))
 
     async def kill(self, node: str) -> None:
         self.hosts[node].kill()
@@ -257,7 +279,7 @@ class VirtualMachines(Machines):
             host.is_paused = True
         elif number == signal.SIGCONT:
             host.resume()
-        elif number != signal.SIGKILL:  # `kill` follows at once
+        elif number != signal.SIGKILL:  # after a SIGKILL the caller calls `kill`, which does the work
             host.send_signal(number)
 
     async def exit_status(self, node: str) -> str | None:
@@ -272,6 +294,7 @@ class VirtualMachines(Machines):
         self._disks[node].rule = rule
 
     async def disk_counts(self, node: str) -> Mapping[str, int]:
+        # The unary plus drops the counts that are zero.
         return +self._disks[node].counts if node in self._disks else {}
 
     async def damage_disk(self, node: str, damage: Damage) -> str:
@@ -289,6 +312,7 @@ def _on_one_cpu() -> Iterator[None]:
     """Keep this thread and its new children on one CPU; if possible, on one that no other virtual cluster uses."""
     allowed, cpu = os.sched_getaffinity(0), current_cpu()
     with socket.socket(socket.AF_UNIX) as claim:
+        # An abstract socket name serves as a machine-wide lock, which is released when this process ends.
         for candidate in (cpu, *sorted(allowed)):
             with contextlib.suppress(OSError):
                 claim.bind(f"\0splitbrain-cpu-{candidate}")

@@ -1,4 +1,8 @@
-"""Checks, examines and creates `--cluster virtual`; a `harness.clusters.registry.Provider`."""
+"""Checks, examines and creates `--cluster virtual`; a `harness.clusters.registry.Provider`.
+
+This cluster runs unmodified servers on the simulator's network and clock. That needs the *tracer*, a ptrace program
+(`nemesis.linux.tracer`) which works only on Linux, so the modules that use it are imported late.
+"""
 
 from __future__ import annotations
 
@@ -63,9 +67,9 @@ def create(plan: Plan, system: Driver, run_dir: Path | None) -> Cluster:
 
 
 def require_tracer() -> Path:
-    """Return the tracer, or raise `SetupError` if it cannot run a host on this machine."""
+    """Return the path of the tracer, or raise `SetupError` if a trial run of it fails on this machine."""
     tracer = find_tracer("--host", "probe", "10.0.0.1", "0", "1")
-    if isinstance(tracer, str):
+    if isinstance(tracer, str):  # not a path, but the reason for the failure
         raise SetupError(
             f"cluster 'virtual': {tracer}; it needs x86-64 Linux 5.6, ptrace and user namespaces (see "
             "docs/virtual.md), or use --cluster docker"

@@ -1,4 +1,11 @@
-"""Names the sites that a host's tracer reports, and holds threads at them for the nemesis."""
+"""Names the sites that a host's tracer reports, and holds threads at them for the nemesis.
+
+A *site* is a system call with an effect outside the process: a file change, a sync, a send, or a log write (see
+`nemesis.sites`). The tracer, the ptrace program that runs a node, reports each such call before it is made. This module
+describes it as a `Visit` to a listener. The listener may *hold* (suspend) the thread, to inject a fault at that point.
+
+The same site must get the same name on each visit, so numbers in file names and ephemeral ports are left out.
+"""
 
 from __future__ import annotations
 
@@ -14,19 +21,21 @@ from splitbrain.nemesis.linux.tracer import backtrace
 from splitbrain.nemesis.linux.tracer.control import SiteCall, Stack
 from splitbrain.nemesis.sites import Effect, SiteListener, Visit
 
+# A decimal or hexadecimal number within a file name.
 _NUMBER = re.compile(r"(?<![a-z])[0-9a-f]*\d[0-9a-f]*(?![a-z])|\d+", re.IGNORECASE)
 _EFFECTS: dict[str, Effect] = {"sync": "sync", "log": "log"}
 
 
 class HostSites:
-    """The sites of one incarnation; a `nemesis.linux.tracer.control.Sites`.
+    """The sites of one node, from a start of its program until its end; a `nemesis.linux.tracer.control.Sites`.
 
     Args:
+        listener: returns None to let a thread pass, or a future to hold it until that future is done.
         root: the root of the host's file system, for the symbols of its programs.
         release: lets a held thread continue.
 
     Attributes:
-        holds: the threads that are held, each with its call and stack; cleared when the incarnation ends.
+        holds: the held threads by ID, each with its call and stack; the host clears it when the program ends.
     """
 
     def __init__(
@@ -40,26 +49,31 @@ class HostSites:
         self.holds: dict[int, tuple[str, Stack]] = {}
         self._node, self._listener, self._sockets, self._root = node, listener, sockets, root
         self._release_thread = release
-        self._previous: dict[int, str] = {}  # the last site of each thread
-        self._held: tuple[int, Visit] | None = None
+        self._previous_sites: dict[int, str] = {}  # the last site of each thread
+        self._last_held: tuple[int, Visit] | None = (
+            None  # the thread that was held last; `on_held` gets its stack
+        )
 
     def visit(self, call: SiteCall) -> bool:
         """Return whether to hold the thread before this call."""
-        effect, text, general = self._describe_send(call.socket) if call.socket else _describe(call.text)
-        previous, self._previous[call.tid] = self._previous.get(call.tid), general
-        site = f"{general} after {previous}" if previous and not call.callers else general
-        # A server logs in hundreds of places, which would take most of the faults.
-        visit = Visit(self._node, effect, text, site, 0 if effect == "log" else call.callers)
+        effect, description, pattern = (
+            self._describe_send(call.socket) if call.socket else _describe(call.text)
+        )
+        previous, self._previous_sites[call.tid] = self._previous_sites.get(call.tid), pattern
+        # `call.callers`, a hash of the stack, tells equal calls apart. If it is missing, the previous site does that.
+        site = f"{pattern} after {previous}" if previous and not call.callers else pattern
+        # Ignore the stack of a log write: a server logs in hundreds of places, and those would get most of the faults.
+        visit = Visit(self._node, effect, description, site, 0 if effect == "log" else call.callers)
         if (hold := self._listener(visit)) is None:
             return False
-        self._held = call.tid, visit
+        self._last_held = call.tid, visit
         hold.add_done_callback(lambda _: self._release(call.tid))
         return True
 
     def on_held(self, stack: Stack) -> None:
-        """Name the functions in which the thread is held."""
-        assert self._held is not None, "the stack follows its site"
-        tid, visit = self._held
+        """Take the stack of the thread that `visit` has just held, and add its function names to the `Visit`."""
+        assert self._last_held is not None, "the stack follows its site"
+        tid, visit = self._last_held
         visit.functions = backtrace.callers(stack, self._root)
         self.holds[tid] = visit.call, stack
 
@@ -75,7 +89,9 @@ class HostSites:
             self._release_thread(tid)
 
     def _describe_send(self, inode: int) -> tuple[Effect, str, str]:
+        """Describe a send on a socket, in the same form as `_describe`."""
         local, remote = self._sockets.ends_of(inode)
+        # Addresses are (host, port). A connection is named by its server's port, the one that is not ephemeral.
         if remote is not None and remote[0] == CLIENTS_ADDRESS:
             text = "send(client)"
         else:
@@ -85,7 +101,7 @@ class HostSites:
 
 
 def _describe(text: bytes) -> tuple[Effect, str, str]:
-    """Return the effect of a call on files, its description, and that without numbers.
+    """Return the kind of effect of a file call, its description, and the description with numbers replaced by #.
 
     >>> _describe(b"rename/0a12.tmp/state7")
     ('file', 'rename(0a12.tmp, state7)', 'rename(#.tmp, state#)')

@@ -1,4 +1,8 @@
-"""asyncio streams from the harness into a virtual cluster: to the port of a node, and to the clients' process."""
+"""asyncio streams from the harness into a virtual cluster: to the port of a node, and to the clients' process.
+
+The processes of a host (a simulated machine) run only in *steps*, and are stopped in between. To keep runs
+deterministic, the harness reads and writes only between steps. `Host.wake` requests the next step.
+"""
 
 from __future__ import annotations
 
@@ -17,12 +21,12 @@ from splitbrain.harness.clusters.virtual.net.internet import Interface
 from splitbrain.harness.clusters.virtual.net.options import INT_MAX, Options
 from splitbrain.harness.sim.kernel.failures import os_error
 
-#: The clients' process must not block on a full pipe, from which it would wake while the harness reads.
+#: The size of the clients' output pipe. If the process blocked on a full pipe, a read would wake it outside a step.
 PIPE_BYTES = 1 << 20
 
 
 async def dial(source: Interface, target: Interface, port: int) -> Connection:
-    """Connect to a host, or raise `OSError`."""
+    """Open a simulated TCP connection from one host to a port of another, or raise `OSError`."""
     transport = _Transport(source, target, port)
     try:
         await transport.established
@@ -34,7 +38,7 @@ async def dial(source: Interface, target: Interface, port: int) -> Connection:
 
 
 class _Transport(asyncio.Transport):
-    """The harness's end of a TCP connection. It takes whatever it is given, and reads at once."""
+    """The harness's end of a simulated TCP connection. Writes never block, and input is read at once."""
 
     def __init__(self, source: Interface, target: Interface, port: int) -> None:
         super().__init__()
@@ -72,7 +76,10 @@ class _Transport(asyncio.Transport):
 
 
 class HostProcess:
-    """A program on a host, with pipes; a `harness.clusters.real.machines.PipedProcess` that is its own `stdin`."""
+    """A program on a host, with pipes; a `harness.clusters.real.machines.PipedProcess`.
+
+    `stdin` is this object itself, which has the `write` and `is_closing` of a stream writer.
+    """
 
     def __init__(self, host: Host, process: subprocess.Popen[bytes], line_bytes_max: int) -> None:
         assert process.stdin is not None, "it was started with pipes"
@@ -114,8 +121,9 @@ class HostProcess:
                 self._host.wake(0)
 
     def _exchange(self) -> None:
+        """Write pending input to the program, and pass its output to `stdout`. Called after each step."""
         self._flush()
         while data := self._output.read(1 << 16):
             self.stdout.feed_data(data)
-            if len(data) > select.PIPE_BUF:
+            if len(data) > select.PIPE_BUF:  # the program may have been waiting for room in the pipe
                 self._host.wake(0)

@@ -1,4 +1,8 @@
-"""The volumes of the containers in one run. A writable bind mount is a volume too: a copy of its source."""
+"""The volumes of the containers in one run of a virtual cluster.
+
+A writable bind mount is treated as a volume too: the container gets a copy of its source, so that the user's files stay
+unchanged and every run starts from the same state.
+"""
 
 from __future__ import annotations
 
@@ -18,20 +22,24 @@ COPY_BYTES_MAX, COPY_FILES_MAX = 1 << 30, 100_000
 
 
 class Volumes:
-    """The directories below `root`. `store` is left out of copies, since it changes with each run."""
+    """The directories of all volumes, below `root`.
+
+    `store`, the directory of the stored runs, is left out of copies, because it changes with each run.
+    """
 
     def __init__(self, root: Path, store: Path) -> None:
         self.root, self._store = root, store.resolve()
-        self._paths: dict[tuple[str, str], Path] = {}
+        self._paths: dict[tuple[str, str], Path] = {}  # by the kind and the source of the mount
         root.mkdir()
 
     def source_of(self, mount: Mount, container: str, image: Path) -> Path:
-        """Return what to mount for a container that has this unpacked image; it is created at its first use."""
+        """Return the real path to mount in a container, and create it on first use. `image` is the unpacked image."""
         if mount.kind == "bind" and mount.is_read_only and os.path.exists(mount.source):  # noqa: PTH110 - never raises
             return Path(mount.source).resolve()
-        key = mount.kind, mount.source or f"{container}{mount.target}"
+        source = mount.source or f"{container}{mount.target}"  # an anonymous volume belongs to one container
+        key = mount.kind, source
         if key not in self._paths:
-            name = re.sub(r"[^\w.]+", "-", Path(key[1]).name if mount.kind == "bind" else key[1])[:100]
+            name = re.sub(r"[^\w.]+", "-", Path(source).name if mount.kind == "bind" else source)[:100]
             while not name.strip(".") or self.root / name in self._paths.values():
                 name += "_"
             self._paths[key] = self.root / name
@@ -40,27 +48,28 @@ class Volumes:
             else:
                 make_directory(self._paths[key])
         path, original = self._paths[key], resolve(image, mount.target)
+        # As in Docker, an empty volume starts with the files that the image has at its mount point.
         if mount.kind == "volume" and mount.is_filled and original.is_dir() and not any(path.iterdir()):
             self._copy(original, path)
         return path
 
     def _copy(self, source: Path, target: Path) -> None:
         if source.is_dir():
-            shutil.copytree(source, target, symlinks=True, ignore=self._left_out, dirs_exist_ok=True)
+            shutil.copytree(source, target, symlinks=True, ignore=self._names_to_skip, dirs_exist_ok=True)
         else:
             shutil.copy2(source, target)
 
-    def _left_out(self, directory: str, names: list[str]) -> list[str]:
+    def _names_to_skip(self, directory: str, names: list[str]) -> list[str]:
         paths = (Path(directory, name) for name in names)
-        return [path.name for path in paths if path == self._store or not _is_ordinary(path.lstat().st_mode)]
+        return [path.name for path in paths if path == self._store or not _is_copyable(path.lstat().st_mode)]
 
 
 def check_bind_mount(mount: Mount, store: Path, where: str) -> None:
-    """Raise `ConfigError` for a source that cannot be mounted, or is too large to copy."""
+    """Raise `ConfigError` if the source cannot be mounted or is too large to copy; `where` begins the message."""
     source = Path(mount.source)
     if not os.path.exists(source):  # noqa: PTH110 - never raises; Docker creates an empty directory
         return
-    if not _is_ordinary(source.stat().st_mode):
+    if not _is_copyable(source.stat().st_mode):
         raise ConfigError(
             f"{where} mounts {source}, which is neither a file nor a directory; use --cluster compose"
         )
@@ -73,7 +82,7 @@ def check_bind_mount(mount: Mount, store: Path, where: str) -> None:
             )
 
 
-def _is_ordinary(mode: int) -> bool:
+def _is_copyable(mode: int) -> bool:
     return stat.S_ISREG(mode) or stat.S_ISDIR(mode) or stat.S_ISLNK(mode)
 
 

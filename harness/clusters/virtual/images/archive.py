@@ -1,4 +1,8 @@
-"""Reads the archives that `docker save` and `podman save` write, also if they are compressed."""
+"""Reads the archives that `docker save` and `podman save` write, compressed or not.
+
+Such an archive is a tar file. Its `manifest.json` lists one or more images, each with a configuration file and layers.
+A layer is itself a tar file, with the changes to the layers before it.
+"""
 
 from __future__ import annotations
 
@@ -14,31 +18,32 @@ import msgspec
 from splitbrain.harness.clusters.virtual.images.layers import LayerError, Unpacker
 
 MANIFEST = "manifest.json"
-DOCUMENT_BYTES_MAX = 16 << 20
-PADDING_BYTES_MAX = 1 << 20  # after the last file of a layer
+DOCUMENT_BYTES_MAX = 16 << 20  # for the manifest and each configuration file
+PADDING_BYTES_MAX = 1 << 20  # the zeros after the last file of a layer, which count towards its digest
+# The first bytes of compressed data.
 GZIP, ZSTD = b"\x1f\x8b", b"\x28\xb5\x2f\xfd"
 
 
-class _Entry(msgspec.Struct, rename="pascal"):
+class _ManifestEntry(msgspec.Struct, rename="pascal"):
     config: str
     layers: list[str]
     repo_tags: list[str] | None = None
 
 
-class _Layers(msgspec.Struct):
-    diff_ids: list[str]
+class _RootFs(msgspec.Struct):
+    diff_ids: list[str]  # the digest of each uncompressed layer
 
 
 class Description(msgspec.Struct):
     """The configuration file of an image. `config` has its entry point, variables, user and so on."""
 
-    rootfs: _Layers
+    rootfs: _RootFs
     architecture: str = ""
     os: str = ""
     config: dict[str, Any] | None = None
 
 
-class Member(NamedTuple):
+class ArchivedImage(NamedTuple):
     """An image in an archive. Its digest is that of its configuration file, which Docker shows as the image's ID."""
 
     digest: str
@@ -47,21 +52,21 @@ class Member(NamedTuple):
     layers: tuple[str, ...]
 
 
-def members_of(file: Path) -> list[Member]:
+def images_in(file: Path) -> list[ArchivedImage]:
     """List the images of an archive, or raise `ValueError`, `OSError` or an error of decompression."""
-    members = []
+    images = []
     with tarfile.open(file) as archive:
-        for entry in msgspec.json.decode(_read(archive, MANIFEST), type=list[_Entry]):
+        for entry in msgspec.json.decode(_read(archive, MANIFEST), type=list[_ManifestEntry]):
             text = _read(archive, entry.config)
-            digest, description = (
-                hashlib.sha256(text).hexdigest(),
-                msgspec.json.decode(text, type=Description),
+            digest = hashlib.sha256(text).hexdigest()
+            description = msgspec.json.decode(text, type=Description)
+            images.append(
+                ArchivedImage(digest, tuple(entry.repo_tags or ()), description, tuple(entry.layers))
             )
-            members.append(Member(digest, tuple(entry.repo_tags or ()), description, tuple(entry.layers)))
-    return members
+    return images
 
 
-def unpack(file: Path, member: Member, root: Path) -> int:
+def unpack(file: Path, member: ArchivedImage, root: Path) -> int:
     """Unpack an image into a new directory, and return its size. Each layer must have the digest that it claims."""
     unpacker = Unpacker(root)
     with tarfile.open(file) as archive:

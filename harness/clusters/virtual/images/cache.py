@@ -1,7 +1,10 @@
 """Finds an image in the Docker engine or in an archive, and unpacks it once into the user's cache.
 
-An entry is a directory that is named by the image's digest, and that appears complete or not at all. A process locks
-the entries that it uses until it ends. Beyond `CACHE_BYTES_MAX`, the least recently used of the others are removed.
+A cache *entry* is a directory that is named by the image's digest. It holds the image's files (`ROOT`) and its metadata
+(`RECORD`). It is built under the name `PARTIAL` and then renamed, so it is either complete or absent.
+
+A process holds a shared lock on each entry that it uses, until it exits. When the cache exceeds `CACHE_BYTES_MAX`, the
+least recently used entries that are not locked are removed.
 """
 
 from __future__ import annotations
@@ -35,7 +38,7 @@ from splitbrain.harness.errors import ConfigError, SetupError
 CACHE_BYTES_MAX = 10 << 30
 SAVE_TIMEOUT_S = 1800  # the engine writes the whole archive before it sends any of it
 RECORD, ROOT, PARTIAL = "image.json", "root", "partial"
-_UNREADABLE = (
+_READ_ERRORS = (
     ValueError,
     EOFError,
     OSError,
@@ -44,9 +47,10 @@ _UNREADABLE = (
     msgspec.MsgspecError,
     RecursionError,
 )
-_OF_MACHINE = (errno.ENOSPC, errno.EDQUOT, errno.ENOTSUP, errno.EROFS)
+#: Errors that are caused by the cache's file system, and not by the image.
+_FILE_SYSTEM_ERRORS = (errno.ENOSPC, errno.EDQUOT, errno.ENOTSUP, errno.EROFS)
 
-#: The descriptors that lock the entries of this process.
+#: The entries that this process uses, each with the descriptor that holds its lock.
 _locks: dict[Path, int] = {}
 
 
@@ -59,7 +63,7 @@ class Image(NamedTuple):
 
 
 class _Record(msgspec.Struct):
-    """An engine may know an image by another ID than its digest."""
+    """The metadata of an entry. `engine_id` is Docker's ID for the image, which may differ from its digest."""
 
     config: dict[str, Any]
     size_bytes: int
@@ -68,25 +72,31 @@ class _Record(msgspec.Struct):
 
 def from_archive(file: Path, names: Sequence[str] = ()) -> Image:
     """Return the image that has one of these names, or the only one. Raises `ConfigError` or `SetupError`."""
-    with _reading(f"image archive {file}"):
-        members = _members(file, file.stat().st_mtime_ns)
+    with _explaining_errors(f"image archive {file}"):
+        archived = _images_in(file, file.stat().st_mtime_ns)
         wanted = set(map(archive.full_name, names))
-        found = [one for one in members if not wanted or wanted & set(map(archive.full_name, one.tags))]
-        if len(found) != 1:
-            has = ", ".join(tag for one in members for tag in one.tags or (one.digest[:12],)) or "no image"
+        matches = [
+            image for image in archived if not wanted or wanted & set(map(archive.full_name, image.tags))
+        ]
+        if len(matches) != 1:
+            contents = (
+                ", ".join(tag for image in archived for tag in image.tags or (image.digest[:12],))
+                or "no image"
+            )
             remedy = (
                 f"write it with: docker save -o FILE {names[0]} ..."
                 if names
                 else "give one with a single image"
             )
-            raise ConfigError(f"image archive {file} has {has}; {remedy}")
-        with _cache() as cache:
-            return _use(cache / found[0].digest) or _add(cache, file, found[0])
+            raise ConfigError(f"image archive {file} has {contents}; {remedy}")
+        with _locked_cache() as cache:
+            return _open_entry(cache / matches[0].digest) or _add(cache, file, matches[0])
 
 
 @functools.lru_cache(maxsize=16)
-def _members(file: Path, _modified_ns: int) -> list[archive.Member]:
-    return archive.members_of(file)
+def _images_in(file: Path, _modified_ns: int) -> list[archive.ArchivedImage]:
+    """List the images of an archive. `_modified_ns` is only part of the cache key."""
+    return archive.images_in(file)
 
 
 def from_engine(name: str) -> Image:
@@ -97,22 +107,22 @@ def from_engine(name: str) -> Image:
         raise SetupError(
             f"the image {name} must come from a Docker engine, or from an archive that --image FILE.tar names; {error}"
         ) from None
-    with contextlib.closing(client), _reading(f"image {name}"):
+    with contextlib.closing(client), _explaining_errors(f"image {name}"):
         image = images.get_or_pull(client, name, _log)
-        with _cache() as cache:
-            known = (
+        with _locked_cache() as cache:
+            matching_entries = (
                 entry
                 for entry, record in _entries(cache)
                 if image.id in (f"sha256:{entry.name}", record.engine_id)
             )
-            if (entry := next(known, None)) and (found := _use(entry)):
-                return found
+            if (entry := next(matching_entries, None)) and (cached_image := _open_entry(entry)):
+                return cached_image
             file = cache / f"{PARTIAL}.tar"
             client.api.timeout = SAVE_TIMEOUT_S
             try:
                 with images.progress(_log, f"unpacking {name}, once"):
                     _save(image, name, file)
-                    return _add(cache, file, archive.members_of(file)[0], id_of(image))
+                    return _add(cache, file, archive.images_in(file)[0], id_of(image))
             finally:
                 file.unlink(missing_ok=True)
 
@@ -121,7 +131,7 @@ def _save(image: Any, name: str, file: Path) -> None:
     with file.open("wb") as output:
         try:
             output.writelines(image.save())
-        except ENGINE_ERRORS as error:  # also of the disk
+        except ENGINE_ERRORS as error:  # these include errors of the local disk
             raise SetupError(
                 f"image {name} cannot be copied from the Docker engine: {error_summary(error)}"
             ) from None
@@ -132,12 +142,13 @@ def _log(line: str) -> None:
 
 
 @contextlib.contextmanager
-def _reading(what: str) -> Iterator[None]:
+def _explaining_errors(what: str) -> Iterator[None]:
+    """Convert the errors of reading and unpacking into errors for the user; `what` names the image or archive."""
     try:
         yield
-    except _UNREADABLE as error:
+    except _READ_ERRORS as error:
         why = getattr(error, "strerror", None) or str(error).partition("\n")[0].rstrip(":")
-        if getattr(error, "errno", None) in _OF_MACHINE:
+        if getattr(error, "errno", None) in _FILE_SYSTEM_ERRORS:
             raise SetupError(
                 f"{what} cannot be unpacked in {cache_directory()}: {why}; set XDG_CACHE_HOME to a directory with free "
                 "space and extended attributes"
@@ -148,8 +159,8 @@ def _reading(what: str) -> Iterator[None]:
 
 
 @contextlib.contextmanager
-def _cache() -> Iterator[Path]:
-    """Yield the directory of the cache, which no other process changes meanwhile."""
+def _locked_cache() -> Iterator[Path]:
+    """Lock the cache against other processes, and yield its directory."""
     cache = cache_directory() / "images"
     try:
         cache.mkdir(mode=0o700, parents=True, exist_ok=True)
@@ -177,7 +188,8 @@ def _record_of(entry: Path) -> _Record | None:
     return None
 
 
-def _use(entry: Path) -> Image | None:
+def _open_entry(entry: Path) -> Image | None:
+    """Lock an entry, mark it as recently used, and return its image; None if there is no such entry."""
     if (record := _record_of(entry)) is None:
         return None
     if entry not in _locks:
@@ -187,7 +199,8 @@ def _use(entry: Path) -> Image | None:
     return Image(entry.name, record.config, entry / ROOT)
 
 
-def _add(cache: Path, file: Path, member: archive.Member, engine_id: str = "") -> Image:
+def _add(cache: Path, file: Path, member: archive.ArchivedImage, engine_id: str = "") -> Image:
+    """Unpack an image of the archive `file` into the cache, and return it. An existing entry only gets `engine_id`."""
     description, partial, entry = member.description, cache / PARTIAL, cache / member.digest
     if (description.os or "linux", description.architecture or "amd64") != ("linux", "amd64"):
         raise ConfigError(
@@ -210,20 +223,21 @@ def _add(cache: Path, file: Path, member: archive.Member, engine_id: str = "") -
             partial.rename(entry)
         finally:
             remove_tree(partial)
-    image = _use(entry)
+    image = _open_entry(entry)
     assert image is not None, "it was just written"
     _trim(cache)
     return image
 
 
 def _trim(cache: Path) -> None:
+    """Remove the least recently used entries that exceed `CACHE_BYTES_MAX`, unless they are in use."""
     total_bytes = 0
     for entry, record in _entries(cache):
         total_bytes += record.size_bytes
         if total_bytes <= CACHE_BYTES_MAX:
             continue
         descriptor = os.open(entry, os.O_RDONLY)
-        with contextlib.suppress(BlockingIOError):
+        with contextlib.suppress(BlockingIOError):  # a process is using the entry
             fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
             entry.rename(cache / PARTIAL)
             remove_tree(cache / PARTIAL)

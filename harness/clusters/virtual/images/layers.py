@@ -1,6 +1,9 @@
-"""Applies the layers of an image to a directory, as an ordinary user. Nothing is written outside of it.
+"""Applies the layers of a container image to a directory, without root privileges, and never writes outside it.
 
-Devices and named pipes are left out, and so are the bits setuid and setgid of programs.
+A layer is a tar file of changes. In it, a *whiteout* `.wh.NAME` deletes the file NAME of earlier layers, and the
+*opaque* marker deletes everything that they have in its directory.
+
+Devices and named pipes are left out, and so are the setuid and setgid bits of programs.
 """
 
 from __future__ import annotations
@@ -19,7 +22,7 @@ from splitbrain.harness.clusters.virtual.images.tree import ID_MAX, make_directo
 
 BYTES_MAX, FILES_MAX = 16 << 30, 1_000_000
 WHITEOUT, OPAQUE = ".wh.", ".wh..wh..opq"
-#: Docker replaces whatever an image has at these paths.
+#: Docker mounts over these directories of the root, and these files of /etc, so the image's own are dropped.
 MOUNTED_DIRECTORIES = ("dev", "proc", "sys")
 MOUNTED_FILES = ("hosts", "hostname", "resolv.conf")
 
@@ -32,39 +35,41 @@ class Unpacker:
     """Builds one image in the new directory `root`.
 
     Attributes:
-        size_bytes: of the files so far.
+        size_bytes: the total size of the files so far.
     """
 
     def __init__(self, root: Path) -> None:
         self.size_bytes = 0
-        self._root, self._count = root, 0
-        #: A directory stays writable until the end, and each new file would change its time.
+        self._root, self._file_count = root, 0
+        #: The mode and modification time of each directory. `finish` applies them, because until then the directory
+        #: must stay writable, and each new file would change its time.
         self._directories: dict[Path, tuple[int, int]] = {}
         self._make_directory(root)
 
     def apply(self, layer: IO[bytes]) -> None:
         """Apply an uncompressed layer, or raise `LayerError`, `OSError` or `tarfile.TarError`."""
-        own: set[Path] = set()  # a whiteout hides only the files of earlier layers
-        with tarfile.open(fileobj=layer, mode="r|") as members:
-            for member in members:
-                self._count_in(member)
+        layer_paths: set[Path] = set()  # a whiteout must spare these: it deletes only from earlier layers
+        with tarfile.open(fileobj=layer, mode="r|") as tar:
+            for member in tar:
+                self._check_member(member)
                 folder, name = posixpath.split(posixpath.normpath(f"/{member.name}"))
                 parent = resolve(self._root, folder)
                 self._make_directory(parent)
                 if name == OPAQUE:
-                    _hide(list(parent.iterdir()), own)
+                    _white_out(list(parent.iterdir()), layer_paths)
                 elif name.startswith(WHITEOUT):
                     if (hidden := name.removeprefix(WHITEOUT)) in ("", ".", ".."):
                         raise LayerError(f"{member.name!r} is no valid whiteout")
-                    _hide([parent / hidden], own)
+                    _white_out([parent / hidden], layer_paths)
                 elif name:
-                    self._add(members, member, parent / name)
-                    own.update((parent / name, parent, *parent.parents))
+                    self._add(tar, member, parent / name)
+                    layer_paths.update((parent / name, parent, *parent.parents))
 
-    def _count_in(self, member: tarfile.TarInfo) -> None:
-        self._count += 1
+    def _check_member(self, member: tarfile.TarInfo) -> None:
+        """Count a file towards the limits; raise `LayerError` if it exceeds them, or has an invalid owner or time."""
+        self._file_count += 1
         self.size_bytes += member.size
-        if self._count > FILES_MAX or self.size_bytes > BYTES_MAX:
+        if self._file_count > FILES_MAX or self.size_bytes > BYTES_MAX:
             raise LayerError(f"it has more than {FILES_MAX:,} files or {BYTES_MAX >> 30} GiB")
         if not (0 <= member.uid <= ID_MAX and 0 <= member.gid <= ID_MAX and 0 <= member.mtime < 2**40):
             raise LayerError(f"{member.name!r} has no valid owner or time")
@@ -75,7 +80,7 @@ class Unpacker:
             make_directory(path)
             self._directories[path] = 0o755, 0
 
-    def _add(self, members: tarfile.TarFile, member: tarfile.TarInfo, path: Path) -> None:
+    def _add(self, tar: tarfile.TarFile, member: tarfile.TarInfo, path: Path) -> None:
         if not (member.isdir() and _is_directory(path)):
             _remove(path)
         if member.isdir():
@@ -88,7 +93,7 @@ class Unpacker:
         elif member.issym():
             path.symlink_to(member.linkname)
             os.utime(path, (member.mtime, member.mtime), follow_symlinks=False)
-        elif member.isreg() and (content := members.extractfile(member)) is not None:
+        elif member.isreg() and (content := tar.extractfile(member)) is not None:
             with path.open("xb") as file:
                 shutil.copyfileobj(content, file)
             set_owner(path, member.uid, member.gid)
@@ -121,10 +126,10 @@ def _remove(path: Path) -> None:
             path.unlink()
 
 
-def _hide(paths: list[Path], own: set[Path]) -> None:
-    """Remove what earlier layers have at or below these paths."""
+def _white_out(paths: list[Path], layer_paths: set[Path]) -> None:
+    """Delete everything at or below these paths, except the paths of the current layer."""
     while paths:
-        if (path := paths.pop()) not in own:
+        if (path := paths.pop()) not in layer_paths:
             _remove(path)
         elif _is_directory(path):
             paths += path.iterdir()

@@ -8,11 +8,16 @@ import struct
 from pathlib import Path, PurePosixPath
 from typing import NamedTuple
 
-#: An ordinary user cannot give files away, so the tracer reads their owners here (`nemesis/linux/tracer/owners.c`).
+#: Only root can `chown`, so a file's owner is stored in this extended attribute instead. The tracer, which runs the
+#: container's programs, shows them that owner (`nemesis/linux/tracer/owners.c`).
 OWNER_ATTRIBUTE = "user.splitbrain.owner"
 LINKS_MAX = 40
-ACCOUNTS_BYTES_MAX = 16 << 20
-ID_MAX = 2**32 - 2
+ACCOUNTS_BYTES_MAX = 16 << 20  # how much of /etc/passwd or /etc/group is read
+ID_MAX = 2**32 - 2  # the highest valid user or group ID
+# The columns of /etc/passwd and /etc/group. Both files have the name and the ID in the same columns.
+_NAME, _ID = 0, 2
+_PRIMARY_GROUP, _HOME = 3, 5  # of /etc/passwd
+_MEMBERS = 3  # of /etc/group
 
 
 class Account(NamedTuple):
@@ -25,7 +30,7 @@ class Account(NamedTuple):
 
     @property
     def identity(self) -> tuple[int, ...]:
-        """The user, the group, and the supplementary groups, which in Docker include that group."""
+        """The IDs of the user, its group, and its supplementary groups, which as in Docker include its group."""
         return self.user, self.group, *dict.fromkeys((self.group, *self.groups))
 
 
@@ -63,33 +68,45 @@ def find_account(root: Path, name: str) -> Account:
     """Look up `USER[:GROUP]` as Docker does, where each is a name or a number; or raise `LookupError`."""
     user, _, group = name.partition(":")
     user = user or "0"
-    entry = next((row for row in _table(root, "passwd", 6) if user in (row[0], row[2])), None)
+    entry = next((row for row in _read_accounts(root, "passwd", 6) if user in (row[_NAME], row[_ID])), None)
     if entry is None and not _is_id(user):
         raise LookupError(f"no user {user}")
-    entry = entry or ["", "", user, "0", "", "/"]
-    groups = _table(root, "group", 4)
+    entry = entry or [
+        "",
+        "",
+        user,
+        "0",
+        "",
+        "/",
+    ]  # a numeric user needs no entry: it gets group 0 and the home /
+    groups = _read_accounts(root, "group", 4)
     if group:
-        return Account(int(entry[2]), find_group(root, group), (), entry[5])
-    further = tuple(int(row[2]) for row in groups if entry[0] and entry[0] in row[3].split(","))
-    return Account(int(entry[2]), int(entry[3]) if _is_id(entry[3]) else 0, further, entry[5])
+        return Account(int(entry[_ID]), find_group(root, group), (), entry[_HOME])
+    login = entry[_NAME]
+    supplementary = tuple(int(row[_ID]) for row in groups if login and login in row[_MEMBERS].split(","))
+    primary = int(entry[_PRIMARY_GROUP]) if _is_id(entry[_PRIMARY_GROUP]) else 0
+    return Account(int(entry[_ID]), primary, supplementary, entry[_HOME])
 
 
 def find_group(root: Path, group: str) -> int:
     """Look up a group by its name or number, or raise `LookupError`."""
-    found = (
-        group if _is_id(group) else next((row[2] for row in _table(root, "group", 4) if row[0] == group), "")
+    group_id = (
+        group
+        if _is_id(group)
+        else next((row[_ID] for row in _read_accounts(root, "group", 4) if row[_NAME] == group), "")
     )
-    if not found:
+    if not group_id:
         raise LookupError(f"no group {group}")
-    return int(found)
+    return int(group_id)
 
 
 def _is_id(text: str) -> bool:
     return text.isascii() and text.isdecimal() and len(text) <= 10 and int(text) <= ID_MAX
 
 
-def _table(root: Path, name: str, fields: int) -> list[list[str]]:
+def _read_accounts(root: Path, name: str, fields: int) -> list[list[str]]:
+    """Return the rows of /etc/passwd or /etc/group that have a valid ID and at least this many fields."""
     with contextlib.suppress(OSError), resolve(root, f"/etc/{name}").open(errors="replace") as file:
         rows = (line.split(":") for line in file.read(ACCOUNTS_BYTES_MAX).splitlines())
-        return [row for row in rows if len(row) >= fields and _is_id(row[2])]
+        return [row for row in rows if len(row) >= fields and _is_id(row[_ID])]
     return []

@@ -14,4 +14,7 @@ bindings     the ports that are in use
 options      the table of socket options
 traffic      the journal of what the hosts send
 abi          constants of Linux, and the error for what is not simulated
+
+The *tracer*, the ptrace program that runs a server, forwards each socket call to `sockets` as a `SocketCall`. A *host*
+is one simulated machine.
 """

@@ -1,4 +1,4 @@
-"""The control messages that accompany datagrams in `sendmsg` and `recvmsg`."""
+"""Simulated UDP datagrams, and the control messages that accompany them in `sendmsg` and `recvmsg`; see cmsg(3)."""
 
 from __future__ import annotations
 
@@ -16,23 +16,25 @@ from splitbrain.harness.clusters.virtual.net.internet import WILDCARDS, encode_a
 from splitbrain.harness.sim.kernel.failures import os_error
 from splitbrain.harness.sim.net import ports
 
-HEADER = struct.Struct("=Qii")
-EXTENDED_ERROR = struct.Struct("=I3B9x")
-#: The origin, type and code of the ICMP message "port unreachable".
+HEADER = struct.Struct("=Qii")  # struct cmsghdr: the size, level and type of a control message
+EXTENDED_ERROR = struct.Struct("=I3B9x")  # struct sock_extended_err: errno, origin, ICMP type and ICMP code
+#: The origin, type and code of the ICMP message "port unreachable", for IPv4 and for IPv6.
 UNREACHABLE, UNREACHABLE6 = (2, 3, 3), (3, 1, 4)
-LOOPBACK_INDEX, ETHERNET_INDEX = 1, 2
+LOOPBACK_INDEX, ETHERNET_INDEX = 1, 2  # the interface numbers of lo and eth0
 
-#: A level, a type and data.
+#: A control message: its level, its type and its data.
 Message = tuple[int, int, bytes]
 
 
 class Datagram(msgspec.Struct, gc=False):
-    """A message on the simulated network.
+    """A UDP datagram on the simulated network.
 
     Attributes:
-        split_bytes: before it is sent, the size of the datagrams into which UDP_SEGMENT splits it, or 0.
-        is_refusal: it returns to its sender, as the ICMP message that no socket has its port.
-        has_route: its receiver wanted IP_PKTINFO when it arrived. Otherwise Linux forgets the interface.
+        hops: its TTL, or for IPv6 its hop limit.
+        split_bytes: the size of the pieces into which UDP_SEGMENT splits it when it is sent; 0 for no splitting.
+        is_refusal: it is on its way back to the sender, and stands for the ICMP error "port unreachable".
+        has_route: whether the receiving socket had IP_PKTINFO on at its arrival. Only then does Linux record the
+            interface and the local address.
     """
 
     source: Address
@@ -52,30 +54,31 @@ class Datagram(msgspec.Struct, gc=False):
 
 
 def apply(control: bytes, datagram: Datagram) -> None:
-    """Change a datagram as the control messages of its send request, or raise `OSError`."""
-    own_level = IPPROTO_IPV6 if datagram.is_ipv6 else IPPROTO_IP
+    """Apply the control messages of a `sendmsg` to its datagram, or raise `OSError`."""
+    ip_level = IPPROTO_IPV6 if datagram.is_ipv6 else IPPROTO_IP
     for level, kind, data in _parse(control):
         number = int.from_bytes(data, "little", signed=len(data) == INTEGER.size)
-        match level, kind, len(data):
+        match level, kind, len(data):  # each type of message is valid only with the size of its C type
             case (socket.IPPROTO_IP, options.IP_PKTINFO, 12) | (socket.IPPROTO_IPV6, socket.IPV6_PKTINFO, 20):
                 host = unpack_host(data[4:8] if level == IPPROTO_IP else data[:16])
                 if host not in WILDCARDS and (":" in host) == datagram.is_ipv6:
                     datagram.source = host, datagram.source[1]
-            case _ if level not in (SOL_SOCKET, IPPROTO_UDP, own_level):
-                pass  # as on Linux
+            case _ if level not in (SOL_SOCKET, IPPROTO_UDP, ip_level):
+                pass  # Linux ignores the messages of other protocols
             case socket.SOL_SOCKET, socket.SCM_RIGHTS | socket.SCM_CREDENTIALS, _:
-                pass  # likewise
+                pass  # Linux ignores these on an IP socket
             case socket.IPPROTO_UDP, options.UDP_SEGMENT, 2:
                 datagram.split_bytes = number
             case (socket.IPPROTO_IP, socket.IP_TTL, 4) | (socket.IPPROTO_IPV6, socket.IPV6_HOPLIMIT, 4):
-                datagram.hops = _byte(number, datagram.hops)
+                datagram.hops = _byte_or_default(number, datagram.hops)
             case (socket.IPPROTO_IP, socket.IP_TOS, 1 | 4) | (socket.IPPROTO_IPV6, socket.IPV6_TCLASS, 4):
-                datagram.traffic_class = _byte(number, datagram.traffic_class)
+                datagram.traffic_class = _byte_or_default(number, datagram.traffic_class)
             case _:
                 raise os_error(errno.EINVAL)
 
 
-def _byte(number: int, default: int) -> int:
+def _byte_or_default(number: int, default: int) -> int:
+    """Check that a value fits into a byte, and return it; -1 selects the default."""
     if not -1 <= number <= 0xFF:
         raise os_error(errno.EINVAL)
     return default if number == -1 else number
@@ -91,7 +94,7 @@ def _parse(control: bytes) -> Iterator[Message]:
 
 
 def describe(datagram: Datagram, wanted: options.Options, arrived_ns: int) -> Iterator[Message]:
-    """Yield the control messages that a socket has requested for each datagram."""
+    """Yield the control messages for a received datagram; `wanted` holds the options of the receiving socket."""
     host = datagram.destination[0]
     interface = LOOPBACK_INDEX if ports.is_loopback(host) else ETHERNET_INDEX
     index = INTEGER.pack(interface if datagram.has_route or datagram.is_ipv6 else 0)
@@ -117,14 +120,14 @@ def describe(datagram: Datagram, wanted: options.Options, arrived_ns: int) -> It
 
 
 def describe_refusal(datagram: Datagram, *, is_ipv6: bool) -> Message:
-    """Return the control message of an entry in the error queue of a socket of this family."""
+    """Return the control message for a refused datagram in a socket's error queue; `is_ipv6` is the socket's family."""
     error = EXTENDED_ERROR.pack(errno.ECONNREFUSED, *(UNREACHABLE6 if datagram.is_ipv6 else UNREACHABLE))
     data = error + encode_address((datagram.destination[0], 0), is_ipv6=is_ipv6)
     return (IPPROTO_IPV6, options.IPV6_RECVERR, data) if is_ipv6 else (IPPROTO_IP, options.IP_RECVERR, data)
 
 
 def encode(messages: Iterable[Message], space: int) -> tuple[bytes, int]:
-    """Return as much of the messages as fits into a buffer, and MSG_CTRUNC or 0."""
+    """Encode as much of the messages as fits into `space` bytes; also return MSG_CTRUNC if they were cut off, or 0."""
     control = b""
     for level, kind, data in messages:
         room = space - len(control) - HEADER.size

@@ -1,4 +1,9 @@
-"""One end of a TCP connection in a virtual cluster: the states of RFC 9293, with the timers and errors of Linux."""
+"""One end of a TCP connection in a virtual cluster: the states of RFC 9293, with the timers and errors of Linux.
+
+Both ends are objects in this process, so there are no real packets. A SYN or a reset is a call to the peer, scheduled
+after the link's delay (`transit_us`), and dropped if a partition is in the way (`blocked`). Data and the FIN go through
+this end's `Sender`, which calls the peer's `receive`. An *orphan* is a connection whose socket has been closed.
+"""
 
 from __future__ import annotations
 
@@ -14,17 +19,15 @@ from splitbrain.harness.sim.kernel.loop import US_PER_S, SimTimer
 from splitbrain.harness.sim.net.pipe import RETRANSMIT_US_MAX, blocked, transit_us
 
 #: The states, numbered as in TCP_INFO. TIME_WAIT is a closed connection that still holds its port.
-ESTABLISHED, SYN_SENT, FIN_WAIT1, FIN_WAIT2, CLOSED, CLOSE_WAIT, LAST_ACK, LISTEN, CLOSING = (
-    1,
-    2,
-    4,
-    5,
-    7,
-    8,
-    9,
-    10,
-    11,
-)
+ESTABLISHED = 1
+SYN_SENT = 2
+FIN_WAIT1 = 4
+FIN_WAIT2 = 5
+CLOSED = 7
+CLOSE_WAIT = 8
+LAST_ACK = 9
+LISTEN = 10
+CLOSING = 11
 _AFTER_OWN_FIN = {ESTABLISHED: FIN_WAIT1, CLOSE_WAIT: LAST_ACK}
 _AFTER_PEER_FIN = {ESTABLISHED: CLOSE_WAIT, FIN_WAIT1: CLOSING}
 _RESET_ERRORS = {SYN_SENT: errno.ECONNREFUSED, CLOSE_WAIT: errno.EPIPE}
@@ -36,14 +39,18 @@ BUFFER_BYTES, BUFFER_BYTES_MAX = 131_072, 6 << 20
 
 
 def ignore_events(_events: int) -> None:
-    """Stand in for the socket of a connection that has none."""
+    """Ignore poll events; this is the `on_events` of a connection without a socket."""
 
 
 class Connection:
-    """One end, which exists before the handshake and may outlast its socket.
+    """One end of a connection. It exists before the handshake, and may outlive its socket.
 
     Attributes:
-        error: the error that the program has not yet seen, or 0.
+        host: the name of the simulated machine that it is on.
+        error: the errno that the program has not yet seen, or 0.
+        has_peer_finished: whether the peer's FIN has arrived.
+        unread: the receive buffer.
+        sender: its output; None before the handshake has completed.
         on_events: called with the poll events that have just occurred.
     """
 
@@ -63,7 +70,8 @@ class Connection:
         self._internet, self._loop = interface.internet, interface.internet.loop
         self._capacity = BUFFER_BYTES
         self._is_orphan = False
-        self._heard_us = self._unanswered_probes = 0
+        self._last_heard_us = 0  # when the peer last showed that it is alive; for keepalive
+        self._unanswered_probes = 0
         self._keepalive: SimTimer | None = None
 
     # -- the handshake
@@ -73,7 +81,7 @@ class Connection:
         self._claim(local, remote)
         self.state = SYN_SENT
         if self.options.user_timeout_ms:
-            self._loop.post(1000 * self.options.user_timeout_ms, self._give_up)
+            self._loop.post(1000 * self.options.user_timeout_ms, self._time_out_handshake)
         self._send_syn(target, 0)
 
     def _claim(self, local: Address, remote: Address) -> None:
@@ -81,15 +89,15 @@ class Connection:
         self._binding = Binding(*local, self.options, remote)
         self.interface.tcp_ports.add(self._binding)
 
-    def _give_up(self) -> None:
+    def _time_out_handshake(self) -> None:
         if self.state == SYN_SENT:
             self.fail(errno.ETIMEDOUT)
 
     def _send_syn(self, target: Interface, attempt: int) -> None:
         if attempt > self.options.syn_retries:
-            self._give_up()
+            self._time_out_handshake()
         elif target is self.interface:
-            self._on_response(target, attempt)
+            self._on_syn_response(target, attempt)
         elif self.state == SYN_SENT:
             self._loop.post(transit_us(self._internet, self.host, target.name), self._on_syn, target, attempt)
 
@@ -103,9 +111,12 @@ class Connection:
         if blocked(internet, self.host, target.name) or blocked(internet, target.name, self.host):
             self._repeat_syn(target, attempt)
         else:
-            self._loop.post(transit_us(internet, target.name, self.host), self._on_response, target, attempt)
+            self._loop.post(
+                transit_us(internet, target.name, self.host), self._on_syn_response, target, attempt
+            )
 
-    def _on_response(self, target: Interface, attempt: int) -> None:
+    def _on_syn_response(self, target: Interface, attempt: int) -> None:
+        """Complete a round trip of the handshake: connect, be refused, or retry if the listener's backlog is full."""
         if self.state != SYN_SENT:
             return
         if self.local == self.remote:  # a simultaneous open with itself
@@ -123,7 +134,7 @@ class Connection:
 
     def establish(self, peer: Connection, server_port: int) -> None:
         """Complete the handshake at this end."""
-        self.state, self._peer, self._heard_us = ESTABLISHED, peer, self._loop.now_us
+        self.state, self._peer, self._last_heard_us = ESTABLISHED, peer, self._loop.now_us
         self.sender = Sender(self._internet, self, peer, server_port)
         self.restart_keepalive()
         self.on_events(ALL_EVENTS)
@@ -139,7 +150,7 @@ class Connection:
         return min(self.options.receive_low_water, (self.options.receive_buffer or BUFFER_BYTES_MAX) // 2)
 
     def window(self) -> int:
-        """Return how many more bytes the peer may send. A closed end answers any with a reset."""
+        """Return how many more bytes the peer may send. A closed end has room, so that it can answer with a reset."""
         return self.capacity() - (len(self.unread) if self.state != CLOSED else 0)
 
     def consume(self, size: int) -> None:
@@ -147,46 +158,46 @@ class Connection:
         del self.unread[:size]
         sender = self._peer.sender
         if sender is not None and sender.unsent:
-            if not self.unread:  # the program keeps up
+            if not self.unread:  # the program keeps up, so grow the buffer, as Linux's autotuning does
                 self._capacity = min(self._capacity + size, BUFFER_BYTES_MAX)
             if sender.is_reachable():
                 sender.transmit()
 
-    def receive(self, item: bytes | None) -> None:
-        """Handle bytes, or a FIN."""
+    def receive(self, segment: bytes | None) -> None:
+        """Handle a segment from the peer: its data, or None for a FIN."""
         assert self.sender is not None, "it has a peer"
-        self._heard_us, self._unanswered_probes = self._loop.now_us, 0
+        self._last_heard_us, self._unanswered_probes = self._loop.now_us, 0
         if self.sender.unacknowledged:
             self.sender.catch_up()
         if self.state == CLOSED:
             self._send_reset()
-        elif item is None:
+        elif segment is None:
             self._on_fin()
         elif self.is_read_shut and self.state in (FIN_WAIT1, FIN_WAIT2):
             self.error = errno.ECONNRESET
             self.abort()
         else:
-            self.unread += item
+            self.unread += segment
             if len(self.unread) >= self.low_water():
                 self.on_events(READABLE)
 
     def _on_fin(self) -> None:
         self.is_read_shut = self.has_peer_finished = True
         if self.state == FIN_WAIT2:
-            self._end(holds_port=True)
+            self._enter_closed(holds_port=True)
         else:
             self.state = _AFTER_PEER_FIN[self.state]
             self.on_events(ALL_EVENTS)
 
     def on_acknowledged(self, events: int, *, is_fin: bool) -> None:
-        """Handle an acknowledgement."""
-        self._heard_us, self._unanswered_probes = self._loop.now_us, 0
+        """Handle the peer's acknowledgement of data or of the FIN; `events` are the poll events that it causes."""
+        self._last_heard_us, self._unanswered_probes = self._loop.now_us, 0
         if is_fin and self.state == FIN_WAIT1:
             self.state = FIN_WAIT2
-            self._limit_orphan()
+            self._start_orphan_timeout()
             self.on_events(ALL_EVENTS)
         elif is_fin and self.state != CLOSED:
-            self._end(holds_port=self.state == CLOSING)
+            self._enter_closed(holds_port=self.state == CLOSING)
         elif events:
             self.on_events(events)
 
@@ -200,26 +211,26 @@ class Connection:
             self.sender.finish()
 
     def close(self) -> None:
-        """Continue without a socket. Unread data, or a linger time of zero, resets the connection."""
+        """Handle the close of the socket: send a FIN, or a reset if data is unread or the linger time is zero."""
         self.on_events, self._is_orphan, self.is_read_shut = ignore_events, True, True
         if self.unread or self.state == SYN_SENT or (self.options.lingers and not self.options.linger_s):
             self.abort()
         else:
-            self._limit_orphan()
+            self._start_orphan_timeout()
             self.shut_down_output()
 
-    def _limit_orphan(self) -> None:
+    def _start_orphan_timeout(self) -> None:
         if self._is_orphan and self.state == FIN_WAIT2:
             self._loop.post(FIN_TIMEOUT_US, self.fail, errno.ETIMEDOUT)
 
     def abort(self) -> None:
         """Close this end at once, and reset the peer."""
         if self.state != CLOSED:
-            self._end()
+            self._enter_closed()
             self._send_reset()
 
     def _send_reset(self) -> None:
-        """Reset the peer after the data in flight. Across a partition, it learns that when it next sends something."""
+        """Send a reset after the data in flight. If a partition drops it, the peer gets another when it next sends."""
         if self.sender is None:
             return
         if self.sender.is_local:
@@ -238,14 +249,14 @@ class Connection:
         self.fail(_RESET_ERRORS.get(self.state, errno.ECONNRESET))
 
     def fail(self, error: int) -> None:
-        """Close this end with an error, without a word to the peer."""
+        """Close this end with an error, without notifying the peer."""
         if self.sender is not None:
             self.sender.drop_in_flight()
         if self.state != CLOSED:
             self.error = error
-            self._end()
+            self._enter_closed()
 
-    def _end(self, *, holds_port: bool = False) -> None:
+    def _enter_closed(self, *, holds_port: bool = False) -> None:
         self.state, self.is_read_shut, self.is_write_shut = CLOSED, True, True
         self.restart_keepalive()
         if self.sender is not None:
@@ -265,14 +276,14 @@ class Connection:
             self._keepalive.cancel()
             self._keepalive = None
         if self.options.keepalive and self.sender is not None and self.state != CLOSED:
-            due_us = self._heard_us + self.options.keepalive_idle_s * US_PER_S
+            due_us = self._last_heard_us + self.options.keepalive_idle_s * US_PER_S
             self._keepalive = self._loop.schedule(due_us - self._loop.now_us, self._check_idle, self.sender)
 
     def _check_idle(self, sender: Sender) -> None:
         options = self.options
-        if sender.queued():  # retransmissions test the peer
-            self._heard_us = self._loop.now_us
-        idle_us = self._loop.now_us - self._heard_us
+        if sender.queued():  # no probes are needed, since retransmissions would detect a dead peer
+            self._last_heard_us = self._loop.now_us
+        idle_us = self._loop.now_us - self._last_heard_us
         if idle_us < options.keepalive_idle_s * US_PER_S:
             self.restart_keepalive()
         elif self._has_probed_enough(idle_us):
@@ -284,11 +295,9 @@ class Connection:
                 options.keepalive_interval_s * US_PER_S, self._check_idle, sender
             )
             if sender.is_reachable():
-                ends = self.host, self._peer.host
-                round_trip_us = transit_us(self._internet, *ends) + transit_us(
-                    self._internet, ends[1], ends[0]
-                )
-                self._loop.post(round_trip_us, self._on_probe_response)
+                outbound_us = transit_us(self._internet, self.host, self._peer.host)
+                return_us = transit_us(self._internet, self._peer.host, self.host)
+                self._loop.post(outbound_us + return_us, self._on_probe_response)
 
     def _has_probed_enough(self, idle_us: int) -> bool:
         if self.options.user_timeout_ms:
@@ -296,6 +305,6 @@ class Connection:
         return self._unanswered_probes >= self.options.keepalive_count
 
     def _on_probe_response(self) -> None:
-        self._heard_us, self._unanswered_probes = self._loop.now_us, 0
+        self._last_heard_us, self._unanswered_probes = self._loop.now_us, 0
         if self._peer.state == CLOSED:
             self.on_reset()

@@ -1,4 +1,7 @@
-"""The DNS server that Docker gives each container of a Compose network, at 127.0.0.11."""
+"""A simulation of the DNS server that Docker gives each container of a Compose network, at 127.0.0.11.
+
+It knows only IPv4 addresses (records of type A). The message format is that of RFC 1035, section 4.
+"""
 
 from __future__ import annotations
 
@@ -17,20 +20,25 @@ from splitbrain.harness.clusters.virtual.net.options import Options
 ADDRESS = "127.0.0.11"
 PORT, TTL_S, ANSWERS_MAX = 53, 600, 25
 HEADER_BYTES, TYPE_A, CLASS_INTERNET = 12, 1, 1
-RESPONSE_FLAGS, NO_SUCH_NAME = 0x8180, 3
-NAME_OF_QUESTION = 0xC000 | HEADER_BYTES
+RESPONSE_FLAGS = 0x8180  # a response, with recursion desired and available
+NO_SUCH_NAME = 3  # the response code NXDOMAIN
+NAME_OF_QUESTION = 0xC000 | HEADER_BYTES  # a compressed name, which points to the name in the question
 
 
 class NameServer:
-    """Answers the queries of one host. `look_up` returns the IPv4 addresses of a name in lower case."""
+    """The DNS server of one container. `look_up` takes a lower-case name, and returns its IPv4 addresses.
+
+    It takes the place of a UDP socket, so `udp.deliver` calls its `queue` and `on_refusal`.
+    """
 
     def __init__(self, interface: Interface, look_up: Callable[[str], Sequence[str]]) -> None:
-        self._interface, self._look_up, self._answered = interface, look_up, 0
-        # Docker's server is on another port behind a rule of iptables, so it keeps no program from this one.
+        self._interface, self._look_up, self._rotations = interface, look_up, 0
+        # Docker's real server listens on another port, to which iptables redirects, so a program in the container can
+        # still bind port 53. `reuse_address` allows that here too.
         interface.udp_ports.add(Binding(ADDRESS, PORT, Options(reuse_address=True)), self)
 
     def queue(self, query: Datagram) -> bool:
-        """Respond to a query at once, and ignore any other datagram."""
+        """Respond to a query at once; return False if the datagram is not a valid query."""
         try:
             data = self._response(query.data)
         except (IndexError, struct.error):
@@ -40,26 +48,27 @@ class NameServer:
         return True
 
     def on_refusal(self, _response: Datagram) -> None:
-        """Ignore that the sender of a query has gone."""
+        """Ignore a response that could not be delivered, because the client has closed its socket."""
 
     def _response(self, query: bytes) -> bytes:
-        labels, at = [], HEADER_BYTES
-        while size := query[at]:
-            labels.append(query[at + 1 : at + 1 + size].decode("latin-1").lower())
-            at += 1 + size
-        kind, _ = struct.unpack_from("!HH", query, at + 1)
+        # The name is a series of labels, each preceded by its size, and ends with a zero byte.
+        labels, offset = [], HEADER_BYTES
+        while size := query[offset]:
+            labels.append(query[offset + 1 : offset + 1 + size].decode("latin-1").lower())
+            offset += 1 + size
+        record_type, _ = struct.unpack_from("!HH", query, offset + 1)
+        question = query[HEADER_BYTES : offset + 5]  # includes the zero byte, the type and the class
         addresses = list(self._look_up(".".join(labels)))
         flags = RESPONSE_FLAGS | (0 if addresses else NO_SUCH_NAME)
-        if kind != TYPE_A:
+        if record_type != TYPE_A:
             addresses = []
-        elif len(addresses) > 1:  # replicas take turns
-            self._answered += 1
-            first = self._answered % len(addresses)
+        elif len(addresses) > 1:  # rotate the list, so that clients spread over the replicas
+            self._rotations += 1
+            first = self._rotations % len(addresses)
             addresses = (addresses[first:] + addresses[:first])[:ANSWERS_MAX]
-        record = struct.pack("!HHHIH", NAME_OF_QUESTION, TYPE_A, CLASS_INTERNET, TTL_S, 4)
+        record_header = struct.pack("!HHHIH", NAME_OF_QUESTION, TYPE_A, CLASS_INTERNET, TTL_S, 4)
+        # The query's ID, the flags, and the numbers of questions, answers, and two other kinds of record.
         header = query[:2] + struct.pack("!5H", flags, 1, len(addresses), 0, 0)
         return (
-            header
-            + query[HEADER_BYTES : at + 5]
-            + b"".join(record + socket.inet_aton(one) for one in addresses)
+            header + question + b"".join(record_header + socket.inet_aton(address) for address in addresses)
         )

@@ -1,4 +1,4 @@
-"""The hosts, routes and addresses of a virtual cluster."""
+"""The hosts (simulated machines) of a virtual cluster, the routes between them, and the encoding of addresses."""
 
 from __future__ import annotations
 
@@ -18,6 +18,7 @@ from splitbrain.harness.sim.kernel.loop import SimLoop
 from splitbrain.harness.sim.kernel.network import SimNetwork
 from splitbrain.harness.sim.net import ports
 
+#: The name and address of the host on which the adapter's clients run.
 CLIENTS, CLIENTS_ADDRESS = "clients", "10.0.1.1"
 MTU, LOOPBACK_MTU = 1500, 65535
 WILDCARDS = (ports.ANY, ports.ANY6)
@@ -25,18 +26,21 @@ SOCKADDR_BYTES, SOCKADDR6_BYTES_MIN = 16, 24
 
 
 class Internet:
-    """The hosts of a cluster and their links; a `harness.sim.net.pipe.Links`."""
+    """All hosts of a cluster, with the links between them (`network`) and the record of their packets (`traffic`).
+
+    It implements `harness.sim.net.pipe.Links`, which the simulator's TCP pipes need.
+    """
 
     def __init__(self, loop: SimLoop, network: SimNetwork, traffic: Traffic) -> None:
         self.loop, self.network, self.traffic = loop, network, traffic
         self.interfaces: dict[str, Interface] = {}  # by address
 
     def emit(self, source: str, text: str, /) -> None:
-        """Ignore an event of a pipe: `traffic` has its effect."""
+        """Ignore a pipe's log message; `traffic` already records what happens to each segment."""
 
 
 class Interface:
-    """One host on the network. Like a kernel, it outlasts the host's programs."""
+    """The network stack of one host. Like a kernel, it persists when the host's programs are killed."""
 
     def __init__(self, internet: Internet, name: str, address: str, clock: SimClock) -> None:
         self.internet, self.name, self.address, self.clock = internet, name, address, clock
@@ -45,7 +49,7 @@ class Interface:
         internet.interfaces[address] = internet.interfaces[ports.address6(address)] = self
 
     def route(self, address: str) -> Interface | None:
-        """Return the host that an address means on this one."""
+        """Return the host that a packet from this host to an address reaches; None if there is no such host."""
         is_own = ports.is_loopback(address) or address in WILDCARDS
         return self if is_own else self.internet.interfaces.get(address)
 
@@ -90,5 +94,5 @@ def unpack_host(packed: bytes) -> str:
 
 @functools.lru_cache(maxsize=1024)
 def pack_host(host: str, *, is_ipv6: bool) -> bytes:
-    """Return the bytes of an IP address in a family."""
+    """Return an IP address as 4 bytes, or with `is_ipv6` as 16, in which an IPv4 address is mapped."""
     return ipaddress.ip_address(ports.MAPPED + host if is_ipv6 and ":" not in host else host).packed

@@ -1,4 +1,9 @@
-"""The addresses, binding and options of a traced program's TCP and UDP sockets."""
+"""The base class of simulated TCP and UDP sockets: their addresses, binding and options.
+
+The tracer, the ptrace program that runs a server, forwards each socket system call as a `SocketCall`. Its fields
+`first` and `second` are two integer arguments, whose meaning depends on the call. An `Address` is (host, port), where
+`host` is an IP address as text; it is IPv6 if it contains ":".
+"""
 
 from __future__ import annotations
 
@@ -22,28 +27,35 @@ from splitbrain.harness.sim.kernel.failures import os_error
 from splitbrain.harness.sim.net import ports
 from splitbrain.nemesis.linux.tracer.control import SocketCall, SocketResult
 
-DONE = SocketResult()
+DONE = SocketResult()  # the call returns 0
 _LOOPBACKS = {ports.ANY: ports.LOOPBACK, ports.ANY6: ports.LOOPBACK6}
 
 
 def would_block(timeout_us: int, error: int = errno.EAGAIN) -> SocketResult:
-    """Return the result that makes a blocking call wait for the socket's next event."""
+    """Return the result of a call that must wait. The tracer retries a blocking call at the socket's next event.
+
+    A non-blocking call fails with `error`, and so does a blocking one after `timeout_us` (0 for no limit).
+    """
     return SocketResult(-error, timeout_ns=1000 * timeout_us)
 
 
 def directions_of(call: SocketCall) -> tuple[bool, bool]:
     """Return whether a `shutdown` is for reading, and whether it is for writing."""
-    if call.first not in (socket.SHUT_RD, socket.SHUT_WR, socket.SHUT_RDWR):
+    direction = call.first
+    if direction not in (socket.SHUT_RD, socket.SHUT_WR, socket.SHUT_RDWR):
         raise os_error(errno.EINVAL)
-    return call.first != socket.SHUT_WR, call.first != socket.SHUT_RD
+    return direction != socket.SHUT_WR, direction != socket.SHUT_RD
 
 
 class IpSocket(ABC):
     """One socket. A method that takes a `SocketCall` performs it, or raises the `OSError` that the program gets.
 
     Attributes:
+        bindings: the ports of its protocol that are in use on its machine.
         notify: reports the poll events that have just occurred.
-        requested: the address that the program gave to `bind`. The rest of `local` may change with each connection.
+        requested: the address that the program gave to `bind`.
+        local: its actual address. Where `requested` has a wildcard or port 0, each connection fills that in anew.
+        binding: its entry in `bindings`, if it holds a port.
     """
 
     type: int
@@ -60,7 +72,7 @@ class IpSocket(ABC):
 
     @abstractmethod
     def state(self) -> int:
-        """Return its poll events, with `IS_EMPTY` and `LINGERS`."""
+        """Return its current poll events, plus flags for the tracer such as `IS_EMPTY` (see `tracer.control`)."""
 
     @abstractmethod
     def peer(self) -> Address | None:
@@ -98,20 +110,25 @@ class IpSocket(ABC):
     def destination(self, sockaddr: bytes, *, is_ipv6: bool) -> Address:
         """Parse the address of a `connect` or a send, and check that this socket can reach it."""
         host, port = decode_address(sockaddr, is_ipv6=is_ipv6)
-        own = self.local[0]
-        host = own if host == ports.ANY and own != host and ":" not in own else _LOOPBACKS.get(host, host)
+        local_host = self.local[0]
+        # A wildcard as the destination means this machine: the socket's own IPv4 address, or else loopback.
+        host = (
+            local_host
+            if host == ports.ANY and local_host != host and ":" not in local_host
+            else _LOOPBACKS.get(host, host)
+        )
         if ":" not in host and self.options.only_ipv6:
             raise os_error(errno.ENETUNREACH)
-        if ":" in host and ":" not in own:
+        if ":" in host and ":" not in local_host:
             raise os_error(errno.EAFNOSUPPORT)
-        if ports.is_loopback(own) and self.interface.route(host) is not self.interface:
+        if ports.is_loopback(local_host) and self.interface.route(host) is not self.interface:
             raise os_error(errno.EINVAL)
         return host, port
 
     def source_for(self, destination: str) -> str:
-        """Return the address from which this socket sends to another."""
-        is_any = self.local[0] in WILDCARDS or (":" in self.local[0]) != (":" in destination)
-        return ports.source_address(self.interface.address, destination) if is_any else self.local[0]
+        """Return the IP address from which this socket sends to `destination`."""
+        needs_route = self.local[0] in WILDCARDS or (":" in self.local[0]) != (":" in destination)
+        return ports.source_address(self.interface.address, destination) if needs_route else self.local[0]
 
     # -- binding
 
@@ -123,7 +140,7 @@ class IpSocket(ABC):
         """Perform `bind`."""
         sockaddr = call.address
         if not self.is_ipv6 and family_of(sockaddr) == socket.AF_UNSPEC and not any(sockaddr[4:8]):
-            sockaddr = bytes([socket.AF_INET]) + sockaddr[1:]  # Linux forgives that for the wildcard
+            sockaddr = bytes([socket.AF_INET]) + sockaddr[1:]  # Linux accepts AF_UNSPEC with 0.0.0.0
         host, port = decode_address(sockaddr, is_ipv6=self.is_ipv6)
         if ports.is_multicast(host):
             raise UnsupportedCall("bind to a multicast address")
@@ -131,7 +148,8 @@ class IpSocket(ABC):
             raise os_error(errno.EADDRNOTAVAIL)
         if self.has_port() or (self.options.only_ipv6 and ":" not in host):
             raise os_error(errno.EINVAL)
-        self.local = ports.ANY6 if self.is_ipv6 else ports.ANY, self.local[1]  # even if the port is in use
+        # Reset the local address first, so that it is the wildcard if `claim` fails because the port is in use.
+        self.local = ports.ANY6 if self.is_ipv6 else ports.ANY, self.local[1]
         if port or not self.options.bind_without_port:
             self.claim(host, port)
         else:
@@ -141,7 +159,7 @@ class IpSocket(ABC):
         return DONE
 
     def claim(self, host: str, port: int = 0) -> Binding:
-        """Take a port, or any free one."""
+        """Bind to a port, or to any free one if `port` is 0; raise `OSError` if it is in use."""
         binding = Binding(host, port or self.bindings.free_port(), self.options)
         self.bindings.check(binding)
         self.bindings.add(binding, self if self.type == socket.SOCK_DGRAM else None)
@@ -149,7 +167,7 @@ class IpSocket(ABC):
         return binding
 
     def move_to(self, host: str, port: int) -> None:
-        """Change the local address, as connecting and disconnecting do to a wildcard."""
+        """Change the local address. Connecting replaces a wildcard by a real address, and disconnecting restores it."""
         self.local = host, port
         if self.binding is not None:
             self.binding.host = host
@@ -169,8 +187,9 @@ class IpSocket(ABC):
 
     def set_option(self, call: SocketCall) -> SocketResult:
         """Perform `setsockopt`."""
-        option = call.first, call.second
-        if not self._has_level(call.first):
+        level, name = call.first, call.second
+        option = level, name
+        if not self._has_level(level):
             raise os_error(errno.ENOPROTOOPT)
         if option == (socket.IPPROTO_IPV6, socket.IPV6_V6ONLY) and self.has_port():
             raise os_error(errno.EINVAL)
@@ -179,13 +198,14 @@ class IpSocket(ABC):
 
     def get_option(self, call: SocketCall) -> SocketResult:
         """Perform `getsockopt`."""
-        if not self._has_level(call.first):
+        level, name = call.first, call.second
+        if not self._has_level(level):
             raise os_error(errno.ENOPROTOOPT if self.is_ipv6 else errno.EOPNOTSUPP)
-        value = self.option_value(call.first, call.second)
+        value = self.option_value(level, name)
         return SocketResult(payload=value if isinstance(value, bytes) else INTEGER.pack(value))
 
     def option_value(self, level: int, name: int) -> int | bytes:  # noqa: PLR0911 - one for each option
-        """Return an option, which may describe the socket's state."""
+        """Return the value of an option, including the read-only ones that describe the socket's state."""
         match level, name:
             case socket.SOL_SOCKET, socket.SO_ERROR:
                 return self.take_error()

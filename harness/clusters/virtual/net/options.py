@@ -18,17 +18,11 @@ from splitbrain.harness.sim.kernel.loop import US_PER_S
 
 INT_MAX = 2**31 - 1
 BUFFER_BYTES_MAX = 212_992  # net.core.rmem_max and wmem_max
-TIMEOUT_S_MAX = 10**9
+TIMEOUT_S_MAX = 10**9  # a longer timeout counts as none
 DEFAULT_HOPS = 64
-IP_PKTINFO, IP_MTU_DISCOVER, IP_RECVERR, IP_RECVTTL, IP_RECVTOS, IP_MTU, IP_FREEBIND = (
-    8,
-    10,
-    11,
-    12,
-    13,
-    14,
-    15,
-)
+# Option numbers of Linux that the module `socket` does not always have.
+IP_PKTINFO, IP_MTU_DISCOVER, IP_RECVERR, IP_RECVTTL = 8, 10, 11, 12
+IP_RECVTOS, IP_MTU, IP_FREEBIND = 13, 14, 15
 IP_BIND_ADDRESS_NO_PORT, IP_ADD_SOURCE_MEMBERSHIP = 24, 39
 IPV6_MTU_DISCOVER, IPV6_MTU, IPV6_RECVERR = 23, 24, 25
 MCAST_JOIN_GROUP, MCAST_JOIN_SOURCE_GROUP = 42, 46
@@ -37,7 +31,11 @@ UDP_SEGMENT = 103
 
 
 class Options(msgspec.Struct, gc=False):
-    """The options of one socket. An accepted socket starts with a copy of its listener's."""
+    """The options of one socket. An accepted socket starts with a copy of its listener's.
+
+    `_INTEGER_OPTIONS` shows which option sets each field. The suffix 6 marks the IPv6 variant of an option.
+    A field `reports_*` requests a control message with each received datagram or error.
+    """
 
     reuse_address: int = 0
     reuse_port: int = 0
@@ -86,20 +84,20 @@ class Options(msgspec.Struct, gc=False):
     reports_time_us: int = 0
     reports_time_ns: int = 0
 
-    # These can have no effect here, for the reason given.
+    # These are stored, but have no effect in the simulation, for the reason given.
     priority: int = 0  # links have one queue
     dont_route: int = 0  # all hosts are neighbours
     quick_ack: int = 1  # acknowledgements are never delayed
     fast_open: int = 0  # no client can use it
     urgent_inline: int = 0  # sending urgent data ends the run
-    multicast_hops: int = 1  # and so does multicast
+    multicast_hops: int = 1  # using multicast ends the run
     multicast_hops6: int = 1
     multicast_loop: int = 1
     multicast_loop6: int = 1
 
 
 def _within(low: int, high: int, default: int | None = None) -> Callable[[int], int]:
-    """Return a check of a range, in which -1 stands for the default if there is one."""
+    """Return a function that checks that a value is in a range. If there is a default, it replaces -1."""
 
     def check(value: int) -> int:
         if value == -1 and default is not None:
@@ -112,11 +110,12 @@ def _within(low: int, high: int, default: int | None = None) -> Callable[[int], 
 
 
 def _buffer_of_at_least(low: int) -> Callable[[int], int]:
+    """Return the conversion of a buffer size: like Linux, cap it, double it, and apply a minimum."""
     return lambda value: max(low, 2 * min(value % 2**32, BUFFER_BYTES_MAX))
 
 
-#: The field of each option that is one integer, and the function that checks and converts a new value.
-_INTEGERS: dict[tuple[int, int], tuple[str, Callable[[int], int]]] = {
+#: The integer options, by (level, name): the field of `Options`, and a function that checks and converts a new value.
+_INTEGER_OPTIONS: dict[tuple[int, int], tuple[str, Callable[[int], int]]] = {
     (SOL_SOCKET, socket.SO_REUSEADDR): ("reuse_address", bool),
     (SOL_SOCKET, socket.SO_REUSEPORT): ("reuse_port", bool),
     (SOL_SOCKET, socket.SO_SNDBUF): ("send_buffer", _buffer_of_at_least(4608)),
@@ -141,7 +140,7 @@ _INTEGERS: dict[tuple[int, int], tuple[str, Callable[[int], int]]] = {
     (IPPROTO_TCP, socket.TCP_SYNCNT): ("syn_retries", _within(1, 127)),
     (IPPROTO_TCP, socket.TCP_USER_TIMEOUT): ("user_timeout_ms", _within(0, INT_MAX)),
     (IPPROTO_TCP, socket.TCP_NOTSENT_LOWAT): ("unsent_low_water", int),
-    # It is rounded up to a retransmission of the handshake: 1, 3, 7 ... seconds.
+    # Linux rounds this up to the time of a retransmission of the handshake: 1, 3, 7 ... seconds.
     (IPPROTO_TCP, socket.TCP_DEFER_ACCEPT): (
         "defer_accept_s",
         lambda value: 2 ** max(value, 0).bit_length() - 1,
@@ -177,7 +176,7 @@ _TIMEOUTS = {
     (SOL_SOCKET, socket.SO_SNDTIMEO): "send_timeout_us",
 }
 _LINGER = SOL_SOCKET, socket.SO_LINGER
-_JOINS = {
+_MULTICAST_JOINS = {
     (IPPROTO_IP, socket.IP_ADD_MEMBERSHIP),
     (IPPROTO_IP, IP_ADD_SOURCE_MEMBERSHIP),
     (IPPROTO_IPV6, socket.IPV6_JOIN_GROUP),
@@ -191,23 +190,25 @@ _JOINS = {
 
 def set_option(options: Options, option: tuple[int, int], value: bytes) -> None:
     """Store the value of an option, or raise the `OSError` of `setsockopt`."""
-    if option in _JOINS:
+    if option in _MULTICAST_JOINS:
         raise UnsupportedCall("setsockopt to join a multicast group")
-    if option[0] == IPPROTO_IP and len(value) < INTEGER.size:  # this level also takes one byte
+    level, _ = option
+    if level == IPPROTO_IP and len(value) < INTEGER.size:  # this level also takes one byte
         value = value[:1].ljust(INTEGER.size, b"\0")
     layout = TIME if option in _TIMEOUTS else LINGER if option == _LINGER else INTEGER
     if len(value) < layout.size:
         raise os_error(errno.EINVAL)
     numbers = layout.unpack_from(value)
-    if option in _INTEGERS:
-        field, convert = _INTEGERS[option]
+    if option in _INTEGER_OPTIONS:
+        field, convert = _INTEGER_OPTIONS[option]
         setattr(options, field, convert(*numbers))
     elif option in _TIMEOUTS:
         setattr(options, _TIMEOUTS[option], _timeout_us(*numbers))
     elif option == _LINGER:
-        options.lingers = bool(numbers[0])
+        is_on, seconds = numbers
+        options.lingers = bool(is_on)
         if options.lingers:
-            options.linger_s = numbers[1] % 2**31
+            options.linger_s = seconds % 2**31
     else:
         raise os_error(errno.ENOPROTOOPT)
 
@@ -215,15 +216,15 @@ def set_option(options: Options, option: tuple[int, int], value: bytes) -> None:
 def _timeout_us(seconds: int, microseconds: int) -> int:
     if not 0 <= microseconds < US_PER_S:
         raise os_error(errno.EDOM)
-    if seconds < 0:  # the call does not wait
+    if seconds < 0:  # Linux then does not wait at all; 1 is the shortest timeout, since 0 means none
         return 1
     return seconds * US_PER_S + microseconds if seconds < TIMEOUT_S_MAX else 0
 
 
 def get_option(options: Options, option: tuple[int, int]) -> bytes:
     """Return the value of an option, or raise the `OSError` of `getsockopt`."""
-    if option in _INTEGERS:
-        return INTEGER.pack(getattr(options, _INTEGERS[option][0]))
+    if option in _INTEGER_OPTIONS:
+        return INTEGER.pack(getattr(options, _INTEGER_OPTIONS[option][0]))
     if option in _TIMEOUTS:
         return TIME.pack(*divmod(getattr(options, _TIMEOUTS[option]), US_PER_S))
     if option == _LINGER:

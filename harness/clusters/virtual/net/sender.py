@@ -1,7 +1,11 @@
-"""The output of one end of a TCP connection: its buffer, segments, and what the peer has acknowledged.
+"""The output of one end of a simulated TCP connection: its send buffer, its segments, and their acknowledgements.
 
-Between hosts, segments travel through the simulator's `Pipe`. An acknowledgement or a window update takes no time,
-unless a partition blocks it. Within a host, data arrives before the call returns, as on Linux's loopback interface.
+Between hosts (simulated machines), segments travel through the simulator's `Pipe`, which delays them, keeps their order
+and retransmits them. An acknowledgement or a window update takes no time, unless a partition blocks it. Within a host,
+data arrives before the call returns, as on Linux's loopback interface. A segment is `bytes`, or None for a FIN.
+
+The sender is *stalled* while the peer's window is closed or acknowledgements are blocked. It then probes the peer with
+exponential backoff, until it can continue or times out.
 """
 
 from __future__ import annotations
@@ -20,10 +24,10 @@ from splitbrain.harness.sim.net.pipe import RETRANSMIT_US_MAX, RETRY_US_MIN, Pip
 SEGMENT_BYTES, LOOPBACK_SEGMENT_BYTES = 1448, 65483
 BUFFER_BYTES, LOOPBACK_BUFFER_BYTES, BUFFER_BYTES_MAX = 87_040, 2_626_560, 4 << 20
 DATA_TIMEOUT_US = 924 * US_PER_S
-CORK_US = 200_000
-#: After so many segments in flight, a network card would merge the next ones, so they are simulated in batches.
+CORK_US = 200_000  # the longest that TCP_CORK or MSG_MORE holds back a partial segment
+#: Once `SINGLE_SEGMENTS` are in flight, up to `BATCH_SEGMENTS` travel as one, as a network card would merge them.
 SINGLE_SEGMENTS, BATCH_SEGMENTS = 10, 16
-BUFFER_GROWTH = 4  # for each byte that is acknowledged while the buffer is full
+BUFFER_GROWTH = 4  # the bytes by which a full send buffer grows for each acknowledged byte
 
 
 class End(Protocol):
@@ -35,8 +39,8 @@ class End(Protocol):
     def window(self) -> int:
         """Return how many more bytes it can receive."""
 
-    def receive(self, item: bytes | None) -> None:
-        """Handle bytes, or a FIN."""
+    def receive(self, segment: bytes | None) -> None:
+        """Handle a segment: its data, or None for a FIN."""
 
     def on_acknowledged(self, events: int, *, is_fin: bool) -> None:
         """Handle an acknowledgement, which may cause poll events."""
@@ -46,14 +50,19 @@ class End(Protocol):
 
 
 class Sender:
-    """Sends from one end to the other. It is both ends of its `Pipe`.
+    """The output of the connection end `owner` to the end `peer`.
+
+    Its `Pipe` calls it back in both roles: as the sending end (`delivered`, `reset`) and the receiving end (`receive`).
 
     Attributes:
+        is_local: whether both ends are on the same host.
         unacknowledged: the number of bytes that have been sent and not acknowledged.
-        is_full: the program waits for room, and gets an event when there is enough.
+        is_full: the program waits for room, and gets a poll event when there is enough.
     """
 
-    readable = True  # for the pipe: nothing is sent beyond the peer's window
+    readable = (
+        True  # tells the pipe that it may always deliver, because `transmit` respects the peer's window
+    )
 
     def __init__(self, internet: Internet, owner: End, peer: End, server_port: int) -> None:
         self.host, self.is_local = owner.host, owner.host == peer.host
@@ -68,10 +77,11 @@ class Sender:
         self._label = f"tcp {server_port}"
         self._pipe = Pipe(internet, self, self, dst=peer.host, retry_us_max=RETRANSMIT_US_MAX)
         self._capacity = LOOPBACK_BUFFER_BYTES if self.is_local else BUFFER_BYTES
-        self._in_flight: deque[tuple[int, bytes]] = deque()
-        self._lost_acknowledgements: list[int] = []  # the sizes of their segments
-        self._has_unsent_fin = self._is_held = False
-        self._small_segments = 0  # that are not acknowledged
+        self._in_flight: deque[tuple[int, bytes]] = deque()  # the time of sending, and the data
+        # The sizes of the segments that have arrived, but whose acknowledgements have not come back yet.
+        self._pending_acks: list[int] = []
+        self._has_unsent_fin = self._is_corked = False
+        self._small_segments = 0  # the unacknowledged partial segments, for Nagle's algorithm
         self._stall_timer: SimTimer | None = None
 
     # -- the buffer
@@ -85,8 +95,9 @@ class Sender:
         return len(self.unsent) + self.unacknowledged
 
     def is_writable(self) -> bool:
-        """Return whether poll reports room; if not, there will be an event when it does."""
+        """Return whether poll reports the socket as writable. If not, arrange for a poll event when it becomes so."""
         low_water = self._owner.options.unsent_low_water
+        # As on Linux, a third of the buffer must be free, and less than half of TCP_NOTSENT_LOWAT may be unsent.
         if 3 * self.queued() > 2 * self.capacity() or 0 < low_water <= 2 * len(self.unsent):
             self.is_full = True
             return False
@@ -100,8 +111,8 @@ class Sender:
             return 0
         data = data[: max(room, self.segment_bytes)]
         self.unsent += data
-        was_held, self._is_held = self._is_held, has_more or bool(self._owner.options.cork)
-        if self._is_held and not was_held:
+        was_corked, self._is_corked = self._is_corked, has_more or bool(self._owner.options.cork)
+        if self._is_corked and not was_corked:
             self._loop.post(CORK_US, self.flush)
         self.transmit()
         return len(data)
@@ -113,14 +124,14 @@ class Sender:
 
     def flush(self) -> None:
         """Stop holding a partial segment back."""
-        self._is_held = False
+        self._is_corked = False
         self.transmit()
 
     def discard(self) -> None:
         """Drop what has not been sent, and ignore further acknowledgements."""
         self.unsent.clear()
         self._has_unsent_fin = False
-        self._lost_acknowledgements.clear()
+        self._pending_acks.clear()
         self._end_stall()
 
     def drop_in_flight(self) -> None:
@@ -148,13 +159,14 @@ class Sender:
             self._send(None)
 
     def _next_size(self) -> int:
+        """Return the size of the next segment; at most 0 if nothing may be sent now."""
         size, segment = len(self.unsent), self.segment_bytes
-        if len(self._lost_acknowledgements) >= SINGLE_SEGMENTS:  # the initial congestion window
+        if len(self._pending_acks) >= SINGLE_SEGMENTS:  # the initial congestion window is used up
             return 0
         if size >= segment:
             is_batch = len(self._in_flight) >= SINGLE_SEGMENTS
             size = segment * min(size // segment, BATCH_SEGMENTS if is_batch else 1)
-        elif self._is_held or (
+        elif self._is_corked or (
             self._small_segments and not self._owner.options.no_delay and not self._has_unsent_fin
         ):
             return 0
@@ -183,6 +195,7 @@ class Sender:
         self._owner.on_acknowledged(events, is_fin=not size)
 
     def _record(self, *, is_lost: bool) -> None:
+        """Remove the oldest segment in flight, and add it to the record of the cluster's traffic."""
         sent_us, data = self._in_flight.popleft()
         label = self._label if data else f"{self._label} close"
         self._internet.traffic.add(sent_us, self.host, self._peer.host, label, data, is_lost=is_lost)
@@ -191,13 +204,13 @@ class Sender:
 
     @property
     def timeout_us(self) -> int:
-        """The time that it waits for an acknowledgement."""
+        """How long the sender waits for an acknowledgement before the connection fails."""
         return 1000 * self._owner.options.user_timeout_ms or DATA_TIMEOUT_US
 
     def delivered(self, count: int) -> None:
-        """Acknowledge the segment that has arrived, if the way back is open."""
+        """Acknowledge a segment of `count` bytes that has arrived, unless a partition blocks the way back."""
         self._record(is_lost=False)
-        self._lost_acknowledgements.append(count)
+        self._pending_acks.append(count)
         if blocked(self._internet, self._peer.host, self.host):
             self._begin_stall()
         else:
@@ -216,9 +229,9 @@ class Sender:
     # -- a closed window, or acknowledgements that a partition blocks
 
     def catch_up(self) -> None:
-        """Handle any segment from the peer, which acknowledges all that has reached it."""
-        while self._lost_acknowledgements:
-            self._acknowledge(self._lost_acknowledgements.pop(0))
+        """Apply all outstanding acknowledgements. They are cumulative, so any segment from the peer carries them."""
+        while self._pending_acks:
+            self._acknowledge(self._pending_acks.pop(0))
         if self.unsent:
             self._loop.post(0, self.transmit)
 
@@ -240,11 +253,11 @@ class Sender:
 
     def _probe(self, since_us: int, interval_us: int) -> None:
         if self.is_reachable():
-            if self._lost_acknowledgements or self._peer.window() > 0:
+            if self._pending_acks or self._peer.window() > 0:
                 self._end_stall()
                 self.catch_up()
                 return
-            if not self._owner.options.user_timeout_ms:  # a peer may keep its window closed for ever
+            if not self._owner.options.user_timeout_ms:  # a live peer may keep its window closed for ever
                 since_us = self._loop.now_us
         left_us = since_us + self.timeout_us - self._loop.now_us
         if left_us <= 0:

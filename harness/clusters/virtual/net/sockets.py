@@ -1,4 +1,9 @@
-"""The sockets of one traced program, and the dispatch of its calls on them."""
+"""The simulated sockets of one program, and the dispatch of its system calls to them.
+
+The *tracer*, the ptrace program that runs it, forwards each socket call as a `SocketCall`, whose integer arguments are
+`first` and `second`. The tracer keeps a copy of each socket's poll state, so that it can answer `poll` and some other
+calls by itself. `take_changes` keeps that copy up to date.
+"""
 
 from __future__ import annotations
 
@@ -15,16 +20,16 @@ from splitbrain.harness.clusters.virtual.net.udp import UdpSocket
 from splitbrain.harness.sim.kernel.failures import os_error
 from splitbrain.nemesis.linux.tracer.control import CHANGE, Operation, SocketCall, SocketResult
 
-#: An operation that does not change the table is the method of a socket with its name.
+#: The socket method that performs each operation, such as `bind` for BIND. The table itself opens, closes and accepts.
 _METHODS = {operation.value: operation.name.lower() for operation in Operation}
 
 
 class SocketTable:
-    """The sockets of a host, by inode; a `nemesis.linux.tracer.control.Sockets`.
+    """The sockets of one simulated machine, by inode; a `nemesis.linux.tracer.control.Sockets`.
 
     Args:
-        wake: requests a step of the program.
-        on_unavailable: called with the name of an option that has failed because it is not simulated.
+        wake: schedules the program to run, so that it sees a new event.
+        on_unavailable: called with a description of a socket option that was rejected because it is not simulated.
     """
 
     def __init__(
@@ -32,7 +37,9 @@ class SocketTable:
     ) -> None:
         self._interface, self._wake, self._on_unavailable = interface, wake, on_unavailable
         self._sockets: dict[int, IpSocket] = {}
-        self._events: dict[int, int] = {}  # of the sockets whose state the tracer must learn
+        self._events: dict[
+            int, int
+        ] = {}  # by inode: the new poll events of each socket that may have changed
         self._is_in_call = False
         self._handlers: dict[int, Callable[[SocketCall], SocketResult]] = {
             Operation.OPEN: self._open,
@@ -58,7 +65,7 @@ class SocketTable:
             self._is_in_call = False
 
     def take_changes(self) -> list[bytes]:
-        """Return the state of each socket that may have changed, with its new events."""
+        """Return an encoded `CHANGE` for each socket that may have changed: its state, events and short input."""
         changes = []
         for inode, events in self._events.items():
             sock = self._sockets.get(inode)
@@ -85,9 +92,10 @@ class SocketTable:
             self._wake()
 
     def _open(self, call: SocketCall) -> SocketResult:
-        kind = TcpSocket if call.second == socket.SOCK_STREAM else UdpSocket
+        family, socket_type = call.first, call.second
+        socket_class = TcpSocket if socket_type == socket.SOCK_STREAM else UdpSocket
         notify = functools.partial(self._notify, call.inode)
-        self._sockets[call.inode] = kind(self._interface, notify, is_ipv6=call.first == socket.AF_INET6)
+        self._sockets[call.inode] = socket_class(self._interface, notify, is_ipv6=family == socket.AF_INET6)
         return DONE
 
     def _close(self, call: SocketCall) -> SocketResult:
@@ -99,13 +107,15 @@ class SocketTable:
             return _not_supported(call)
         if not listener.accept_queue():
             return would_block(listener.options.receive_timeout_us)
-        if not inode:
+        if (
+            not inode
+        ):  # the tracer only asks whether a connection waits; it calls again with the new socket's inode
             return DONE
         connection, notify = listener.accept_queue().popleft(), functools.partial(self._notify, inode)
         self._sockets[inode] = TcpSocket(
             self._interface, notify, is_ipv6=listener.is_ipv6, accepted=connection
         )
-        notify(0)
+        notify(0)  # no event, but the tracer needs the new socket's state
         return SocketResult(address=listener.encode(connection.remote))
 
 

@@ -1,4 +1,15 @@
-"""The calls of a traced program on a TCP socket, with the results and poll events of Linux."""
+"""The system calls of a program on a simulated TCP socket, with the results and poll events of Linux.
+
+The protocol itself is in `Connection` and its `Sender`. The *tracer*, the ptrace program that runs the server, forwards
+each call as a `SocketCall`, whose integer arguments are `first` and `second`. It splits a long send or receive into
+parts, and repeats a blocking call that returned `would_block`.
+
+To save round trips, the tracer answers some calls by itself. `TcpSocket.state` tells it when that is safe:
+
+    IS_STEADY  a short send and a close will succeed at once
+    IS_EMPTY   a receive would wait, without a timeout
+    LINGERS    a close may wait
+"""
 
 from __future__ import annotations
 
@@ -50,7 +61,8 @@ from splitbrain.nemesis.linux.tracer.control import (
 # The defaults of Linux.
 BACKLOG_MAX = 4096
 INITIAL_SEND_BUFFER, INITIAL_SEGMENT_BYTES = 16_384, 536
-#: Of `struct tcp_info`: the state, the retransmission timeout, both segment sizes, and the unacknowledged segments.
+#: The fields of `struct tcp_info` that are filled in:
+#: the state, the retransmission timeout, both segment sizes, and the unacknowledged segments.
 TCP_INFO = struct.Struct("=B7xI4x3I204x")
 _AWAITING_ACK_OF_FIN = (FIN_WAIT1, CLOSING, LAST_ACK)
 
@@ -62,10 +74,10 @@ class Listener:
         self.backlog = 0
         self.queue: deque[Connection] = deque()
         self._owner = owner
-        self._deferred: dict[Connection, None] = {}  # by TCP_DEFER_ACCEPT, until they have data
+        self._deferred: dict[Connection, None] = {}  # held back by TCP_DEFER_ACCEPT until they have data
 
     def admit(self, client: Connection) -> bool:
-        """Complete a handshake, unless the backlog is full."""
+        """Complete a client's handshake and return True; or return False if the backlog is full."""
         if len(self.queue) > self.backlog:
             return False
         connection = Connection(self._owner.interface, copy.copy(self._owner.options))
@@ -79,6 +91,7 @@ class Listener:
         return True
 
     def _offer(self, connection: Connection) -> None:
+        """Move a connection into the queue for `accept`, unless that has been done."""
         if connection in self._deferred:
             del self._deferred[connection]
             self.queue.append(connection)
@@ -111,7 +124,7 @@ class TcpSocket(IpSocket):
         self._connection.on_events = notify
         self._listener: Listener | None = None
         self._is_connecting = False  # no `connect` has reported the result of the handshake yet
-        self._is_connected = accepted is not None  # it stays so after the connection has ended
+        self._is_connected = accepted is not None  # remains true after the connection has ended
 
     def state(self) -> int:
         if self._listener is not None:
@@ -134,29 +147,34 @@ class TcpSocket(IpSocket):
             state |= WRITABLE
         return state | LINGERS if self.options.lingers and self.options.linger_s else state
 
-    def _is_plain(self) -> bool:
+    def _has_default_blocking(self) -> bool:
         """Return whether it is connected, and has no option that changes when a call waits."""
-        connection, chosen = self._connection, self.options
+        connection, socket_options = self._connection, self.options
         return connection.state == ESTABLISHED and not (
             connection.is_read_shut
-            or chosen.receive_timeout_us
-            or chosen.linger_s
-            or chosen.unsent_low_water
-            or chosen.receive_low_water > 1
+            or socket_options.receive_timeout_us
+            or socket_options.linger_s
+            or socket_options.unsent_low_water
+            or socket_options.receive_low_water > 1
         )
 
     def _is_steady(self) -> bool:
         """Return whether a short send and a close cannot wait, fail, or affect this host's other sockets."""
         sender = self._connection.sender
-        if sender is None or sender.is_local or not self._is_plain():
+        if sender is None or sender.is_local or not self._has_default_blocking():
             return False
         return 2 * (sender.queued() + DEFERRED_BYTES_MAX) <= sender.capacity()
 
     def preview(self) -> bytes:
-        """Return all its input, if that is short and reading it cannot unblock the peer."""
+        """Return a copy of the unread input, from which the tracer can answer a receive by itself.
+
+        Return b"" if the input is long, or if reading it could unblock the peer.
+        """
         unread = self._connection.unread
-        is_known = 0 < len(unread) <= PREVIEW_BYTES_MAX < self._connection.window() and self._is_plain()
-        return bytes(unread) if is_known else b""
+        can_preview = (
+            0 < len(unread) <= PREVIEW_BYTES_MAX < self._connection.window() and self._has_default_blocking()
+        )
+        return bytes(unread) if can_preview else b""
 
     def peer(self) -> Address | None:
         return None if self._connection.state in (CLOSED, SYN_SENT) else self._connection.remote
@@ -179,7 +197,8 @@ class TcpSocket(IpSocket):
             self.bindings.check(binding)
             self._listener, binding.is_listening = Listener(self), True
             self.bindings.add(binding, self._listener)
-        self._listener.backlog = min(call.first % 2**32, BACKLOG_MAX)
+        backlog = call.first % 2**32  # as unsigned, so a negative backlog means the maximum
+        self._listener.backlog = min(backlog, BACKLOG_MAX)
         return DONE
 
     def accept_queue(self) -> deque[Connection]:
@@ -197,7 +216,8 @@ class TcpSocket(IpSocket):
             self._release_ephemeral_port()
 
     def _release_ephemeral_port(self) -> None:
-        if not self.requested[1]:
+        _, requested_port = self.requested
+        if not requested_port:
             self.release()
 
     # -- connecting
@@ -281,7 +301,7 @@ class TcpSocket(IpSocket):
     # -- data
 
     def send(self, call: SocketCall) -> SocketResult:
-        """Perform a part of a send."""
+        """Perform one part of a send; `call.done_bytes` were sent in earlier parts."""
         flags, connection = call.first, self._connection
         if flags & abi.MSG_OOB:
             raise UnsupportedCall("send with MSG_OOB")
@@ -297,24 +317,31 @@ class TcpSocket(IpSocket):
         return SocketResult(size) if size or not call.payload else would_block(self.options.send_timeout_us)
 
     def receive(self, call: SocketCall) -> SocketResult:
-        """Perform a part of a receive."""
-        flags, space, done, connection = call.first, call.second, call.done_bytes, self._connection
+        """Perform one part of a receive; `call.done_bytes` were received in earlier parts."""
+        flags, buffer_bytes, received_bytes, connection = (
+            call.first,
+            call.second,
+            call.done_bytes,
+            self._connection,
+        )
         if flags & abi.MSG_ERRQUEUE:
             raise os_error(errno.EAGAIN)
         if self._listener is not None:
             raise os_error(errno.ENOTCONN)
         if flags & abi.MSG_OOB:
             raise os_error(errno.EINVAL)
-        start = done if flags & abi.MSG_PEEK else 0
+        start = received_bytes if flags & abi.MSG_PEEK else 0
         available = len(connection.unread) - start
         if available <= 0:
-            return self._receive_nothing(done)
-        size = min(available, space - done, CHUNK_BYTES)
+            return self._receive_nothing(received_bytes)
+        size = min(available, buffer_bytes - received_bytes, CHUNK_BYTES)
         data = b"" if flags & abi.MSG_TRUNC else bytes(connection.unread[start : start + size])
         if not flags & abi.MSG_PEEK:
             connection.consume(size)
-        wants_more = available > size or flags & abi.MSG_WAITALL or done + size < connection.low_water()
-        return SocketResult(size, data, is_partial=bool(wants_more) and done + size < space)
+        wants_more = (
+            available > size or flags & abi.MSG_WAITALL or received_bytes + size < connection.low_water()
+        )
+        return SocketResult(size, data, is_partial=bool(wants_more) and received_bytes + size < buffer_bytes)
 
     def _receive_nothing(self, done_bytes: int) -> SocketResult:
         connection = self._connection
@@ -327,24 +354,25 @@ class TcpSocket(IpSocket):
         return would_block(self.options.receive_timeout_us)
 
     def queue_size(self, call: SocketCall) -> SocketResult:
-        """Perform an `ioctl`."""
+        """Perform an `ioctl` that asks for the number of unread, unacknowledged or unsent bytes."""
         sender = self._connection.sender
-        if call.first == abi.SIOCATMARK:
+        request = call.first
+        if request == abi.SIOCATMARK:
             return DONE
         if self._listener is not None:
             raise os_error(errno.EINVAL)
-        if call.first == abi.SIOCINQ or sender is None:
+        if request == abi.SIOCINQ or sender is None:
             return SocketResult(len(self._connection.unread))
-        return SocketResult(sender.queued() if call.first == abi.SIOCOUTQ else len(sender.unsent))
+        return SocketResult(sender.queued() if request == abi.SIOCOUTQ else len(sender.unsent))
 
     # -- options
 
     def set_option(self, call: SocketCall) -> SocketResult:
-        option, sender = (call.first, call.second), self._connection.sender
-        if call.first == socket.SOL_SOCKET and call.second in (options.SO_TIMESTAMP, options.SO_TIMESTAMPNS):
+        level, name, sender = call.first, call.second, self._connection.sender
+        if level == socket.SOL_SOCKET and name in (options.SO_TIMESTAMP, options.SO_TIMESTAMPNS):
             raise os_error(errno.ENOPROTOOPT)
         super().set_option(call)
-        match option:
+        match level, name:
             case (socket.SOL_SOCKET, socket.SO_KEEPALIVE) | (socket.IPPROTO_TCP, socket.TCP_KEEPIDLE):
                 self._connection.restart_keepalive()
             case socket.IPPROTO_TCP, socket.TCP_NODELAY if sender is not None and self.options.no_delay:

@@ -26,13 +26,13 @@ class Traffic:
         self._rows: list[tuple[int, int, str, str, str, int, int, bool]] = []
 
     def add(self, sent_us: int, src: str, dst: str, kind: str, data: bytes, *, is_lost: bool = False) -> None:
-        """Record that data has just arrived, or that it never will."""
+        """Record that data has just arrived, or that it was lost. `kind` is a label such as "tcp 2379"."""
         if src != dst and len(self._rows) < ROWS_MAX:
             checksum = zlib.crc32(data) & CHECKSUM_MASK
             self._rows.append((sent_us, self._loop.now_us, src, dst, kind, len(data), checksum, is_lost))
 
     def save(self, run_dir: Path, opened_us: int) -> None:
-        """Write the journal, with times that count from `opened_us`."""
+        """Write the journal into the run directory, with times relative to `opened_us`, the start of the run."""
         encode = msgspec.json.Encoder().encode
         with (run_dir / MESSAGES).open("wb") as file:
             for sent_us, ended_us, src, dst, kind, size, checksum, is_lost in self._rows:

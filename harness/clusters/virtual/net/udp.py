@@ -1,4 +1,10 @@
-"""The calls of a traced program on a UDP socket, with the results and poll events of Linux."""
+"""The system calls of a program on a simulated UDP socket, with the results and poll events of Linux.
+
+The tracer, the ptrace program that runs the server, forwards each call as a `SocketCall`, whose integer arguments are
+`first` and `second`. An `Interface` is the network stack of one simulated machine, and `src` and `dst` are names of
+such machines. A datagram for a port without a socket returns to its sender as a *refusal*, which stands for the ICMP
+error "port unreachable".
+"""
 
 from __future__ import annotations
 
@@ -21,16 +27,20 @@ from splitbrain.harness.sim.net import ports
 from splitbrain.nemesis.linux.tracer.control import IS_EMPTY, SocketCall, SocketResult
 
 DATAGRAM_BYTES_MAX, DATAGRAM6_BYTES_MAX = 65_507, 65_527
-HEADER_BYTES, HEADER6_BYTES = 28, 48
-OVERHEAD_BYTES = 832  # that each datagram takes of the receive buffer
+HEADER_BYTES, HEADER6_BYTES = 28, 48  # the IP and UDP headers together
+OVERHEAD_BYTES = 832  # the space that each datagram takes in the receive buffer, in addition to its data
 REFUSALS_MAX = 256
-SEGMENTS_MAX = 64
+SEGMENTS_MAX = 64  # the most datagrams into which UDP_SEGMENT splits one send
 BROADCASTS = ("255.255.255.255", "10.0.255.255", "127.255.255.255")
-DONT_FRAGMENT_MODES = (2, 3, 4)  # of IP_MTU_DISCOVER
+DONT_FRAGMENT_MODES = (
+    2,
+    3,
+    4,
+)  # the values of IP_MTU_DISCOVER with which a datagram above the MTU is rejected
 
 
 def record(traffic: Traffic, src: str, dst: str, datagram: Datagram, *, is_lost: bool) -> None:
-    """Add a datagram to the journal."""
+    """Add a datagram to the record of the cluster's traffic, unless it is a refusal."""
     if not datagram.is_refusal:
         traffic.add(
             datagram.sent_us, src, dst, f"udp {datagram.destination[1]}", datagram.data, is_lost=is_lost
@@ -92,8 +102,8 @@ class UdpSocket(IpSocket):
         return DONE
 
     def connect(self, call: SocketCall) -> SocketResult:
-        """Perform `connect`. It succeeds for any address: programs use that to find their own."""
-        if family_of(call.address) == socket.AF_UNSPEC:
+        """Perform `connect`. It succeeds even for an unknown host, which programs use to find their own address."""
+        if family_of(call.address) == socket.AF_UNSPEC:  # a request to disconnect
             self.move_to(*self.requested)
             if self.binding is not None and self.requested[1]:
                 self.binding.remote = None
@@ -127,9 +137,10 @@ class UdpSocket(IpSocket):
         """Perform a send, which never waits."""
         if self.binding is None:
             self.claim(self.local[0])
-        if call.first & abi.MSG_OOB:
+        flags = call.first
+        if flags & abi.MSG_OOB:
             raise os_error(errno.EOPNOTSUPP)
-        if call.first & abi.MSG_MORE:
+        if flags & abi.MSG_MORE:
             raise UnsupportedCall("send of a datagram with MSG_MORE")
         datagram = self._datagram_of(call)
         self._check_size(datagram)
@@ -182,7 +193,7 @@ class UdpSocket(IpSocket):
             raise os_error(errno.EMSGSIZE)
 
     def on_refusal(self, datagram: Datagram) -> None:
-        """Handle the news that a datagram has found no socket."""
+        """Handle the refusal of a datagram that it sent. Without IP_RECVERR, an unconnected socket ignores it."""
         if self.options.reports_errors6 if datagram.is_ipv6 else self.options.reports_errors:
             self._refusals.append(datagram)
         elif self.peer() is None:
@@ -204,14 +215,15 @@ class UdpSocket(IpSocket):
 
     def receive(self, call: SocketCall) -> SocketResult:
         """Perform a receive."""
-        if call.first & abi.MSG_ERRQUEUE:
+        flags = call.first
+        if flags & abi.MSG_ERRQUEUE:
             return self._receive_refusal(call)
         self.raise_error()
         if not self._queue:
-            ends = self._is_read_shut and not call.first & abi.MSG_DONTWAIT
-            return DONE if ends else would_block(self.options.receive_timeout_us)
+            is_end_of_file = self._is_read_shut and not flags & abi.MSG_DONTWAIT
+            return DONE if is_end_of_file else would_block(self.options.receive_timeout_us)
         datagram, arrived_ns = self._queue[0]
-        if not call.first & abi.MSG_PEEK:
+        if not flags & abi.MSG_PEEK:
             self._queue.popleft()
             self._used_bytes -= OVERHEAD_BYTES + len(datagram.data)
         return self._result(
@@ -233,14 +245,21 @@ class UdpSocket(IpSocket):
     def _result(
         self, call: SocketCall, data: bytes, address: Address, messages: Iterable[ancillary.Message]
     ) -> SocketResult:
-        control, flags = ancillary.encode(messages, call.control_space)
-        kept = data[: call.second]
-        flags |= call.first & abi.MSG_ERRQUEUE | (abi.MSG_TRUNC if len(kept) < len(data) else 0)
-        size = len(data if call.first & abi.MSG_TRUNC else kept)
-        return SocketResult(size, kept, self.encode(address), control, flags=flags)
+        control, result_flags = ancillary.encode(messages, call.control_space)
+        call_flags, buffer_bytes = call.first, call.second
+        returned_data = data[:buffer_bytes]
+        result_flags |= call_flags & abi.MSG_ERRQUEUE | (
+            abi.MSG_TRUNC if len(returned_data) < len(data) else 0
+        )
+        size = len(data if call_flags & abi.MSG_TRUNC else returned_data)
+        return SocketResult(size, returned_data, self.encode(address), control, flags=result_flags)
 
     def queue_size(self, call: SocketCall) -> SocketResult:
-        """Perform an `ioctl`."""
-        if call.first not in (abi.SIOCINQ, abi.SIOCOUTQ):
+        """Perform an `ioctl` that asks for the size of the next datagram, or of the unsent data, which is always 0."""
+        request = call.first
+        if request not in (abi.SIOCINQ, abi.SIOCOUTQ):
             raise os_error(errno.ENOTTY)
-        return SocketResult(len(self._queue[0][0].data) if self._queue and call.first == abi.SIOCINQ else 0)
+        if request == abi.SIOCOUTQ or not self._queue:
+            return SocketResult(0)
+        datagram, _ = self._queue[0]
+        return SocketResult(len(datagram.data))

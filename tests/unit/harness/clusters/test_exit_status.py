@@ -13,7 +13,7 @@ pytestmark = pytest.mark.skipif(sys.platform != "linux", reason="the signal numb
 
 
 def over_ssh(code):
-    return Site(SimpleNamespace(ask=lambda *_: f"{code}\n".encode())).ended("n1")
+    return Site(SimpleNamespace(ask=lambda *_: f"{code}\n".encode())).describe_exit("n1")
 
 
 def in_docker(code):

@@ -14,9 +14,9 @@ import pytest
 
 import splitbrain
 from splitbrain.harness import plan as plans
-from splitbrain.harness.clusters.maelstrom.idle import State, Watch
+from splitbrain.harness.clusters.maelstrom.idle import IdleMonitor, State
 from splitbrain.harness.clusters.maelstrom.network import MessageNetwork
-from splitbrain.harness.clusters.maelstrom.services import LinKv, LinTso, LwwKv, SeqKv, served
+from splitbrain.harness.clusters.maelstrom.services import LinKv, LinTso, LwwKv, SeqKv, serve
 from splitbrain.harness.config.seeds import Streams
 from splitbrain.harness.errors import ConfigError, SetupError
 from splitbrain.harness.report.timeline.cluster import ClusterTimeline
@@ -267,7 +267,7 @@ def test_a_line_that_is_no_message():
 def test_services_keep_their_word():
     """What each may answer: the newest state, one that is not older than what was seen, or any replica's."""
     lin = LinKv()
-    assert served(lin, "n1", {"type": "read", "key": 1, "msg_id": 3})["code"] == 20
+    assert serve(lin, "n1", {"type": "read", "key": 1, "msg_id": 3})["code"] == 20
     lin.answer("n1", {"type": "cas", "key": 1, "from": 0, "to": 5, "create_if_not_exists": True})
     assert lin.answer("n2", {"type": "read", "key": 1})["value"] == 5
     for wrong, code in (({"from": 4, "to": 6}, 22), ({"to": 6}, 12)):
@@ -279,12 +279,12 @@ def test_services_keep_their_word():
     for value in range(200):
         seq.answer("n1", {"type": "write", "key": "x", "value": value})
         assert seq.answer("n1", {"type": "read", "key": "x"})["value"] == value  # one's own writes are seen
-        seen.append(served(seq, "n2", {"type": "read", "key": "x"}).get("value", -1))
+        seen.append(serve(seq, "n2", {"type": "read", "key": "x"}).get("value", -1))
     assert seen == sorted(seen)
     assert seen != list(range(200))
     lww = LwwKv(Streams(1).stream("x"))
     lww.answer("n1", {"type": "write", "key": "x", "value": 1})
-    reads = [served(lww, "n1", {"type": "read", "key": "x"}).get("value") for _ in range(200)]
+    reads = [serve(lww, "n1", {"type": "read", "key": "x"}).get("value") for _ in range(200)]
     assert None in reads
     assert set(reads[100:]) == {1}
     tso = LinTso()
@@ -338,12 +338,12 @@ def test_who_waits_is_idle_and_who_has_a_timer_is_not_skipped():
             [sys.executable, "-S", "-c", code], stdin=subprocess.PIPE, stdout=subprocess.PIPE
         ) as one:
             one.stdout.readline()
-            watch = Watch(one.pid)
-            if not watch.can_look:
+            watch = IdleMonitor(one.pid)
+            if not watch.is_available:
                 pytest.skip("one may not look into processes here")
             found = State.BUSY
             while found is State.BUSY and "pass" not in code:
-                found = watch.look()
+                found = watch.current_state()
             watch.close()
             one.send_signal(signal.SIGKILL)
         return found
