@@ -268,9 +268,8 @@ class ComposeMachines(Machines):
                     self._project.down()
                 elif self._deployed is not None:
                     restore(self._client, self._deployed.ids, self.backend)
-                shutil.rmtree(
-                    self._scratch, ignore_errors=True
-                )  # last: `provider.sweep` needs its `IDS` file
+                # This comes last, because until now `provider.sweep` needs the `IDS` file in it.
+                shutil.rmtree(self._scratch, ignore_errors=True)
 
     async def dial(self, node: str) -> Connection:
         if self._clients is not None:

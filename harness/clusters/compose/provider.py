@@ -96,9 +96,8 @@ def check(plan: Plan) -> None:
     """
     with contextlib.closing(connect_engine()) as client:
         if not plan.config.compose_file:
-            Deployed(
-                client, find_containers(client, plan.nodes), RunContainers(client)
-            )  # raises if one is unsuitable
+            # The constructor raises if a container is unsuitable.
+            Deployed(client, find_containers(client, plan.nodes), RunContainers(client))
         images.ensure(client, _log)
         other_faults = _abilities(client)
     try:

@@ -97,9 +97,8 @@ class Pool:
                 paramiko.MissingHostKeyPolicy() if host.accepts_new_key else paramiko.RejectPolicy()
             )
             name, port, open_socket = host.name, host.port, None
-            if (
-                host.key_alias
-            ):  # paramiko looks the key up by host name, so give it the alias and an open socket
+            # paramiko looks the key up by host name, so give it the alias and an open socket.
+            if host.key_alias:
                 name, port = host.key_alias, PORT
                 open_socket = socket.create_connection((host.name, host.port), CONNECT_TIMEOUT_S)
             client.connect(

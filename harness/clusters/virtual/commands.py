@@ -20,10 +20,8 @@ from splitbrain.harness.systems.node_commands import OUTPUT_BYTES_MAX, CommandRe
 from splitbrain.nemesis.linux.tracer.control import Command
 
 START = 0  # in a request, in place of a signal: start the command
-_OUTPUT_SUFFIXES = (
-    ".out",
-    ".err",
-)  # the suffixes of the files that capture standard output and standard error
+# The suffixes of the files that capture standard output and standard error.
+_OUTPUT_SUFFIXES = (".out", ".err")
 
 
 class Commands:

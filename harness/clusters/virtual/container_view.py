@@ -47,9 +47,8 @@ class ContainerView:
         self._mount_options: list[str] = []
         for name in ("changes", "root", "sys", "dev", "dev/.host"):
             make_directory(scratch / name)
-        make_directory(
-            self.real_path(PRIVATE), 0o777
-        )  # servers of any user write Antithesis assertions there
+        # Servers of any user write Antithesis assertions there.
+        make_directory(self.real_path(PRIVATE), 0o777)
         (scratch / "image").symlink_to(image)
         for name, target in LINKS.items():
             (scratch / "dev" / name).symlink_to(target)

@@ -80,9 +80,8 @@ class VirtualDisk:
         self._held_threads: dict[int, contextlib.ExitStack] = {}
         # By inode: the descriptors, as "PID/FD", that have yet to report a failed sync.
         self._unreported_errors: dict[int, set[str]] = {}
-        self._mapped_files: dict[
-            str, None
-        ] = {}  # the files with writable mappings, whose writes cannot be seen
+        # The files with writable mappings, whose writes cannot be seen.
+        self._mapped_files: dict[str, None] = {}
         # For `hold`: the number of syncs until one is blocked, and the pattern of the files that count.
         self._countdown: tuple[int, str] | None = None
         self._is_blocked = asyncio.Event()  # set once the countdown has ended; no sync completes after that

@@ -151,9 +151,8 @@ class FileView:
         for text, shared in itertools.product(texts, self._own_tmp_directories):
             embedded_paths = re.findall(f"{_PATH_START}{shared}{_PATH_TAIL}", text)
             entries = [entry for entry in text.split(os.pathsep) if entry.startswith("/")]
-            existing = list(
-                filter(os.path.exists, entries)
-            )  # unlike `Path.exists`, this accepts overlong names
+            # Unlike `Path.exists`, this accepts overlong names.
+            existing = list(filter(os.path.exists, entries))
             paths = [*map(os.path.normpath, [*embedded_paths, *existing]), *map(os.path.realpath, existing)]
             for path in map(Path, paths):
                 if shared in path.parents and os.path.isdir(path.parent):  # noqa: PTH112 - must accept overlong names

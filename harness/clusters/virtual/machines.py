@@ -102,13 +102,11 @@ class VirtualMachines(Machines):
         self.site_listener: SiteListener | None = None
         self._internet = Internet(self.loop, self.links, self.traffic)
         self._tracer = tracer
-        self._assertion_files: dict[
-            str, Path
-        ] = {}  # each node's file of Antithesis assertions, as the node sees it
+        # Each node's file of Antithesis assertions, as the node sees it.
+        self._assertion_files: dict[str, Path] = {}
         self._disks: dict[str, VirtualDisk] = {}
-        self._writers: dict[
-            Path, set[str]
-        ] = {}  # the nodes that have written to each data directory or volume
+        # The nodes that have written to each data directory or volume.
+        self._writers: dict[Path, set[str]] = {}
         self._views: dict[str, FileView | ContainerView] = {}
         self.epoch_s = int(start_of(plan.config.date).timestamp()) if plan.config.date else EPOCH_S
         self.project = project_of(plan.config.system)

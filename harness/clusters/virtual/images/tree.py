@@ -71,14 +71,8 @@ def find_account(root: Path, name: str) -> Account:
     entry = next((row for row in _read_accounts(root, "passwd", 6) if user in (row[_NAME], row[_ID])), None)
     if entry is None and not _is_id(user):
         raise LookupError(f"no user {user}")
-    entry = entry or [
-        "",
-        "",
-        user,
-        "0",
-        "",
-        "/",
-    ]  # a numeric user needs no entry: it gets group 0 and the home /
+    # A numeric user needs no entry: it gets group 0 and the home /.
+    entry = entry or ["", "", user, "0", "", "/"]
     groups = _read_accounts(root, "group", 4)
     if group:
         return Account(int(entry[_ID]), find_group(root, group), (), entry[_HOME])

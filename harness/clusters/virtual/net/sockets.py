@@ -37,9 +37,8 @@ class SocketTable:
     ) -> None:
         self._interface, self._wake, self._on_unavailable = interface, wake, on_unavailable
         self._sockets: dict[int, IpSocket] = {}
-        self._events: dict[
-            int, int
-        ] = {}  # by inode: the new poll events of each socket that may have changed
+        # By inode: the new poll events of each socket that may have changed.
+        self._events: dict[int, int] = {}
         self._is_in_call = False
         self._handlers: dict[int, Callable[[SocketCall], SocketResult]] = {
             Operation.OPEN: self._open,
@@ -107,9 +106,8 @@ class SocketTable:
             return _not_supported(call)
         if not listener.accept_queue():
             return would_block(listener.options.receive_timeout_us)
-        if (
-            not inode
-        ):  # the tracer only asks whether a connection waits; it calls again with the new socket's inode
+        # The tracer only asks whether a connection waits; it calls again with the new socket's inode.
+        if not inode:
             return DONE
         connection, notify = listener.accept_queue().popleft(), functools.partial(self._notify, inode)
         self._sockets[inode] = TcpSocket(

@@ -32,11 +32,8 @@ OVERHEAD_BYTES = 832  # the space that each datagram takes in the receive buffer
 REFUSALS_MAX = 256
 SEGMENTS_MAX = 64  # the most datagrams into which UDP_SEGMENT splits one send
 BROADCASTS = ("255.255.255.255", "10.0.255.255", "127.255.255.255")
-DONT_FRAGMENT_MODES = (
-    2,
-    3,
-    4,
-)  # the values of IP_MTU_DISCOVER with which a datagram above the MTU is rejected
+# The values of IP_MTU_DISCOVER with which a datagram above the MTU is rejected.
+DONT_FRAGMENT_MODES = (2, 3, 4)
 
 
 def record(traffic: Traffic, src: str, dst: str, datagram: Datagram, *, is_lost: bool) -> None:
