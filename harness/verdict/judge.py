@@ -39,6 +39,7 @@ from splitbrain.checkers.linear.commit_log import CHECKER, LoggedRequest
 from splitbrain.checkers.plugins.user_checker import is_own
 from splitbrain.checkers.verdict import ConfirmationScope, Verdict
 from splitbrain.harness.config import Config
+from splitbrain.harness.config.credentials.masking import mask
 from splitbrain.harness.config.requirements import Requirements, fault_kinds
 from splitbrain.harness.errors import Valid
 from splitbrain.harness.plan import liveness
@@ -158,8 +159,16 @@ def check_with(ops: Sequence[Op], call: CheckerCall, *, confirm: ConfirmationSco
         verdict, _ = judge_run(ops, call, confirm=confirm)
     except Exception as error:  # noqa: BLE001 - any exception in a checker makes the verdict unknown
         return crashed(call.name, error)
-    if is_own(call.name) and verdict.reason and not verdict.proof:
-        verdict = replace(verdict, proof=find_proof(ops, call, verdict.reason))
+    if is_own(call.name):
+        cites_operations = verdict.proof or verdict.at or verdict.figure
+        if verdict.valid == "invalid" and verdict.evidence and not cites_operations:
+            verdict = replace(verdict, proof=find_proof(ops, call, verdict.evidence))
+        verdict = replace(
+            verdict,
+            evidence=tuple(map(mask, verdict.evidence)),
+            reason=mask(verdict.reason),
+            cause=verdict.cause and mask(verdict.cause),
+        )
     return _check_of(ops, call.name, verdict)
 
 

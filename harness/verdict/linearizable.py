@@ -216,7 +216,7 @@ def checker_failure(ops: Sequence[Op], name: str, verdict: Verdict) -> Failure:
         check=name,
         operations=tuple(operations),
         cause_ns=ops[operations[0]].time_ns if operations else None,
-        reason=next(filter(None, reasons), ""),
+        reason=next(filter(None, reasons), "").strip().partition("\n")[0],
     )
 
 

@@ -1,11 +1,16 @@
 """Finds the operations that explain a violation, when a user-defined checker reports only a message.
 
-Delta debugging removes operations from the history as long as the checker still reports the same message. Then the
-last successful operation on each remaining key is added back, since a final read is usually the symptom.
+Delta debugging removes operations from the history as long as the checker still reports the same message.
+
+A checker may complain of something missing, such as a write that no final read returns. It then reports the message
+for the write alone, and has new complaints about other parts of the history. For such a checker, the last successful
+operation on each remaining key is added back, since a final read is usually the symptom.
 """
 
 from __future__ import annotations
 
+import contextlib
+import io
 import time
 from collections.abc import Sequence
 
@@ -21,8 +26,10 @@ OPERATIONS_MAX = 12  # more would not help a reader
 _Pair = tuple[int, int | None]
 
 
-def find_proof(ops: Sequence[Op], call: CheckerCall, message: str) -> tuple[int, ...]:
-    """Return the indexes of a few invocations for which the checker reports this message; () if there are none."""
+def find_proof(ops: Sequence[Op], call: CheckerCall, evidence: Sequence[str]) -> tuple[int, ...]:
+    """Return the indexes of a few invocations for which the checker reports its first message; () if there are none."""
+    message = evidence[0]
+    messages_of_parts: set[str] = set()
     nemesis_indexes = [op.index for op in ops if not isinstance(op.process, int)]
     remaining_checks, deadline_s = iter(range(CHECKS_MAX)), time.monotonic() + SECONDS_MAX
 
@@ -33,14 +40,20 @@ def find_proof(ops: Sequence[Op], call: CheckerCall, message: str) -> tuple[int,
             [*nemesis_indexes, *(index for pair in pairs for index in pair if index is not None)]
         )
         try:
-            return message in run_own(call, History.of(ops[index] for index in indexes)).evidence
+            with contextlib.redirect_stdout(io.StringIO()):  # the checker's prints would bury the report
+                verdict = run_own(call, History.of(ops[index] for index in indexes))
         except HistoryError:
             return False
+        messages = verdict.evidence if verdict.valid == "invalid" else ()
+        messages_of_parts.update(messages)
+        return message in messages
 
     all_pairs = sorted(paired_places(History.of(ops)))
     needed = ddmin(all_pairs, reports_message)
     if len(needed) > OPERATIONS_MAX:
         return ()
+    if messages_of_parts <= {*evidence}:
+        return tuple(start for start, _ in needed)
     keys = [ops[start].key for start, _ in needed]
     last_ok_by_key = {
         keys.index(ops[start].key): (start, end)

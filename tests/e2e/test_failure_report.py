@@ -9,11 +9,18 @@ from pathlib import Path
 import pytest
 
 import splitbrain
+from splitbrain.harness.config.credentials import masking
 from splitbrain.harness.record.results import read_results
 from tests.support import defective_store
+from tests.support.leaks import PASSWORD, leaks
 from tests.tiers import STALE_READ, cases, found_within, stale_read_run
 
 CHECKERS = """
+import os
+
+import splitbrain
+
+
 class Plain:
     def check(self, history):
         writes = [op for op in history.operations if op.f == "write" and op.status == "ok"]
@@ -24,6 +31,32 @@ class WithProof:
     def check(self, history):
         first, second = history.operations[3], history.operations[9]
         return [("these two must not meet", [first, second])]
+
+
+class Chatty:
+    def check(self, history):
+        print("checking")
+        writes = [op for op in history.operations if op.f == "write"]
+        return ["a write is forbidden\\nand here is why"] if writes else []
+
+
+class Unread:
+    def check(self, history):
+        done = [op for op in history.operations if op.status == "ok"]
+        finals = {op.key: op for op in done if op.f == "read" and op.call_ns > 1e9}
+        writes = [op for op in done if op.f == "write"]
+        return [f"{op.argument} is lost" for op in writes if op.key not in finals or op.key == "k2"]
+
+
+class AsVerdict:
+    def check(self, history):
+        evidence = tuple(Plain().check(history))
+        return splitbrain.Verdict(valid="invalid" if evidence else "valid", checker="mine", evidence=evidence)
+
+
+class Unproved:
+    def check(self, history):
+        return [f"the token {os.environ['TOKEN']} is wrong"]
 """
 ON_CLUSTER = """
 import asyncio
@@ -134,6 +167,38 @@ def test_a_users_checker_has_a_proof_and_is_not_explained_as_linearizability(cli
     story = cli("shrink", "latest", "--budget", "1s", cwd=tmp_path).stdout
     assert "is forbidden. The check Plain" in " ".join(story.split())
     assert "between its invocation and its completion" not in " ".join(story.split())
+
+
+def run_checker(cli, folder, name):
+    (folder / "mine.py").write_text(CHECKERS)
+    options = ("--time-limit", 1, "--rate", 40, "--fault", "none", "--nodes", 3, "--seed", 1)
+    done = cli("run", *options, "--checker", f"mine.py:{name}", cwd=folder)
+    return done, read_results((folder / "store/latest").resolve()).failure
+
+
+def test_the_search_for_a_proof_is_silent_and_blames_no_innocent_read(cli, tmp_path):
+    done, failure = run_checker(cli, tmp_path, "Chatty")
+    assert done.stdout.count("checking") == 1
+    assert failure.reason == "a write is forbidden"
+    assert re.search(r"write k\d.*<== violation", done.stdout)
+
+
+def test_the_proof_of_something_missing_ends_with_the_final_read(cli, tmp_path):
+    done, _ = run_checker(cli, tmp_path, "Unread")
+    assert re.search(r"(?s)write k2 .*read k2 .*<== violation", done.stdout)
+
+
+def test_a_verdict_of_a_users_checker_gets_a_proof_too(cli, tmp_path):
+    _, failure = run_checker(cli, tmp_path, "AsVerdict")
+    assert f" at {failure.operations[0]} is forbidden" in failure.reason
+
+
+def test_a_users_checker_shows_neither_a_secret_nor_its_folder(cli, tmp_path, monkeypatch):
+    monkeypatch.setenv("TOKEN", PASSWORD)
+    monkeypatch.setattr(masking, "_known", {PASSWORD})
+    done, _ = run_checker(cli, tmp_path, "Unproved")
+    assert "the Unproved check detects the failure" in done.stdout
+    assert not leaks(tmp_path, done)
 
 
 @pytest.mark.parametrize("number", cases(range(11), default=[0]))

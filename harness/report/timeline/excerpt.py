@@ -16,6 +16,7 @@ import msgspec
 from splitbrain.checkers.formats.unpack import open_lines
 from splitbrain.checkers.history import HistoryError, Op
 from splitbrain.checkers.verdict.words import counted
+from splitbrain.harness.config.own_code import short
 from splitbrain.harness.record import files, node_events
 from splitbrain.harness.record.events import NEMESIS, Event, Kind
 from splitbrain.harness.record.failure import Failure
@@ -66,7 +67,7 @@ def select(
     """
     history = list(ops)
     proof = [*_operations(failure, history)] or [
-        Event(failure.time_ns, DETECTION, f"the {failure.check} check detects the failure{VIOLATION_MARK}")
+        Event(failure.time_ns, DETECTION, f"the {short(failure.check)} check detects the failure{VIOLATION_MARK}")
     ]
     context = [*_faults(failure, history, [event.time_ns for event in proof]), *_leaders(failure, leaders)]
     total = len(proof) + len(context)
@@ -108,15 +109,15 @@ def read(
 
 def _relevant_lines(history: Path, failure: Failure) -> Iterator[Op]:
     """Yield the faults and the failure's operations without decoding the other lines, up to any damage."""
-    last = max((failure.index, *failure.operations))
+    proof, last = {*failure.operations}, max((failure.index, *failure.operations))
     pending: set[int | str] = set()
     with contextlib.suppress(OSError, ValueError, HistoryError, RecursionError), open_lines(history) as lines:
         for index, line in enumerate(line for line in lines if not line.startswith(b'{"splitbrain"')):
             if index > last and not pending:
                 return
-            if pending or index in failure.operations or b'"process":"nemesis"' in line:
+            if pending or index in proof or b'"process":"nemesis"' in line:
                 op = msgspec.json.decode(line, type=Op)
-                if index in failure.operations or op.process in pending:
+                if index in proof or op.process in pending:
                     pending ^= {op.process}  # an invocation adds its process, and the completion removes it
                     yield op
                 elif not isinstance(op.process, int):
@@ -126,9 +127,9 @@ def _relevant_lines(history: Path, failure: Failure) -> Iterator[Op]:
 def _operations(failure: Failure, ops: Sequence[Op]) -> list[Event]:
     """Return an event for each operation of the proof: at its completion, or without a known one at its invocation."""
     pending: dict[int | str, Op] = {}
-    events = []
+    proof, events = {*failure.operations}, []
     for op in ops:
-        if op.index in failure.operations:
+        if op.index in proof:
             pending[op.process] = op
         elif (invocation := pending.pop(op.process, None)) is not None:
             events.append(_operation(invocation, op, failure))
