@@ -7,7 +7,6 @@ those reruns fail. `harness.reproduce.bisection` chooses the times.
 from __future__ import annotations
 
 import argparse
-import contextlib
 import json
 import sys
 from pathlib import Path
@@ -55,26 +54,26 @@ def main(args: argparse.Namespace) -> int:
 
     show(f"seed {plan.seed}: rerunning {args.run_dir} with new randomness from chosen times")
     bisection = Bisection(plan, run_dir, args.tries, args.budget)
-    with contextlib.suppress(KeyboardInterrupt):  # the samples so far still narrow the interval
+    remedy = "raise --budget"
+    try:
         bisection.search(lambda sample: show(f"  {sample}"))
+    except KeyboardInterrupt:  # the samples so far still narrow the interval
+        remedy = "let it run longer"
     result = bisection.result
-    if not any(sample.runs for sample in result.samples):
-        show("the search ended before any time was measured; raise --budget, or shrink the run first")
-        return EXIT_CODES["unknown"]
-    store.save(run_dir, files.BISECTION, msgspec.json.encode(result) + b"\n")
-    show("")
-    for line in (
-        *excerpt.read(run_dir, bisection.failure, inevitable_s=result.interval_s).lines(),
-        "",
-        result.sentence(),
-    ):
-        show(line)
-    if not result.is_complete:
-        show("the search did not finish; raise --budget to narrow the interval")
-    show(f"the interval is marked in {page.save(args.run_dir)}")
+    is_measured = any(sample.runs for sample in result.samples)
+    if is_measured:
+        store.save(run_dir, files.BISECTION, msgspec.json.encode(result) + b"\n")
+        events = excerpt.read(run_dir, bisection.failure, inevitable_s=result.interval_s)
+        for line in ("", *events.lines(), "", result.sentence()):
+            show(line)
+        if not result.is_complete:
+            show(f"the search did not finish; {remedy} to narrow the interval")
+        show(f"the interval is marked in {page.save(args.run_dir)}")
+    else:
+        show(f"the search ended before any time was measured; {remedy}, or shrink the run first")
     if args.json:
         sys.stdout.write(json.dumps(msgspec.to_builtins(result) | {"interval_s": result.interval_s}) + "\n")
-    return EXIT_CODES["invalid"]
+    return EXIT_CODES["invalid" if is_measured else "unknown"]
 
 
 def _read_plan(run_dir: Path) -> Plan:

@@ -101,6 +101,13 @@ def _read_plan(run_dir: Path) -> Plan:
     return plans.read(run_dir / store.PLAN, allow_code=True)
 
 
+def _size(plan: Plan) -> str:
+    """Count what a plan holds. Its run may have more operations, since final reads are repeated."""
+    faults = counted(len(plan.faults), "fault")
+    operations = counted(len(plan.ops) + len(plan.final), "operation")
+    return faults if plan.config.is_scenario else f"{operations} and {faults}"
+
+
 class _Display:
     def __init__(self, console: Console) -> None:
         self._console = console
@@ -113,7 +120,7 @@ class _Display:
     def step(self, step: Step[Plan]) -> None:
         """Show each attempt on real nodes, and otherwise only those that change the size."""
         plan = step.candidate
-        size = f"{counted(len(plan.ops) + len(plan.final), 'operation')} and {counted(len(plan.faults), 'fault')}"
+        size = _size(plan)
         if not plan.config.cluster_kind.is_simulated or (step.fails and size != self._last_size):
             self._last_size = size
             outcome = "still fails" if step.fails else "does not fail"
@@ -133,13 +140,9 @@ class _Display:
             end = "the search was interrupted. The smallest run so far is kept, and can be shrunk further"
         if reduction.execution is not None and original.config.repeatability == "statistical":
             end += f". The shrunk run reproduced the failure on try {search.tries} of at most {max_tries}"
-        before, after = counted(len(original.faults), "fault"), counted(len(reduction.plan.faults), "fault")
-        if not original.config.is_scenario:
-            before = f"{counted(len(original.ops) + len(original.final), 'operation')} and {before}"
-            after = f"{counted(execution.results.ops, 'operation')} and {after}"
         self.print(f"\n{reduction.story}")
         self.print(
-            f"shrunk from {before} to {after} in {counted(search.attempts, 'attempt')} "
+            f"shrunk from {_size(original)} to {_size(reduction.plan)} in {counted(search.attempts, 'attempt')} "
             f"({search.seconds:.1f} s); {end}"
         )
         for line in exactness(execution.results.facts):

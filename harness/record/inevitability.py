@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import contextlib
 from pathlib import Path
+from typing import Annotated
 
 import msgspec
 
@@ -17,12 +18,14 @@ from splitbrain.harness.record import files
 
 RARE_SHARE = 0.25  # a failure is rare if at most this share of the reruns has it
 FILE_BYTES_MAX = 1 << 20
+#: A time in a run. A file with another value is damaged.
+_Seconds = Annotated[float, msgspec.Meta(ge=0, le=1e9)]
 
 
 class Sample(msgspec.Struct, frozen=True):
     """The reruns that equal the original up to `at_s`, and how many of them had its failure."""
 
-    at_s: float
+    at_s: _Seconds
     runs: int
     failures: int
 
@@ -47,7 +50,7 @@ class Inevitability(msgspec.Struct, frozen=True):
         is_complete: the search ended before its budget did.
     """
 
-    symptom_s: float
+    symptom_s: _Seconds
     samples: tuple[Sample, ...] = ()
     is_complete: bool = False
 

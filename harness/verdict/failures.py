@@ -10,7 +10,7 @@ from splitbrain.checkers import Budget, Model, Op
 from splitbrain.harness.config import Config
 from splitbrain.harness.plan.components import resolve
 from splitbrain.harness.record.facts import FaultRecord, RunRecord
-from splitbrain.harness.record.failure import CRASH, INVARIANT, Failure
+from splitbrain.harness.record.failure import CRASH, INVARIANT, LIVENESS, Failure
 from splitbrain.harness.systems.invariants import InvariantViolation
 from splitbrain.harness.verdict.checks import Check
 from splitbrain.harness.verdict.linearizable import checker_failure, judge_run, model_failures
@@ -36,13 +36,14 @@ def failures_of(checks: Sequence[Check], ops: Sequence[Op], record: RunRecord) -
 def _outside_history(check: Check, ops: Sequence[Op], record: RunRecord) -> Iterator[Failure]:
     """Yield the failures of a check that names no operation."""
     time_ns, what = ops[-1].time_ns if ops else record.end_ns, check.name
-    if (
-        check.name == "harness"
-    ):  # it shows a bug only if a node crashed, that is, exited without a fault as excuse
+    if check.name == "harness":
+        # It shows a bug only if a node crashed, that is, exited without a fault as excuse.
         crash_times_ns = (node_exit.at_ns for node_exit in record.exits if node_exit.excuse is None)
         time_ns, what = next(crash_times_ns, time_ns), CRASH
     elif check.name in _TIMED_CHECKS and record.violated_ns is not None:
         time_ns = record.violated_ns
+    elif check.name == LIVENESS and "deadline_s" in check.details:
+        time_ns = min(time_ns, round(check.details["deadline_s"] * 1e9))
     index = bisect_right(ops, time_ns, key=lambda op: op.time_ns)
     failure = Failure(None, index, time_ns, what, anomaly_of(check), check.name)
     invariants = [finding for finding in check.findings if isinstance(finding, InvariantViolation)]

@@ -103,8 +103,7 @@ def check_run(
     checks += check_disk(record, has_failed=merged(checks) == "invalid" or bool(record.crashes))
     if config.faults or record.faults:
         checks.append(check_effect(spans, config, record))
-    if record.liveness is not None:
-        checks.append(check_liveness(record.liveness))
+    checks += _check_liveness_of(config, record)
     return tuple(checks) if record.early_stop is None else _adjust_for_early_stop(checks, record.early_stop)
 
 
@@ -114,7 +113,7 @@ def check_beside_workload(ops: Sequence[Op], components: Components, record: Run
         *check_invariants(record),
         check_harness(record),
         *check_log(ops, components, record),
-        *([] if record.liveness is None else [check_liveness(record.liveness)]),
+        *_check_liveness_of(components.config, record),
     )
 
 
@@ -314,6 +313,17 @@ def check_effect(spans: Sequence[Span], config: Config, record: RunRecord) -> Ch
 def _kinds_in_record(record: RunRecord) -> list[str]:
     """Return the kinds of the run's faults, for a hand-written plan whose configuration names none."""
     return list(dict.fromkeys(fault.kind for fault in record.faults))
+
+
+def _check_liveness_of(config: Config, record: RunRecord) -> tuple[Check, ...]:
+    """Check a run's liveness phase. A failed check notes the phase's deadline, which is the time of the failure."""
+    if record.liveness is None:
+        return ()
+    check = check_liveness(record.liveness)
+    deadline_s = config.time_limit_s + record.liveness.plan.bound_ms / 1000
+    return (
+        replace(check, details={**check.details, "deadline_s": deadline_s}) if check.shows_bug else check,
+    )
 
 
 def check_liveness(record: LivenessRecord) -> Check:

@@ -10,7 +10,9 @@ import pytest
 
 import splitbrain
 from splitbrain.harness.config.credentials import masking
+from splitbrain.harness.record.failure import CRASH
 from splitbrain.harness.record.results import read_results
+from splitbrain.harness.report import page
 from tests.support import defective_store
 from tests.support.leaks import PASSWORD, leaks
 from tests.tiers import STALE_READ, cases, found_within, stale_read_run
@@ -86,8 +88,8 @@ async def test_it(sim):
 
 
 def first_screen(run_dir):
-    page = (run_dir / "report.html").read_text()
-    section = page[page.index("</header>") : page.index('<section id="time"')]
+    text = (run_dir / "report.html").read_text()
+    section = text[text.index("</header>") : text.index('<section id="time"')]
     return html.unescape(re.sub(r"<[^>]+>", " ", section))
 
 
@@ -219,6 +221,30 @@ def test_with_many_clients_on_one_key_a_failure_has_its_name_and_shrinks(cli, tm
     assert shrunk["operations"] <= most
 
 
+def test_a_lack_of_progress_shows_at_its_deadline_and_not_after_the_final_reads(cli, tmp_path):
+    options = (
+        "--bug", "stickiness-never-ends", "--liveness", "--liveness-bound", 2, "--time-limit", 2, "--rate", 5,
+        "--fault", "kill-all", "--fault-interval", 1, "--nodes", 3, "--concurrency", 3, "--json",
+    )  # fmt: skip
+    found = found_within(
+        20,
+        lambda seed: cli("run", *options, "--seed", seed, cwd=tmp_path).json,
+        until=lambda one: one["signature"].startswith("liveness"),
+    )
+    assert read_results(tmp_path / found["run_dir"]).failure.time_ns == 4e9
+
+
+def test_the_page_of_a_crash_says_so_and_offers_to_shrink_it(stale, tmp_path):
+    run_dir = shutil.copytree(stale, tmp_path / "run")
+    results = json.loads((run_dir / "results.json").read_text())
+    crash = results["failures"][0] | {"what": CRASH, "check": "harness", "operations": []}
+    (run_dir / "results.json").write_text(json.dumps(results | {"valid": "unknown", "failures": [crash]}))
+    (run_dir / "bisect.json").write_text('{"symptom_s": 1e308}')  # a damaged one is ignored
+    text = page.save(run_dir).read_text()
+    assert "a node crashes" in first_screen(run_dir)
+    assert "splitbrain shrink " in text
+
+
 def test_the_faults_of_a_failed_test_on_a_cluster_are_shrunk(cli, tmp_path):
     (tmp_path / "on_cluster.py").write_text(ON_CLUSTER)
     found = cli("run", "--scenario", "on_cluster.py:test_it", "--seed", 1, "--json", cwd=tmp_path).json
@@ -248,6 +274,11 @@ def test_bisect_finds_the_random_choice_that_decides_a_scenario(cli, tmp_path):
     )
     start_s, end_s = cli("bisect", found["run_dir"], "--tries", 12, "--json", cwd=tmp_path).json["interval_s"]
     assert 0.9 < start_s <= 1.0 < end_s < 1.1
+
+
+def test_bisect_prints_json_even_if_it_measured_nothing(cli, stale):
+    done = cli("bisect", stale, "--budget", "1ms", "--json")
+    assert (done.returncode, done.json["samples"], done.json["is_complete"]) == (2, [], False)
 
 
 def test_bisect_rejects_what_it_cannot_repeat(cli, stale, tmp_path):

@@ -247,8 +247,8 @@ def _title(plan: _Plan) -> str:
     return f"{system}{bug} on {config.cluster}, workload {workload}, seed {plan.seed}"
 
 
-def _commands(run_dir: Path, *, is_invalid: bool) -> Iterator[tuple[str, list[str]]]:
-    if is_invalid:
+def _commands(run_dir: Path, *, can_shrink: bool) -> Iterator[tuple[str, list[str]]]:
+    if can_shrink:
         yield "Shrink the failure and print its timeline", ["splitbrain", "shrink", str(run_dir)]
     yield "Replay the run", ["splitbrain", "replay", str(run_dir)]
     yield "Check the history again", ["splitbrain", "check", str(run_dir)]
@@ -279,6 +279,7 @@ def read(run_dir: Path) -> Source:
         raise ConfigError(f"history {history}: {error.strerror}; give the directory of a run") from None
     end_us = max(length_us if results else 0, table.end_us)
     faults = results.fault_events if results else ()
+    has_failed = results is not None and (results.valid is False or results.failure is not None)
     bisected = inevitability.read(run_dir) if failure else None
     events = (
         None
@@ -288,9 +289,7 @@ def read(run_dir: Path) -> Source:
     return Source(
         path=run_dir,
         title=_title(plan),
-        commands=list(
-            _commands(run_dir, is_invalid=results is not None and results.valid is False and not is_changed)
-        ),
+        commands=list(_commands(run_dir, can_shrink=has_failed and not is_changed)),
         nodes=plan.nodes,
         clients=plan.config.concurrency,
         results=results,

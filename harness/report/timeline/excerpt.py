@@ -19,7 +19,7 @@ from splitbrain.checkers.verdict.words import counted
 from splitbrain.harness.config.own_code import short
 from splitbrain.harness.record import files, node_events
 from splitbrain.harness.record.events import NEMESIS, Event, Kind
-from splitbrain.harness.record.failure import Failure
+from splitbrain.harness.record.failure import CRASH, Failure
 from splitbrain.harness.record.fault_events import FaultJournal, event_id
 from splitbrain.harness.report.timeline.operations import VIOLATION_MARK, describe_completion, process_name
 from splitbrain.harness.report.timeline.text import HEADER, row
@@ -66,9 +66,10 @@ def select(
         rows_max: the limit for all rows, including the one that counts omitted events.
     """
     history = list(ops)
-    proof = [*_operations(failure, history)] or [
-        Event(failure.time_ns, DETECTION, f"the {short(failure.check)} check detects the failure{VIOLATION_MARK}")
-    ]
+    symptom = (
+        "a node crashes" if failure.what == CRASH else f"the {short(failure.check)} check detects the failure"
+    )
+    proof = _operations(failure, history) or [Event(failure.time_ns, DETECTION, symptom + VIOLATION_MARK)]
     context = [*_faults(failure, history, [event.time_ns for event in proof]), *_leaders(failure, leaders)]
     total = len(proof) + len(context)
     room = total if total <= rows_max else rows_max - 1
