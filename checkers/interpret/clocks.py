@@ -137,15 +137,26 @@ def _is_sorted_by_time(events: Sequence[Op]) -> bool:
 def ran_together(processes: Sequence[int], times: Sequence[int]) -> bool:
     """Whether logs that stand end to end in a file cover the same period, as those of one test do.
 
-    Otherwise they may have run one after the other, on clocks that differ. A short log that lies within the one above
-    it counts too, if their clocks would have to differ by half of the history's duration.
+    Otherwise they may have run one after the other, on clocks that differ. That is implausible in three cases:
+
+    - The logs overlap for most of their length.
+    - A short log lies within the one above it, and their clocks would have to differ by half of the history's duration.
+    - Two logs each overlap the one above, so that two offsets would both have to be shorter than a log. Their starts
+      must be far apart, since the logs of a program whose clock starts at 0 in each run overlap too.
     """
     duration = max(times) - min(times)
     logs = [(times[first], times[last]) for first, last in _blocks(processes)]
-    return sum(end - start for start, end in logs) >= _PARALLELISM_MIN * duration or any(
+    is_parallel = sum(end - start for start, end in logs) >= _PARALLELISM_MIN * duration
+    is_nested = any(
         start <= next_start and next_end <= end and 2 * (end - next_start) >= duration
         for (start, end), (next_start, next_end) in pairwise(logs)
     )
+    overlaps = sum(
+        next_start < end and start < next_end for (start, end), (next_start, next_end) in pairwise(logs)
+    )
+    starts = [start for start, _ in logs]
+    is_staggered = overlaps >= 2 and 3 * (max(starts) - min(starts)) >= duration
+    return is_parallel or is_nested or is_staggered
 
 
 def _blocks(processes: Sequence[Hashable]) -> Iterator[tuple[int, int]]:

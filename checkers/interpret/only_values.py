@@ -14,6 +14,7 @@ from splitbrain.checkers.history import WRITES, History, Op
 from splitbrain.checkers.history.assumptions import INVALID, VALID, Alternative, Assumption
 from splitbrain.checkers.history.calls import hashable
 from splitbrain.checkers.history.synonyms import REMOVALS
+from splitbrain.checkers.history.values import FALSE
 from splitbrain.checkers.interpret.fields import FieldMapping
 
 #: Operations of this name usually return the counter, unlike ``add``.
@@ -36,7 +37,7 @@ def without_arguments(lines: Sequence[Op], mapping: FieldMapping) -> Sequence[Op
 
 
 def assumptions_on_only_values(history: History, mapping: FieldMapping) -> Iterator[Assumption]:
-    """Yield an assumption for increments with different values, and for deletes with null or a written value."""
+    """Yield an assumption for increments with different values, and for deletes that have a value."""
     is_stated = not _roles_of_value(mapping).isdisjoint(("result", "argument"))
     if is_stated or history.client_fs().isdisjoint(INCREMENTS | REMOVALS):
         return
@@ -45,9 +46,14 @@ def assumptions_on_only_values(history: History, mapping: FieldMapping) -> Itera
         yield _assumption("increment", INVALID, "the counter that the operation returned")
     written = {hashable(op.value) for op in events if op.type == "invoke" and op.f in WRITES}
     deleted = _only_values(events, REMOVALS)
-    if None in deleted and len(deleted) > 1 and deleted - {None} <= written:
+    if not written or deleted <= {None}:  # without writes, it is a removal from a set, which has an argument
+        return
+    is_padding = deleted in ({0}, {""})
+    if not is_padding and (None in deleted or FALSE in deleted or not deleted.isdisjoint(written)):
         # The puts of such a file have no field for a result either.
         yield _assumption("delete", VALID, "the value that was deleted", "ignore=nulls")
+    else:
+        yield Assumption("the value of each delete")
 
 
 def _only_values(events: Sequence[Op], fs: Collection[str]) -> set[Hashable]:

@@ -30,7 +30,7 @@ class LineReader:
 
     Attributes:
         unused: the names of the extra fields so far.
-        is_order_certain: whether no later line can belong before those so far, because their indexes have no gap.
+        has_indexes: whether the lines so far have rising indexes.
     """
 
     def __init__(self, source: str, mapping: FieldMapping) -> None:
@@ -38,7 +38,9 @@ class LineReader:
         self.mapping = mapping
         self.count = 0
         self.unused: dict[str, None] = {}
-        self.is_order_certain = True
+        self.has_indexes = True
+        #: For each extra field that may have a role: its value, and the number of lines that have this value.
+        self._unexplained: dict[str, tuple[Any, int]] = {}
         self._numbers: dict[int | str, int] = {}
         self._has_keys = False
         self._last_index: int | None = None
@@ -46,6 +48,13 @@ class LineReader:
         self._last_time: Any = None
         self._completers: set[int | str] = set()  # the processes with a completion at that time
         self._has_ties = False
+        self._run = (
+            0  # a run is a stretch of lines whose times never go back; this is the number of the current one
+        )
+        #: For each field by which the lines may be grouped, the run in which each of its values first occurred.
+        self._first_runs: dict[str, dict[Any, int]] = {
+            name: {} for name in ("process", "f", "type", "node", "key")
+        }
 
     def read(self, number: int, line: bytes) -> tuple[Op, bool]:
         """Return the operation on a line, and whether it has a ``time_ns``.
@@ -82,21 +91,18 @@ class LineReader:
         time = next((extras.pop(name) for name in list(extras) if column_of(name) is not None), None)
         if self._last_index is not None and has_index:
             if op.index < self._last_index:
-                raise HistoryError(
+                raise AmbiguousHistoryError(
                     f"{where} has index {op.index}, but an earlier line has index {self._last_index}: "
                     f"sort the lines by index, or {_OFFLINE}"
                 )
             self._is_numbered = op.index > self._last_index
-        if (has_index and op.index != self.count) or (not has_index and (time is not None or op.time_ns)):
-            self.is_order_certain = False
+        self.has_indexes = self.has_indexes and has_index and (self.count == 0 or self._is_numbered)
         self._last_index = op.index if has_index else None
-        if (
-            time is not None
-            and self._last_time is not None
-            and not self._is_numbered
-            and _is_before(time, self._last_time)
-        ):
-            raise HistoryError(
+        goes_back = time is not None and self._last_time is not None and _is_before(time, self._last_time)
+        if time is not None and has_index and op.process != "nemesis":
+            self._track_runs(op, starts_run=goes_back)
+        if goes_back and not self._is_numbered:
+            raise AmbiguousHistoryError(
                 f"{where} has an earlier time than the line above it: sort the lines by time, or {_OFFLINE}"
             )
         if time is None or time != self._last_time or self._is_numbered:
@@ -106,6 +112,25 @@ class LineReader:
         elif len(self._completers) > (op.process in self._completers):
             self._has_ties = True
         self._last_time = self._last_time if time is None else time
+
+    def _track_runs(self, op: Op, *, starts_run: bool) -> None:
+        """Drop each field of `_first_runs` whose value on this line has also occurred in an earlier run."""
+        self._run += starts_run
+        for name, first_runs in list(self._first_runs.items()):
+            if first_runs.setdefault(freeze(getattr(op, name)), self._run) != self._run:
+                del self._first_runs[name]
+
+    def check_times(self) -> None:
+        """Refuse any verdict if the times suggest logs that were joined or sorted, and then numbered.
+
+        Raises:
+            AmbiguousHistoryError: times go back, and each value of some field occurs in only one run of rising times.
+        """
+        if self._run and self._first_runs:
+            raise AmbiguousHistoryError(
+                f"{self.source}: the indexes rise, but the times go back as in joined logs: {_OFFLINE}, or give "
+                "--field ignore=time"
+            )
 
     def _check_extras(self, op: Op, extras: dict[str, Any], where: str) -> None:
         for name, value in leaves(extras):
@@ -118,6 +143,22 @@ class LineReader:
                 )
             if len(self.unused) < EXTRA_FIELDS_MAX and (name != "result" or value != op.value):
                 self.unused[name] = None
+                if _may_have_role(name):
+                    first, count = self._unexplained.get(name, (value, 0))
+                    self._unexplained[name] = first, count + (value == first)
+
+    def check_unused_fields(self) -> None:
+        """Refuse any verdict if an extra field may have a role. A field that is equal on all lines has none.
+
+        Raises:
+            AmbiguousHistoryError: there is such a field.
+        """
+        for name, (_, count) in self._unexplained.items():
+            if count < self.count:
+                raise AmbiguousHistoryError(
+                    f"{self.source}: the field {name} could change the verdict: {_OFFLINE}, or give "
+                    f"{field_options([f'ignore={name}'])}"
+                )
 
     def check_violation(self) -> None:
         """Refuse a violation that equal times could explain, or an unused field as the key of the operations.
@@ -140,6 +181,12 @@ class LineReader:
                 f"{self.source}: the history is invalid unless the field {names[0]} is the key of each "
                 f"operation: {_OFFLINE}, or give {field_options([f'ignore={names[0]}'])}"
             )
+
+
+def _may_have_role(name: str) -> bool:
+    """Whether the judge may try a field as a time, an outcome, a result or a key. `could_matter` covers flags."""
+    is_harmless = vocabulary.is_annotation(name) or vocabulary.flag_outcome(name) is not None
+    return vocabulary.may_hold_times(name) or not is_harmless
 
 
 def _is_before(time: Any, other: Any) -> bool:

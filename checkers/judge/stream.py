@@ -1,11 +1,14 @@
 """Judges a history line by line, in bounded memory.
 
-A stream cannot be read twice. A verdict that an assumption could overturn is left to `checkers.judge.decision`.
+The judge of a whole history (`checkers.judge.decision`) tests each guess about a file by checking the file again under
+the other readings. A stream cannot be read twice, so this module only records a *doubt* for each line that could have
+another reading. If a doubt could overturn the verdict, it raises `AmbiguousHistoryError`. The command then passes a
+file to that judge, and rejects a pipe.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Hashable, Iterable, Sequence
 from dataclasses import dataclass, field, replace
 from typing import Any
 
@@ -40,6 +43,8 @@ from splitbrain.checkers.verdict import Verdict
 _HELD_MAX = 1_000
 #: The model that the judge chooses for reads and writes in JSON lines.
 _DEFAULT_MODEL = "etcd-register"
+#: Reads of values that no line has written yet are sought among so many lines at the start.
+_UNWRITTEN_LINES_MAX = 4_000
 _OF_REGISTERS = READS | WRITES | {"cas"}
 _ROLES = ("process", "type", "f", "key", "value", "index", "time", "node", "revision")
 
@@ -52,6 +57,7 @@ def check_stream(
     *,
     fields: Sequence[str] = (),
     is_finite: bool = False,
+    is_in_order: bool = False,
 ) -> Verdict:
     """Check the lines of a ``jsonl`` history as they arrive, up to the first violation.
 
@@ -61,7 +67,8 @@ def check_stream(
         model: the name of a register model; the default is the same as for a stored history.
         initial: the initial value of every key.
         fields: as for `checkers.read_history`, without the roles that need all lines.
-        is_finite: whether the lines end. If so, the rest is read after a violation, in case a line belongs before it.
+        is_finite: whether the lines end. If so, the rest is read after a violation, since it may raise a doubt.
+        is_in_order: whether the user gave ``--order lines``, which confirms that the lines are not several joined logs.
 
     Raises:
         HistoryError: a line is malformed, unpaired or out of order, a field could change the verdict, or the
@@ -75,11 +82,17 @@ def check_stream(
         raise HistoryError(f"--field {role} needs the whole history: remove --online")
     stream = _Stream(source, model, initial, LineReader(source, mapping))
     for number, line in enumerate(lines, 1):
-        stream.take(number, line)
-        is_over = stream.check is not None and (stream.check.evidence or stream.check.unfit)
-        is_certain = stream.reader.is_order_certain and (stream.model is not None or stream.has_writes)
-        if is_over and (is_certain or not is_finite):
+        try:
+            stream.take(number, line)
+        except HistoryError as error:
+            if stream.has_stopped:  # the judge may still confirm the violation, as in a truncated file
+                raise AmbiguousHistoryError(str(error)) from None
+            raise
+        if stream.has_stopped and not is_finite:
             break
+    is_one_log = is_in_order or (stream.reader.has_indexes and (is_finite or stream.headed))
+    if stream.unwritten_read and not is_one_log:
+        stream.doubts.setdefault("invalid", stream.unwritten_read)
     return stream.verdict()
 
 
@@ -93,6 +106,11 @@ class _Stream:
         headed: whether the stream has a header.
         running: the pending invocation of each process.
         doubts: for a verdict, the message about the first line that could overturn it.
+        written: the key and value of each write in the first `_UNWRITTEN_LINES_MAX` lines.
+        unwritten_read: the message about the first read there of a value that no earlier line writes.
+        checks_revisions: whether the header names the checker ``revisions``, and the user named no model.
+        revisions: for each key, the highest revision so far.
+        revision_floors: for each process, the highest revision of its key when its pending operation began.
     """
 
     source: str
@@ -105,9 +123,18 @@ class _Stream:
     headed: bool = False
     has_writes: bool = False
     running: dict[int | str, Op] = field(default_factory=dict)
-    notes: list[str] = field(default_factory=list)
     doubts: dict[str, str] = field(default_factory=dict)
     read_types: set[str] = field(default_factory=set)
+    written: set[tuple[Hashable, Hashable]] = field(default_factory=set)
+    unwritten_read: str = ""
+    checks_revisions: bool = False
+    revisions: dict[Hashable, int] = field(default_factory=dict)
+    revision_floors: dict[int | str, int] = field(default_factory=dict)
+
+    @property
+    def has_stopped(self) -> bool:
+        """Whether the checker has found a violation, or an operation that it cannot check."""
+        return self.check is not None and bool(self.check.evidence or self.check.unfit)
 
     def take(self, number: int, line: bytes) -> None:
         """Process the next line."""
@@ -128,9 +155,11 @@ class _Stream:
         if type(op.process) is int:
             self._note_kind(op, number)
             self._note_doubt(op, number)
+            self._note_revision(op, number)
             self._pair(op, number)
             if self.model is None and self.initial is None and op.value == "" and op.f in {"get", "put"}:
                 op = msgspec.structs.replace(op, value=None)  # as the model string-kv has it
+            self._note_unwritten_read(op, number)
         if self.check is not None:
             if has_time < self.check.timed:
                 raise HistoryError(
@@ -149,11 +178,40 @@ class _Stream:
                 f"{self.source}: the header names the checker {others[0]}, but --online checks only "
                 "registers: remove --online"
             )
-        if names:
-            self.notes.append(
-                "the revisions checker named in the header was skipped, because --online does not keep "
-                "the whole history"
+        self.checks_revisions = bool(names)
+
+    def _note_revision(self, op: Op, number: int) -> None:
+        """Doubt a pass if the header asks for a check of revisions, or if one falls and no model is named."""
+        if op.type == "invoke":
+            if self.revisions:
+                self.revision_floors[op.process] = self.revisions.get(freeze(op.key), 0)
+            return
+        floor = self.revision_floors.pop(op.process, 0)
+        if op.revision is None:
+            return
+        key = freeze(op.key)
+        self.revisions[key] = max(self.revisions.get(key, 0), op.revision)
+        has_fallen = op.revision != 0 and op.revision < floor  # an absent key may have the revision 0
+        if self.checks_revisions or (has_fallen and self.model is None):
+            self.doubts.setdefault(
+                "valid",
+                f"{self.source}: line {number} has a revision, which could change the verdict: check the history "
+                f"without --online, or give --model {self.model or _DEFAULT_MODEL} to leave revisions unchecked",
             )
+
+    def _note_unwritten_read(self, op: Op, number: int) -> None:
+        """Note a read of a value that no earlier line writes. If logs were joined, a later log may write it."""
+        if number > _UNWRITTEN_LINES_MAX or self.unwritten_read:
+            return
+        if op.type == "invoke" and op.f in WRITES:
+            self.written.add((freeze(op.key), freeze(op.value)))
+        elif op.type == "ok" and op.f in READS and op.value is not None:
+            value = freeze(op.value)
+            if (freeze(op.key), value) not in self.written and not same(op.value, self.initial):
+                self.unwritten_read = (
+                    f"{self.source}: line {number} reads {show(value, 30)}, which no earlier line writes, so the lines "
+                    "may be several logs: check the history without --online, or give --order lines if they are one"
+                )
 
     def _note_kind(self, op: Op, number: int) -> None:
         """Note an operation that a register lacks. Without a model, one is assumed, but reads fit a counter too."""
@@ -224,6 +282,13 @@ class _Stream:
             self.read_types.add(op.type)
         check.add(op)
 
+    def _require_register(self) -> None:
+        if self.model is None and not self.has_writes:
+            raise AmbiguousHistoryError(
+                f"{self.source}: there is no write, so the object may not be a register: check the history without "
+                f"--online, or give --model {_DEFAULT_MODEL}"
+            )
+
     def verdict(self) -> Verdict:
         """Return the verdict on the lines so far."""
         if self.reader.count == 0 and not self.headed:
@@ -235,9 +300,13 @@ class _Stream:
         if verdict.valid in self.doubts:
             raise AmbiguousHistoryError(self.doubts[verdict.valid])
         if verdict.valid == "invalid":
+            self._require_register()
             self.reader.check_violation()
+        if verdict.valid != "unknown":
+            self.reader.check_times()
+            self.reader.check_unused_fields()
         unused = [Assumption(f'the field "{name}"') for name in self.reader.unused]
-        verdict = replace(verdict, notes=(*self.notes, *notes_on(unused)))
+        verdict = replace(verdict, notes=notes_on(unused))
         if verdict.valid == "valid" and check.answers and self.read_types and "ok" not in self.read_types:
             return replace(verdict, valid="unknown", cause=no_read_succeeded("read"))
         if verdict.valid != "valid" or check.answers:

@@ -55,6 +55,8 @@ _FULLER_MODELS = {
 }
 _MODELS_WITH_OWNERS = ("owned-mutex", "fenced-mutex")
 _COUNTER_NAMES = frozenset({"value", "count", "counter", "total", "new_value"})
+#: Updates that may return the previous value of their key.
+_REPLACING = WRITES | {"delete"}
 _PUTS = frozenset({"enqueue", "push"})
 #: A lower number that all puts return, other than 0 and 1, is rather a length than a status code.
 _STATUS_CODE_MIN = 100
@@ -245,9 +247,9 @@ def _informative_results(
         may_be_length = first.f in {*_PUTS, "append"} and type(first.value) is int
         if may_be_length and first.value == 1 and _may_be_wrong_ones(history, first.f):
             return [UnusedPart("results", first, True)]
-        return (
-            [UnusedPart("results", first)] if may_be_length or (may_report and first.value in (0, 1)) else []
-        )
+        may_be_flag = may_report and first.value in (0, 1)
+        may_be_previous = first.f in _REPLACING and _has_written_type(first.value, written)
+        return [UnusedPart("results", first)] if may_be_length or may_be_flag or may_be_previous else []
     if _flags(answers, written):
         is_evident = may_report and (FALSE in distinct or distinct == {0, 1})
         return [UnusedPart("results", first, True, is_evident)]
@@ -311,8 +313,14 @@ def _is_status(
     is_length = f in _PUTS and type(result) is int and 0 < result < _STATUS_CODE_MIN
     if is_length or hashable(result) in written or outcome_of(str(result)) == "absent":
         return False
+    if f in _REPLACING and type(result) is int and _has_written_type(result, written):
+        return 200 <= result < 300  # any other number is rather a previous value than a status of HTTP
     is_amount = isinstance(result, int | float) and f not in ACKNOWLEDGED | REMOVALS
     return not is_amount and (len(answers) > 1 or result in (200, 201, 204))
+
+
+def _has_written_type(result: Any, written: set[Hashable]) -> bool:
+    return type(result) in map(type, written)
 
 
 def _idle_removals(updates: Sequence[_Answer]) -> int:
@@ -351,10 +359,31 @@ def _are_receipts(
             return True
         is_unique = len(results) == len(answers)
         return (is_unique and _are_offsets_or_ids(history, answers)) or _are_lengths(history, f)
-    fresh = sum(result not in written for _, result in results)
-    return (kinds == {dict} or (f in {*ACKNOWLEDGED, "delete"} and kinds != {bool})) and 2 * fresh > len(
-        answers
+    may_have_receipts = kinds == {dict} or (f in {*ACKNOWLEDGED, "delete"} and kinds != {bool})
+    are_mostly_unwritten = 2 * sum(result not in written for _, result in results) > len(answers)
+    may_be_previous = f in _REPLACING and _has_written_type(answers[0].completion.value, written)
+    return (
+        may_have_receipts
+        and are_mostly_unwritten
+        and (not may_be_previous or _are_revisions_or_ids(history, answers))
     )
+
+
+def _are_revisions_or_ids(history: History, answers: Sequence[_Answer]) -> bool:
+    """Whether the results of updates behave as revisions or IDs do, unlike wrong previous values.
+
+    Writes of different values to a key then have different results, and numbers never fall.
+    """
+    numbers = [answer.completion.value for answer in answers if type(answer.completion.value) is int]
+    if "delete" in history.client_fs() and min(numbers, default=None) in (0, 1):
+        return True  # the version of a key may start again after a delete
+    arguments: dict[Hashable, Any] = {}  # by key and result
+    for invocation, completion in (answer for answer in answers if answer.completion.f in WRITES):
+        first_argument = arguments.setdefault(hashable([invocation.key, completion.value]), invocation.value)
+        if not same(first_argument, invocation.value):
+            return False
+    fs = {answer.completion.f for answer in answers}
+    return not numbers or not _has_fall(history, lambda op: op.value if op.f in fs else None)
 
 
 def _has_only_appends(history: History) -> bool:

@@ -29,13 +29,14 @@ def check_online(args: argparse.Namespace, path: Path) -> int | None:
         "--report": args.report is not None,
         "--algorithm": args.algorithm != "auto",
         "--show-order": args.show_order,
-        "--order": args.order != "auto",
+        "--order": args.order not in {"auto", "lines"},
         "--format": args.format not in {"auto", "jsonl"},
     }
     given = ", ".join(option for option, is_given in incompatible.items() if is_given)
     if given:
         raise ConfigError(
-            f"--online cannot be combined with {given}; it accepts only --model, --initial, --field and --json"
+            f"--online cannot be combined with {given}; it accepts only --model, --initial, --field, "
+            "--order lines and --json"
         )
     try:
         with (
@@ -48,6 +49,7 @@ def check_online(args: argparse.Namespace, path: Path) -> int | None:
                 json_value(args.initial),
                 fields=args.field or (),
                 is_finite=stored(path).is_file(),
+                is_in_order=args.order == "lines",
             )
     except OSError as error:
         raise ConfigError(f"{path} cannot be read ({error.strerror}); give the path of a history") from None

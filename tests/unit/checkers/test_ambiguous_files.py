@@ -194,3 +194,51 @@ def test_a_null_from_a_put_may_hide_a_lost_value_if_deletes_return_previous_valu
         "deletes are still checked"
     )
     assert any("the check ignored the result of each put" in note for note in check(overwriting(3)).notes)
+
+
+def puts_returning(results, values=(10, 20, 30, 40)):
+    return [
+        op(0, "put", value, 2 * n, 2 * n + 1, result=result)
+        for n, (value, result) in enumerate(zip(values, results, strict=True))
+    ]
+
+
+@pytest.mark.parametrize(
+    "puts",
+    [
+        puts_returning([77, 33, 99, 55]),
+        puts_returning([77, 77, 78, 78]),
+        puts_returning([999] * 4),
+        puts_returning("xyxy", "abcd"),
+    ],
+)
+def test_results_of_puts_that_are_neither_revisions_nor_acknowledgments_do_not_pass(puts):
+    with pytest.raises(HistoryError, match="--field ignore=results"):
+        check(puts)
+    assert check(puts, **NO_RESULTS).valid == "valid"
+
+
+@pytest.mark.parametrize(
+    "puts",
+    [puts_returning([71, 72, 75, 79]), puts_returning("wxyz", "abcd"), puts_returning("zzzz", "abcd")],
+)
+def test_a_note_names_results_of_puts_that_may_be_wrong_previous_values(puts):
+    verdict = check(puts)
+    assert verdict.valid == "valid"
+    assert any("the check ignored the result of each put" in note for note in verdict.notes)
+
+
+def test_the_only_value_of_a_delete_is_tried_as_its_result():
+    def deleting(*values):
+        pairs = [(("put", 5 + n), ("delete", value)) for n, value in enumerate(values)]
+        steps = [step for pair in pairs for step in pair]
+        return [op(0, f, value, 2 * n, 2 * n + 1) for n, (f, value) in enumerate(steps)]
+
+    assert check(deleting(5, 6)).valid == "valid"
+    for wrong in ((5, 5), (6, 5), (5, 999), (None, 999)):
+        with pytest.raises(HistoryError, match="--field argument=value"):
+            check(deleting(*wrong))
+        assert check(deleting(*wrong), fields=["argument=value"]).valid == "valid"
+    padded = check(deleting(0, 0))
+    assert padded.valid == "valid"
+    assert any("the check ignored the value of each delete" in note for note in padded.notes)

@@ -45,6 +45,15 @@ def test_joined_logs_are_ordered_by_time():
     assert check(numbered).valid == "invalid"
 
 
+def test_three_logs_that_overlap_in_turn_ran_together_unless_their_clocks_may_have_restarted():
+    def logs(*spans):
+        operations = [(0, "write", 1), (1, "read", None), (2, "read", 1)]
+        return [row for one, span in zip(operations, spans, strict=True) for row in pair(*one, *span)]
+
+    assert outcome_of(logs((10, 20), (18, 30), (28, 40))) == "valid"
+    assert outcome_of(logs((1, 4), (2, 5), (3, 40))) == "rejected"
+
+
 @pytest.mark.parametrize(
     ("rows", "by_time", "by_lines"),
     [
@@ -320,7 +329,7 @@ def test_a_failed_event_may_report_that_there_was_no_value(write, update, lookup
         ([op("put", 1, created=True), op("put", 2, created=True), op("get", 2)], "rejected"),
         ([op("put", 1), op("put", 2), op("delete", 2), op("delete"), op("get")], "valid"),
         ([op("put", 1), op("put", 2), op("delete", 1), op("delete"), op("get")], "rejected"),
-        ([op("put", 1), op("put", 2), op("delete", 1), op("delete", 1), op("get")], "valid"),
+        ([op("put", 1), op("put", 2), op("delete", 1), op("delete", 1), op("get")], "rejected"),
         ([op("put", 1, nx=True), op("put", 2, nx=True), op("get", 2)], "rejected"),
         ([op("put", 1), op("cas", [7, 2], response={"swapped": False}), op("get", 1)], "valid"),
         ([op("put", 1), op("cas", [1, 2], response={"swapped": False})], "invalid"),

@@ -212,7 +212,11 @@ def test_online(seeds, agree):
     for seed in range(3 * seeds):
         operations = register_operations(seed, is_unique=True)
         expected = min(brute_force([one for one in operations if one.key == key]) for key in "xy")
-        agree(check_stream(io.BytesIO(jsonl(event_records(operations)).encode()), "stream"), expected, seed)
+        agree(
+            check_stream(io.BytesIO(jsonl(event_records(operations)).encode()), "stream", is_in_order=True),
+            expected,
+            seed,
+        )
 
 
 class Cell:

@@ -273,7 +273,7 @@ def test_online_agrees_with_the_whole_file_or_refuses(lines, is_decided):
 def test_online_takes_a_mapping():
     lines = events(("write", 1, {}, {"reg": "x"}), ("read", 1, {}, {"reg": "y"}))
     data = [json.dumps(line).encode() + b"\n" for line in lines]
-    assert check_stream(data, "h", fields=["key=reg"]).valid == "invalid"
+    assert check_stream(data, "h", fields=["key=reg"], is_in_order=True).valid == "invalid"
     assert check_stream(data, "h", fields=["ignore=reg"]).valid == "valid"
     with pytest.raises(HistoryError, match="needs the whole history"):
         check_stream(data, "h", fields=["outcome=reg"])
