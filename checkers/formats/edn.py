@@ -100,8 +100,8 @@ def read_forms(text: str) -> Iterator[Any]:
     """
     reader = _Reader(text)
     while True:
-        found, value = reader.form(0)
-        if not found:
+        is_found, value = reader.form(0)
+        if not is_found:
             if reader.closer:
                 raise reader.error(f"{reader.closer!r} has no matching opening bracket")
             return

@@ -41,6 +41,7 @@ _LOG_LINE = re.compile(
 _LIKE_AN_OPERATION = re.compile(r"\t:(?:invoke|ok)\t:")
 #: Knossos once wrote an operation as ``[process :type :f value]``.
 _VECTOR_EVENT = re.compile(r"\s*+[\[(]?\s*+\[\s*+(?:\d+|:[\w-]+)[\s,]++:(?:invoke|ok|fail|info)[\s,]++:")
+#: The fields of an event, in the order in which a log line or a vector has them.
 COLUMNS = ("process", "type", "f", "value", "error")
 #: The unquoted tokens of a value, which truncation could shorten without a syntax error.
 _WORDS = re.compile(r"[^\s,;\"\[\](){}]+")
@@ -116,7 +117,7 @@ class Log(NamedTuple):
     Attributes:
         rows: the `COLUMNS` of each event.
         skipped: the number of other lines.
-        suspect: the first of those that looks like an event, or None.
+        suspect: the line number of the first skipped line that looks like an event, or None.
     """
 
     rows: list[tuple[str, str, str, Any, str | None]]

@@ -32,7 +32,7 @@ UNREADABLE = (msgspec.DecodeError, UnicodeDecodeError, RecursionError)
 
 
 class Line(msgspec.Struct, frozen=True, gc=False):
-    """An `Op` whose index and time are optional."""
+    """A decoded line: an `Op` whose index and time are optional."""
 
     process: int | str
     type: OpType
@@ -111,7 +111,7 @@ def object_on(raw: bytes, line: int, source: str) -> dict[Any, Any]:
         value = any_decoder.decode(raw)
     except UNREADABLE as error:
         try:
-            value = json.loads(raw.strip().removesuffix(b","), **_TOLERANT)
+            value = json.loads(raw.strip().removesuffix(b","), **_TOLERANT_JSON_OPTIONS)
         except (ValueError, RecursionError):
             raise bad_line(source, line, raw, error) from None
     if isinstance(value, dict):
@@ -134,7 +134,9 @@ def parse_json(data: bytes, source: str) -> Parsed:
         document = any_decoder.decode(data)
     except UNREADABLE:
         document = None
-    records = document if isinstance(document, list) else list(_values(text_of(data, source), source))
+    records = (
+        document if isinstance(document, list) else list(_top_level_values(text_of(data, source), source))
+    )
     header, skipped = NO_HEADER, 0
     if records and isinstance(records[0], dict) and "splitbrain" in records[0]:
         header, records, skipped = header_of(records[0], source), records[1:], 1
@@ -156,9 +158,9 @@ def parse_json(data: bytes, source: str) -> Parsed:
     return Parsed(records, "json", where, where_inside, header)
 
 
-def _values(text: str, source: str) -> Iterator[Any]:
+def _top_level_values(text: str, source: str) -> Iterator[Any]:
     """Yield the top-level values; of an array, yield its elements instead."""
-    decoder = json.JSONDecoder(**_TOLERANT)
+    decoder = json.JSONDecoder(**_TOLERANT_JSON_OPTIONS)
     at = _skip_separators(text, 0)
     while at < len(text):
         try:
@@ -186,7 +188,11 @@ def _parse_constant(word: str) -> None:
         raise ValueError(f"{word} is not a value")
 
 
-_TOLERANT: dict[str, Any] = {"parse_constant": _parse_constant, "parse_float": number, "parse_int": number}
+_TOLERANT_JSON_OPTIONS: dict[str, Any] = {
+    "parse_constant": _parse_constant,
+    "parse_float": number,
+    "parse_int": number,
+}
 
 
 def split_header(data: bytes, source: str) -> tuple[Header, bytes, int]:
@@ -216,8 +222,8 @@ def header_of(found: dict[str, Any], source: str) -> Header:
         HistoryError: it is no valid header of this version.
     """
     try:
-        others = [name for name in found if name not in Header.__struct_fields__[:-1]]
-        header = msgspec.convert(found | {"others": others}, Header, strict=False)
+        other_names = [name for name in found if name not in Header.__struct_fields__[:-1]]
+        header = msgspec.convert(found | {"others": other_names}, Header, strict=False)
     except msgspec.ValidationError as error:
         raise _invalid_header(source, error) from None
     if header.splitbrain != "history" or header.version != 1:

@@ -8,7 +8,9 @@ from splitbrain.checkers.history import HistoryError
 
 DEPTH_MAX = 200
 
-_STEPS = bytes(1 if byte in b"[{" else 255 if byte in b"]}" else 0 for byte in range(256))  # as signed bytes
+#: Tables for `bytes.translate`. The first maps each byte to its change of depth, as a signed byte: 1, -1 or 0. The next
+#: two list the bytes to delete, and the last makes all opening brackets alike.
+_STEPS = bytes(1 if byte in b"[{" else 255 if byte in b"]}" else 0 for byte in range(256))
 _NO_STRUCTURE = bytes(byte for byte in range(256) if byte not in b'[]{}"\n')
 _NO_OPENER = bytes(byte for byte in range(256) if byte not in b"[{\n")
 _AS_BRACKET = bytes.maketrans(b"{", b"[")

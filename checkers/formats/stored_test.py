@@ -47,7 +47,10 @@ class StoredTest(msgspec.Struct, frozen=True):
         return any(word in self.results for word in words)
 
     def recorded(self) -> tuple[str | None, list[str]]:
-        """Return the verdict of the workload, else of the run, else None; and the checks that did not pass."""
+        """Return Jepsen's verdict, and the names of its checks that did not pass.
+
+        The verdict is that of the workload if there is one, else that of the whole run, else None.
+        """
         try:
             results = read_first(self.results)[0]
         except EdnError:

@@ -25,6 +25,7 @@ from splitbrain.checkers.history import HistoryError
 if TYPE_CHECKING:
     import zipfile
 
+    #: A file on disk or inside a zip archive.
     Place = Path | zipfile.Path
 
 TEXT_BYTES_MAX = 4 << 30
@@ -53,7 +54,7 @@ class Text(NamedTuple):
     cut: bool = False
 
 
-class _Counted(io.RawIOBase):
+class _CountingStream(io.RawIOBase):
     """A stream that counts the bytes read from it, and can keep them for a second pass."""
 
     def __init__(self, file: IO[bytes], *, keep: bool = False) -> None:
@@ -75,11 +76,11 @@ class _Counted(io.RawIOBase):
         return len(chunk)
 
 
-class _Expanded(_Counted):
+class _DecompressedStream(_CountingStream):
     """The text of a compressed stream, within the limits on expansion and on lines."""
 
     def __init__(self, opener: Callable[[IO[bytes]], Any], file: IO[bytes], source: str) -> None:
-        self._compressed = _Counted(file)
+        self._compressed = _CountingStream(file)
         super().__init__(opener(io.BufferedReader(self._compressed)))
         self._source = source
         self._line_bytes = 0
@@ -137,7 +138,7 @@ def _gzip(file: IO[bytes]) -> Any:
 
 
 #: The name and the decompressor of each format, by its magic bytes.
-_PACKERS: dict[bytes, tuple[str, Callable[[IO[bytes]], Any]]] = {
+_COMPRESSIONS: dict[bytes, tuple[str, Callable[[IO[bytes]], Any]]] = {
     b"\x1f\x8b": ("gzip", _gzip),
     b"\x28\xb5\x2f\xfd": ("zstd", _opener("ZstdFile", "compression.zstd", "backports.zstd")),
     b"BZh": ("bzip2", _opener("BZ2File", "bz2")),
@@ -162,12 +163,12 @@ def open_lines(path: Path) -> Iterator[IO[bytes]]:
         HistoryError: it is compressed with zstd, which this Python cannot read, or expands beyond a limit.
     """
     with stored(path).open("rb") as file:
-        packer = _packer(file.peek(8)[:8])
+        packer = _compression_of(file.peek(8)[:8])
         if packer is None:
             yield file
             return
         try:
-            lines = io.BufferedReader(_Expanded(packer[1], file, str(path)), _BUFFER_BYTES)
+            lines = io.BufferedReader(_DecompressedStream(packer[1], file, str(path)), _BUFFER_BYTES)
         except ImportError:
             raise _without_zstd(str(path)) from None
         try:
@@ -198,13 +199,13 @@ def read_text(path: Place, source: str) -> Text:
             return unpack(file, source)
         if 0 < size <= LINE_BYTES_MAX and path.is_file():
             data = file.read()
-            return decode(data) if _packer(data[:8]) is None else unpack(io.BytesIO(data), source)
+            return decode(data) if _compression_of(data[:8]) is None else unpack(io.BytesIO(data), source)
         if size > TEXT_BYTES_MAX:  # before it is mapped, which takes address space
             raise long_text(source)
         if size and path.is_file():
             mmap = importlib.import_module("mmap")
             with mmap.mmap(file.fileno(), 0, access=mmap.ACCESS_READ) as view:
-                packed = _packer(view[:8]) is not None
+                packed = _compression_of(view[:8]) is not None
                 if not packed:
                     check_limits(view, size, source)
             if not packed:
@@ -229,7 +230,7 @@ def open_plain(path: Place) -> Iterator[tuple[IO[bytes], bytes] | None]:
         file.seek(start)
         head = file.read(_BUFFER_BYTES)
         file.seek(start)
-        yield (file, head) if _packer(head[:8]) is None and decode(head).data == head else None
+        yield (file, head) if _compression_of(head[:8]) is None and decode(head).data == head else None
 
 
 def read_document(path: Path, source: str, bytes_max: int) -> bytes:
@@ -260,12 +261,12 @@ def unpack(file: IO[bytes], source: str) -> Text:
     """Read, decompress and decode a stream."""
     raw: Any = file
     buffered = raw if isinstance(file, io.BufferedReader) else io.BufferedReader(raw)
-    packer = _packer(buffered.peek(8)[:8])
+    packer = _compression_of(buffered.peek(8)[:8])
     if packer is None:
-        return _joined(_chunks(buffered, source))
+        return _text_from_chunks(_chunks(buffered, source))
     name, opener = packer
     with unpacking(name, source):
-        compressed = _Counted(buffered, keep=True)
+        compressed = _CountingStream(buffered, keep=True)
         text = io.BytesIO()
         size, cut = 0, False
         try:
@@ -279,12 +280,12 @@ def unpack(file: IO[bytes], source: str) -> Text:
         if size > _ONE_PASS_BYTES:
             text.close()
             compressed.kept.seek(0)
-            return _joined(_chunks(opener(compressed.kept), source))
+            return _text_from_chunks(_chunks(opener(compressed.kept), source))
     decoded = decode(text.getvalue())
     return decoded._replace(cut=True) if cut else decoded
 
 
-def _joined(chunks: Iterator[bytes]) -> Text:
+def _text_from_chunks(chunks: Iterator[bytes]) -> Text:
     text = io.BytesIO()
     try:
         text.writelines(chunks)
@@ -318,7 +319,7 @@ def lines_of(file: IO[bytes], source: str) -> Iterator[bytes]:
     """
     raw: Any = file
     stream = raw if isinstance(file, io.BufferedReader) else io.BufferedReader(raw)
-    packer = _packer(stream.peek(8)[:8])
+    packer = _compression_of(stream.peek(8)[:8])
     with unpacking(packer[0] if packer else "text", source):
         if packer is not None:
             stream = io.BufferedReader(packer[1](stream))
@@ -360,8 +361,8 @@ def _without_zstd(source: str) -> HistoryError:
     )
 
 
-def _packer(head: bytes) -> tuple[str, Callable[[IO[bytes]], Any]] | None:
-    return next((packer for magic, packer in _PACKERS.items() if head.startswith(magic)), None)
+def _compression_of(head: bytes) -> tuple[str, Callable[[IO[bytes]], Any]] | None:
+    return next((packer for magic, packer in _COMPRESSIONS.items() if head.startswith(magic)), None)
 
 
 def _chunks(file: IO[bytes], source: str) -> Iterator[bytes]:
@@ -442,6 +443,7 @@ def _unmarked_utf16(head: bytes) -> str:
 
 
 def _recoded(whole: bytes, body: bytes, name: str) -> Text:
+    """Convert `body`, the text after its byte-order mark, from the encoding `name`. If that fails, keep `whole`."""
     if name == "utf-8":
         return Text(_with_newlines(body))
     decoder = codecs.getincrementaldecoder(name)()

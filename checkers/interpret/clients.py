@@ -1,4 +1,7 @@
-"""Numbers the clients whose process is a name, such as ``"c1"``, since checkers skip all but integer processes."""
+"""Numbers the clients whose process is a name, such as ``"c1"``, since checkers skip all but integer processes.
+
+The *lines* are the events (`Op`) of the history. A process that is no client, such as the nemesis, keeps its name.
+"""
 
 from __future__ import annotations
 

@@ -3,6 +3,10 @@
 The stated times hold unless the file has evidence against them. The strongest is an *early read*: a read that ends
 before another client begins to write what it returns. Not even a faulty system can produce one, so it shows that the
 events are in the wrong order. An offset between clocks that leaves no such trace cannot be detected.
+
+The *lines* are the events (`Op`) of the history. A *place* is the position of an event or record in its list, counted
+from 0. A *log* is the events that one machine or client recorded; users join logs by concatenating them. An
+`Assumption` records a guess, the verdicts that it could overturn, and the other readings that the judge must try.
 """
 
 from __future__ import annotations
@@ -119,7 +123,7 @@ def _crosses_logs(lines: Sequence[Op], early: EarlyRead) -> bool:
     if min(processes.count(reader), processes.count(writer)) <= 2:
         return False
     return not any(
-        {reader, writer}.issubset(processes[first : last + 1]) for first, last in _blocks(processes)
+        {reader, writer}.issubset(processes[first : last + 1]) for first, last in _log_bounds(processes)
     )
 
 
@@ -145,7 +149,7 @@ def ran_together(processes: Sequence[int], times: Sequence[int]) -> bool:
       must be far apart, since the logs of a program whose clock starts at 0 in each run overlap too.
     """
     duration = max(times) - min(times)
-    logs = [(times[first], times[last]) for first, last in _blocks(processes)]
+    logs = [(times[first], times[last]) for first, last in _log_bounds(processes)]
     is_parallel = sum(end - start for start, end in logs) >= _PARALLELISM_MIN * duration
     is_nested = any(
         start <= next_start and next_end <= end and 2 * (end - next_start) >= duration
@@ -159,7 +163,7 @@ def ran_together(processes: Sequence[int], times: Sequence[int]) -> bool:
     return is_parallel or is_nested or is_staggered
 
 
-def _blocks(processes: Sequence[Hashable]) -> Iterator[tuple[int, int]]:
+def _log_bounds(processes: Sequence[Hashable]) -> Iterator[tuple[int, int]]:
     """Yield the first and last place of each shortest block of events that has all events of its processes."""
     lasts = dict(zip(processes, count()))
     firsts = dict(zip(reversed(processes), count(len(processes) - 1, -1)))
@@ -177,17 +181,17 @@ def _separating_pause(lines: Sequence[Op]) -> tuple[int, int] | None:
     places = [*range(0, len(lines), 1 + len(lines) // _TIMES_SAMPLE), len(lines) - 1] if lines else []
     sample = [op for op in map(lines.__getitem__, places) if is_client(op)]
     times = [op.time_ns for op in sample]
-    last = {op.process: op.time_ns for op in sample}
-    pauses, horizon = [], min(times, default=0)
+    last_times = {op.process: op.time_ns for op in sample}
+    pauses, end_of_processes = [], min(times, default=0)
     for op, following in pairwise(sample):
-        horizon = max(horizon, last[op.process])
-        if horizon < following.time_ns:
+        end_of_processes = max(end_of_processes, last_times[op.process])
+        if end_of_processes < following.time_ns:
             pauses.append((op.time_ns, following.time_ns))
     if not pauses:
         return None
     start, end = max(pauses, key=lambda pause: pause[1] - pause[0])
-    active = times[-1] - times[0] - sum(high - low for low, high in pauses)
-    return (start, end) if 0 < _PAUSE_RATIO * active < end - start else None
+    busy_time = times[-1] - times[0] - sum(high - low for low, high in pauses)
+    return (start, end) if 0 < _PAUSE_RATIO * busy_time < end - start else None
 
 
 def early_read(lines: Sequence[Op], initial: Any = None) -> EarlyRead | None:
@@ -202,8 +206,8 @@ def has_early_read(lines: Sequence[Op]) -> bool:
 
 def _early_reads(lines: Sequence[Op], initial: Any) -> Iterator[EarlyRead]:
     sample = [op for op in lines[:_EVENTS_SAMPLE] if is_client(op)]
-    is_cumulative = any(_name(op) in _CUMULATIVE for op in sample)
-    if is_cumulative and any(_name(op) in READS and type(op.value) is int and op.value for op in sample):
+    is_cumulative = any(_usual_f(op) in _CUMULATIVE for op in sample)
+    if is_cumulative and any(_usual_f(op) in READS and type(op.value) is int and op.value for op in sample):
         reads = _early_sums(lines, initial if type(initial) is int else 0)
     else:
         reads = _early_values(lines, initial, is_cumulative=is_cumulative)
@@ -212,7 +216,7 @@ def _early_reads(lines: Sequence[Op], initial: Any) -> Iterator[EarlyRead]:
 
 
 def _early_values(lines: Sequence[Op], initial: Any, *, is_cumulative: bool) -> Iterator[EarlyRead]:
-    """Yield the reads of values that are first written later. One such as 0 may be initial, and does not count."""
+    """Yield the reads of a value whose first write begins later. Falsy values may be initial, and are skipped."""
     initials = set(map(hashable, initial)) if isinstance(initial, list | tuple) else {hashable(initial)}
     written: set[Hashable] = set()
     unexplained: dict[Hashable, Op] = {}
@@ -221,22 +225,22 @@ def _early_values(lines: Sequence[Op], initial: Any, *, is_cumulative: bool) -> 
             break
         op = lines[place]
         if op.type == "ok" and place < _EVENTS_SAMPLE and is_client(op):
-            for key, value in _observed(op, is_cumulative=is_cumulative):
+            for key, value in _observed_items(op, is_cumulative=is_cumulative):
                 item = hashable([key, value])
                 if value and item not in written and hashable(value) not in initials:
                     unexplained.setdefault(item, op)
         elif op.type == "invoke" and is_client(op):
-            for item in map(hashable, _written(op)):
+            for item in map(hashable, _written_items(op)):
                 written.add(item)
                 if item in unexplained:
                     yield EarlyRead(unexplained.pop(item), op)
 
 
-def _name(op: Op) -> str:
+def _usual_f(op: Op) -> str:
     return SPELLINGS.get(op.f, op.f)
 
 
-def _observed(op: Op, *, is_cumulative: bool) -> Iterator[tuple[Any, Any]]:
+def _observed_items(op: Op, *, is_cumulative: bool) -> Iterator[tuple[Any, Any]]:
     """Yield the key and value of each write that a completion saw."""
     if is_transaction(op.value):
         for f, key, value in (step for step in op.value if len(step) == 3):
@@ -245,13 +249,13 @@ def _observed(op: Op, *, is_cumulative: bool) -> Iterator[tuple[Any, Any]]:
     elif op.f == "cas" and isinstance(op.value, list | tuple) and len(op.value) == 2:
         if not isinstance(op.value[1], list | tuple):  # else it may be [key, [old, new]]
             yield op.key, op.value[0]
-    elif _name(op) in TAKES or (_name(op) in READS and not is_cumulative):
+    elif _usual_f(op) in TAKES or (_usual_f(op) in READS and not is_cumulative):
         yield op.key, op.value
-    elif _name(op) in READS and isinstance(op.value, list | tuple | set | frozenset):
+    elif _usual_f(op) in READS and isinstance(op.value, list | tuple | set | frozenset):
         yield from ((op.key, element) for element in islice(reversed(list(op.value)), _ELEMENTS_SAMPLE))
 
 
-def _written(op: Op) -> Iterator[list[Any]]:
+def _written_items(op: Op) -> Iterator[list[Any]]:
     """Yield the key and value of each write in an invocation."""
     if is_transaction(op.value):
         for f, key, value in (step for step in op.value if len(step) == 3):
@@ -261,13 +265,13 @@ def _written(op: Op) -> Iterator[list[Any]]:
         *keys, operands = op.value
         is_keyed = len(keys) == 1 and isinstance(operands, list | tuple) and len(operands) == 2
         yield [op.key, [*keys, operands[1]] if is_keyed else operands]  # Jepsen's [key, [old, new]]
-    elif _name(op) in _STORING:
+    elif _usual_f(op) in _STORING:
         yield [op.key, op.value]
 
 
 def _early_sums(lines: Sequence[Op], initial: int) -> Iterator[EarlyRead]:
     """Yield the reads of a counter that exceed the sum of all updates so far, and that later updates explain."""
-    bounds: Counter[Hashable] = Counter()  # by key
+    upper_bounds: Counter[Hashable] = Counter()  # by key
     unexplained: dict[Hashable, Op] = {}
     for place in range(len(lines)):
         if place >= _EVENTS_SAMPLE and not unexplained:
@@ -275,12 +279,12 @@ def _early_sums(lines: Sequence[Op], initial: int) -> Iterator[EarlyRead]:
         op = lines[place]
         key = hashable(op.key)
         if op.type == "ok" and op.f in READS and place < _EVENTS_SAMPLE:
-            if type(op.value) is int and op.value > initial + bounds[key]:
+            if type(op.value) is int and op.value > initial + upper_bounds[key]:
                 unexplained.setdefault(key, op)
         elif op.type == "invoke" and op.f not in READS and is_client(op):
             amount = op.value[-1] if isinstance(op.value, list | tuple) and op.value else op.value
             if not isinstance(amount, int | None):
                 return
-            bounds[key] += 1 if amount is None else abs(amount)
-            if key in unexplained and unexplained[key].value <= initial + bounds[key]:
+            upper_bounds[key] += 1 if amount is None else abs(amount)
+            if key in unexplained and unexplained[key].value <= initial + upper_bounds[key]:
                 yield EarlyRead(unexplained.pop(key), op)

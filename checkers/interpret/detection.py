@@ -1,4 +1,7 @@
-"""Finds the format of a history from the start of its text."""
+"""Finds the format of a history from the start of its text.
+
+The *mapping* holds the user's ``--field`` options.
+"""
 
 from __future__ import annotations
 

@@ -3,6 +3,10 @@
 An operation with an error counts as failed or indeterminate, which constrains nothing. If the error means that the key
 was absent, or that the value differed, a violation could pass. That reading is the stricter one, so it is tried on a
 pass. A sentinel such as -1 counts as a value, so its other reading is tried on a violation.
+
+A *lookup* is an operation that returns a stored value, such as a read or a dequeue. A *hint* is a word in an error,
+such as "missing", that suggests a meaning without proving it. An `Assumption` records a guess, the verdicts that it
+could overturn, and the other readings that the judge must try.
 """
 
 from __future__ import annotations
@@ -19,7 +23,7 @@ from splitbrain.checkers.history.synonyms import REMOVALS, SPELLINGS, TAKES
 from splitbrain.checkers.history.values import show
 from splitbrain.checkers.interpret.field_table import LOOKUPS
 from splitbrain.checkers.interpret.fields import FieldMapping
-from splitbrain.checkers.interpret.records import TAKE_VALUES
+from splitbrain.checkers.interpret.records import VALUE_STORING
 from splitbrain.checkers.interpret.vocabulary import hints_at, outcome_of, rules_out
 
 #: The names of these assumptions in ``--field ignore=``.
@@ -77,33 +81,47 @@ def may_be_answer(op: Op, *, needs_hint: bool = True) -> bool:
 def assumptions_on_errors(
     history: History, flags: Collection[str], *, has_statuses: bool, has_mismatches: bool
 ) -> Iterator[Assumption]:
-    """Yield an assumption for each meaning that some errors could have; `flags` are field names that serve as errors.
+    """Yield an assumption for each meaning, ``absent`` or ``mismatch``, that some errors could have.
 
-    An error that writes have too must name the meaning. So must that of a stated failure, if the file also reports the
-    meaning in another way. An error without any hint is tried only if the file has neither statuses nor another way,
-    which may be an error with a hint, and if no update has it too. Without `has_mismatches`, the errors of a cas are
-    left alone.
+    Whether the judge must try a meaning depends on the evidence:
+
+    - If writes have the same error, it is tried only if its text names the meaning outright. The same holds for the
+      error of a ``fail``, if the file also reports the meaning in another way, such as by a read of null.
+    - Any other error with a hint is tried.
+    - An error without a hint is tried only if the file has no statuses, no update has that error, and the file reports
+      the meaning in no other way, not even by an error with a hint.
+
+    Args:
+        history: the history whose errors are examined.
+        flags: names of fields that were turned into errors; those errors are skipped.
+        has_statuses: whether the file states the outcomes of operations.
+        has_mismatches: whether the errors of a cas are examined too.
     """
     if REASONS in history.ignored or not any(map(_has_error, history.samples)):
         return
     lines = history.lines
     events = lines.one_of_each_label() if isinstance(lines, Events) else lines
     failures = {(op.type, op.f, op.error): op for op in events if _has_error(op) and op.error not in flags}
-    general = {op.error for op in failures.values() if op.f in WRITES}
-    of_updates = {op.error for op in failures.values() if SPELLINGS.get(op.f, op.f) in TAKE_VALUES}
-    hinted = {
-        op.f for op in failures.values() if op.f in LOOKUPS and op.error not in general and may_be_answer(op)
+    errors_of_writes = {op.error for op in failures.values() if op.f in WRITES}
+    errors_of_updates = {op.error for op in failures.values() if SPELLINGS.get(op.f, op.f) in VALUE_STORING}
+    fs_with_hints = {
+        op.f
+        for op in failures.values()
+        if op.f in LOOKUPS and op.error not in errors_of_writes and may_be_answer(op)
     }
     for meaning in _MEANINGS if has_mismatches else ("absent",):
         fs, description = _MEANINGS[meaning]
-        has_other_way = any(op.f in fs and _is_plainly_negative(op) for op in history.samples)
+        reports_meaning_otherwise = any(op.f in fs and _is_plainly_negative(op) for op in history.samples)
         tried, untried = set[str](), set[str]()
         for op in (op for op in failures.values() if op.f in fs and may_be_answer(op, needs_hint=False)):
-            if op.error in general or (op.type == "fail" and has_other_way):
+            if op.error in errors_of_writes or (op.type == "fail" and reports_meaning_otherwise):
                 is_plausible = outcome_of(op.error) == meaning
             else:
                 needs_hint = (
-                    has_statuses or has_other_way or op.f in REMOVALS | hinted or op.error in of_updates
+                    has_statuses
+                    or reports_meaning_otherwise
+                    or op.f in REMOVALS | fs_with_hints
+                    or op.error in errors_of_updates
                 )
                 is_plausible = may_be_answer(op, needs_hint=needs_hint)
             (tried if is_plausible else untried).add(str(op.error))

@@ -114,19 +114,24 @@ def read_report(
         HistoryError: a record is not one that `checkers.etcd.schema` describes.
     """
     convert = partial(_convert, source=source, ignored=ignored)
-    spans = [_operation(convert(record, OperationRecord), record.place, source) for record in operations]
-    recorded = [(convert(record, WatchRecord), record.place) for record in watches]
-    flags = {
+    spans = [
+        _span_of_operation(convert(record, OperationRecord), record.place, source) for record in operations
+    ]
+    watch_records = [(convert(record, WatchRecord), record.place) for record in watches]
+    creation_flags = {
         event.is_create
-        for watch, _ in recorded
+        for watch, _ in watch_records
         for response in watch.responses or ()
         for event in response.events or ()
     }
     # Old reports never record IsCreate, later ones always do, and the latest ones leave it out where it is false.
-    spans += [_watch(watch, place, omits_false=flags == {True, None}) for watch, place in recorded]
-    lines, places = _lines(spans)
+    spans += [
+        _span_of_watch(watch, place, omits_false=creation_flags == {True, None})
+        for watch, place in watch_records
+    ]
+    lines, places = _ordered_events(spans)
     metadata = Metadata(model=schema.MODEL, checkers=(CheckerCall(schema.CHECKER),))
-    return Reading(lines, FORMAT, where=places.__getitem__, regular=True, told=metadata)
+    return Reading(lines, FORMAT, where=places.__getitem__, regular=True, metadata=metadata)
 
 
 def _convert(located: Located, kind: type[_RecordT], *, source: str, ignored: Collection[str]) -> _RecordT:
@@ -165,7 +170,7 @@ def _remove(record: Any, name: str) -> bool:
     return was_there
 
 
-def _operation(record: OperationRecord, place: str, source: str) -> _Span:
+def _span_of_operation(record: OperationRecord, place: str, source: str) -> _Span:
     request, response = record.input, record.output
     returned = record.returned
     if response.error and not record.call <= returned < _NEVER:
@@ -193,7 +198,7 @@ def _operation(record: OperationRecord, place: str, source: str) -> _Span:
     )
 
 
-def _watch(record: WatchRecord, place: str, *, omits_false: bool) -> _Span:
+def _span_of_watch(record: WatchRecord, place: str, *, omits_false: bool) -> _Span:
     responses = msgspec.to_builtins(record.responses or [])
     for response in responses if omits_false else ():
         for event in response.get("Events") or ():
@@ -203,19 +208,21 @@ def _watch(record: WatchRecord, place: str, *, omits_false: bool) -> _Span:
     return _Span(min(times), max(times), None, "ok", schema.WATCH, request, responses, place)
 
 
-def _lines(spans: Sequence[_Span]) -> tuple[list[Op], list[str]]:
+def _ordered_events(spans: Sequence[_Span]) -> tuple[list[Op], list[str]]:
     """Return the invocations and completions in real-time order, and the place of each in the report.
 
     An operation has the process of its client, unless that is busy or ended indeterminately. Each watch has its own.
     """
-    fresh = 1 + max((span.client or 0 for span in spans), default=0)
-    current: dict[int | None, tuple[int, int]] = {}  # by client: its process, and until when that is busy
+    unused_process = 1 + max((span.client or 0 for span in spans), default=0)
+    state_by_client: dict[
+        int | None, tuple[int, int]
+    ] = {}  # by client: its process, and until when that is busy
     events = []
     for number, span in enumerate(sorted(spans, key=lambda span: span.call)):
-        process, busy_until = current.get(span.client, (span.client or 0, span.call - 1))
+        process, busy_until = state_by_client.get(span.client, (span.client or 0, span.call - 1))
         if span.client is None or process < 0 or busy_until >= span.call:
-            process, fresh = fresh, fresh + 1
-        current[span.client] = process, _NEVER if span.outcome == "info" else span.returned
+            process, unused_process = unused_process, unused_process + 1
+        state_by_client[span.client] = process, _NEVER if span.outcome == "info" else span.returned
         events += [(span.call, False, number, process, span), (span.returned, True, number, process, span)]
     events.sort(key=lambda event: event[:3])
     lines = [

@@ -2,6 +2,9 @@
 
 A call and the return with its ID become one record of a whole operation (`checkers.interpret.spans`). Its times are
 those of the events, or else their places in the file.
+
+The *kind* of an event says whether it is a call or a return. A *row* is a record with normalized field names. A *place*
+is the position of an event or record in its list, counted from 0. The *mapping* holds the user's ``--field`` options.
 """
 
 from __future__ import annotations
@@ -29,7 +32,8 @@ _KINDS = ("type", "kind", "event")
 _CALLS = frozenset({"call", "callevent", "invoke", "start", "begin", "request", "false", "0"})
 _RETURNS = frozenset({"return", "returnevent", "ret", "end", "response", "true", "1"})
 #: Go writes zeros into these fields of a return.
-_OF_CALLS = frozenset({*CLIENTS, *NAMES, *REQUESTS, "key", "value"})
+_CALL_FIELDS = frozenset({*CLIENTS, *NAMES, *REQUESTS, "key", "value"})
+#: Whether records form an event list is decided from so many at the start.
 _SAMPLE = 2000
 
 _Row = dict[str, Any]
@@ -71,11 +75,11 @@ def as_operations(parsed: Parsed, source: str, mapping: FieldMapping) -> Parsed 
     Raises:
         HistoryError: the IDs do not pair.
     """
-    outer, inner = _split(mapping)
-    fields = _pairing_fields([_row(outer.renamed(record)) for record in parsed.records[:_SAMPLE]])
+    outer, inner = _split_mapping(mapping)
+    fields = _pairing_fields([_normalized(outer.renamed(record)) for record in parsed.records[:_SAMPLE]])
     if fields is None:
         return None
-    rows = list(map(_row, outer.apply(parsed.records, source)))
+    rows = list(map(_normalized, outer.apply(parsed.records, source)))
     identifiers = [hashable(row.get(fields[0])) for row in rows]
     is_call = [word(row.get(fields[1])) in _CALLS for row in rows]
     calls, returns = paired(identifiers, is_call, lambda place: f"{source}: {parsed.where(place)}")
@@ -95,8 +99,8 @@ class Templates:
     """
 
     def __init__(self, records: Sequence[Record], mapping: FieldMapping) -> None:
-        self._outer, self._inner = _split(mapping)
-        self._rows = list(map(_row, self._outer.apply(records, "")))
+        self._outer, self._inner = _split_mapping(mapping)
+        self._rows = list(map(_normalized, self._outer.apply(records, "")))
         self.fields = _pairing_fields(self._rows)
 
     def has_times(self) -> bool:
@@ -112,14 +116,14 @@ class Templates:
     def operations(self, pairs: Sequence[Sequence[Record]], times: Sequence[Any]) -> Sequence[Record]:
         """Return the record of each call and its return, if it has one."""
         assert self.fields is not None, "it is an event list"
-        rows = iter(map(_row, self._outer.apply([record for pair in pairs for record in pair], "")))
+        rows = iter(map(_normalized, self._outer.apply([record for pair in pairs for record in pair], "")))
         records = [
             _operation(next(rows), next(rows) if pair[1:] else None, self.fields, times) for pair in pairs
         ]
         return self._inner.apply(records, "")
 
 
-def _split(mapping: FieldMapping) -> tuple[FieldMapping, FieldMapping]:
+def _split_mapping(mapping: FieldMapping) -> tuple[FieldMapping, FieldMapping]:
     """Return the mapping of the events' fields, and that of the operations' inputs and outputs."""
     inner = tuple(one for one in mapping.sources if one.path.startswith(("input.", "output.")))
     outer = tuple(one for one in mapping.sources if one not in inner)
@@ -151,7 +155,8 @@ def paired(identifiers: Sequence[Any], is_call: Sequence[int], where: Where) -> 
 
 
 def _operation(call: _Row, ret: _Row | None, fields: tuple[str, str], times: Sequence[Any]) -> _Row:
-    operation = _call({name: call[name] for name in call if name not in fields}) | {
+    """Join a call and its return into one record. `fields` names their ID and kind, and `times` holds their times."""
+    operation = _with_input({name: call[name] for name in call if name not in fields}) | {
         "call": times[0],
         "return": None,
     }
@@ -161,7 +166,7 @@ def _operation(call: _Row, ret: _Row | None, fields: tuple[str, str], times: Seq
     return operation
 
 
-def _row(record: Record) -> _Row:
+def _normalized(record: Record) -> _Row:
     return {field_of(name): value for name, value in record.items()}
 
 
@@ -184,6 +189,7 @@ def _pairing_fields(rows: Sequence[_Row]) -> tuple[str, str] | None:
 
 
 def _take_times(rows: Sequence[_Row], parsed: Parsed, source: str) -> Sequence[int | None]:
+    """Remove and return the time of each event. Without distinct times, the events are numbered from 1."""
     columns = [Column("time_ns")] if "time_ns" in rows[0] else columns_in(rows[0]) or [Column("index")]
     try:
         times = moments([row.pop(columns[0].name, None) for row in rows], columns[0].unit)
@@ -198,11 +204,11 @@ def _take_times(rows: Sequence[_Row], parsed: Parsed, source: str) -> Sequence[i
     return times
 
 
-def _call(row: _Row) -> _Row:
+def _with_input(row: _Row) -> _Row:
     """Rename a map in ``value`` to ``input``, unless the event names its operation and that map is plain data."""
     value = row.get("value")
     if isinstance(value, dict) and (
-        row.keys().isdisjoint(NAMES) or not _row(value).keys().isdisjoint(("key", "value"))
+        row.keys().isdisjoint(NAMES) or not _normalized(value).keys().isdisjoint(("key", "value"))
     ):
         row["input"] = row.pop("value")
     return row
@@ -214,6 +220,6 @@ def _add_return(operation: _Row, row: _Row, time: int | None) -> None:
     if field_of(name_field(operation)[1]) in READS:  # its argument must not pass for its result
         operation.pop("value", None)
     for name, value in row.items():
-        if operation.get(name) is None or (value is not None and name not in _OF_CALLS):
+        if operation.get(name) is None or (value is not None and name not in _CALL_FIELDS):
             operation[name] = value
     operation["return"] = time

@@ -1,5 +1,11 @@
 """Interprets *extra fields*, those that `Op` lacks: applies the ones whose meaning is certain, and reports the others.
 
+The *lines* are the events (`Op`) of the history. A *place* is the position of an event or record in its list, counted
+from 0. A *column* holds one field's value for each event. An *answer* is the result of an operation, and an *outcome*
+says how it ended: ok, fail, info, absent, mismatch, or *refused* (a flag of success was false). A *doubt* is an
+`Assumption`, a guess that the judge must test. The *terms* (`ModelTerms`) are the names that a user-defined model's
+code mentions; they are None for built-in models.
+
 Rules of this module
     1. The user's mapping decides first (`checkers.interpret.fields`).
     2. A field is applied without a mapping only if its name or all of its values show its role: ``ok: false``,
@@ -39,7 +45,7 @@ from splitbrain.checkers.interpret.field_table import (
     INSERTIONS,
     LOOKUPS,
     RESULT_NAMES,
-    TAKERS,
+    VALUE_RETURNING,
     Columns,
     FieldTable,
     Sample,
@@ -49,7 +55,7 @@ from splitbrain.checkers.interpret.field_table import (
 )
 from splitbrain.checkers.interpret.fields import EXTRA_ROLES, MEANINGS, RESERVED, FieldMapping, Source, word
 from splitbrain.checkers.interpret.only_values import INCREMENTS
-from splitbrain.checkers.interpret.records import TAKE_VALUES
+from splitbrain.checkers.interpret.records import VALUE_STORING
 from splitbrain.checkers.interpret.unused_fields import UnusedFields
 from splitbrain.checkers.interpret.vocabulary import OPERATIONS, leaf, outcome_of
 
@@ -60,6 +66,7 @@ _SERIAL_MIN = 3
 _REPLACING = WRITES | REMOVALS
 #: If more increments than this return their amounts, that is a convention.
 _ECHOES_MAX = 3
+#: How notes describe each role.
 _ROLE_NAMES = {
     "old": "the value that a cas expects",
     "found": "a flag that says whether the key existed",
@@ -110,7 +117,7 @@ def interpret(
     Args:
         lines: in the order of the file.
         columns: the extra fields of those lines.
-        mapping: the user's.
+        mapping: the user's ``--field`` options.
         source: the name of the file.
         where: names the record of a line.
         is_whole: whether an invocation and its completion come from one record.
@@ -259,7 +266,7 @@ class _Fields(FieldTable):
                 continue
             if outcome == "absent" and op.f in READS:
                 lines[place] = _with_result(op, None)
-            elif outcome == "absent" and op.f in TAKERS | REMOVALS and not self.terms:
+            elif outcome == "absent" and op.f in VALUE_RETURNING | REMOVALS and not self.terms:
                 lines[place] = replace(op, value=False if op.f in {*REMOVALS, "contains"} else None)
             elif op.f == "cas" and (outcome == "mismatch" or (outcome == "refused" and not is_general)):
                 lines[place] = (
@@ -361,7 +368,7 @@ class _Fields(FieldTable):
                 column[place], bool
             ):
                 self.lines[place] = replace(op, value=column[place])
-            elif (op.f in TAKERS or (self.terms and op.value in EMPTY)) and word(column[place]) in {
+            elif (op.f in VALUE_RETURNING or (self.terms and op.value in EMPTY)) and word(column[place]) in {
                 "false",
                 "0",
             }:
@@ -378,23 +385,23 @@ class _Fields(FieldTable):
 
     def apply_certain(self) -> None:
         """Apply the fields whose meaning is certain (rule 2)."""
-        self._take("final", lambda name: name == "final?", self._set_final, is_noted=False)
+        self._apply_fields("final", lambda name: name == "final?", self._set_final, is_noted=False)
         if any(
             self.lines[p].f == "cas" and not isinstance(self.lines[p].value, list | bool)
             for p in self.clients
         ):
-            self._take("old", lambda name: name in {"old", "from", "expected"}, self._set_old)
-        self._take_errors()
+            self._apply_fields("old", lambda name: name in {"old", "from", "expected"}, self._set_old)
+        self._apply_errors()
         if self.terms is None:
             self._doubt_late_values()
-            self._take_results()
+            self._apply_results()
         found = {
             name: self.columns.pop(name) for name in list(self.columns) if vocabulary.is_found_flag(name)
         }
-        self._take_outcomes()
-        self._take_answers()
+        self._apply_outcomes()
+        self._apply_answers()
         self.columns |= found
-        self._take("found", found.__contains__, self._set_found)
+        self._apply_fields("found", found.__contains__, self._set_found)
         for column in self.absences:
             self._set_found(column)
         stores_false = FALSE in self._written
@@ -407,11 +414,11 @@ class _Fields(FieldTable):
         if self.terms is None:
             self._set_outcomes("value", refused)
         if self.version is None and (self.terms is None or self.terms.mentions(VERSIONED_PUT)):
-            self._take("version", self._is_expected_version, self._set_version)
+            self._apply_fields("version", self._is_expected_version, self._set_version)
         if self.version is not None:
             self._apply_versions(self.version)
 
-    def _take(
+    def _apply_fields(
         self,
         role: str,
         fits: Callable[[str], bool],
@@ -443,7 +450,7 @@ class _Fields(FieldTable):
                     )
                     return
 
-    def _take_errors(self) -> None:
+    def _apply_errors(self) -> None:
         """Apply the errors that say that a key is absent, and those on lines that a flag also marks as not ok.
 
         A failure without an error gets one that may be an answer, for `checkers.interpret.errors` to try.
@@ -480,18 +487,22 @@ class _Fields(FieldTable):
             if all(errors[place] is None for place in self.clients):
                 del self.columns[name]
 
-    def _take_results(self) -> None:
+    def _apply_results(self) -> None:
         """Use a field such as ``result`` where it holds an answer; keep it where it may hold an outcome."""
         for name in list(filter(may_hold_answers, self.columns)):
             rest: list[Any] = [
-                (value or None) if op.type == "invoke" and op.f in TAKE_VALUES and op.value is None else None
+                (value or None)
+                if op.type == "invoke" and op.f in VALUE_STORING and op.value is None
+                else None
                 for op, value in zip(self.lines, self.columns[name], strict=True)
             ]
             self._doubt_echoed_increments(name)
             echoes = self._echoed_writes(self.columns[name])
             for place in self.answered():
-                rest[place] = None if place in echoes else self._take_result(place, self.columns[name][place])
-            self._take_results_of_updates(name, rest)
+                rest[place] = (
+                    None if place in echoes else self._apply_result(place, self.columns[name][place])
+                )
+            self._apply_results_of_updates(name, rest)
             self.columns[name] = rest
             if all(value is None for value in rest):
                 del self.columns[name]
@@ -515,7 +526,7 @@ class _Fields(FieldTable):
             )
             self.doubts.append(Assumption(self.subject(name, places[0]), VALID, remedy=remedy))
 
-    def _take_results_of_updates(self, name: str, rest: list[Any]) -> None:
+    def _apply_results_of_updates(self, name: str, rest: list[Any]) -> None:
         """Make the values that updates return their results. One that was never written may still be a status."""
         updates = [place for place in self.answered() if self.lines[place].f in ACKNOWLEDGED]
         returning = {
@@ -524,7 +535,7 @@ class _Fields(FieldTable):
             if not isinstance(rest[place], bool | None) and outcome_of(rest[place]) is None
         }
         if self._written <= {None}:  # the field may rather hold the written values
-            returning -= TAKE_VALUES
+            returning -= VALUE_STORING
         if returning:
             self.need_all_lines()
         numbers = [rest[place] for place in updates if type(rest[place]) is int]
@@ -559,7 +570,7 @@ class _Fields(FieldTable):
                 places.add(completed)
         return places
 
-    def _take_result(self, place: int, value: Any) -> Any:
+    def _apply_result(self, place: int, value: Any) -> Any:
         """Make the value the answer of a line, or return it if it may be something else."""
         op = self.lines[place]
         if op.f in OPERATIONS and outcome_of(value) is not None and value not in self._written:
@@ -577,11 +588,11 @@ class _Fields(FieldTable):
             return None
         if op.f in ACKNOWLEDGED or (op.f in READS and op.value is not None and not is_keyed_result(op, None)):
             return None if value == "" else value
-        if value != "" or op.f in READS or (op.f in TAKERS and value in self._written):
+        if value != "" or op.f in READS or (op.f in VALUE_RETURNING and value in self._written):
             self.lines[place] = _with_result(op, value)
         return None
 
-    def _take_outcomes(self) -> None:
+    def _apply_outcomes(self) -> None:
         """Apply the fields of which every value is an outcome, those with unknown outcomes first."""
         answered = self.answered()
         certain = dict(self.mapped)
@@ -672,7 +683,7 @@ class _Fields(FieldTable):
             )
         )
 
-    def _take_answers(self) -> None:
+    def _apply_answers(self) -> None:
         """Where no read has a value, use the only field that reads alone have, if it holds values that were written."""
         reads = self.reads_without_answers()
         others = [place for place in self.answered() if self.lines[place].f not in READS] if reads else []
@@ -688,7 +699,7 @@ class _Fields(FieldTable):
             for value in (self.columns[names[0]][p] for p in reads)
             if value not in EMPTY
         ):
-            self._take("result", names[0].__eq__, self._set_result)
+            self._apply_fields("result", names[0].__eq__, self._set_result)
         elif len(names) == 1:
             self.need_all_lines()
 

@@ -1,4 +1,9 @@
-"""Events together with their extra fields, and the tests that show what such a field means."""
+"""Events together with their extra fields, and the tests that show what such a field means.
+
+The *lines* are the events (`Op`) of the history. A *place* is the position of an event or record in its list, counted
+from 0. An *extra field* is a field of a record that `Op` lacks; its *column* holds its value for each event. An
+*answer* is the result of an operation; an *outcome* says how it ended, such as ``ok`` or ``fail``.
+"""
 
 from __future__ import annotations
 
@@ -29,7 +34,7 @@ INSERTIONS = frozenset({"enqueue", "enq", "offer", "push"})
 #: Operations that return a stored value, or find none.
 LOOKUPS = READS | TAKES | {"peek"}
 #: Operations that return a value.
-TAKERS = LOOKUPS | {"size", "generate", "contains", "drain"}
+VALUE_RETURNING = LOOKUPS | {"size", "generate", "contains", "drain"}
 
 _UNSET: Any = object()
 
@@ -97,7 +102,7 @@ class FieldTable:
         return f'the field "{name}" ({show(freeze(self.columns[name][place]), 30)} on {self.where(place)})'
 
     def is_known_early(self, column: Sequence[Any]) -> bool:
-        """Whether the field already varies on invocations, so that it cannot describe how they ended."""
+        """Whether the field already varies among invocations, so that it cannot describe how operations ended."""
         if self.is_whole:
             return False
         first = _UNSET
@@ -111,17 +116,19 @@ class FieldTable:
     def is_about_conditions(self, column: Sequence[Any]) -> bool:
         """Whether a flag is true only on conditional operations. Go writes it as false on all others."""
         places = [place for place in self.answered() if isinstance(column[place], bool)]
-        others = [place for place in places if self.lines[place].f not in CONDITIONAL]
-        is_filler = len(others) == sum(self.lines[place].f not in CONDITIONAL for place in self.answered())
+        unconditional = [place for place in places if self.lines[place].f not in CONDITIONAL]
+        is_on_all_others = len(unconditional) == sum(
+            self.lines[place].f not in CONDITIONAL for place in self.answered()
+        )
         return (
-            len(others) < len(places)
-            and (is_filler or not others)
-            and not any(column[place] for place in others)
+            len(unconditional) < len(places)
+            and (is_on_all_others or not unconditional)
+            and not any(column[place] for place in unconditional)
         )
 
     def reads_without_answers(self) -> list[int]:
-        """Return the places of the answered reads if none of them has a value, else none."""
-        reads = [place for place in self.answered() if self.lines[place].f in TAKERS]
+        """Return the places of all successful reads if none of them has a result; otherwise return an empty list."""
+        reads = [place for place in self.answered() if self.lines[place].f in VALUE_RETURNING]
         is_silent = all(self.lines[p].value in EMPTY or is_keyed_result(self.lines[p], None) for p in reads)
         return reads if is_silent else []
 

@@ -1,5 +1,9 @@
 """The explicit field mapping, ``--field ROLE=FIELD[:WORD=MEANING,...]``, for files with non-standard field names.
 
+A *record* is one JSON object, EDN map or table row. A *role* is what a field means, such as the key or the process. A
+`Source` names the field that has a role. The *terms* (`ModelTerms`) are the names that a user-defined model's code
+mentions; they are None for built-in models.
+
 Rules of this module
     1. A field is named as `checkers.interpret.records.field_of` spells it; a nested one by its path, ``output.value``.
     2. Fields whose roles make a record an operation (`LAYOUT_ROLES`) are renamed before the record is read. The others
@@ -18,6 +22,7 @@ import msgspec
 from splitbrain.checkers.history import HistoryError, ModelTerms
 from splitbrain.checkers.interpret.records import FIELDS, Record, field_of
 
+#: Roles that are applied by renaming the field before its record is read (rule 2).
 LAYOUT_ROLES = (
     "process",
     "type",
@@ -33,9 +38,11 @@ LAYOUT_ROLES = (
     "node",
     "revision",
 )
+#: Roles that are applied to the events afterwards.
 EXTRA_ROLES = ("key", "argument", "old", "result", "outcome", "error", "found", "version", "final")
 #: These take the text of an error in place of a field; see `checkers.interpret.errors`.
 ERROR_ROLES = ("absent", "mismatch")
+#: The outcomes into which a mapping can translate a field's values.
 MEANINGS = ("ok", "fail", "info", "mismatch", "absent")
 #: Prefix of the name under which a field of `EXTRA_ROLES` passes through a reader.
 RESERVED = "@@"
@@ -43,7 +50,7 @@ RESERVED = "@@"
 _ANY_WORD = "*"
 _ROLE_WITH_UNIT = re.compile("(?:call|return|duration)_[mun]?s")
 #: A deeper or larger map is a value, not a group of fields.
-_DEPTH, _NESTED_FIELDS = 2, 16
+_GROUP_DEPTH_MAX, _GROUP_FIELDS_MAX = 2, 16
 
 
 def word(value: Any) -> str:
@@ -77,7 +84,14 @@ class Source(msgspec.Struct, frozen=True):
 
 
 class FieldMapping(msgspec.Struct, frozen=True):
-    """The user's mapping of the fields of a file; with `terms`, the file is read for a user-defined model."""
+    """The user's ``--field`` options.
+
+    Attributes:
+        sources: the fields that were given a role.
+        ignored: the names after ``ignore=``.
+        terms: if set, the file is read for a user-defined model with these terms.
+        errors: pairs of a meaning, ``absent`` or ``mismatch``, and the error text that has it.
+    """
 
     sources: tuple[Source, ...] = ()
     ignored: frozenset[str] = frozenset()
@@ -97,11 +111,11 @@ class FieldMapping(msgspec.Struct, frozen=True):
         for text in texts:
             role, _, rest = text.partition("=")
             if role == "ignore" and rest:
-                ignored.update(map(_path, rest.split(",")))
+                ignored.update(map(_normalize_path, rest.split(",")))
             elif role in ERROR_ROLES and rest:
                 errors.append((role, rest))
             else:
-                sources.append(_source(text, role, rest))
+                sources.append(_parse_source(text, role, rest))
         return FieldMapping(tuple(sources), frozenset(ignored), self.terms, tuple(errors))
 
     @property
@@ -164,11 +178,11 @@ def mapping_of(fields: Fields, terms: ModelTerms | None = None) -> FieldMapping:
     return fields if terms is None else msgspec.structs.replace(fields, terms=terms)
 
 
-def _path(text: str) -> str:
+def _normalize_path(text: str) -> str:
     return ".".join(map(field_of, text.split(".")))
 
 
-def _source(text: str, role: str, rest: str) -> Source:
+def _parse_source(text: str, role: str, rest: str) -> Source:
     path, _, listed = rest.removeprefix(":").partition(":")
     pairs = [pair.partition("=") for pair in listed.split(",") if listed]
     is_role = role in (*LAYOUT_ROLES, *EXTRA_ROLES) or _ROLE_WITH_UNIT.fullmatch(role)
@@ -181,11 +195,11 @@ def _source(text: str, role: str, rest: str) -> Source:
     wrong = next((one for one in words.values() if one not in MEANINGS), None) if role == "outcome" else None
     if wrong is not None:
         raise HistoryError(f"--field {text!r}: {wrong} is not an outcome: use {', '.join(MEANINGS)}")
-    return Source(role, _path(path), words)
+    return Source(role, _normalize_path(path), words)
 
 
 def _pop(record: dict[Any, Any], path: str, seen: set[str], prefix: str = "") -> Any:
-    """Remove a field and return its value. Nested maps are copied before they change."""
+    """Remove a field, return its value, and add its path to `seen`. Nested maps are copied before they change."""
     for name in list(record):
         here = prefix + field_of(name)
         if here == path:
@@ -198,12 +212,12 @@ def _pop(record: dict[Any, Any], path: str, seen: set[str], prefix: str = "") ->
 
 
 def has_only(record: Record, names: Collection[str], paths: Collection[str]) -> bool:
-    """Whether each field has one of the `names`, or else has leaves, all of which are among the `paths`."""
+    """Whether each field has one of the `names`, or else consists only of nested fields that are among the `paths`."""
     others = (dict(leaves({name: value})) for name, value in record.items() if name not in names)
     return all(found and all(path in paths for path in found) for found in others)
 
 
-def leaves(record: Record, prefix: str = "", depth: int = _DEPTH) -> Iterator[tuple[str, Any]]:
+def leaves(record: Record, prefix: str = "", depth: int = _GROUP_DEPTH_MAX) -> Iterator[tuple[str, Any]]:
     """Yield the path and value of each field, including those of nested maps.
 
     >>> list(leaves({"Out": {"Err": "x"}, ":f": 1}))
@@ -213,7 +227,7 @@ def leaves(record: Record, prefix: str = "", depth: int = _DEPTH) -> Iterator[tu
         path = prefix + field_of(name)
         if (
             isinstance(value, dict)
-            and len(value) <= _NESTED_FIELDS
+            and len(value) <= _GROUP_FIELDS_MAX
             and depth
             and not path.startswith(RESERVED)
         ):

@@ -1,5 +1,8 @@
 """Reads history files of all formats, and writes splitbrain's JSON lines.
 
+A `Reading` holds the events of a file before they are interpreted. The *mapping* holds the user's ``--field`` options.
+The parameter `form` names a file format.
+
 Rules of this module
     1. A file is decompressed and decoded (`checkers.formats.unpack`), and its format is detected. A fast *scanner*
        (`checkers.interpret.scanning`) tries it first, and the *general reader* takes what that leaves.
@@ -42,7 +45,7 @@ from splitbrain.checkers.interpret.fields import FieldMapping, Fields, mapping_o
 from splitbrain.checkers.interpret.native import decode_line, events_of_run
 from splitbrain.checkers.interpret.order import ORDERS
 from splitbrain.checkers.interpret.reading import Reading
-from splitbrain.checkers.interpret.records import TAKE_VALUES, field_of
+from splitbrain.checkers.interpret.records import VALUE_STORING, field_of
 from splitbrain.checkers.interpret.suggestions import suggest_missing
 
 __all__ = [
@@ -226,7 +229,7 @@ def _allow_rereading(
     if mapping.terms is None:
         history.reread = lambda terms: _parse(read_text(), form, source, order, mapping_of(mapping, terms))
     if (
-        reading.told.is_native
+        reading.metadata.is_native
         and (form, order) == ("jsonl", "auto")
         and mapping == mapping_of((), mapping.terms)
     ):
@@ -355,7 +358,7 @@ def _expect_values(history: History, source: str) -> None:
     """
     writes = False
     for op in history.samples:
-        is_write = op.f in TAKE_VALUES and type(op.process) is int
+        is_write = op.f in VALUE_STORING and type(op.process) is int
         if op.value is not None and (is_write or not history.assumptions):
             return
         writes = writes or is_write

@@ -1,5 +1,7 @@
 """Builds histories from Python values: `Op` objects, dicts, open files and lists of paths.
 
+The parameters `fields` and `order` are the values of ``--field`` and ``--order``.
+
 Rules of this module
     1. Dicts are interpreted exactly like the records of a JSON file.
     2. Any other input raises a `HistoryError` that lists the accepted forms.
@@ -72,7 +74,7 @@ def interpreted(history: History) -> History:
         where="event {}".format,
         timed=history.timed,
         bare_mismatch=history.bare_mismatch,
-        told=Metadata(
+        metadata=Metadata(
             model=history.model, initial=history.initial, checkers=history.checkers, is_native=True
         ),
     )

@@ -2,6 +2,9 @@
 
 Their records are interpreted together, and ordered by time, or else by a unique index. A file whose records name no
 process is one client.
+
+The *general reader* handles every file in Python; a *scanner* is a compiled fast path that gives up on unusual files by
+raising `UnusualError`. The parameter `form` names a file format.
 """
 
 from __future__ import annotations

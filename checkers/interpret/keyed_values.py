@@ -15,6 +15,7 @@ import msgspec
 
 from splitbrain.checkers.history import READS, Op, is_transaction
 
+#: The note on a history whose keys were split off its values.
 KEYED = (
     "every value is a [key, value] pair, as in Jepsen's independent tests, so each key is checked separately"
 )

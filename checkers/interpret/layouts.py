@@ -3,8 +3,13 @@
 A *layout* is the shape that records share: their field names, the types of their data, and the values of fields such as
 ``type`` and ``f``. Each layout becomes one record with a placeholder for each piece of data. The general reader takes
 that record like any other, so the rules for fields exist once. The resulting event, with its placeholders, is the
-*template* for all records of the layout. A value that the reader computes from a placeholder contains `_MARK`, and
+*template* for all records of the layout. A value that the reader computes from a placeholder contains `_MARKER`, and
 sends the whole file to the general reader.
+
+A *token* is the scanner's code for the type or constant of a field, and its *traits* are flags that tell the scanner
+how to treat the field. *Codes* and *operands* are defined in `checkers.interpret.operands`. A *span* is one record for
+a whole operation, with its call and return times. An *annotation* is a field that cannot affect a verdict, such as a
+latency or a host.
 """
 
 from __future__ import annotations
@@ -56,7 +61,7 @@ from splitbrain.checkers.interpret.operands import (
     operand_of,
 )
 from splitbrain.checkers.interpret.reading import Reading
-from splitbrain.checkers.interpret.records import Record, field_of, is_client, plain, says_nothing
+from splitbrain.checkers.interpret.records import Record, field_of, is_blank, is_client, with_normal_names
 from splitbrain.checkers.interpret.span_fields import REQUESTS, RESPONSES
 from splitbrain.checkers.interpret.span_times import (
     SECOND,
@@ -70,7 +75,7 @@ from splitbrain.checkers.interpret.times import holds_times
 from splitbrain.checkers.interpret.vocabulary import is_annotation, leaf, outcome_of
 
 #: The digits of every placeholder, which real data are unlikely to contain.
-_MARK = "730198645271"
+_MARKER = "730198645271"
 _OUTPUTS = (*RESPONSES, "answer")
 
 
@@ -101,17 +106,17 @@ def _traits(path: str, mapping: FieldMapping) -> int:
 
 def _placeholder(token: int) -> Any:
     """Return a new object of the token's type; None if the token is no type."""
-    number = int(_MARK * 2)
+    number = int(_MARKER * 2)
     return {
         layouts.ANY_INTEGER: number,
-        layouts.ANY_FRACTION: float(f"{_MARK}.5"),
+        layouts.ANY_FRACTION: float(f"{_MARKER}.5"),
         layouts.ANY_TEXT: str(number),
-        timestamps.DECIMAL_TIME: float(f"{_MARK}.5"),
+        timestamps.DECIMAL_TIME: float(f"{_MARKER}.5"),
         timestamps.ZONED_DATE: str(number),
         timestamps.LOCAL_DATE: str(number),
         layouts.ANY_LIST: [number],
         layouts.ANY_PAIR: [number],
-        layouts.ANY_MAP: {_MARK: number},
+        layouts.ANY_MAP: {_MARKER: number},
     }.get(token)
 
 
@@ -173,7 +178,7 @@ class ScannedRecords:
             elif token == layouts.GROUP:
                 value = groups[path] = {}
             else:
-                value = _MARK if token == layouts.SKIMMED else self._table.decode_value(example[position])
+                value = _MARKER if token == layouts.SKIMMED else self._table.decode_value(example[position])
             groups[parent][name] = value
         return groups[-1]
 
@@ -227,27 +232,29 @@ class ScannedRecords:
         if written.duration_field and not has_numbers:  # texts may have units
             written = written._replace(returns=self._decode(self._codes(written.returns)))
         assumptions = assumptions_on_unit(written, map(clients.__getitem__, indexes), calls, returns)
-        found, rests, notes = spans.take_spans(
+        layout_spans, remaining_fields, notes = spans.take_spans(
             rows, self._form, "", str, self._mapping.terms, values_of=self._values_of
         )
-        if any(span.kind == "invoke" for span in found):
+        if any(span.kind == "invoke" for span in layout_spans):
             raise UnusualError
         table, layout = self._table, self._layouts.layout.column()
-        schedule = Schedule(calls, returns, take(array("q", (span.kind == "info" for span in found)), layout))
+        schedule = Schedule(
+            calls, returns, take(array("q", (span.kind == "info" for span in layout_spans)), layout)
+        )
         processes = take(array("q", spans.assign_processes(schedule, indexes, clients)), schedule.process)
         places = schedule.events
         template_of = layout_scanner.span_rows(places, layout, returns)
         templates = []
         for row in layout_scanner.number_in_place(template_of):
             number, event = divmod(row, SPAN_ROWS)
-            span = found[number]
+            span = layout_spans[number]
             templates.append(
                 (span.invocation, span.completion, span._replace(kind="info").completion)[event](number, 0, 0)
             )
         table.index.adopt(places)
         table.time.adopt(schedule.times)
         table.process.adopt(take(processes, places))
-        extras = self._fill(places, template_of, templates, spans.extra_columns(rests, templates))
+        extras = self._fill(places, template_of, templates, spans.extra_columns(remaining_fields, templates))
         return Reading(
             Events(table, {}),
             self._form,
@@ -263,14 +270,14 @@ class ScannedRecords:
         )
 
     def _read_events(self, records: Sequence[Record], where: Where) -> Reading:
-        rows = list(map(plain, records))
+        rows = list(map(with_normal_names, records))
         is_unnamed = {row.get("f") is None for row in rows} == {True, False}
         if is_unnamed or any(row.get("process") is None and has_id(row) for row in rows):  # see `event_lists`
             raise UnusualError
         reading = read_events(Parsed(rows, self._form, str), "", self._mapping)
         if any(
             reading.numbered != (row.get("index") is not None) or "type" not in row
-            for row in map(plain, records)
+            for row in map(with_normal_names, records)
         ):
             raise UnusualError
         if not any(type(op.process) is int for op in reading.lines):
@@ -319,7 +326,7 @@ class ScannedRecords:
             return self._layouts.codes(places, template_of, array("q", map(self._operand, values)))
 
         words = (word for op in templates for word in (op.process, op.f, op.error, op.node))
-        if any(isinstance(word, str) and _MARK in word for word in (*words, *extras)):
+        if any(isinstance(word, str) and _MARKER in word for word in (*words, *extras)):
             raise UnusualError
         table = self._table
         table.label.adopt(take(array("q", (label_of(op, table) for op in templates)), template_of))
@@ -327,12 +334,20 @@ class ScannedRecords:
         table.value.adopt(codes(op.value for op in templates))
         if any(op.revision is not None for op in templates):
             table.revision.adopt(_integers(codes(op.revision for op in templates)))
-        return {name: CodedColumn(table, codes(_essence(name, column))) for name, column in extras.items()}
+        return {
+            name: CodedColumn(table, codes(_without_annotation_values(name, column)))
+            for name, column in extras.items()
+        }
 
     def _position(self, value: Any) -> int | None:
+        """Return the position of the field that a placeholder stands for; None for a constant.
+
+        Raises:
+            UnusualError: the value was computed from a placeholder.
+        """
         if id(value) in self._placeholders and id(value) not in self._times:
             return self._placeholders[id(value)][0]
-        if not isinstance(value, list | dict) and _MARK in str(value):
+        if not isinstance(value, list | dict) and _MARKER in str(value):
             raise UnusualError
         return None
 
@@ -375,7 +390,7 @@ class ScannedRecords:
             if times := self._nanoseconds(written, unit, self._first_time(written) if kind is str else 0):
                 return times, 0
         coded = CodedColumn(self._table, self._codes(written))
-        if all(map(says_nothing, coded)):  # then another field may have the times
+        if all(map(is_blank, coded)):  # then another field may have the times
             raise UnusualError
         return coded, reading.unit
 
@@ -438,7 +453,7 @@ class ScannedRecords:
         return take(indexes, codes), clients
 
 
-def _essence(name: str, column: Sequence[Any]) -> Sequence[Any]:
+def _without_annotation_values(name: str, column: Sequence[Any]) -> Sequence[Any]:
     """Reduce the values of an annotation to whether it is there."""
     if is_annotation(name) and not name.startswith(RESERVED):
         return [None if value is None else True for value in column]

@@ -1,4 +1,9 @@
-"""Turns the records of a parser into a reading, whether they are events, spans, or calls and returns."""
+"""Turns the records of a parser into a reading, whether they are events, spans, or calls and returns.
+
+A *record* is one JSON object, EDN map or table row, and a `Reading` holds the events before they are interpreted. An
+*envelope* is a map around the list of all records. A *span* is one record for a whole operation, with its call and
+return times. An *extra field* is a field of a record that `Op` lacks; its *column* holds its value for each event.
+"""
 
 from __future__ import annotations
 
@@ -16,7 +21,14 @@ from splitbrain.checkers.interpret.extras import column_for
 from splitbrain.checkers.interpret.fields import FieldMapping, leaves
 from splitbrain.checkers.interpret.reading import Metadata, Reading
 from splitbrain.checkers.interpret.recorded import move_to_values
-from splitbrain.checkers.interpret.records import FIELDS, Record, field_of, operation, plain, says_nothing
+from splitbrain.checkers.interpret.records import (
+    FIELDS,
+    Record,
+    field_of,
+    is_blank,
+    operation,
+    with_normal_names,
+)
 from splitbrain.checkers.interpret.spans import is_span, read_spans
 from splitbrain.checkers.interpret.suggestions import suggest_layout
 from splitbrain.checkers.interpret.times import column_of, columns_in
@@ -45,7 +57,7 @@ def _read_records(parsed: Parsed, source: str, mapping: FieldMapping) -> Reading
     try:
         if records and is_span(records[0]):
             return read_spans(records, parsed.format, source, parsed.where, mapping.terms)
-        fields = [plain(record) for record in records]
+        fields = [with_normal_names(record) for record in records]
         name_completions(fields)
         return read_events(parsed._replace(records=fields), source, mapping)
     except HistoryError as error:
@@ -58,39 +70,38 @@ def _read_records(parsed: Parsed, source: str, mapping: FieldMapping) -> Reading
 
 def with_header(reading: Reading, header: Header) -> Reading:
     """Override the format's defaults with the values in the header."""
-    implied = reading.told
-    told = Metadata(
+    implied = reading.metadata
+    metadata = Metadata(
         model=header.model or (None if header.checkers else implied.model),
         initial=implied.initial if header.initial is None else header.initial,
         checkers=header.checkers or (() if header.model else implied.checkers),
         is_native=header is not NO_HEADER,
     )
     unused = (Assumption(f'the field "{name}" of the header') for name in header.others)
-    return replace(reading, told=told, assumptions=(*reading.assumptions, *unused))
+    return replace(reading, metadata=metadata, assumptions=(*reading.assumptions, *unused))
 
 
 def read_events(parsed: Parsed, source: str, mapping: FieldMapping) -> Reading:
-    """Turn records that are single events, already mapped and `plain`, into a reading. It changes them."""
-    fields: Any = parsed.records
+    """Turn records that are single events, mapped and with normalized names, into a reading. It changes them."""
+    records: Any = parsed.records
     form, where = parsed.format, parsed.where
     if mapping.terms is not None:
-        move_to_values(fields, mapping.terms, form)
-    times, unit = _times(fields)
-    if not all(
-        type(one.get("time")) in {int, NoneType} for one in fields
-    ):  # then its integers are no nanoseconds
-        for one in fields:
-            one.pop("time", None)
+        move_to_values(records, mapping.terms, form)
+    times, unit = _times(records)
+    # If some times are not integers, those that are integers are not nanoseconds either.
+    if not all(type(record.get("time")) in {int, NoneType} for record in records):
+        for record in records:
+            record.pop("time", None)
     lines: list[Op] = []
-    for place, one in enumerate(fields):
+    for place, record in enumerate(records):
         try:
-            lines.append(operation(one, place, Position(source, where, place)))
+            lines.append(operation(record, place, Position(source, where, place)))
         except HistoryError as error:
             raise (None if mapping.needs_records else parsed.syntax_error(place)) or error from None
-    numbered = not any(says_nothing(one.get("index")) for one in fields)
-    times_ns = [None if says_nothing(time) else time for time in (one.get("time_ns") for one in fields)]
+    numbered = not any(is_blank(record.get("index")) for record in records)
+    times_ns = [None if is_blank(time) else time for time in (record.get("time_ns") for record in records)]
     reading = Reading(
-        lines, form, times=times, unit=unit, where=where, numbered=numbered, extras=_extras_of(fields)
+        lines, form, times=times, unit=unit, where=where, numbered=numbered, extras=_extras_of(records)
     )
     return _with_own_times(reading, times_ns, source)
 
@@ -130,24 +141,24 @@ def _with_envelope(reading: Reading, envelope: Record, mapping: FieldMapping) ->
         for name in fields
         if name not in mapping.ignored
     ]
-    told = reading.told if initial is None else replace(reading.told, initial=initial)
-    return replace(reading, told=told, assumptions=(*reading.assumptions, *unused))
+    metadata = reading.metadata if initial is None else replace(reading.metadata, initial=initial)
+    return replace(reading, metadata=metadata, assumptions=(*reading.assumptions, *unused))
 
 
-def _times(fields: Sequence[dict[str, Any]]) -> tuple[list[Any], int]:
+def _times(records: Sequence[dict[str, Any]]) -> tuple[list[Any], int]:
     """Return the values and the unit of the first time column that is not empty."""
     names: set[str] = set()
-    for one in fields:
-        names.update(one)
+    for record in records:
+        names.update(record)
     for column in columns_in(names):
-        times = [one.get(column.name) for one in fields]
-        if any(not says_nothing(time) for time in times):
+        times = [record.get(column.name) for record in records]
+        if any(not is_blank(time) for time in times):
             return times, column.unit
-    return [None] * len(fields), 0
+    return [None] * len(records), 0
 
 
 def records_inside(records: Sequence[Record]) -> Sequence[Record] | None:
-    """The operations of a file that is one map around them, as ``{"history": [...]}``; None of any other."""
+    """Return the operations of a file that is one map around them, as in ``{"history": [...]}``; otherwise None."""
     if len(records) != 1 or any(field_of(name) == "type" for name in records[0]):
         return None
     lists = [value for value in records[0].values() if isinstance(value, list) and value]

@@ -1,4 +1,8 @@
-"""JSON lines in splitbrain's own layout, which need no interpretation, and single lines of a stream."""
+"""JSON lines in splitbrain's own layout, which need no interpretation, and single lines of a stream.
+
+A *place* is the position of an event or record in its list, counted from 0. The *mapping* holds the user's ``--field``
+options.
+"""
 
 from __future__ import annotations
 
@@ -24,7 +28,7 @@ from splitbrain.checkers.history.values import number
 from splitbrain.checkers.interpret.fields import NO_MAPPING, FieldMapping, has_only
 from splitbrain.checkers.interpret.maps import with_header
 from splitbrain.checkers.interpret.reading import Reading
-from splitbrain.checkers.interpret.records import FIELDS, operation, plain, word_of
+from splitbrain.checkers.interpret.records import FIELDS, operation, with_normal_names, word_of
 from splitbrain.checkers.interpret.vocabulary import outcome_of
 
 _op_decoder = msgspec.json.Decoder(Op, float_hook=number)
@@ -121,7 +125,7 @@ def decode_line(
             op, has_time = _op_of(line, place), line.time_ns is not None
         if type(op.process) is int and not op.f.startswith(":"):
             return op, has_time
-    fields = plain(mapping.renamed(object_on(raw, number, source)))
+    fields = with_normal_names(mapping.renamed(object_on(raw, number, source)))
     has_time = fields.get("time_ns") is not None
     op = operation(fields | {"time": None}, place, f"{source}: line {number}")
     result = fields.get("result")
@@ -151,7 +155,7 @@ def extra_fields(raw: bytes, mapping: FieldMapping) -> dict[str, Any]:
     """Return the fields of a line that `Op` lacks, and its ``time``."""
     if not mapping.needs_records and b'"time"' not in raw and _has_known_names(raw):
         return {}
-    fields = plain(mapping.renamed(object_on(raw, 0, "")))
+    fields = with_normal_names(mapping.renamed(object_on(raw, 0, "")))
     return {name: value for name, value in fields.items() if name == "time" or name not in FIELDS}
 
 

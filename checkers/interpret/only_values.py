@@ -2,6 +2,10 @@
 
 For an increment, that is its amount or the counter; for a delete, padding or the deleted value. It is taken for the
 argument, and the other reading is tried if the values suggest it.
+
+A *record* here describes a whole operation, so its invocation and its completion get the same ``value`` and the same
+``index``. An `Assumption` records a guess, the verdicts that it could overturn, and the other readings that the judge
+must try.
 """
 
 from __future__ import annotations

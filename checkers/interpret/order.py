@@ -1,20 +1,31 @@
-"""Decides the order of events. The lines of a file need not have it, because users sort exports and join logs.
+"""Decides the order of events. The lines of a file need not be in that order, because users sort exports and join logs.
+
+Terms
+    place        the position of an event in the file, from 0. An order is a column (an integer array) of places.
+    log          the events that one machine or client recorded. Users *join* logs by concatenating them.
+    run          a stretch of lines whose times never go back. A *fall* is a line at which they do go back.
+    to pair      events pair in an order if, in it, each process alternates between invoking and completing.
+    early read   a read that ends before its value is written (`checkers.interpret.clocks`). No system can produce one,
+                 so it is evidence against the order in which it occurs.
+    assumption   a guess that the judge tests, by checking the history in the other order too.
 
 Rules of this module
-    1. A unique ``index`` on each line states the order, unless the times show logs that were numbered after joining.
-    2. Otherwise the candidates are the order of the lines and that of the times, in which equal times are concurrent.
-       An order in which a process completes what it has not invoked is ruled out.
-    3. The order of the lines is also ruled out if the newest is first, or if they were sorted by a field: each key, f,
-       type or node has one run of rising times, and the times of a process go back.
-    4. Whole logs may stand end to end: each process has one run of rising times. The order of the lines is then ruled
-       out if the logs ran together, or if only that order has an early read (`checkers.interpret.clocks`).
-    5. Joined logs may use the same process numbers. Where that keeps the times from being an order, a process whose
-       times start again gets a new number. One program that was started twice leaves such a file too, so only an early
-       read rules out the order of its lines.
-    6. In one log that several processes share, the order of the times is ruled out if only that has an early read.
-    7. If both orders remain, the choice is an assumption, and the verdicts must agree.
-    8. Machines do not share the clock of ``time_ns``, so a violation by those times in the logs of several machines
-       must also be one in the order of the lines.
+    1. If each line has a unique ``index``, the indexes state the order. That is only an assumption if the times suggest
+       that logs were first joined and then numbered.
+    2. Otherwise there are two candidates: the order of the lines, and the order of the times, in which events with
+       equal times are concurrent. A candidate in which the events do not pair is ruled out.
+    3. The order of the lines is ruled out if the newest event is first. It is also ruled out if the file was sorted by
+       key, f, type or node: each value of that field lies in one run, and the times of some process go back.
+    4. If each process lies in one run, the file may consist of joined logs. The order of the lines is then ruled out if
+       the logs cover the same period, or if it has an early read and the order of the times has none.
+    5. Joined logs may use the same process numbers, so that the events do not pair in the order of the times. A process
+       then gets a new number wherever its times go back. A program that was started twice leaves the same kind of file,
+       and its lines are in the right order. So in this case only an early read rules out the order of the lines.
+    6. If the file is one log that several processes share, the order of the times is ruled out if it has an early read
+       and the order of the lines has none.
+    7. If both candidates remain, one is chosen as an assumption, and both must give the same verdict.
+    8. ``time_ns`` is a monotonic clock, which machines do not share. If the logs of several machines are invalid in the
+       order of those times, they must therefore be invalid in the order of the lines too.
 """
 
 from __future__ import annotations
@@ -54,8 +65,13 @@ from splitbrain.checkers.interpret.vocabulary import may_hold_times
 
 ORDERS = ("auto", "index", "time", "lines")
 _UNUSED_FIELD = re.compile(r'the field "([^"]+)"')
-_TOGETHER, _EARLY = "the logs cover the same period", "a value is read before it is written"
+_SAME_PERIOD_REASON, _EARLY_READ_REASON = (
+    "the logs cover the same period",
+    "a value is read before it is written",
+)
+#: The fields by which a user may have sorted a file (rule 3).
 _SORTING_FIELDS = ("f", "type", "node", "key")
+#: A label is an integer that packs several fields of an event. These masks select each field.
 _LABEL_MASKS = {
     "f": events.WORD_MASK << events.F_SHIFT,
     "type": events.TYPE_MASK,
@@ -69,7 +85,7 @@ class Ordered(NamedTuple):
     """Events in their order.
 
     Attributes:
-        timed: whether that is the order of their ``time_ns``.
+        timed: whether they are in the order of their ``time_ns``, so that equal times are concurrent.
         is_renumbered: whether their indexes were replaced with their places in the file.
         is_joined: whether they were sorted as logs that may have clocks of their own.
     """
@@ -86,8 +102,10 @@ class FileOrder:
     """Events as they stand in a file, as objects or in columns.
 
     Args:
-        numbered: whether each has an index.
-        timed: whether each has a ``time_ns``.
+        source: the name of the file, for messages.
+        where: names the line at a place, for messages.
+        numbered: whether each event has an index.
+        timed: whether each event has a ``time_ns``.
     """
 
     def __init__(
@@ -98,36 +116,43 @@ class FileOrder:
         self._table = lines.table if isinstance(lines, Events) else None
 
     def ordered(self, order: str, read_times: Callable[[], Sequence[int | None]]) -> Ordered:
-        """Apply the rules of the module, or the order that the user chose.
+        """Return the events in order. `order` is the value of ``--order``; with ``auto``, the module's rules decide.
+
+        `read_times` parses the time of each line from a field other than ``time_ns``, with None for a line without one.
 
         Raises:
-            HistoryError: the file lacks what that order needs.
+            HistoryError: the file lacks the times or indexes that the order needs.
         """
         if order not in ORDERS:
             raise HistoryError(f"{self._source}: unknown order {order!r}: use one of {', '.join(ORDERS)}")
         if len(self._lines) < 2:
             return Ordered(self._lines, self._timed)
         if order == "lines":
-            return self._unmoved()._replace(
+            return self._in_line_order()._replace(
                 timed=self._timed and is_rising(_comparable(self._field("time_ns")), 0)
             )
         if order != "time" and self._numbered and not self._repeats_indexes:
             ordered = self._by_index()
-            is_open = order == "auto" and not ordered.notes and not self._timed
-            return ordered._replace(assumptions=self._on_index(read_times)) if is_open else ordered
+            may_be_joined = order == "auto" and not ordered.notes and not self._timed
+            return (
+                ordered._replace(assumptions=self._assumptions_on_index(read_times))
+                if may_be_joined
+                else ordered
+            )
         if order == "index" and self._numbered and is_rising(self._indexes, 0):
-            return self._unmoved()
+            return self._in_line_order()
         times = () if order == "index" else self._field("time_ns") if self._timed else read_times()
-        times = _with_notes(self._lines, times)
+        times = _with_times_of_non_clients(self._lines, times)
         known = times if isinstance(times, array) else [time for time in times if time is not None]
         if len(known) == len(self._lines):
             ordered = self._by_time(known, is_chosen=order == "time")
             return ordered._replace(assumptions=(*ordered.assumptions, *assumptions_on_units(known)))
         if order != "auto":
             raise HistoryError(f"{self._source}: not every line has a unique {order}: choose another --order")
-        return self._partly_timed(times) if known else self._unmoved()
+        return self._partly_timed(times) if known else self._in_line_order()
 
     def _field(self, name: str) -> Sequence[int]:
+        """Return the ``index`` or the ``time_ns`` of each event."""
         if self._table is None:
             return [getattr(op, name) for op in self._lines]
         return (self._table.index if name == "index" else self._table.time).column()
@@ -150,6 +175,7 @@ class FileOrder:
 
     @cached_property
     def _labels(self) -> Column:
+        """For each event, flags that say whether it is an invocation, a completion, or no client's event (``NOTE``)."""
         if self._table is not None:
             return self._table.label.column()
         return array(
@@ -167,18 +193,18 @@ class FileOrder:
     def _places(self) -> Column:
         return counting(0, len(self._lines))
 
-    def _unmoved(self, *assumptions: Assumption) -> Ordered:
+    def _in_line_order(self, *assumptions: Assumption) -> Ordered:
         """Return the events in the order of their lines."""
         if not self._repeats_indexes:
             return Ordered(self._lines, self._timed, (), assumptions)
-        if assumptions or min(self._indexes) == max(
-            self._indexes
-        ):  # some programs write 0 or -1 for no index
-            return self._moved(self._places(), self._field("time_ns"))._replace(assumptions=assumptions)
-        return Ordered(list(self._lines), self._timed)  # pairing objects reports the repetition
+        # Some programs write 0 or -1 on every line in place of an index.
+        if assumptions or min(self._indexes) == max(self._indexes):
+            return self._reordered(self._places(), self._field("time_ns"))._replace(assumptions=assumptions)
+        # `History` reports the repeated index as an error, but only if it gets a list rather than columns.
+        return Ordered(list(self._lines), self._timed)
 
-    def _moved(self, order: Column, times: Sequence[int], split: Column | None = None) -> Ordered:
-        """Return the events in another order, with these times, and with the processes of rule 5 if there are any."""
+    def _reordered(self, order: Column, times: Sequence[int], split: Column | None = None) -> Ordered:
+        """Return the events in another order and with new times. `split` gives each event a new process (rule 5)."""
         indexes = self._places() if self._repeats_indexes else self._field("index")
         shift = 0
         if split is not None and self._table is None:
@@ -209,14 +235,14 @@ class FileOrder:
     def _by_index(self) -> Ordered:
         fall = first_fall(self._indexes)
         if fall < 0:
-            return self._unmoved()
-        moved = self._moved(sort_order(self._indexes), self._field("time_ns"))
-        return moved._replace(notes=(self._note("index", self._field("index"), fall),))
+            return self._in_line_order()
+        moved = self._reordered(sort_order(self._indexes), self._field("time_ns"))
+        return moved._replace(notes=(self._sorting_note("index", self._field("index"), fall),))
 
-    def _on_index(self, read_times: Callable[[], Sequence[int | None]]) -> tuple[Assumption, ...]:
+    def _assumptions_on_index(self, read_times: Callable[[], Sequence[int | None]]) -> tuple[Assumption, ...]:
         """Return an assumption if the times show logs that were numbered after joining (rule 1)."""
         try:
-            times: Any = _with_notes(self._lines, read_times())
+            times: Any = _with_times_of_non_clients(self._lines, read_times())
         except HistoryError:  # the index does not need them
             return ()
         if not times or (not isinstance(times, array) and None in times):
@@ -230,7 +256,8 @@ class FileOrder:
             ),
         )
 
-    def _note(self, name: str, keys: Sequence[int], fall: int) -> str:
+    def _sorting_note(self, name: str, keys: Sequence[int], fall: int) -> str:
+        """Return the note that events were sorted by the field `name`, whose values `keys` go back at `fall`."""
         return (
             f"{self._source}: events were sorted by {name}, because the file has them out of order (it lists {name} "
             f"{keys[fall - 1]} above {name} {keys[fall]}); use --order lines to keep the file's order"
@@ -238,81 +265,93 @@ class FileOrder:
 
     def _by_time(self, times: Sequence[int], *, is_chosen: bool) -> Ordered:
         """Order events that all have a time; `is_chosen` means that the user gave ``--order time``."""
-        keys = _comparable(times)
-        fall = first_fall(keys)
+        sort_keys = _comparable(times)
+        fall = first_fall(sort_keys)
         if fall < 0 and is_chosen and (self._repeats_indexes or not self._timed):
-            return self._moved(self._places(), times)._replace(timed=True)
+            return self._reordered(self._places(), times)._replace(timed=True)
         if fall < 0:
-            return self._unmoved(*self._on_ties(keys, times))
-        is_reversed = is_rising(keys[::-1], 0)
-        order = self._places()[::-1] if is_reversed else sort_order(keys)
-        times_pair, split = self._pairing(order, keys)
-        lines_pair = alternates(self._places(), self._processes, self._labels)
+            return self._in_line_order(*self._assumptions_on_ties(sort_keys, times))
+        is_reversed = is_rising(sort_keys[::-1], 0)
+        order = self._places()[::-1] if is_reversed else sort_order(sort_keys)
+        pairs_by_time, split = self._pairing(order, sort_keys)
+        pairs_by_lines = alternates(self._places(), self._processes, self._labels)
         subject = _subject(times, fall)
-        if lines_pair and not times_pair and not is_chosen:
+        if pairs_by_lines and not pairs_by_time and not is_chosen:
             chosen = "was taken from the lines, because by its times a process would complete what it has not invoked"
-            overturns: tuple[str, ...] = EITHER if self._has_seam(keys) else ()
+            overturns: tuple[str, ...] = EITHER if self._falls_between_logs(sort_keys) else ()
             remedy = f"correct the times, or give {_BY_LINES.option} {_BY_LINES.meaning}"
-            return self._unmoved(Assumption(subject, overturns, (), remedy, chosen))
-        notes = [] if is_chosen else [self._note("time", times, fall)]
+            return self._in_line_order(Assumption(subject, overturns, (), remedy, chosen))
+        notes = [] if is_chosen else [self._sorting_note("time", times, fall)]
         notes += [] if split is None else ["a process whose times start again got a new number from there on"]
-        by_time = self._moved(order, times, split)._replace(timed=True, notes=tuple(notes))
-        if is_chosen or (is_reversed and times_pair and split is None):
+        by_time = self._reordered(order, times, split)._replace(timed=True, notes=tuple(notes))
+        if is_chosen or (is_reversed and pairs_by_time and split is None):
             return by_time
-        if not lines_pair:
+        if not pairs_by_lines:
             # If neither order pairs, the error should name a line of the file as it stands.
-            is_sortable = times_pair or self._timed or self._is_grouped(keys)
-            by_time = by_time._replace(is_joined=not self._is_grouped(keys, _SORTING_FIELDS))
-            return by_time if is_sortable else self._unmoved(_lines_assumed(subject))
-        return self._either_order(by_time, keys, subject, is_split=split is not None)
+            is_sortable = pairs_by_time or self._timed or self._is_grouped(sort_keys)
+            by_time = by_time._replace(is_joined=not self._is_grouped(sort_keys, _SORTING_FIELDS))
+            return by_time if is_sortable else self._in_line_order(_lines_assumed(subject))
+        return self._choose_between_orders(by_time, sort_keys, subject, is_split=split is not None)
 
-    def _either_order(self, by_time: Ordered, keys: Column, subject: str, *, is_split: bool) -> Ordered:
+    def _choose_between_orders(
+        self, by_time: Ordered, sort_keys: Column, subject: str, *, is_split: bool
+    ) -> Ordered:
         """Apply rules 3 to 8 to events that pair in both orders."""
         places = self._client_places
-        times, processes = take(keys, places), take(self._processes, places)
-        restarted = take(self._split_processes(keys), places)
-        is_steady = restarted == processes  # the times of no process go back
-        has_whole_logs = is_grouped(times, restarted, -1)
-        is_sorted = not (is_split or (has_whole_logs and is_steady)) and self._is_grouped(
-            keys, _SORTING_FIELDS
+        times, processes = take(sort_keys, places), take(self._processes, places)
+        split_by_restart = take(self._split_processes(sort_keys), places)
+        has_no_restart = split_by_restart == processes  # the times of no process go back
+        has_whole_logs = is_grouped(times, split_by_restart, -1)
+        is_sorted = not (is_split or (has_whole_logs and has_no_restart)) and self._is_grouped(
+            sort_keys, _SORTING_FIELDS
         )
-        if is_rising(times, 0) or (is_sorted and not is_steady):
+        if is_rising(times, 0) or (is_sorted and not has_no_restart):
             return by_time
-        are_machines = has_whole_logs and (is_steady or self._is_grouped(keys, ("node",)))
-        if are_machines and ran_together(restarted, times):
+        are_logs_of_machines = has_whole_logs and (has_no_restart or self._is_grouped(sort_keys, ("node",)))
+        if are_logs_of_machines and ran_together(split_by_restart, times):
             is_doubtful = self._timed and not _stands_in_blocks(processes)  # rule 8
-            assumption = _times_assumed(subject, INVALID) if is_doubtful else _times_kept(subject, _TOGETHER)
+            assumption = (
+                _times_assumed(subject, INVALID)
+                if is_doubtful
+                else _times_by_evidence(subject, _SAME_PERIOD_REASON)
+            )
         elif has_whole_logs and not has_early_read(by_time.lines) and has_early_read(self._lines):
-            assumption = _times_kept(subject, f"by the lines {_EARLY}")
-        elif self._timed or is_sorted or are_machines:
+            assumption = _times_by_evidence(subject, f"by the lines {_EARLY_READ_REASON}")
+        elif self._timed or is_sorted or are_logs_of_machines:
             assumption = _times_assumed(subject, EITHER)
         else:
-            return self._unmoved(*self._on_shared_log(by_time, subject, is_steady=is_steady))
+            return self._in_line_order(
+                *self._assumptions_on_shared_log(by_time, subject, is_steady=has_no_restart)
+            )
         return by_time._replace(assumptions=(assumption,), is_joined=not is_sorted)
 
-    def _on_shared_log(self, by_time: Ordered, subject: str, *, is_steady: bool) -> Iterator[Assumption]:
+    def _assumptions_on_shared_log(
+        self, by_time: Ordered, subject: str, *, is_steady: bool
+    ) -> Iterator[Assumption]:
         """Yield the assumptions behind the order of the lines of a log that several processes share (rule 6)."""
         early = early_read(by_time.lines)
         is_early_by_lines = early is not None and has_early_read(self._lines)
         if early and is_steady and not is_early_by_lines:
-            yield Assumption(subject, chosen=f"was taken from the lines, because by the times {_EARLY}")
+            yield Assumption(
+                subject, chosen=f"was taken from the lines, because by the times {_EARLY_READ_REASON}"
+            )
         else:
             yield _lines_assumed(subject)
         if early and is_early_by_lines:  # neither order is that of the events
             yield assumption_on(early)
 
-    def _has_seam(self, keys: Column) -> bool:
+    def _falls_between_logs(self, keys: Column) -> bool:
         """Whether the times go back at a line that no process has events on both sides of, as between two logs."""
         clients = [place for place, label in enumerate(self._labels) if not label & events.NOTE]
-        last, horizon = {self._processes[place]: place for place in clients}, -1
+        last_places, end_of_log = {self._processes[place]: place for place in clients}, -1
         for place, following in pairwise(clients):
-            horizon = max(horizon, last[self._processes[place]])
-            if horizon == place and keys[following] < keys[place]:
+            end_of_log = max(end_of_log, last_places[self._processes[place]])
+            if end_of_log == place and keys[following] < keys[place]:
                 return True
         return False
 
     def _pairing(self, order: Column, keys: Column) -> tuple[bool, Column | None]:
-        """Return whether the events pair in the order of their times, and the processes if that needs rule 5."""
+        """Return whether the events pair in `order`, and their new processes if they pair only by rule 5."""
         if alternates(order, self._processes, self._labels):
             return True, None
         split = self._split_processes(keys)
@@ -322,8 +361,11 @@ class FileOrder:
         """Return the process of each event, with a new one wherever the times of a process start again."""
         return split_processes(keys, self._processes, self._labels, max(self._processes) + 1)
 
-    def _on_ties(self, keys: Column, times: Sequence[int]) -> Iterator[Assumption]:
-        """Yield an assumption if equal times could be concurrent. The lines' order is stricter, so a pass stands."""
+    def _assumptions_on_ties(self, keys: Column, times: Sequence[int]) -> Iterator[Assumption]:
+        """Yield an assumption if events with equal times could be concurrent.
+
+        The order of the lines is the stricter reading, so only the verdict invalid can depend on it.
+        """
         if self._timed or keys[0] == keys[-1] or is_rising(keys, 1):
             return
         if (tie := first_tie(keys, self._processes, self._labels)) >= 0:
@@ -355,32 +397,38 @@ class FileOrder:
         return take(self._labels, places), _LABEL_MASKS[name]
 
     def _is_grouped(self, keys: Column, names: Sequence[str] = ("process", *_SORTING_FIELDS)) -> bool:
-        """Whether the times of clients go back, and each value of one of these fields has one run of rising times."""
+        """Whether the clients' times go back, and for one of the fields `names`, each value lies in only one run."""
         times = take(keys, self._client_places)
         return not is_rising(times, 0) and any(is_grouped(times, *self._grouping(name)) for name in names)
 
     def _partly_timed(self, times: Sequence[int | None]) -> Ordered:
-        """Keep the order of the lines, unless the lines that have a time show that it is another one."""
+        """Keep the order of the lines of a file in which some lines have no time.
+
+        Raises:
+            HistoryError: the lines that do have a time suggest another order.
+        """
         timed = [
             (op, time)
             for op, time in zip(self._lines, times, strict=True)
             if time is not None and is_client(op)
         ]
-        known, without = [time for _, time in timed], self._where(times.index(None))
-        part = FileOrder([op for op, _ in timed], self._source, self._where, numbered=False, timed=False)
-        ordered = part.ordered("auto", lambda: known)
+        known, untimed = [time for _, time in timed], self._where(times.index(None))
+        timed_part = FileOrder(
+            [op for op, _ in timed], self._source, self._where, numbered=False, timed=False
+        )
+        ordered = timed_part.ordered("auto", lambda: known)
         if ordered.timed or any(assumption.overturns == EITHER for assumption in ordered.assumptions):
             fall = first_fall(_comparable(known))
             raise HistoryError(
                 f"{self._source}: the lines are not in time order (time {known[fall - 1]} comes before time "
-                f"{known[fall]}) and cannot be sorted, because {without} has no time; give each line a time, or use "
+                f"{known[fall]}) and cannot be sorted, because {untimed} has no time; give each line a time, or use "
                 "--order lines to keep the file's order"
             )
         note = (
             f"{self._source}: events were taken in line order, because the time is missing on {times.count(None)} of "
-            f"{len(times)} lines (first on {without})"
+            f"{len(times)} lines (first on {untimed})"
         )
-        return self._unmoved()._replace(notes=(note,))
+        return self._in_line_order()._replace(notes=(note,))
 
 
 def _stands_in_blocks(processes: Column) -> bool:
@@ -397,25 +445,30 @@ def _times_assumed(subject: str, overturns: tuple[str, ...]) -> Assumption:
     return Assumption(subject, overturns, (_BY_LINES,), _BY_TIME.option, "was taken from the times")
 
 
-def _times_kept(subject: str, reason: str) -> Assumption:
+def _times_by_evidence(subject: str, reason: str) -> Assumption:
     """Declare the order of the times where that of the lines is ruled out, for ``--explain``."""
     return Assumption(subject, chosen=f"was taken from the times, because {reason}")
 
 
 def _subject(times: Sequence[int], fall: int) -> str:
+    """Describe the order of events for a message, with the place at which the times go back."""
     return f"the order of events (time {times[fall]} stands below time {times[fall - 1]})"
 
 
 def assumptions_on_times(unused: Iterable[Assumption]) -> Iterator[Assumption]:
     """For a file without times or indexes, yield the assumption that none of its unused fields holds times."""
-    names = (match[1] for one in unused if (match := _UNUSED_FIELD.match(one.subject)))
-    others = tuple(replace(_BY_TIME, fields=(f"time={name}",)) for name in names if may_hold_times(name))
-    if others:
-        yield Assumption("the order of events", EITHER, others, _BY_LINES.option, "was taken from the lines")
+    names = (match[1] for assumption in unused if (match := _UNUSED_FIELD.match(assumption.subject)))
+    alternatives = tuple(
+        replace(_BY_TIME, fields=(f"time={name}",)) for name in names if may_hold_times(name)
+    )
+    if alternatives:
+        yield Assumption(
+            "the order of events", EITHER, alternatives, _BY_LINES.option, "was taken from the lines"
+        )
 
 
 def _comparable(values: Sequence[int]) -> Column:
-    """Return the values as a column, or their ranks if they do not fit into 64 bits."""
+    """Return the values as a column of 64-bit integers. If they do not fit, return their ranks, which sort alike."""
     try:
         return values if isinstance(values, array) else array("q", values)
     except OverflowError:
@@ -424,11 +477,12 @@ def _comparable(values: Sequence[int]) -> Column:
 
 
 def _codes(values: Iterable[Hashable]) -> Column:
+    """Return a column in which equal values have equal numbers."""
     codes: dict[Hashable, int] = {}
     return array("q", (codes.setdefault(value, len(codes)) for value in values))
 
 
-def _with_notes(lines: Sequence[Op], times: Sequence[int | None]) -> Sequence[int | None]:
+def _with_times_of_non_clients(lines: Sequence[Op], times: Sequence[int | None]) -> Sequence[int | None]:
     """Return the times, in which a non-client event without one gets that of the line before it."""
     if isinstance(times, array) or None not in times:
         return times

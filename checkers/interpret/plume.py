@@ -31,15 +31,19 @@ def read_plume(data: bytes, source: str, mapping: FieldMapping = NO_MAPPING) -> 
         raise HistoryError(f"{source}: Plume's format has no named fields: remove --field")
     steps, first_lines = parse_plume(data, source)
     order = _likely_order(steps)
-    lines, owners = _lines(order, steps)
-    numbers = [first_lines[name] for name in owners]
+    lines, transactions = _lines(order, steps)
+    line_numbers = [first_lines[name] for name in transactions]
     return Reading(
-        lines, FORMAT, where=lambda place: f"line {numbers[place]}", regular=True, told=Metadata(initial=0)
+        lines,
+        FORMAT,
+        where=lambda place: f"line {line_numbers[place]}",
+        regular=True,
+        metadata=Metadata(initial=0),
     )
 
 
 def _likely_order(steps: Steps) -> list[Name]:
-    """Guess the order of commits: that of the file, or sessions side by side if it lists them one after another."""
+    """Guess the order of commits. Keep the file's order, or interleave its sessions if it lists them one by one."""
     sessions: dict[int, list[Name]] = {}
     for name in steps:
         sessions.setdefault(name[0], []).append(name)
@@ -50,16 +54,16 @@ def _likely_order(steps: Steps) -> list[Name]:
 
 
 def _lines(order: Sequence[Name], steps: Steps) -> tuple[list[Op], list[Name]]:
-    """Return the lines and their transactions. Each is invoked as soon as the one before it in its session ends."""
+    """Return the events, and the transaction of each. A transaction begins when its session's previous one ends."""
     waiting: dict[int, list[Name]] = {}
     for name in reversed(order):
         waiting.setdefault(name[0], []).append(name)
     lines: list[Op] = []
-    owners: list[Name] = []
+    transactions: list[Name] = []
 
     def add(name: Name, kind: OpType) -> None:
         lines.append(Op(len(lines), 0, name[0], kind, "txn", None, steps[name]))
-        owners.append(name)
+        transactions.append(name)
 
     for session in sorted(waiting):
         add(waiting[session].pop(), "invoke")
@@ -67,4 +71,4 @@ def _lines(order: Sequence[Name], steps: Steps) -> tuple[list[Op], list[Name]]:
         add(name, "fail" if name[1] == _ABORTED else "ok")
         if waiting[name[0]]:
             add(waiting[name[0]].pop(), "invoke")
-    return lines, owners
+    return lines, transactions

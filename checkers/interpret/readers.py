@@ -1,6 +1,9 @@
 """The general reader of each format: its parser, and then the interpretation of its records.
 
 It accepts every valid file and reports every error, whereas the scanners (`checkers.interpret.scanning`) are faster.
+
+The *mapping* holds the user's ``--field`` options. The parameter `form` names a file format. A *place* is the position
+of an event or record in its list, counted from 0.
 """
 
 from __future__ import annotations

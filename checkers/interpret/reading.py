@@ -1,4 +1,10 @@
-"""The result of a format's reader, and the steps that turn it into a history for every format."""
+"""The result of a format's reader, and the steps that turn it into a history for every format.
+
+The *lines* are the events (`Op`) of the history. An *extra field* is a field of a record that `Op` lacks; its *column*
+holds its value for each event. The *mapping* holds the user's ``--field`` options. The *terms* (`ModelTerms`) are the
+names that a user-defined model's code mentions; they are None for built-in models. `Events` is a sequence of events
+that a compiled scanner has stored in columns.
+"""
 
 from __future__ import annotations
 
@@ -64,14 +70,14 @@ class Reading:
         timed: whether equal ``time_ns`` are concurrent.
         numbered: whether each line had an index.
         regular: whether the events need no further step: they are complete and in order, and no value holds a key.
-        bare_mismatch: see `History`.
-        notes: see `History`.
-        truncated: see `History`.
-        told: the settings that the file states.
+        bare_mismatch: whether a cas that fails without an error found another value, as in Jepsen's formats.
+        notes: remarks for the user on how the file was read.
+        truncated: whether the end of the file is missing.
+        metadata: the settings that the file states.
         extras: the fields that are not those of `Op`, for `checkers.interpret.extras`.
         is_whole: whether an invocation and its completion come from one record.
-        names_processes: see `History`.
-        assumptions: see `History`.
+        names_processes: whether the file says which process performed each operation.
+        assumptions: the guesses that were made so far, for the judge to test.
         has_statuses: whether the file states the outcomes of operations.
         is_skimmed: whether the file has extra fields whose values were not kept.
         is_complete: whether the lines are `Events` that are complete, with a number for each client.
@@ -89,7 +95,7 @@ class Reading:
     bare_mismatch: bool = False
     notes: tuple[str, ...] = ()
     truncated: bool = False
-    told: Metadata = Metadata()
+    metadata: Metadata = Metadata()
     extras: Columns = field(default_factory=dict)
     is_whole: bool = False
     names_processes: bool = True
@@ -117,9 +123,9 @@ class Reading:
             source=source,
             timed=reading.timed,
             bare_mismatch=self.bare_mismatch,
-            model=self.told.model,
-            initial=self.told.initial,
-            checkers=self.told.checkers,
+            model=self.metadata.model,
+            initial=self.metadata.initial,
+            checkers=self.metadata.checkers,
             format=self.format,
             notes=reading.notes,
             truncated=self.truncated,
@@ -153,11 +159,10 @@ class Reading:
 
     def _assumptions_on_answers(self, history: History, mapping: FieldMapping) -> Iterator[Assumption]:
         """Yield the guesses about errors and sentinels, as far as the format leaves their meaning open."""
-        if self.told.is_native and not self.is_whole:
+        if self.metadata.is_native and not self.is_whole:
             return
-        is_jepsen = (
-            self.bare_mismatch and not self.is_whole
-        )  # it defines a failed cas, and has nil for no value
+        # Jepsen's formats define what a failed cas means, and always write nil for an absent value.
+        is_jepsen = self.bare_mismatch and not self.is_whole
         has_statuses = self.has_statuses or any(one.role in {"outcome", "error"} for one in mapping.sources)
         flags = {name.removeprefix(RESERVED) for name in self.extras}
         errors = assumptions_on_errors(

@@ -1,5 +1,9 @@
 """Extracts the names, inputs and outputs of operations as they were recorded, for a user-defined model.
 
+A *row* is a record with normalized field names. A *group* is a field that holds a map of further fields, such as
+``input``. The *terms* (`ModelTerms`) are the names that a user-defined model's code mentions; they are None for
+built-in models. ``f`` is the name of an operation, as in Jepsen, and ``fs`` is a set of such names.
+
 Rules of this module
     1. No rule depends on the name of an operation.
     2. The argument is the record's input, and the result is its output. If the operations of one name have only a field

@@ -1,5 +1,8 @@
 """Turns records (JSON objects, EDN maps and table rows) into events.
 
+The *lines* are the events (`Op`) of the history. A *place* is the position of an event or record in its list, counted
+from 0.
+
 Rules of this module
     1. Field names ignore case and a leading colon, and may have a blank or hyphen for an underscore. Fields that
        `checkers.history.Op` lacks are left to `checkers.interpret.extras`.
@@ -84,17 +87,17 @@ _INTEGER_FIELDS = ("index", "time_ns", "revision")
 #: The placeholder for a missing process, which `complete` replaces.
 _NO_PROCESS = ""
 #: The note on a history that has only completions.
-ALONE = (
+NO_INVOCATIONS_NOTE = (
     "the history has no invoke events, so start times are unknown. Each operation is assumed to begin "
     "when its process finished the previous one. The check will miss most violations of real-time order"
 )
 
-TRANSACTIONS_ALONE = f"{ALONE}; transactions are checked with that limitation"
+_NO_INVOCATIONS_OF_TRANSACTIONS_NOTE = f"{NO_INVOCATIONS_NOTE}; transactions are checked with that limitation"
 #: Names that some tests give to a transaction with only one kind of step.
 _STEP_NAMES = frozenset({"r", "read", "w", "write", "append"})
 
 #: Operations that store their argument.
-TAKE_VALUES = frozenset({"write", "put", "append", "add", "enqueue", "offer", "push"})
+VALUE_STORING = frozenset({"write", "put", "append", "add", "enqueue", "offer", "push"})
 
 Record = Mapping[Any, Any]
 
@@ -110,7 +113,7 @@ def _normalize_name(name: str) -> str:
     return lowered if lowered.isalpha() else lowered.replace(" ", "_").replace("-", "_")
 
 
-def plain(record: Record) -> dict[str, Any]:
+def with_normal_names(record: Record) -> dict[str, Any]:
     """Return the record with normalized names. A field that is spelled exactly as in `Op` takes precedence."""
     fields = {name: value for name, value in record.items() if name in FIELDS}
     for name, value in record.items():
@@ -173,12 +176,12 @@ def _integer(value: Any, name: str, where: Position | str) -> int | None:
         return int(value)
     if isinstance(value, str) and value.strip().removeprefix("-").isdecimal():
         return int(value)
-    if name != "revision" and says_nothing(value):
+    if name != "revision" and is_blank(value):
         return None
     raise HistoryError(f"{where} has the {name} {show(freeze(value), 40)}: give an integer")
 
 
-def says_nothing(value: Any) -> bool:
+def is_blank(value: Any) -> bool:
     """Whether a numeric field is empty: null, or a text without digits such as ``n/a``."""
     if value is None or type(value) is int or isinstance(value, float):
         return value is None
@@ -219,7 +222,9 @@ def complete(history: History) -> tuple[Sequence[Op], tuple[str, ...]]:
         )
     if lacks_invocations:
         has_only_transactions = all(is_transaction(op.value) for op in clients)
-        return _with_invocations(lines), (TRANSACTIONS_ALONE if has_only_transactions else ALONE,)
+        return _with_invocations(lines), (
+            _NO_INVOCATIONS_OF_TRANSACTIONS_NOTE if has_only_transactions else NO_INVOCATIONS_NOTE,
+        )
     return (_with_processes(history) if nameless else lines), ()
 
 

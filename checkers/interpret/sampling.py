@@ -3,6 +3,10 @@
 The sample has operations of each layout (`checkers.compiled.layouts.OperationLayouts`). The changes to the first
 operation of a layout are then made to all others.
 
+The *layout* of an operation is its shape, apart from its data. A *code* is the integer that stands for a value
+(`checkers.interpret.operands`). An *extra field* is a field of a record that `Op` lacks; its *column* holds its value
+for each event. A *place* is the position of an event or record in its list, counted from 0.
+
 Invariants
     1. Operations of one layout agree in their types, names and errors, and in which of their values are equal. They
        agree in the types of their values, and in the values that are constants, 0 or empty.

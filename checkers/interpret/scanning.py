@@ -47,7 +47,7 @@ from splitbrain.checkers.interpret.keyed_values import PAIRS
 from splitbrain.checkers.interpret.maps import add_extras, with_header
 from splitbrain.checkers.interpret.operands import UnusualError
 from splitbrain.checkers.interpret.reading import Metadata, Reading
-from splitbrain.checkers.interpret.records import FIELDS, field_of, is_client, operation, plain
+from splitbrain.checkers.interpret.records import FIELDS, field_of, is_client, operation, with_normal_names
 from splitbrain.checkers.interpret.spans import is_known, is_span
 from splitbrain.checkers.interpret.times import column_of
 from splitbrain.checkers.interpret.vocabulary import is_annotation
@@ -81,7 +81,7 @@ def scan(file: IO[bytes], form: str, where: Where, mapping: FieldMapping, order:
 
 
 def _readers(form: str, where: Where, mapping: FieldMapping, order: str) -> Iterator[_Reader]:
-    """Yield the readers to try, the fastest first. Interpreted, they are slower than the general reader of JSON."""
+    """Yield the scanners to try, the fastest first. Most are faster than the general reader only if compiled."""
     skims, is_usual = mapping.terms is None, not mapping.needs_records and PAIRS not in mapping.ignored
     if is_usual and form == plume.FORMAT and order in {"auto", "lines"}:
         yield _PlumeReader(where)
@@ -179,7 +179,7 @@ class _PlumeReader(_Reader):
         if not self.table.label.size:
             raise UnusualError
         return Reading(
-            Events(self.table, {}), plume.FORMAT, where=self.where, regular=True, told=Metadata(initial=0)
+            Events(self.table, {}), plume.FORMAT, where=self.where, regular=True, metadata=Metadata(initial=0)
         )
 
 
@@ -230,14 +230,19 @@ class _TableReader(_LayoutReader):
 
     def read(self, file: IO[bytes]) -> Reading:
         start = file.tell()
-        found = table.header_of(file.read(BUFFER_BYTES).decode(errors="replace"), self.mapping)
-        if found is None:
+        header_position = table.header_of(file.read(BUFFER_BYTES).decode(errors="replace"), self.mapping)
+        if header_position is None:
             raise UnusualError
         file.seek(start)
-        head, separator = [file.readline(BUFFER_BYTES).decode() for _ in range(found[0] + 1)], found[1]
+        head, separator = (
+            [file.readline(BUFFER_BYTES).decode() for _ in range(header_position[0] + 1)],
+            header_position[1],
+        )
         names = table.names_in(head[-1], separator)
-        is_odd = any(line.count('"') % 2 or "\r" in line.rstrip() or not line.endswith("\n") for line in head)
-        if is_odd or len(set(names)) < len(names) or not self._ends_whole(file, names, separator):
+        has_unusual_header = any(
+            line.count('"') % 2 or "\r" in line.rstrip() or not line.endswith("\n") for line in head
+        )
+        if has_unusual_header or len(set(names)) < len(names) or not self._ends_whole(file, names, separator):
             raise UnusualError
         rows = JsonRows(file, names, separator)
         reading = self.read_buffers(rows.read)
@@ -406,7 +411,7 @@ class _EdnReader(_MapReader):
     def _add_record(self, record: Any) -> None:
         if not isinstance(record, dict) or (self.is_too_slow() and not self.is_last_resort):
             raise UnusualError
-        place, fields = self.table.label.size, plain(record)
+        place, fields = self.table.label.size, with_normal_names(record)
         if "time_ns" in fields or any(type(fields.get(name, 0)) is not int for name in ("index", "time")):
             raise UnusualError
         self.add(operation(fields, place, ""), has_index="index" in fields, has_time="time" in fields)
@@ -431,8 +436,10 @@ class _EdnReader(_MapReader):
         if self.closer or any(map(column_of, names)) or is_span(dict.fromkeys(names | {"time"})):
             raise UnusualError
         reading = Reading(events, "edn", where=self.where, bare_mismatch=True)
-        is_of_notes = all(place in self.encoded and not is_client(events[place]) for place in self.extras)
-        complete = self.complete(reading, events) if is_of_notes else None
+        only_non_clients_have_extras = all(
+            place in self.encoded and not is_client(events[place]) for place in self.extras
+        )
+        complete = self.complete(reading, events) if only_non_clients_have_extras else None
         if complete is not None:
             return complete
         if not self.is_last_resort or self.scanner.timed not in {0, len(events)}:

@@ -1,4 +1,8 @@
-"""The conventional field names of an operation that is one record, and the meaning of numeric operation codes."""
+"""The conventional field names of an operation that is one record, and the meaning of numeric operation codes.
+
+A *row* is such a record with normalized field names. A *group* is a field that holds a map of further fields, and a
+*path* such as ``input.key`` names a field inside one.
+"""
 
 from __future__ import annotations
 
@@ -8,6 +12,7 @@ from typing import Any
 from splitbrain.checkers.history import HistoryError
 from splitbrain.checkers.interpret.records import field_of
 
+#: The usual field names for an operation's name, argument, cas operands, result and error, in order of precedence.
 NAMES = ("f", "op", "operation", "method", "kind")
 ARGUMENTS = ("value", "val", "arg", "argument")
 OLD, NEW = ("old", "from", "expected"), ("new", "to")
@@ -17,6 +22,7 @@ ERRORS = ("error", "err", "unknown", "timeout")
 REQUESTS, RESPONSES = ("input", "request", "args"), ("output", "response", "result", "reply")
 #: The operations of Porcupine's key-value model, by their codes.
 CODES = ("get", "put", "append")
+#: The note on a file whose operations are numeric codes.
 NUMBERED = (
     "the numeric Op codes 0, 1 and 2 were read as get, put and append, as in Porcupine's key-value model; "
     "if they mean something else, name them with --field f=Input.Op:0=get,1=put,..."

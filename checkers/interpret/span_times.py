@@ -1,4 +1,9 @@
-"""Reads the times of a record that is a whole operation: its call, and its return or its duration."""
+"""Reads the times of a record that is a whole operation: its call, and its return or its duration.
+
+A *unit* is given in nanoseconds, and 0 means that it is unknown. The *kind* of a column of times is `int`, `float`, or
+`str` for dates. An `Assumption` records a guess, the verdicts that it could overturn, and the other readings that the
+judge must try.
+"""
 
 from __future__ import annotations
 
@@ -14,7 +19,7 @@ from splitbrain.checkers.history import HistoryError
 from splitbrain.checkers.history.assumptions import INVALID, VALID, Assumption
 from splitbrain.checkers.history.values import freeze, show
 from splitbrain.checkers.interpret.records import (
-    says_nothing,
+    is_blank,
 )
 from splitbrain.checkers.interpret.span_fields import (
     first_of,
@@ -28,6 +33,7 @@ from splitbrain.checkers.interpret.times import (
 )
 
 SECOND = 10**9
+#: The unit of durations is inferred from so many operations at the start.
 _SAMPLE = 1000
 #: The seconds since 1970 of the years 2001 to 2096. A time of this magnitude shows its unit.
 _EPOCH_SECONDS = range(10**9, 4 * 10**9)
@@ -67,7 +73,7 @@ def take_times(rows: Sequence[dict[str, Any]]) -> RecordedTimes:
 
 def _kind(values: Sequence[Any]) -> type:
     """Return `str` for dates and texts with units, `float` if there are fractions, and else `int`."""
-    kinds = {type(as_number(value)) for value in values if not says_nothing(value)}
+    kinds = {type(as_number(value)) for value in values if not is_blank(value)}
     return str if str in kinds else int if kinds <= {int} else float
 
 
@@ -83,7 +89,7 @@ def duration_units(
         unit or int(kind is str)
         for unit, kind in zip((written.call_unit, written.return_unit), kinds, strict=True)
     )
-    start = 0 if kinds[0] is str or says_nothing(first_call) else int(as_number(first_call))
+    start = 0 if kinds[0] is str or is_blank(first_call) else int(as_number(first_call))
     epoch_unit = next((10**n for n in (0, 3, 6, 9) if start * 10**n // SECOND in _EPOCH_SECONDS), 0)
     if not call and not duration and (kinds[0] is kinds[1] or not epoch_unit):
         call = duration = SECOND if float in kinds else 1
@@ -118,20 +124,15 @@ def assumptions_on_unit(
     for client, call, ret in islice(zip(clients, calls, returns, strict=True), _SAMPLE):
         if client is not None and ret is not None and call < ret < NO_RETURN:
             by_client.setdefault(client, []).append((call, ret))
+    # For consecutive operations of a client: the time between their starts, divided by the first one's duration.
     room = [
         (later - call) / (ret - call)
         for spans in by_client.values()
         for (call, ret), (later, _) in pairwise(sorted(spans))
     ]
-    overturns = (
-        ()
-        if len(room) < 2
-        else VALID
-        if sorted(room)[len(room) // 2] < 1
-        else INVALID
-        if min(room) > 500
-        else ()
-    )
+    are_too_long = len(room) >= 2 and sorted(room)[len(room) // 2] < 1
+    are_too_short = len(room) >= 2 and min(room) > 500
+    overturns = VALID if are_too_long else INVALID if are_too_short else ()
     remedy = f"give it as in --field duration_ms={name}, with s, ms, us or ns"
     return (
         Assumption(
@@ -158,20 +159,23 @@ def decode_times(written: RecordedTimes, source: str, where: Where) -> tuple[lis
     times = [*called, *(call if ret is None else ret for call, ret in zip(called, returned, strict=True))]
     try:
         if duration_field:
-            both: Sequence[int | None] = _with_durations(written, source)
+            calls_then_returns: Sequence[int | None] = _with_durations(written, source)
         elif call_unit == return_unit:
-            both = moments(times, call_unit)
+            calls_then_returns = moments(times, call_unit)
         else:
             begun, ended = moments(called, call_unit), moments(returned, return_unit)
-            both = [*begun, *(begun[n] if ret is None else ended[n] for n, ret in enumerate(returned))]
+            calls_then_returns = [
+                *begun,
+                *(begun[n] if ret is None else ended[n] for n, ret in enumerate(returned)),
+            ]
     except NoTimeError as error:
         raise HistoryError(
             f"{source}: {where(error.place % len(called))} {error}: write times as numbers or like "
             "2026-12-20T10:00:00.010"
         ) from None
-    known = [time for time in both if time is not None]
-    if len(known) < len(both):
-        place = both.index(None)
+    known = [time for time in calls_then_returns if time is not None]
+    if len(known) < len(calls_then_returns):
+        place = calls_then_returns.index(None)
         missing, recorded = "call" if place < len(called) else "return", show(freeze(times[place]), 40)
         raise HistoryError(
             f"{source}: {where(place % len(called))} has no {missing} time (it has {recorded}); give each "
@@ -194,7 +198,7 @@ def decode_times(written: RecordedTimes, source: str, where: Where) -> tuple[lis
 
 def _columns(names: Iterable[str], *, is_call: bool) -> tuple[list[str], int]:
     """Return the names of the fields with call times, or with return times, in order of precedence, and their unit."""
-    found = [(end, name) for name in names if (end := end_of(name)) is not None and end.is_call == is_call]
-    found.sort(key=lambda one: one[0].rank)
-    unit = found[0][0].unit if found else 0
-    return [name for end, name in found if end.unit == unit], unit
+    fields = [(end, name) for name in names if (end := end_of(name)) is not None and end.is_call == is_call]
+    fields.sort(key=lambda one: one[0].rank)
+    unit = fields[0][0].unit if fields else 0
+    return [name for end, name in fields if end.unit == unit], unit

@@ -1,5 +1,9 @@
 """Reads *spans*: records of whole operations with a call and a return time, such as Porcupine's.
 
+A *row* is a record with normalized field names. A *path* such as ``input.key`` names a field inside a nested map.
+*Padding* is the zero or empty string that Go writes for a field that was never set. The *terms* (`ModelTerms`) are the
+names that a user-defined model's code mentions; they are None for built-in models.
+
 Rules of this module
     1. An operation is a map with a call and a return (``Call``, ``Return``; ``start``, ``end``; ...), a client, and
        a request and response: ``f``, ``key``, ``value``, ``result``, or Porcupine's ``Input`` and ``Output``.
@@ -58,12 +62,16 @@ from splitbrain.checkers.interpret.times import column_of, duration_of, end_of
 from splitbrain.checkers.interpret.vocabulary import leaf, outcome_of
 
 CLIENTS = ("process", "clientid", "client_id", "client", "thread", "worker")
-_STATES = ("status", "outcome", "success", "type")
-_KNOWN = FIELDS.union(("input", "result"), CLIENTS, NAMES, ARGUMENTS, ANSWERS, ERRORS, _STATES, OLD, NEW)
+#: Names of the field that states an operation's outcome.
+_STATUS_FIELDS = ("status", "outcome", "success", "type")
+_STANDARD_FIELDS = FIELDS.union(
+    ("input", "result"), CLIENTS, NAMES, ARGUMENTS, ANSWERS, ERRORS, _STATUS_FIELDS, OLD, NEW
+)
 #: Recorders also write these after a timeout, so together with an error they leave the outcome unknown.
 _VAGUE_FAILURES = frozenset({"failed", "failure", "false"})
-_ABSENT = 'a read with an error such as "key not found" counts as a read of null'
-_MISMATCH = 'a cas with an error such as "value mismatch" counts as proof that the value differed'
+#: Notes for the user.
+_ABSENT_NOTE = 'a read with an error such as "key not found" counts as a read of null'
+_MISMATCH_NOTE = 'a cas with an error such as "value mismatch" counts as proof that the value differed'
 _GROUPS = (*REQUESTS, *RESPONSES)
 
 
@@ -71,14 +79,14 @@ def _paths(groups: Sequence[str], names: Sequence[str]) -> tuple[str, ...]:
     return (*(f"{group}.{name}" for group in groups for name in names), *names)
 
 
-_ASKED_PATHS = ("f", *_paths(REQUESTS, NAMES))
+_F_PATHS = ("f", *_paths(REQUESTS, NAMES))
 _KEY_PATHS = _paths(REQUESTS, ("key",))
-_WRITTEN_PATHS = _paths(REQUESTS, ARGUMENTS)
+_ARGUMENT_PATHS = _paths(REQUESTS, ARGUMENTS)
 _OLD_PATHS, _NEW_PATHS = _paths(REQUESTS, OLD), _paths(REQUESTS, NEW)
 _ANSWER_PATHS = _paths(RESPONSES, ANSWERS)
 _ERROR_PATHS = _paths(RESPONSES, ERRORS)
 #: The names of the fields whose values a reader interprets, rather than copying them into events.
-INTERPRETED_NAMES = frozenset((*NAMES, *_STATES, *ERRORS))
+INTERPRETED_NAMES = frozenset((*NAMES, *_STATUS_FIELDS, *ERRORS))
 
 
 class Span(NamedTuple):
@@ -123,7 +131,7 @@ def is_span(record: Record) -> bool:
 
 def is_known(name: str) -> bool:
     """Whether a field of this name has a standard meaning, in a span or in an event."""
-    return name in _KNOWN or column_of(name) is not None or end_of(name) is not None
+    return name in _STANDARD_FIELDS or column_of(name) is not None or end_of(name) is not None
 
 
 def read_spans(
@@ -142,7 +150,7 @@ def read_spans(
     calls, returns = decode_times(written, source, where)
     clients = [client_of(recorded_client(row)) for row in rows]
     spans, rests, notes = take_spans(rows, form, source, where, terms)
-    lines = _lines(clients, spans, calls, returns)
+    lines = _ordered_events(clients, spans, calls, returns)
     return Reading(
         lines,
         form,
@@ -173,22 +181,22 @@ def take_spans(
         if terms is None
         else recorded.take_from_spans(rows, terms, form, source, notes, values_of=values_of)
     )
-    rests = [_flatten(row) for row in rows]
+    remaining_fields = [_flatten(row) for row in rows]
     written = {
         value
-        for rest in rests
-        for name in _WRITTEN_PATHS
+        for rest in remaining_fields
+        for name in _ARGUMENT_PATHS
         if name in rest and isinstance(value := rest[name], str) and not _is_read(rest)
     }
     spans = [
         _recorded_span(values[place], rest, Position(source, where, place))
         if values
         else _take_span(rest, written, Position(source, where, place), notes)
-        for place, rest in enumerate(rests)
+        for place, rest in enumerate(remaining_fields)
     ]
     if NUMBERED in notes:
         expect_usual_codes(rows, source, values_of)
-    return spans, rests, tuple(notes)
+    return spans, remaining_fields, tuple(notes)
 
 
 def _flatten(row: Mapping[str, Any]) -> dict[str, Any]:
@@ -206,7 +214,7 @@ def _flatten(row: Mapping[str, Any]) -> dict[str, Any]:
             fields.update(
                 (f"{name}.{field_of(inner)}", one) for inner, one in value.items() if one is not None
             )
-        elif name in _KNOWN:
+        elif name in _STANDARD_FIELDS:
             fields[name] = value
         else:
             fields.update(leaves({name: value}))
@@ -234,7 +242,7 @@ def extra_columns(rests: Sequence[Mapping[str, Any]], lines: Sequence[Op]) -> Co
         if value == 0 and (op.f, name) not in filled
     }
     for place, op in enumerate(lines if any(rests) else ()):
-        others = RESPONSES if op.type == "invoke" else REQUESTS
+        groups_of_other_event = RESPONSES if op.type == "invoke" else REQUESTS
         for name, value in rests[op.index].items():
             group, _, inner = name.partition(".")
             may_be_padding = op.f in ACKNOWLEDGED or (op.f in REMOVALS and name in padded)
@@ -242,8 +250,8 @@ def extra_columns(rests: Sequence[Mapping[str, Any]], lines: Sequence[Op]) -> Co
                 group in RESPONSES and op.f not in READS and (not may_be_padding or (op.f, name) in filled)
             )
             is_zero = value == "" or (type(value) is int and value == 0 and not is_answer)
-            is_filler = is_zero and (inner or group) in _KNOWN  # Go writes every field of a struct
-            if not (inner and group in others) and not is_filler:
+            is_padding = is_zero and (inner or group) in _STANDARD_FIELDS  # Go writes every field of a struct
+            if not (inner and group in groups_of_other_event) and not is_padding:
                 column_for(columns, name, len(lines))[place] = value
     return columns
 
@@ -257,29 +265,29 @@ def _take(fields: dict[str, Any], paths: Sequence[str]) -> Any:
 
 
 def _is_read(fields: Mapping[str, Any]) -> bool:
-    f = first_of(fields, _ASKED_PATHS)
+    f = first_of(fields, _F_PATHS)
     return f == 0 or field_of(f) in READS
 
 
 def _take_span(fields: dict[str, Any], written: set[str], where: Position, notes: dict[str, None]) -> Span:
     """Build the operation of a record for a built-in model, and remove the fields that this uses."""
-    f = _operation(fields, where, notes)
+    f = _take_f(fields, where, notes)
     key, revision = (
         _take(fields, _KEY_PATHS),
         fields.pop("revision") if type(fields.get("revision")) is int else None,
     )
     is_refused, is_stated = fields.get("success") is False, _states_failure(fields)
-    kind, error = _ending(fields, where)
+    kind, error = _take_outcome(fields, where)
     if f in READS:
         answers = [
             path for path in _ANSWER_PATHS if path in fields and not _is_outcome(path, fields[path], written)
         ]
         result = _take(fields, answers)
         if outcome_of(error) == "absent" and not is_stated:
-            notes.setdefault(_ABSENT)
+            notes.setdefault(_ABSENT_NOTE)
             return Span(f, key, revision=revision)
         return Span(f, key, None, result, kind, error, revision)
-    argument = _take(fields, _WRITTEN_PATHS)
+    argument = _take(fields, _ARGUMENT_PATHS)
     if f == "cas" and not isinstance(argument, list):
         new = _take(fields, _NEW_PATHS)
         if argument is None or any(path in fields for path in _OLD_PATHS) or new is not None:
@@ -287,7 +295,7 @@ def _take_span(fields: dict[str, Any], written: set[str], where: Position, notes
     if f == "cas" and error is None and is_refused:
         return Span(f, key, argument, None, "fail", "mismatch")
     if f == "cas" and kind == "info" and not is_stated and outcome_of(error) == "mismatch":
-        notes.setdefault(_MISMATCH)
+        notes.setdefault(_MISMATCH_NOTE)
         return Span(f, key, argument, None, "fail", "mismatch")
     return Span(f, key, argument, argument, kind, error, revision)
 
@@ -296,7 +304,7 @@ def _recorded_span(values: recorded.Values, fields: dict[str, Any], where: Posit
     """Add the outcome to an operation for a user-defined model. The fields that it uses are removed."""
     revision = fields.pop("revision") if type(fields.get("revision")) is int else None
     is_refused, is_stated = fields.get("success") is False, _states_failure(fields)
-    kind, error = _ending(fields, where)
+    kind, error = _take_outcome(fields, where)
     if outcome_of(error) == "absent" and not is_stated and values.argument in (None, ""):
         return Span(values.f, values.key, values.argument, revision=revision)
     if (error is None and is_refused) or (
@@ -308,8 +316,8 @@ def _recorded_span(values: recorded.Values, fields: dict[str, Any], where: Posit
     return Span(*values, kind, error, revision)
 
 
-def _operation(fields: dict[str, Any], where: Position, notes: dict[str, None]) -> str:
-    f = _take(fields, _ASKED_PATHS)
+def _take_f(fields: dict[str, Any], where: Position, notes: dict[str, None]) -> str:
+    f = _take(fields, _F_PATHS)
     if f is None and field_of(fields.get("type")) not in OUTCOMES:
         f = fields.pop("type", None)
     if type(f) is int and 0 <= f < len(CODES):
@@ -333,9 +341,9 @@ def _is_outcome(path: str, value: Any, written: set[str]) -> bool:
     return leaf(path) in RESULT_NAMES and outcome_of(value) is not None and value not in written
 
 
-def _ending(fields: dict[str, Any], where: Position) -> tuple[OpType, str | None]:
+def _take_outcome(fields: dict[str, Any], where: Position) -> tuple[OpType, str | None]:
     """Remove and return the outcome and the error. Without a status, an error makes the outcome unknown."""
-    state = _state(fields, where)
+    state = _take_status(fields, where)
     errors = [
         fields.pop(path) for path in _ERROR_PATHS if path in fields and _may_be_error(path, fields[path])
     ]
@@ -352,7 +360,11 @@ def _ending(fields: dict[str, Any], where: Position) -> tuple[OpType, str | None
 
 def _states_failure(fields: Mapping[str, Any]) -> bool:
     """Whether a status says more than that there was an error, so that the text of the error cannot override it."""
-    states = {field_of(fields[name]) for name in _STATES if name in fields} - {"error", "exception", "false"}
+    states = {field_of(fields[name]) for name in _STATUS_FIELDS if name in fields} - {
+        "error",
+        "exception",
+        "false",
+    }
     return any(OUTCOMES.get(state) in {"fail", "info"} for state in states)
 
 
@@ -361,13 +373,13 @@ def _may_be_error(path: str, value: Any) -> bool:
     return leaf(path) != "timeout" or not isinstance(value, int | float) or value in (0, 1)
 
 
-def _state(fields: dict[str, Any], where: Position) -> str:
+def _take_status(fields: dict[str, Any], where: Position) -> str:
     """Remove the status, and return it as one of `OUTCOMES`, ``absent``, ``mismatch``, or empty.
 
     Raises:
         HistoryError: the status is not a known outcome.
     """
-    for name in _STATES:
+    for name in _STATUS_FIELDS:
         status = fields.get(name)
         if status is None:
             continue
@@ -389,7 +401,7 @@ def _state(fields: dict[str, Any], where: Position) -> str:
     return ""
 
 
-def _lines(
+def _ordered_events(
     clients: Sequence[Any],
     spans: Sequence[Span],
     calls: Sequence[int],
@@ -435,7 +447,7 @@ def assign_processes(schedule: Schedule, indexes: Column, clients: Sequence[Any]
 
 def has_statuses(rows: Sequence[Mapping[str, Any]]) -> bool:
     """Whether the records state their outcomes, rather than only having an error or none."""
-    return any(field_of(str(row[name])) in OUTCOMES for row in rows for name in _STATES if name in row)
+    return any(field_of(str(row[name])) in OUTCOMES for row in rows for name in _STATUS_FIELDS if name in row)
 
 
 def recorded_client(row: Mapping[str, Any]) -> Any:

@@ -1,4 +1,8 @@
-"""Infers field mappings from the shape of the values. Error messages suggest them; only the user applies them."""
+"""Infers field mappings from the shape of the values. Error messages suggest them; only the user applies them.
+
+A *mapping* is one value of ``--field``, such as ``f=cmd``. A *column* holds one field's value for each record. A
+*place* is the position of an event or record in its list, counted from 0.
+"""
 
 from __future__ import annotations
 
@@ -10,7 +14,7 @@ from splitbrain.checkers.history import READS, Op
 from splitbrain.checkers.history.calls import hashable
 from splitbrain.checkers.interpret import vocabulary
 from splitbrain.checkers.interpret.fields import RESERVED, leaves, word
-from splitbrain.checkers.interpret.records import OUTCOMES, TAKE_VALUES, TYPES, Record
+from splitbrain.checkers.interpret.records import OUTCOMES, TYPES, VALUE_STORING, Record
 from splitbrain.checkers.interpret.spans import is_known, is_span
 from splitbrain.checkers.interpret.times import columns_in, duration_of, end_of
 
@@ -95,7 +99,7 @@ def suggest_missing(lines: Sequence[Op], columns: _Columns) -> list[str]:
         fitting = [name for name, values in columns.items() if _alternates(sample, values)]
         fitting.sort(key=lambda name: len(set(map(hashable, columns[name][:_SAMPLE]))))
         mappings += [f"process={name}" for name in fitting[:1]]
-    writes = [place for place, op in enumerate(sample) if op.type == "invoke" and op.f in TAKE_VALUES]
+    writes = [place for place, op in enumerate(sample) if op.type == "invoke" and op.f in VALUE_STORING]
     if writes and all(sample[place].value is None for place in writes):
         candidates = [
             name

@@ -1,5 +1,8 @@
 """Reads histories from tables: CSV with a header, as spreadsheets, databases and pandas write it.
 
+A *record* is a row as a dict from column names to values. The *mapping* holds the user's ``--field`` options. A *span*
+is one record for a whole operation, with its call and return times.
+
 Rules of this module
     1. The separator is the one that splits the header into known field names. Lines above the header, empty rows and
        the repeated headers of concatenated tables are skipped.
@@ -22,7 +25,7 @@ from splitbrain.checkers.formats.table import NULL_WORDS, is_too_deep, rows_of, 
 from splitbrain.checkers.formats.unpack import text_of
 from splitbrain.checkers.history import HistoryError
 from splitbrain.checkers.interpret.event_lists import is_return, may_be_event_list
-from splitbrain.checkers.interpret.field_table import TAKERS
+from splitbrain.checkers.interpret.field_table import VALUE_RETURNING
 from splitbrain.checkers.interpret.fields import NO_MAPPING, FieldMapping
 from splitbrain.checkers.interpret.records import FIELDS, TYPES, Record, field_of
 from splitbrain.checkers.interpret.span_fields import ARGUMENTS, REQUESTS, find, name_field
@@ -88,13 +91,13 @@ def parse_table(data: bytes, source: str, mapping: FieldMapping = NO_MAPPING) ->
         HistoryError: it has no header, or is malformed.
     """
     text = text_of(data, source)
-    found = header_of(text, mapping)
-    if found is None:
+    header_position = header_of(text, mapping)
+    if header_position is None:
         raise HistoryError(
             f"{source}: the table has no header row with process, type, f and value; add a first row "
             "with these column names"
         )
-    place, separator = found
+    place, separator = header_position
     filled = list(rows_of(io.StringIO(text, newline=""), separator, place, source))
     if not filled:
         raise HistoryError(f"{source}: the CSV file has a quote that is never closed; export it again")
@@ -137,20 +140,21 @@ def _without_duplicates(
         HistoryError: two columns of one name have different values.
     """
     unique = list(names)
-    for at, name in enumerate(names):
-        before = unique.index(name)
-        if before == at or not is_known(name):
+    for column, name in enumerate(names):
+        first_column = unique.index(name)
+        if first_column == column or not is_known(name):
             continue
         cells = [
-            (number, *(row[n].strip() if n < len(row) else "" for n in (before, at))) for number, row in rows
+            (number, *(row[n].strip() if n < len(row) else "" for n in (first_column, column)))
+            for number, row in rows
         ]
-        other = next((cell for cell in cells if cell[1] != cell[2]), None)
-        if other is None or not any(cell[2] for cell in cells):
-            unique[at] = ""
+        conflict = next((cell for cell in cells if cell[1] != cell[2]), None)
+        if conflict is None or not any(cell[2] for cell in cells):
+            unique[column] = ""
         elif not any(cell[1] for cell in cells):
-            unique[before] = ""
+            unique[first_column] = ""
         else:
-            number, first, second = other
+            number, first, second = conflict
             raise HistoryError(
                 f"{source}: the column {name} appears twice, and row {number} has {first!r} in one and {second!r} in "
                 "the other: remove or rename one of them"
@@ -160,24 +164,39 @@ def _without_duplicates(
 
 def ends_whole(names: Sequence[str], rows: Iterable[Sequence[str]], last: Sequence[str]) -> bool:
     """Whether the last of the rows is complete, by rule 3."""
-    before, at = (row for row, _ in itertools.pairwise(rows)), len(last) - 1
-    if at >= len(names) or names[at] != "value" or last[at][-1:] in {"]", "}", '"'}:
-        return any(len(row) == len(last) for row in before)
-    if not last[at]:  # an empty value is whole if an earlier row of the same type and f has one
-        alike = [at, *(n for n, name in enumerate(names[:at]) if name in {"type", "f"})]
-        return any(len(row) == len(last) and all(row[n] == last[n] for n in alike) for row in before)
-    similar = {(row[at], len(row)) for row in before if len(row) > at and row[at].startswith(last[at])}
-    return (last[at], len(last)) in similar and all(value == last[at] for value, _ in similar)
+    earlier_rows, last_column = (row for row, _ in itertools.pairwise(rows)), len(last) - 1
+    if (
+        last_column >= len(names)
+        or names[last_column] != "value"
+        or last[last_column][-1:] in {"]", "}", '"'}
+    ):
+        return any(len(row) == len(last) for row in earlier_rows)
+    if not last[last_column]:  # an empty value is whole if an earlier row of the same type and f has one
+        compared_columns = [
+            last_column,
+            *(n for n, name in enumerate(names[:last_column]) if name in {"type", "f"}),
+        ]
+        return any(
+            len(row) == len(last) and all(row[n] == last[n] for n in compared_columns) for row in earlier_rows
+        )
+    similar = {
+        (row[last_column], len(row))
+        for row in earlier_rows
+        if len(row) > last_column and row[last_column].startswith(last[last_column])
+    }
+    return (last[last_column], len(last)) in similar and all(
+        value == last[last_column] for value, _ in similar
+    )
 
 
 def _records(
     names: Sequence[str], rows: Sequence[Sequence[str]], mapping: FieldMapping = NO_MAPPING
 ) -> list[dict[str, Any]]:
     records = [{name: value_of(cell) for name, cell in zip(names, row, strict=False)} for row in rows]
-    having = (record for record in records if any(map(_is_null_word, record.values())))
+    with_null_words = (record for record in records if any(map(_is_null_word, record.values())))
     written = {
         one["value"]
-        for one in map(mapping.renamed, having)
+        for one in map(mapping.renamed, with_null_words)
         if _is_null_word(one.get("value")) and _writes_value(one)
     }
     for record in records:
@@ -200,4 +219,4 @@ def _writes_value(record: Record) -> bool:
 
 def may_write(f: str) -> bool:
     """Whether an operation may store its argument, so that a word for null in its place is a text."""
-    return f not in TAKERS and f not in {"delete", "cas", "acquire", "release", "lock", "unlock"}
+    return f not in VALUE_RETURNING and f not in {"delete", "cas", "acquire", "release", "lock", "unlock"}

@@ -24,7 +24,7 @@ from typing import Any, NamedTuple
 
 from splitbrain.checkers.history import collector_paused
 from splitbrain.checkers.history.values import freeze, number, show
-from splitbrain.checkers.interpret.records import field_of, says_nothing
+from splitbrain.checkers.interpret.records import field_of, is_blank
 
 _UNITS = {
     **dict.fromkeys(("ns", "nanos", "nanosecond", "nanoseconds"), 1),
@@ -39,7 +39,7 @@ _ANY_UNIT = "|".join(sorted(_UNITS, key=len, reverse=True))
 _NAMES = ("time", "timestamp", "time_stamp", "@timestamp", "ts", "datetime", "date_time")
 _EXPONENT_MAX = 100
 _UNIT_OF_NAME = rf"(?:[\W_]+(?:in_)?({_ANY_UNIT})\W*|(ns|us|ms|millis|nanos|micros))?"
-_COLUMN = re.compile(rf"({'|'.join(_NAMES)}){_UNIT_OF_NAME}")
+_TIME_NAME = re.compile(rf"({'|'.join(_NAMES)}){_UNIT_OF_NAME}")
 
 #: The names of call and return times: ``call``, ``start_ms``, ``completedAt``, ``End time (s)``. If a record has
 #: several, the one that is listed first is used.
@@ -47,8 +47,10 @@ _CALLS = ("call", "called", "start", "started", "begin", "began", "invoke", "inv
 _RETURNS = (
     "return", "returned", "ret", "end", "ended", "complete", "completed", "finish", "finished", "respond", "responded",
 )  # fmt: skip
-_END = re.compile(rf"({'|'.join((*_CALLS, *_RETURNS))})(?:_?(?:at|time|timestamp))?{_UNIT_OF_NAME}")
-_LENGTH = re.compile(rf"(duration|dur|latency|elapsed|took)(?:_?time)?{_UNIT_OF_NAME}")
+_CALL_OR_RETURN_NAME = re.compile(
+    rf"({'|'.join((*_CALLS, *_RETURNS))})(?:_?(?:at|time|timestamp))?{_UNIT_OF_NAME}"
+)
+_DURATION_NAME = re.compile(rf"(duration|dur|latency|elapsed|took)(?:_?time)?{_UNIT_OF_NAME}")
 
 _NUMBER = re.compile(r"[+-]?[0-9]{1,30}(?:\.[0-9]{1,30})?(?:[eE][+-]?[0-9]{1,2})?")
 _DECIMAL_COMMA = re.compile(r"[+-]?[0-9]{1,30},[0-9]{1,30}")
@@ -71,8 +73,8 @@ _DAYS = re.compile(r"([0-9]{1,6}) days?")
 _MONTHS = ("jan", "feb", "mar", "apr", "may", "jun", "jul", "aug", "sep", "oct", "nov", "dec")
 _WEEKDAYS = frozenset({"mon", "tue", "wed", "thu", "fri", "sat", "sun"})
 #: The digits of a fraction that `datetime` would drop, and the shortest date that can have them.
-_FINE = re.compile(r"[.,][0-9]{6}([0-9]{1,3})")
-_FINE_CHARS = 23
+_SUBMICROSECONDS = re.compile(r"[.,][0-9]{6}([0-9]{1,3})")
+_SUBMICROSECOND_CHARS_MIN = 23
 
 
 class NoTimeError(ValueError):
@@ -105,7 +107,13 @@ class End(NamedTuple):
 
 
 class _Time(NamedTuple):
-    """A parsed time, with a value for each way to read it; None where that way is impossible."""
+    """A parsed time.
+
+    Attributes:
+        kind: ``number``, ``duration``, ``date``, or ``clock`` for a time of day without a date.
+        readings: its value under each way to read an ambiguous spelling (rule 3); None where a way is impossible.
+        zone: its time zone, as an offset in seconds or as a name.
+    """
 
     kind: str
     readings: tuple[Any, ...]
@@ -119,7 +127,7 @@ def column_of(name: str) -> Column | None:
     >>> column_of("time_(ms)"), column_of("timeout")
     (Column(name='time_(ms)', unit=1000000), None)
     """
-    match = None if name == "time_ns" else _COLUMN.fullmatch(field_of(name))
+    match = None if name == "time_ns" else _TIME_NAME.fullmatch(field_of(name))
     return None if match is None else Column(name, _unit_of(match))
 
 
@@ -130,7 +138,7 @@ def end_of(name: str) -> End | None:
     >>> end_of("completedat(ms)")
     End(is_call=False, rank=6, unit=1000000)
     """
-    match = _END.fullmatch(name)
+    match = _CALL_OR_RETURN_NAME.fullmatch(name)
     if match is None:
         return None
     word = match.group(1)
@@ -145,7 +153,7 @@ def duration_of(name: str) -> Column | None:
     >>> duration_of("latency_us"), duration_of("timeout")
     (Column(name='latency_us', unit=1000), None)
     """
-    match = _LENGTH.fullmatch(name)
+    match = _DURATION_NAME.fullmatch(name)
     return None if match is None else Column(name, _unit_of(match))
 
 
@@ -185,10 +193,10 @@ def moments(times: Sequence[Any], unit: int = 0) -> Sequence[int | None]:
             raise NoTimeError(place, f"has the time {_shown(time)}, which is too large")
     if all(type(time) in (int, float, Decimal) for time in values):
         try:
-            return _scaled(values, unit)
+            return _to_nanoseconds(values, unit)
         except (ValueError, ArithmeticError):  # not a number, or an infinite one
             pass
-    dates = _iso(values)
+    dates = _parse_iso_dates(values)
     if dates is not None:
         return dates
     with collector_paused():
@@ -200,7 +208,7 @@ def as_number(time: Any) -> Any:
     return number(time.strip()) if isinstance(time, str) and _NUMBER.fullmatch(time.strip()) else time
 
 
-def _scaled(numbers: Sequence[Any], unit: int) -> list[int | None]:
+def _to_nanoseconds(numbers: Sequence[Any], unit: int) -> list[int | None]:
     """Convert numbers to nanoseconds, inferring a missing unit by rule 1."""
     known = [value for value in numbers if value is not None]
     if not unit:
@@ -213,20 +221,20 @@ def _billionths(value: float | Decimal) -> int:
     return value * 10**9 if type(value) is int else (int(Decimal(str(value)) * 10**10) + 5) // 10
 
 
-def _iso(times: Sequence[Any]) -> list[int | None] | None:
+def _parse_iso_dates(times: Sequence[Any]) -> list[int | None] | None:
     """Parse a column of ISO 8601 dates quickly; return None for any other column."""
     try:
         parsed = [dt.datetime.fromisoformat(time.strip()) for time in times]
         first = parsed[0]
         nanoseconds: list[int | None] = [(time - first) // _MICROSECOND * 1000 for time in parsed]
-        if max(map(len, times)) < _FINE_CHARS:
+        if max(map(len, times)) < _SUBMICROSECOND_CHARS_MIN:
             return nanoseconds
-        rests = [_FINE.search(time) for time in times]
-        if not any(rests):
+        fine_digits = [_SUBMICROSECONDS.search(time) for time in times]
+        if not any(fine_digits):
             return nanoseconds
         return [
             time_ns if time_ns is None or rest is None else time_ns + int(rest.group(1).ljust(3, "0"))
-            for time_ns, rest in zip(nanoseconds, rests, strict=True)
+            for time_ns, rest in zip(nanoseconds, fine_digits, strict=True)
         ]
     except (AttributeError, ValueError, TypeError, IndexError):  # TypeError: some have no time zone
         return None
@@ -234,7 +242,9 @@ def _iso(times: Sequence[Any]) -> list[int | None] | None:
 
 def _parse_each(times: Sequence[Any], unit: int) -> Sequence[int | None]:
     """Parse times of any supported spelling, one by one."""
-    parsed = {place: value for place, time in enumerate(times) if (value := _read(time, place)) is not None}
+    parsed = {
+        place: value for place, time in enumerate(times) if (value := _parse_time(time, place)) is not None
+    }
     if not parsed:
         return [None] * len(times)
     _expect_one_kind(parsed, times)
@@ -242,7 +252,7 @@ def _parse_each(times: Sequence[Any], unit: int) -> Sequence[int | None]:
     kind, first = next((value.kind, resolved[place]) for place, value in parsed.items())
     values = [resolved.get(place) for place in range(len(times))]
     if kind == "number":
-        return _scaled(values, unit)
+        return _to_nanoseconds(values, unit)
     if kind == "clock":
         return _over_midnight(values, times)
     return values if kind == "duration" else [None if value is None else value - first for value in values]
@@ -260,11 +270,12 @@ def _expect_one_kind(parsed: Mapping[int, _Time], times: Sequence[Any]) -> None:
         )
     for complaint, traits in comparisons:
         usual = Counter(traits.values()).most_common(1)[0][0]
-        odd = next((place for place, value in traits.items() if value != usual), None)
-        if odd is not None:
-            other = next(place for place, value in traits.items() if value == usual)
+        odd_place = next((place for place, value in traits.items() if value != usual), None)
+        if odd_place is not None:
+            usual_place = next(place for place, value in traits.items() if value == usual)
             raise NoTimeError(
-                odd, f"has the time {_shown(times[odd])}, which {complaint} {_shown(times[other])}"
+                odd_place,
+                f"has the time {_shown(times[odd_place])}, which {complaint} {_shown(times[usual_place])}",
             )
 
 
@@ -289,23 +300,23 @@ def _resolve_ambiguity(parsed: Mapping[int, _Time], times: Sequence[Any]) -> dic
     return possible[0]
 
 
-def _read(time: Any, place: int) -> _Time | None:
+def _parse_time(time: Any, place: int) -> _Time | None:
     """Parse one time; return None if it is missing."""
-    if says_nothing(time) or time != time:  # noqa: PLR0124  (not a number)
+    if is_blank(time) or time != time:  # noqa: PLR0124  (not a number)
         return None
     if isinstance(time, int | float | Decimal) and abs(time) != float("inf"):
         return _Time("number", (time,))
-    found = _read_text(time.strip()) if isinstance(time, str) else None
+    found = _parse_text(time.strip()) if isinstance(time, str) else None
     if found is None:
         raise NoTimeError(place, f"has the time {_shown(time)}, which cannot be read")
     return found
 
 
-def _read_text(text: str) -> _Time | None:
+def _parse_text(text: str) -> _Time | None:
     """Parse a number, duration, date or time of day; return None for any other text."""
     clock = _CLOCK.search(text) if ":" in text else None
     if clock is not None:
-        return _read_clock(clock, text)
+        return _parse_clock(clock, text)
     decimal, thousands = _DECIMAL_COMMA.fullmatch(text), _THOUSANDS.fullmatch(text)
     if decimal or thousands:
         one = number(text.replace(",", ".")) if decimal else None
@@ -315,29 +326,29 @@ def _read_text(text: str) -> _Time | None:
     if _DURATION.fullmatch(text):
         parts = re.findall(_PART, text)
         return _Time("duration", (sum(int(Decimal(count) * _UNITS[unit]) for count, unit in parts),))
-    days = _days(text)
+    days = _parse_day(text)
     return _Time("date", days) if days else None
 
 
-def _read_clock(clock: re.Match[str], text: str) -> _Time | None:
+def _parse_clock(clock: re.Match[str], text: str) -> _Time | None:
     """Parse a time of day, with or without a date before it."""
-    days, after = _days(text[: clock.start()]), _zone(text[clock.end() :])
-    if days is None or after is None:
+    days, suffix = _parse_day(text[: clock.start()]), _parse_suffix(text[clock.end() :])
+    if days is None or suffix is None:
         return None
-    half, zone = after
+    half_day_hours, zone = suffix
     hour, minute, second, fraction = clock.groups()
-    if int(hour) > (23 if half is None else 12):
+    if int(hour) > (23 if half_day_hours is None else 12):
         return None
-    hours = int(hour) if half is None else int(hour) % 12 + half
+    hours = int(hour) if half_day_hours is None else int(hour) % 12 + half_day_hours
     seconds = (hours * 60 + int(minute)) * 60 + int(second or 0) - (zone if isinstance(zone, int) else 0)
-    at = seconds * 10**9 + int((fraction or "0")[:9].ljust(9, "0"))
+    time_of_day_ns = seconds * 10**9 + int((fraction or "0")[:9].ljust(9, "0"))
     if not days:
-        return _Time("clock", (at,), zone)
-    return _Time("date", tuple(None if day is None else day + at for day in days), zone)
+        return _Time("clock", (time_of_day_ns,), zone)
+    return _Time("date", tuple(None if day is None else day + time_of_day_ns for day in days), zone)
 
 
 @lru_cache(1 << 10)
-def _days(text: str) -> tuple[int | None, ...] | None:
+def _parse_day(text: str) -> tuple[int | None, ...] | None:
     """Return the start of a day under each reading: day, month or year first.
 
     The result is empty for an empty text, and None if the text is not a date.
@@ -384,7 +395,7 @@ def _start_of_day(year: str, month: str, day: str) -> int | None:
 
 
 @lru_cache(1 << 10)
-def _zone(text: str) -> tuple[int | None, int | str | None] | None:
+def _parse_suffix(text: str) -> tuple[int | None, int | str | None] | None:
     """Parse the suffix of a time of day: 0 for a.m. or 12 for p.m., and the zone as seconds or as a name."""
     match = _ZONE.fullmatch(text.strip(" \t]"))
     if match is None:

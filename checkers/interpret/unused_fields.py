@@ -2,6 +2,10 @@
 
 A field that has the shape of an outcome, an argument, an answer, a version or a key gets the mappings that would read
 it as one. `checkers.judge.trials` tries them, so a wrong guess here costs a refusal and never a verdict.
+
+A *mapping* is one value of ``--field``, such as ``key=k``. A *column* holds one field's value for each event, and a
+*word* is a value as a mapping spells it. `answered` holds the positions of the ``ok`` completions. An *annotation* is a
+field that cannot affect a verdict, such as a latency or a host.
 """
 
 from __future__ import annotations
@@ -29,7 +33,7 @@ from splitbrain.checkers.interpret.field_table import (
     EMPTY,
     INSERTIONS,
     RESULT_NAMES,
-    TAKERS,
+    VALUE_RETURNING,
     FieldTable,
     outcome_of_code,
     outcome_of_flag,
@@ -41,9 +45,10 @@ from splitbrain.checkers.interpret.vocabulary import (
     suggests_failure,
 )
 
-_CODES = 8
+#: A field with more distinct values than this holds data rather than status codes.
+_STATUS_CODES_MAX = 8
 #: A flag that is false on so many operations, and on all of their kind, does not report failures.
-_CONSTANT_FROM = 3
+_CONSTANT_FLAG_MIN = 3
 _LOCKING = frozenset({"acquire", "release", "lock", "unlock"})
 _COUNTING = frozenset({"add", "subtract", "increment", "decrement"})
 _CODE_NAMES = frozenset({*RESULT_NAMES, "ret", "res"})
@@ -137,7 +142,9 @@ class UnusedFields(FieldTable):
         if vocabulary.is_error_name(name):
             place = next((place for place in answered if column[place] not in EMPTY), None)
             return place, [] if place is None else [f"error={name}"]
-        if self.is_known_early(column) or not _is_code(name, [column[place] for place in answered]):
+        if self.is_known_early(column) or not _looks_like_statuses(
+            name, [column[place] for place in answered]
+        ):
             return None, []
         self.need_all_values(name)
         if self._is_on_failures(column):
@@ -153,7 +160,7 @@ class UnusedFields(FieldTable):
         if not choices:
             return None, []
         first = next(place for place in answered if words[place] in choices[0])
-        is_spellable = len(choices[0]) <= _CODES and all(
+        is_spellable = len(choices[0]) <= _STATUS_CODES_MAX and all(
             _is_spellable(one) for choice in choices for one in choice
         )
         mappings = [
@@ -161,8 +168,10 @@ class UnusedFields(FieldTable):
             for choice in choices
             for meaning in ("fail", "info")
         ]
-        takers = [place for place in answered if self.lines[place].f in TAKERS]
-        if takers and not any(column[place] for place in answered if self.lines[place].f not in TAKERS):
+        takers = [place for place in answered if self.lines[place].f in VALUE_RETURNING]
+        if takers and not any(
+            column[place] for place in answered if self.lines[place].f not in VALUE_RETURNING
+        ):
             for flag, suffix in ((False, ""), (True, ":true=false,false=true")):
                 marked = [self.lines[place].value for place in takers if column[place] is flag]
                 if marked and all(value in EMPTY for value in marked):
@@ -177,7 +186,7 @@ class UnusedFields(FieldTable):
         return any(column[place] is not None and word(column[place]) in failed for place in reads)
 
     def _failure_words(
-        self, name: str, words: Mapping[int, str], known: Mapping[str, str | None]
+        self, name: str, words: Mapping[int, str], outcomes: Mapping[str, str | None]
     ) -> list[list[str]]:
         """Return each set of a field's values that may mean a failure. The value of a read with an answer does not."""
         lines = self.lines
@@ -186,7 +195,7 @@ class UnusedFields(FieldTable):
             for place, spelling in words.items()
             if lines[place].f in READS and lines[place].value not in EMPTY
         }
-        success_words |= {spelling for spelling, outcome in known.items() if outcome == "ok"}
+        success_words |= {spelling for spelling, outcome in outcomes.items() if outcome == "ok"}
         counts: Counter[str] = Counter()
         for place, spelling in words.items():
             if spelling not in success_words:
@@ -196,17 +205,17 @@ class UnusedFields(FieldTable):
         if len(success_words - {"null", ""}) > 1 or not counts:
             return []
         if counts.keys() <= {"true", "false"}:
-            is_usual = "false" not in counts or counts.total() >= min(total, _CONSTANT_FROM)
+            is_usual = "false" not in counts or counts.total() >= min(total, _CONSTANT_FLAG_MIN)
             is_constant = len(counts) == 1 and is_usual and not has_success_word and self._is_uniform(words)
             return [] if is_constant else [[spelling] for spelling in ("false", "true") if spelling in counts]
-        is_suspect = any(known[spelling] or suggests_failure(spelling) for spelling in counts)
+        is_suspect = any(outcomes[spelling] or suggests_failure(spelling) for spelling in counts)
         if self._is_uniform(words) and not is_suspect and not is_status_name(name):
             return []
         if not has_success_word and self._covers_an_operation(words, success_words):
             harmless = (
                 spelling
                 for spelling, _ in counts.most_common()
-                if not (known[spelling] or suggests_failure(spelling))
+                if not (outcomes[spelling] or suggests_failure(spelling))
             )
             del counts[next(harmless, "")]
         is_rare = 2 * counts.total() <= total or is_suspect or is_status_name(name)
@@ -226,7 +235,7 @@ class UnusedFields(FieldTable):
         """Return the mapping that takes the field for the results of reads, if it may hold them."""
         column = self.columns[name]
         has_answers = any(
-            column[place] not in (None, "") and self.lines[place].f in TAKERS for place in answered
+            column[place] not in (None, "") and self.lines[place].f in VALUE_RETURNING for place in answered
         )
         is_candidate = has_answers and (leaf(name) in RESULT_NAMES or bool(self.reads_without_answers()))
         is_flag = all(isinstance(column[place], bool | None) for place in answered)
@@ -235,15 +244,15 @@ class UnusedFields(FieldTable):
     def _as_result_of_updates(self, name: str, answered: Sequence[int]) -> list[str]:
         """Return the mapping for a field that may hold a previous value, a flag for a change, or a queue's length."""
         column = self.columns[name]
-        having = [place for place in answered if column[place] is not None]
-        fs = {self.lines[place].f for place in having}
-        numbers = {column[place] if isinstance(column[place], int) else None for place in having}
+        filled_places = [place for place in answered if column[place] is not None]
+        fs = {self.lines[place].f for place in filled_places}
+        numbers = {column[place] if isinstance(column[place], int) else None for place in filled_places}
         fits = (
-            (vocabulary.is_update_result_name(name) and not fs <= TAKERS)
+            (vocabulary.is_update_result_name(name) and not fs <= VALUE_RETURNING)
             or (fs <= {*REMOVALS, "add", "insert"} and numbers <= {0, 1} and not self.is_known_early(column))
             or (fs <= INSERTIONS and 1 in numbers and re.search("size|len|depth", name))
         )
-        return [f"result={name}"] if having and fits else []
+        return [f"result={name}"] if filled_places and fits else []
 
     def _as_argument(self, name: str) -> list[str]:
         """Return the mapping for a field that may hold a write's expected value, a lock's owner, or an amount."""
@@ -263,12 +272,12 @@ class UnusedFields(FieldTable):
     def _as_count(self, name: str, answered: Sequence[int]) -> list[str]:
         """Return the mapping for a field that may hold the number that an addition returns, or a fencing token."""
         column = self.columns[name]
-        having = [place for place in answered if column[place] is not None and column[place] != 0]
-        fs = {self.lines[place].f for place in having}
+        filled_places = [place for place in answered if column[place] is not None and column[place] != 0]
+        fs = {self.lines[place].f for place in filled_places}
         fits = (
             fs <= _COUNTING or fs <= {"acquire", "lock"} or (fs <= _LOCKING and re.search("token|fenc", name))
         )
-        is_number = bool(having) and all(type(column[place]) is int for place in having)
+        is_number = bool(filled_places) and all(type(column[place]) is int for place in filled_places)
         is_asked = not self.is_whole and self.is_known_early(column) and fs <= _COUNTING
         return [f"result={name}"] if fits and is_number and not is_asked else []
 
@@ -315,7 +324,7 @@ def could_matter(name: str, value: Any, op: Op) -> bool:
         )
     if op.type != "ok":
         return op.error is None and vocabulary.is_error_name(name) and vocabulary.may_name_answer(value)
-    if vocabulary.is_update_result_name(name) and op.f not in TAKERS:
+    if vocabulary.is_update_result_name(name) and op.f not in VALUE_RETURNING:
         return True
     return value != "" and not same(value, op.value) and _could_change_answer(name, value, op)
 
@@ -336,17 +345,17 @@ def _could_change_answer(name: str, value: Any, op: Op) -> bool:
     return is_answer or is_code or (vocabulary.is_error_name(name) and value not in EMPTY)
 
 
-def _is_code(name: str, values: Sequence[Any]) -> bool:
+def _looks_like_statuses(name: str, values: Sequence[Any]) -> bool:
     """Whether the values look like flags, status codes or messages, rather than measurements or identifiers."""
     if not all(isinstance(value, int | str | None) for value in values):
         return False
     distinct = set(values)
     numbers = [value for value in distinct if type(value) is int]
     if numbers:
-        return len(distinct) <= _CODES and (
+        return len(distinct) <= _STATUS_CODES_MAX and (
             is_status_name(name) or all(-1 <= n <= 1 for n in numbers) or all(200 <= n < 600 for n in numbers)
         )
-    return len(distinct) <= _CODES or not distinct.isdisjoint((None, ""))
+    return len(distinct) <= _STATUS_CODES_MAX or not distinct.isdisjoint((None, ""))
 
 
 def _is_spellable(text: str) -> bool:

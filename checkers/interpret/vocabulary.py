@@ -1,4 +1,8 @@
-"""Names of operations and fields, and words for outcomes, that the readers recognize."""
+"""Names of operations and fields, and words for outcomes, that the readers recognize.
+
+An *outcome* says how an operation ended: ``ok``, ``fail``, ``info`` (unknown), ``absent`` (the key was not found) or
+``mismatch`` (a cas found another value). A *path* such as ``output.value`` names a nested field.
+"""
 
 from __future__ import annotations
 
@@ -18,7 +22,8 @@ OPERATIONS = (
     | {"set", "add", "subtract", "increment", "contains", "final-read", "peek", "size"}
 )
 
-#: These match the whole of a text or of one of its clauses, reduced to its letters.
+#: The patterns from here to `_MISMATCH` must match a whole error text, or a whole clause of it, after everything but
+#: letters has been removed. This one is a template for the words that may surround the message.
 _AROUND = "(?:err|error|status|http)?(?:the)?(?:{})(?:error|exception)?"
 _NOT_THERE = "(?:is|was|does)?(?:not|nt)(?:found|exists?)"
 _ITEM = "(?:key|value|item|entry|record|row|object|document)"
@@ -38,6 +43,7 @@ _MISMATCH = re.compile(
 _KEYWORDS = re.compile("key|found|exist|enoent|mismatch|precondition|version|nil|result|miss")
 #: The name of a key inside a message: a quoted text, a word with a digit, or one between "key" and "not".
 _DATA = re.compile(r"""(?<![a-z])'[^']*'|"[^"]*"|[a-z]*\d[a-z\d]*|(?<=key_)[^_]+(?=_(?:not|does))""")
+#: Parts of a distributed system. An error about one of them is not about the data.
 _COMPONENT = (
     r"(?:leader|primary|master|quorum|majority|replica|shard|region|cluster|partition|peer|member|host|server|route|"
     r"upstream|backend|service|endpoint|session|checksum|protocol|(?<![a-z])(?:term|epoch)(?![a-z]))"
@@ -49,6 +55,7 @@ _TRANSIENT = (
     r"limit|quota|too_many|maybe|indeterm|refused|denied|auth|locked|pointer|not_ready|bad_request|"
     r"(?:no|empty)_(?:response|reply|answer)"
 )
+#: Errors that say nothing about the data, provided that they have no hint (`_HINTS`).
 _UNRELATED = re.compile(
     rf"{_TRANSIENT}|{_COMPONENT}|(?<![a-z])node(?![a-z])|cancel|abort|retry|again|internal|(?<!\d)5\d\d(?!\d)|"
     r"^(?:true|1|unknown_error)$"

@@ -1,4 +1,7 @@
-"""Notes on *rivals*: weaker or stricter guarantees than the chosen one. These notes never change a verdict."""
+"""Notes on *rivals*: weaker or stricter guarantees than the chosen one. These notes never change a verdict.
+
+A rival is an `Alternative` of an `Assumption` that has `is_advice` set; `checkers.judge.choice` proposes them.
+"""
 
 from __future__ import annotations
 

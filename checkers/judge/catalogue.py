@@ -293,6 +293,7 @@ CHECKERS: Mapping[str, CheckerEntry] = MappingProxyType(
 )
 """Every checker by its name."""
 
+#: The checkers whose objects always start empty (rule 4).
 _BEGIN_EMPTY = frozenset(
     {
         "list-append",
@@ -349,10 +350,10 @@ def _run(call: CheckerCall, history: History, confirm: ConfirmationScope, budget
         close = get_close_matches(call.name, CHECKERS, n=1)
         hint = f"did you mean {close[0]!r}?" if close else f"known checkers: {', '.join(CHECKERS)}"
         raise CheckerCallError(f"unknown checker {call.name!r}; {hint}")
-    options, names = _options(call, entry)
+    options, ignored_fs = _options(call, entry)
     fs = history.client_fs()
-    if names:
-        history = _without(history, names)
+    if ignored_fs:
+        history = _without(history, ignored_fs)
     if not entry.any_name or "allow" in entry.options:
         history = in_terms_of(history, entry.knows, fs)
     cause = _unsupported_operation(call.name, entry, history) or _unsupported_initial(call.name, history)
@@ -362,11 +363,12 @@ def _run(call: CheckerCall, history: History, confirm: ConfirmationScope, budget
         options |= {"confirm": confirm, "budget": budget}
     if entry.is_search:
         options["budget"] = budget
+    # Only the checkers of transactions have the option `allow`.
     if "allow" in entry.options or call.name == etcd.CHECKER:
         options["seconds"] = budget.seconds_left()
     defaults = {name: value for name, value in entry.options.items() if name not in entry.inferred}
     verdict = _checked(entry, history, defaults | options, budget)
-    absent = sorted(names - fs) if fs else []
+    absent = sorted(ignored_fs - fs) if fs else []
     note = f"ignore={'+'.join(absent)} has no effect, because the history has no operation with such a name"
     return replace(verdict, notes=(*verdict.notes, note)) if absent else verdict
 

@@ -1,5 +1,8 @@
 """Chooses a model or checker, the *target*, for a history whose user names none.
 
+``f`` is the name of an operation, as in Jepsen, and ``fs`` is a set of such names. `History.samples` is a subset of the
+events that includes every kind of event.
+
 Rules of this module
     1. The evidence is, in this order: the header, the Jepsen test that is stored beside the history, and the shape of
        the operations.
@@ -51,6 +54,7 @@ from splitbrain.checkers.models.registers import REPORTING_KV
 #: The name of a model, or a checker with its options.
 Target = str | CheckerCall
 
+#: Each model with the operations that it knows. The first that knows all operations of a history is chosen.
 _MODEL_BY_FS: tuple[tuple[frozenset[str], str], ...] = (
     (frozenset({"read", "write"}), "register"),
     (frozenset({"read", "write", "cas"}), "cas-register"),
@@ -78,6 +82,7 @@ _CHECKER_BY_F: tuple[tuple[frozenset[str], CheckerCall], ...] = (
     (frozenset({"watch"}), CheckerCall("watch")),
     (frozenset({"hold", "drop", "look"}), CheckerCall("lease")),
 )
+#: The rivals of strict serializability, in the order in which they are tried.
 _WEAKER_ISOLATION = (
     "strong-session-serializable",
     "serializable",
@@ -163,10 +168,10 @@ def default_model(history: History) -> tuple[str, str]:
     if isinstance(choice.target, str):
         return choice.target, choice.why
     if choice.target.name == "rw-register":
-        return "strict-multi-register", _fits("strict-multi-register", sorted(history.client_fs()))
+        return "strict-multi-register", _reason_for("strict-multi-register", sorted(history.client_fs()))
     listed = ", ".join(sorted(history.client_fs()))
     raise HistoryError(
-        f"{_file(history)}no linearizability model fits the operations in this history ({listed}); use "
+        f"{_source_prefix(history)}no linearizability model fits the operations in this history ({listed}); use "
         f"{option_of(choice.target)}"
     )
 
@@ -198,7 +203,7 @@ def transaction_checker(history: History) -> str:
     return "list-append" if any(appends) else "rw-register"
 
 
-def _file(history: History) -> str:
+def _source_prefix(history: History) -> str:
     return f"{history.source}: " if history.source else ""
 
 
@@ -210,7 +215,8 @@ def _sample_invocations(history: History) -> Iterator[Op]:
     return (op for op in history.samples if op.type == "invoke" and type(op.process) is int)
 
 
-def _fits(target: Target, fs: Sequence[str], more: str = "") -> str:
+def _reason_for(target: Target, fs: Sequence[str], more: str = "") -> str:
+    """Return the sentence that explains a choice by the operations `fs`; `more` is a further clause for it."""
     kind, _, name = option_of(target).removeprefix("--").partition(" ")
     return (
         f"{kind} {name} was chosen because it fits the operations ({', '.join(fs)}){more}. Use --{kind} "
@@ -240,32 +246,36 @@ class _Shape:
         if not self.fs and why_empty(self.history) is not None:
             return Choice("register", "")  # with any model the answer is that nothing was checked
         if self._is_of_transactions():
-            return self._transactions()
+            return self._choose_transactions()
         names = {"read" if f == FINAL_READ else f for f in self.names}
         model = next((model for known, model in _MODEL_BY_FS if known >= names), None)
         if model == "counter" and names.isdisjoint({"add", "subtract"}):
             model = "kv"
-        if model is None or (model == "multi-register" and self._sends()):
-            return self._workload()
+        if model is None or (model == "multi-register" and self._is_kafka()):
+            return self._choose_workload()
         if names <= {*READS, *WRITES, "set", "cas", "delete"} and self._has_evident_results("kv"):
-            return self._plain(REPORTING_KV, "; in this model, updates return what the key held")
+            return self._choice_of(REPORTING_KV, "; in this model, updates return what the key held")
         refine = {
-            "register": self._register,
-            "cas-register": self._register,
-            "string-kv": self._strings,
-            "mutex": self._lock,
-            "set": self._collection,
-            "counter": self._collection,
-            "fifo-queue": self._queue,
-        }.get(model, self._plain)
+            "register": self._choose_register,
+            "cas-register": self._choose_register,
+            "string-kv": self._choose_strings,
+            "mutex": self._choose_lock,
+            "set": self._choose_collection,
+            "counter": self._choose_collection,
+            "fifo-queue": self._choose_queue,
+        }.get(model, self._choice_of)
         choice = refine(model)
         if names <= {*READS, *WRITES, "cas", "delete"} and has_falling_revision(self.history):
             meaning = "if the revision of a key must never go back"
             rival = _rival("revision-register", meaning, "valid", is_decisive=True)
             choice = replace(choice, rivals=(rival, *choice.rivals))
-        return replace(choice, rivals=(*self._empty_objects(), *choice.rivals)) if names <= READS else choice
+        return (
+            replace(choice, rivals=(*self._rivals_for_empty_objects(), *choice.rivals))
+            if names <= READS
+            else choice
+        )
 
-    def _empty_objects(self) -> Iterator[Assumption]:
+    def _rivals_for_empty_objects(self) -> Iterator[Assumption]:
         """Yield a rival for a history of only reads, whose 0 or empty list may come from a new counter or set."""
         results = (op.value for op in self._sample() if op.type == "ok" and op.value is not None)
         first = next(results, None)
@@ -273,16 +283,18 @@ class _Shape:
             model = "counter" if first == 0 else "set"
             yield _rival(model, f"if the object is a {model} that was never updated", is_decisive=True)
 
-    def _plain(self, target: Target, more: str = "", *rivals: Assumption) -> Choice:
-        return Choice(target, _fits(target, self.fs, more), rivals)
+    def _choice_of(self, target: Target, more: str = "", *rivals: Assumption) -> Choice:
+        """Return the choice of this target; `more` is a further clause for its explanation."""
+        return Choice(target, _reason_for(target, self.fs, more), rivals)
 
-    def _workload(self) -> Choice:
+    def _choose_workload(self) -> Choice:
+        """Choose a workload's checker for operations that fit no model, or raise a `HistoryError` with advice."""
         checker = next((call for known, call in _CHECKER_BY_F if known & self.names), None)
-        if checker is None and self._sends():
+        if checker is None and self._is_kafka():
             checker = CheckerCall("log")
         if checker is not None:
             stricter = _rival(CheckerCall("set-full"), "if every read must be up to date", "valid")
-            return self._plain(checker, "", *([stricter] if checker == _EVENTUAL_SET else []))
+            return self._choice_of(checker, "", *([stricter] if checker == _EVENTUAL_SET else []))
         from splitbrain.checkers.judge.catalogue import checkers_that_know  # noqa: PLC0415 - most histories need no catalogue
 
         checkers = " or ".join(checkers_that_know(self.fs))
@@ -299,11 +311,11 @@ class _Shape:
             else ""
         )
         raise HistoryError(
-            f"{_file(self.history)}no model fits the operations in this history "
+            f"{_source_prefix(self.history)}no model fits the operations in this history "
             f"({', '.join(self.fs)}); {remedy}{rename}"
         )
 
-    def _sends(self) -> bool:
+    def _is_kafka(self) -> bool:
         """Whether the transactions belong to the Kafka workload."""
         steps = (step for op in _invocations(self.history) if isinstance(op.value, list) for step in op.value)
         return any(
@@ -315,7 +327,7 @@ class _Shape:
         values = (op.value for op in _sample_invocations(self.history) if op.value != [] or op.f != "txn")
         return is_transaction(next(values, None)) and all(map(is_transaction, values))
 
-    def _transactions(self) -> Choice:
+    def _choose_transactions(self) -> Choice:
         name = transaction_checker(self.history)
         level = "strong-session-serializable" if self.history.format == "plume" else "strict-serializable"
         weaker = [
@@ -323,7 +335,7 @@ class _Shape:
             for model in _WEAKER_ISOLATION
             if model != level
         ]
-        choice = self._plain(CheckerCall(name, {"model": level}), "", *weaker)
+        choice = self._choice_of(CheckerCall(name, {"model": level}), "", *weaker)
         if self.history.format == "plume":
             causal = _rival(
                 CheckerCall(name, {"model": "causal"}),
@@ -342,9 +354,11 @@ class _Shape:
                 if self._reads_null()
                 else []
             )
-            return self._plain("multi-register", "; this model allows any initial value for a key", *rivals)
+            return self._choice_of(
+                "multi-register", "; this model allows any initial value for a key", *rivals
+            )
         if isinstance(self.history.initial, dict):
-            return self._plain("strict-multi-register")
+            return self._choice_of("strict-multi-register")
         return replace(choice, fallback="strict-multi-register")
 
     def _repeats_values(self) -> bool:
@@ -360,11 +374,11 @@ class _Shape:
         answers = (op.value for op in self.history.lines if op.type == "ok" and is_transaction(op.value))
         return any(step[-1] is None for steps in answers for step in steps)
 
-    def _register(self, model: str) -> Choice:
+    def _choose_register(self, model: str) -> Choice:
         """Choose the meaning of a read of null: any value, as in Knossos, or an absent key, as elsewhere."""
         if self.history.format not in {"edn", "jepsen-log"}:
             lenient = _rival(model, "if a read of null and a failed cas say nothing about the value")
-            return self._plain(
+            return self._choice_of(
                 "etcd-register", "; in this model, a read of null means that the key is absent", lenient
             )
         rivals = []
@@ -377,7 +391,7 @@ class _Shape:
                     "etcd-register", "if a failed cas means that the value was not the expected one", "valid"
                 )
             )
-        return self._plain(
+        return self._choice_of(
             model, "; in this model, a read that returns null is consistent with any value", *rivals
         )
 
@@ -399,11 +413,11 @@ class _Shape:
                 filled.add(hashable(op.key))
         return False
 
-    def _strings(self, model: str) -> Choice:
+    def _choose_strings(self, model: str) -> Choice:
         first = next((op.value for op in self._sample() if op.type == "invoke" and op.f not in READS), "")
         if isinstance(first, str):
-            return self._plain(model)
-        return self._plain("append-list" if "append" in self.names else "kv")
+            return self._choice_of(model)
+        return self._choice_of("append-list" if "append" in self.names else "kv")
 
     def _sample(self) -> Iterator[Op]:
         """Yield the sample events of clients."""
@@ -419,7 +433,7 @@ class _Shape:
     def _has_evident_results(self, model: str) -> bool:
         return any(part.is_evident for part in self._unused_parts(model))
 
-    def _lock(self, model: str) -> Choice:
+    def _choose_lock(self, model: str) -> Choice:
         unused = self._unused_by(model)
         tokens = [
             op.value
@@ -430,27 +444,29 @@ class _Shape:
         if "results" in unused and all(type(token) is int for token in tokens):
             reentrant = _rival("reentrant-fenced-mutex", again, is_decisive=True)
             expiring = _rival("lease", "if the lock expires")
-            return self._plain(
+            return self._choice_of(
                 "fenced-mutex", "; in this model, acquire returns a fencing token", reentrant, expiring
             )
         has_owners = any(op.value is not None for op in _invocations(self.history))
         reentrant = _rival("reentrant-mutex", again, is_decisive=has_owners)
         if "arguments" in unused:
-            return self._plain(
+            return self._choice_of(
                 "owned-mutex", "; in this model, an operation's value names the lock's owner", reentrant
             )
         owned = _rival("owned-mutex", "if only the process that acquired the lock may release it", "valid")
-        return self._plain(model, "", reentrant, owned)
+        return self._choice_of(model, "", reentrant, owned)
 
-    def _queue(self, model: str) -> Choice:
-        return self._plain(model, "", _rival("unordered-queue", "if the order of elements does not matter"))
+    def _choose_queue(self, model: str) -> Choice:
+        return self._choice_of(
+            model, "", _rival("unordered-queue", "if the order of elements does not matter")
+        )
 
-    def _collection(self, model: str) -> Choice:
+    def _choose_collection(self, model: str) -> Choice:
         """Choose between sets and counters, which both have ``add`` and ``read``."""
         reads = (op.value for op in self._sample() if op.f in {*READS, FINAL_READ} and op.type == "ok")
         read = next((value for value in reads if value is not None), None)
         if isinstance(read, dict) and self.fs == ["inc", "read"]:  # Jepsen's monotonic workload
-            return self._plain(CheckerCall("monotonic"))
+            return self._choice_of(CheckerCall("monotonic"))
         is_set = model == "set" and (
             bool(self.names & {"remove", "contains", "size"})
             or isinstance(read, list | tuple | set | frozenset)
@@ -459,27 +475,27 @@ class _Shape:
         model = "set" if is_set else "counter"
         if self.names <= {"add", "subtract", "read", FINAL_READ} and self._has_final_reads():
             stricter = _rival(model, "if every read must be up to date", "valid")
-            return self._plain(
+            return self._choice_of(
                 CheckerCall(f"eventual-{model}"),
                 "; this checker requires only the final reads to be up to date",
                 stricter,
             )
         if is_set and self._has_evident_results(model):
-            return self._plain(
+            return self._choice_of(
                 REPORTING_SET, "; in this model, add and remove return whether they changed the set"
             )
-        if not is_set and "results" in self._unused_by(model) and self._returns(int, float):
+        if not is_set and "results" in self._unused_by(model) and self._updates_return(int, float):
             return replace(
-                self._plain("add-and-get", "; in this model, an addition returns the counter's value"),
+                self._choice_of("add-and-get", "; in this model, an addition returns the counter's value"),
                 convention="get-and-add",
             )
         if is_set:
-            return self._plain(model, "", _rival(_EVENTUAL_SET, "if reads may be stale"))
+            return self._choice_of(model, "", _rival(_EVENTUAL_SET, "if reads may be stale"))
         bounds = _rival(
             CheckerCall("counter"),
             "if a read may return any value between the lowest and the highest possible sum",
         )
-        return self._plain(model, "", *([bounds] if self.names <= {*READS, "add", "subtract"} else []))
+        return self._choice_of(model, "", *([bounds] if self.names <= {*READS, "add", "subtract"} else []))
 
     def _has_final_reads(self) -> bool:
         return FINAL_READ in self.names or any(op.final for op in self.history.samples)
@@ -490,9 +506,9 @@ class _Shape:
             not isinstance(op.value, int | float | None) for op in _invocations(self.history)
         ):
             return "add" in self.fs
-        return not ("results" in self._unused_by("counter") and self._returns(int))
+        return not ("results" in self._unused_by("counter") and self._updates_return(int))
 
-    def _returns(self, *kinds: type) -> bool:
+    def _updates_return(self, *kinds: type) -> bool:
         others = {*READS, *WRITES, "contains", "size"}
         return any(
             type(op.value) in kinds for op in self.history.samples if op.type == "ok" and op.f not in others

@@ -2,6 +2,9 @@
 
 Callers differ only in their budget and in how much is explained. A verdict is given only if it does not depend on an
 assumption (`checkers.judge.trials`): first those of the model, then those of the reader.
+
+An *assumption* is a guess about what a file means, a *reading* is the history that results from one set of guesses, and
+a *trial* checks the history under another reading. A *target* is the model or checker that a history is checked with.
 """
 
 from __future__ import annotations
@@ -31,7 +34,7 @@ from splitbrain.checkers.judge.choice import (
     choose_sequential,
     transaction_checker,
 )
-from splitbrain.checkers.judge.judgement import Judgement, as_known
+from splitbrain.checkers.judge.judgement import Judgement, limited_by_evidence
 from splitbrain.checkers.judge.stored_verdict import compared_with_test
 from splitbrain.checkers.judge.targets import SEQUENTIAL, Detail, Request, by_target, is_user_code
 from splitbrain.checkers.judge.trials import Trial, settle
@@ -96,7 +99,7 @@ def judge(  # noqa: PLR0913 - all but two by name
             request = replace(request, recorded=recorded)
             history = recorded if is_users and all(is_users) else interpreted(recorded)
         judged = replace(_under_every_reading(history, request), is_requested=is_requested)
-    return _classified(judged, request.budget) if detail == "all" else judged
+    return _with_anomaly_names(judged, request.budget) if detail == "all" else judged
 
 
 def _as_in_run(history: History) -> History | None:
@@ -113,11 +116,11 @@ def _as_in_run(history: History) -> History | None:
 
 def _under_every_reading(history: History, request: Request) -> Judgement:
     """Check the history, and test the assumptions of its reader."""
-    judged = _one_reading(history, request)
+    judged = _judge_reading(history, request)
     if KEYED in history.notes and history.reinterpret and _has_crashed(judged):
         # The model may unpack [key, value] itself.
         whole = _reread(history, Alternative((WHOLE_VALUES,)))
-        if not _has_crashed(other := _one_reading(whole, request)):
+        if not _has_crashed(other := _judge_reading(whole, request)):
             history, judged = whole, other
     if not history.names_processes and _needs_processes(judged):
         raise refusal(
@@ -128,7 +131,7 @@ def _under_every_reading(history: History, request: Request) -> Judgement:
 
     def recheck(alternative: Alternative) -> str:
         other = _reread(history, alternative)
-        return _validity(_one_reading(other, request.brief()), other)
+        return _validity(_judge_reading(other, request.brief()), other)
 
     validity = _validity(judged, history)
     skew = history.find_skew(history) if history.find_skew and validity == "invalid" else ()
@@ -137,10 +140,11 @@ def _under_every_reading(history: History, request: Request) -> Judgement:
 
 
 def _validity(judged: Judgement, history: History) -> str:
-    return merge([as_known(verdict, history) for verdict in judged.verdicts]).valid
+    return merge([limited_by_evidence(verdict, history) for verdict in judged.verdicts]).valid
 
 
 def _has_crashed(judged: Judgement) -> bool:
+    """Whether a user-defined model raised an exception before any algorithm could give a verdict."""
     first = judged.verdicts[0]
     return (
         isinstance(judged.model, UserModel) and first.valid == "unknown" and first.algorithm in {"", "none"}
@@ -155,7 +159,7 @@ def _reread(history: History, alternative: Alternative) -> History:
     return other
 
 
-def _one_reading(history: History, request: Request) -> Judgement:
+def _judge_reading(history: History, request: Request) -> Judgement:
     """Check one reading of a history with all that applies to it."""
     model, checkers = request.model, request.checkers
     calls = checkers or (() if model is not None else history.checkers)
@@ -169,7 +173,7 @@ def _one_reading(history: History, request: Request) -> Judgement:
         checkers or history.model is None or etcd.stands_for_checker(history.model, history)
     ):
         named: Any = request.header_model if model is None else model
-        judged = _settled(history, by_target(history, named, request), request)
+        judged = _with_assumptions_tested(history, by_target(history, named, request), request)
         parts.insert(0, replace(judged, why=choose(history).why if model is None else ""))
     verdicts = [verdict for part in parts for verdict in part.verdicts]
     trials = tuple(trial for part in parts for trial in part.trials)
@@ -177,18 +181,19 @@ def _one_reading(history: History, request: Request) -> Judgement:
 
 
 def _by_call(history: History, call: CheckerCall, request: Request) -> Judgement:
+    """Check with one checker. ``sequential`` with a built-in model is treated as a check of that model."""
     named = call.options.get("model", "")
     if call.name != SEQUENTIAL or call.options.keys() - {"model"} or named not in ("", *MODELS):
-        return _settled(history, by_target(history, call, request), request)
+        return _with_assumptions_tested(history, by_target(history, call, request), request)
     request = replace(request, is_sequential=True)
     if model := named or request.model:
-        judged = _settled(history, by_target(history, model, request), request)
+        judged = _with_assumptions_tested(history, by_target(history, model, request), request)
     else:
         judged = _by_choice(history, choose_sequential(history), request)
     return replace(judged, model=None, why="")  # callers would look for a linearization of the model
 
 
-def _settled(
+def _with_assumptions_tested(
     history: History, judged: Judgement, request: Request, chosen: Sequence[Assumption] = ()
 ) -> Judgement:
     """Test the assumptions of a model or checker: those of its choice, and the parts that it leaves out."""
@@ -204,25 +209,30 @@ def _settled(
 def _by_choice(history: History, choice: Choice, request: Request) -> Judgement:
     """Check with what the evidence suggests."""
     as_read, history = history, empty_as_absent(history) if choice.target == "kv" else history
-    judged = _with_initial_of_test(history, choice, _decided(history, choice, request), request)
+    judged = _with_initial_of_test(history, choice, _check_choice(history, choice, request), request)
     if history is not as_read:
-        judged = _by_convention(
+        judged = _noting_convention(
             judged, "a read of the empty string", "was taken for an absent key", choice.target
         )
-    judged = _settled(history, judged, request, choice.assumptions)
+    judged = _with_assumptions_tested(history, judged, request, choice.assumptions)
     if request.detail == "all":
         judged = judged.noting(
-            advice_on(history, choice.assumptions, as_known(judged.verdicts[0], history), request)
+            advice_on(history, choice.assumptions, limited_by_evidence(judged.verdicts[0], history), request)
         )
     if choice.test is None:
         return judged
-    return replace(judged, verdicts=[compared_with_test(as_known(judged.verdicts[0], history), choice.test)])
+    return replace(
+        judged, verdicts=[compared_with_test(limited_by_evidence(judged.verdicts[0], history), choice.test)]
+    )
 
 
-def _by_convention(
+def _noting_convention(
     judged: Judgement, subject: str, chosen: str, other: Target, outcome: str = ""
 ) -> Judgement:
-    """Declare a convention that the history itself shows, with the target that does without it, and its outcome."""
+    """Record for ``--explain`` that a convention was inferred from the history.
+
+    `other` is the target that does not assume the convention, and `outcome` is its verdict, if it was tried.
+    """
     alternative = Alternative(target=other)
     assumption = Assumption(subject, alternatives=(alternative,), chosen=chosen)
     return replace(
@@ -230,7 +240,7 @@ def _by_convention(
     )
 
 
-def _decided(history: History, choice: Choice, request: Request) -> Judgement:
+def _check_choice(history: History, choice: Choice, request: Request) -> Judgement:
     """Check with the chosen target, or with its other convention or its fallback where those apply."""
     judged = replace(by_target(history, choice.target, request), why=choice.why)
     verdict = judged.verdicts[0]
@@ -239,7 +249,9 @@ def _decided(history: History, choice: Choice, request: Request) -> Judgement:
         if other.verdicts[0].valid != "invalid":
             other = replace(other, why=choice.why.replace(str(choice.target), choice.convention, 1))
             chosen = f"was read as in {choice.convention}"
-            return _by_convention(other, "the result of each update", chosen, choice.target, verdict.valid)
+            return _noting_convention(
+                other, "the result of each update", chosen, choice.target, verdict.valid
+            )
     if choice.fallback is not None and verdict.valid == "unknown" and history.has_answer():
         other = by_target(history, choice.fallback, request)
         if other.verdicts[0].valid != "unknown":
@@ -273,13 +285,13 @@ def _with_initial_of_test(history: History, choice: Choice, judged: Judgement, r
         "operation writes that value"
     )
     judged, chosen = (
-        _decided(started, choice, request).noting([note]),
+        _check_choice(started, choice, request).noting([note]),
         f"was taken to be {show(started.initial, 40)}",
     )
-    return _by_convention(judged, "the initial value", chosen, choice.target, "invalid")
+    return _noting_convention(judged, "the initial value", chosen, choice.target, "invalid")
 
 
-def _classified(judged: Judgement, budget: Budget) -> Judgement:
+def _with_anomaly_names(judged: Judgement, budget: Budget) -> Judgement:
     """Name the anomalies of the first keys that violate a built-in model; a user's model is not run again."""
     model, history = judged.model, judged.history
     first, *others = judged.verdicts

@@ -1,4 +1,7 @@
-"""How a history was read and judged, for ``check --explain``."""
+"""How a history was read and judged, for ``check --explain``.
+
+An *assumption* is a guess about what the file means. Its *trial* holds the verdict under each other reading.
+"""
 
 from __future__ import annotations
 

@@ -24,7 +24,7 @@ from splitbrain.checkers.verdict.excerpts import EVENTS_MAX, excerpt_of, values_
 
 LINES_MAX = EVENTS_MAX  # its released name
 _SECONDS = 5.0  # for the check with another initial value
-_SHOWN, _KEYS_MAX = 3, 20  # the failed writes that are reported, and the keys that are examined
+_FAILED_WRITES_MAX, _KEYS_MAX = 3, 20  # the failed writes that are reported, and the keys that are examined
 _CHARS = 40  # of a value in a note
 
 
@@ -44,28 +44,28 @@ def hints(
         return ()
     calls = calls_of(excerpt.history)
     readers = [call for call in calls if excerpt.readers is None or call.invoke.index in excerpt.readers]
-    notes = [*_read_though_failed(calls, readers, bare=history.bare_mismatch)]
+    notes = [*_hints_on_failed_writes(calls, readers, bare=history.bare_mismatch)]
     if model is not None and history.initial is None:
         initial = other_initial(history, model, excerpt.history)
-        notes += [] if initial is None else [_on_initial(initial)]
+        notes += [] if initial is None else [_initial_value_hint(initial)]
     elif history.initial is None:
         notes += _other_initial_of_transactions(history, calls, readers)
     return tuple(notes)
 
 
-def _read_though_failed(calls: Sequence[Call], readers: Sequence[Call], *, bare: bool) -> Iterator[str]:
+def _hints_on_failed_writes(calls: Sequence[Call], readers: Sequence[Call], *, bare: bool) -> Iterator[str]:
     """Report reads of values that only a failed operation wrote, as when a timeout is recorded as ``fail``."""
     failed: dict[tuple[Hashable, Hashable], list[Call]] = {}
-    for call in sorted(calls, key=_start):
+    for call in sorted(calls, key=_invocation_index):
         for item in values_written(call) if call.status == "fail" else ():
             failed.setdefault(item, []).append(call)
     writers = _first_writers(calls, failed) if failed else {}
     reported: set[int] = set()
     for call in readers if failed else ():
         for item in values_seen(call):
-            earlier = bisect.bisect_left(failed.get(item, ()), call.complete.index, key=_start)
+            earlier = bisect.bisect_left(failed.get(item, ()), call.complete.index, key=_invocation_index)
             writer, known = failed[item][earlier - 1] if earlier else None, writers.get(item, ())
-            if writer is None or writer.invoke.index in reported or len(reported) == _SHOWN:
+            if writer is None or writer.invoke.index in reported or len(reported) == _FAILED_WRITES_MAX:
                 continue
             if any(other is not call and other.invoke.index < call.complete.index for other in known):
                 continue
@@ -77,7 +77,7 @@ def _read_though_failed(calls: Sequence[Call], readers: Sequence[Call], *, bare:
             yield f"operation {call.span} saw {seen}, which only {origin} {_describe_failure(writer, bare)}"
 
 
-def _start(call: Call) -> int:
+def _invocation_index(call: Call) -> int:
     return call.invoke.index
 
 
@@ -103,7 +103,7 @@ def _first_writers(
     return writers
 
 
-def _on_initial(value: Any) -> str:
+def _initial_value_hint(value: Any) -> str:
     return (
         f"the history is valid if the initial value is {show(value, _CHARS)}; if your system starts with that value, "
         "pass --initial "
@@ -150,4 +150,4 @@ def _other_initial_of_transactions(
     other = history.with_lines(history.lines)
     other.initial = unwritten.pop()
     if check_rw_register(other, seconds=_SECONDS).valid == "valid":
-        yield _on_initial(other.initial)
+        yield _initial_value_hint(other.initial)

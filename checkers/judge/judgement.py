@@ -1,4 +1,8 @@
-"""The result of judging a history, and the rules by which too little evidence makes a pass ``unknown``."""
+"""The result of judging a history, and the rules by which too little evidence makes a pass ``unknown``.
+
+A *pass* is the verdict ``valid``. An *assumption* is a guess about what a file means, and its *trial* holds the verdict
+under each other reading.
+"""
 
 from __future__ import annotations
 
@@ -14,7 +18,7 @@ from splitbrain.checkers.history import (
 from splitbrain.checkers.history.assumptions import Assumption
 from splitbrain.checkers.history.values import same
 from splitbrain.checkers.interpret.errors import is_absent_by
-from splitbrain.checkers.interpret.records import ALONE
+from splitbrain.checkers.interpret.records import NO_INVOCATIONS_NOTE
 from splitbrain.checkers.judge.stored_verdict import verdicts_of_run
 from splitbrain.checkers.judge.trials import Trial
 from splitbrain.checkers.models import Model
@@ -67,7 +71,7 @@ class Judgement:
 
         With `needs_reads`, that includes a history whose reads never succeeded.
         """
-        verdicts = [as_known(verdict, history) for verdict in self.verdicts]
+        verdicts = [limited_by_evidence(verdict, history) for verdict in self.verdicts]
         if (
             needs_reads
             and all(verdict.valid == "valid" for verdict in verdicts)
@@ -93,7 +97,7 @@ class Judgement:
         return bool(passed) and any(is_absent_by(op, passed) for op in history.lines)
 
 
-def as_known(verdict: Verdict, history: History) -> Verdict:
+def limited_by_evidence(verdict: Verdict, history: History) -> Verdict:
     """Turn a pass into ``unknown`` if the history has too little evidence for it.
 
     That is so if it is truncated, if it lacks the start times that the check needs, or if no operation succeeded. A
@@ -117,7 +121,7 @@ def as_known(verdict: Verdict, history: History) -> Verdict:
 
 def lacks_real_time(verdict: Verdict, history: History) -> bool:
     """Whether the history has only completions, and the check needs to know when operations began."""
-    if ALONE not in history.notes:
+    if NO_INVOCATIONS_NOTE not in history.notes:
         return False
     from splitbrain.checkers.judge.catalogue import CHECKERS  # noqa: PLC0415 - most histories need none of these
 

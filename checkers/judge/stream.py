@@ -45,7 +45,7 @@ _HELD_MAX = 1_000
 _DEFAULT_MODEL = "etcd-register"
 #: Reads of values that no line has written yet are sought among so many lines at the start.
 _UNWRITTEN_LINES_MAX = 4_000
-_OF_REGISTERS = READS | WRITES | {"cas"}
+_REGISTER_FS = READS | WRITES | {"cas"}
 _ROLES = ("process", "type", "f", "key", "value", "index", "time", "node", "revision")
 
 
@@ -90,7 +90,7 @@ def check_stream(
             raise
         if stream.has_stopped and not is_finite:
             break
-    is_one_log = is_in_order or (stream.reader.has_indexes and (is_finite or stream.headed))
+    is_one_log = is_in_order or (stream.reader.has_indexes and (is_finite or stream.has_header))
     if stream.unwritten_read and not is_one_log:
         stream.doubts.setdefault("invalid", stream.unwritten_read)
     return stream.verdict()
@@ -120,7 +120,7 @@ class _Stream:
     check: Online | None = None
     held: list[Op] = field(default_factory=list)
     before: Op | None = None
-    headed: bool = False
+    has_header: bool = False
     has_writes: bool = False
     running: dict[int | str, Op] = field(default_factory=dict)
     doubts: dict[str, str] = field(default_factory=dict)
@@ -140,7 +140,7 @@ class _Stream:
         """Process the next line."""
         if number == 1:
             header, line, first = split_header(line, self.source)
-            self.headed = first > 1
+            self.has_header = first > 1
             if self.model is None:
                 self._take_checkers([call.name for call in header.checkers])
             self.model = header.model if self.model is None else self.model
@@ -216,7 +216,7 @@ class _Stream:
     def _note_kind(self, op: Op, number: int) -> None:
         """Note an operation that a register lacks. Without a model, one is assumed, but reads fit a counter too."""
         self.has_writes = self.has_writes or op.f in WRITES
-        if self.model is None and op.f not in _OF_REGISTERS and "invalid" not in self.doubts:
+        if self.model is None and op.f not in _REGISTER_FS and "invalid" not in self.doubts:
             self.doubts["invalid"] = (
                 f"{self.source}: line {number} has the operation {op.f}, which a register lacks: check the history "
                 "without --online"
@@ -228,9 +228,9 @@ class _Stream:
         if op.type == "ok" and op.f in WRITES and invocation is not None:
             is_plain = op.value is None or same(op.value, invocation.value) or is_acknowledgment(op.value)
             part = "" if is_plain else "results"
-        elif op.error is not None and not self.headed and may_be_answer(op):
+        elif op.error is not None and not self.has_header and may_be_answer(op):
             part = REASONS
-        elif not self.headed and returns_null_word(op):
+        elif not self.has_header and returns_null_word(op):
             part = SENTINELS
         if part and part not in self.reader.mapping.ignored:
             shown = (
@@ -291,7 +291,7 @@ class _Stream:
 
     def verdict(self) -> Verdict:
         """Return the verdict on the lines so far."""
-        if self.reader.count == 0 and not self.headed:
+        if self.reader.count == 0 and not self.has_header:
             raise HistoryError(
                 f"{self.source}: the input is empty; check that the run recorded any operations"
             )

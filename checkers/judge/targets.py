@@ -1,4 +1,8 @@
-"""Checks one reading of a history with one *target*: a model or a checker. The judge calls the algorithms only here."""
+"""Checks one reading of a history with one *target*: a model or a checker. The judge calls the algorithms only here.
+
+A *reading* is the history that results from one set of guesses about a file. A *trial* repeats a check under another
+reading.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,9 @@
-"""Tests whether a verdict depends on an assumption, by checking the history under each alternative."""
+"""Tests whether a verdict depends on an assumption, by checking the history under each alternative.
+
+An *assumption* is a guess about what a file means. Each of its *alternatives* is another reading, which a command-line
+option selects. A *doubt* is an assumption that could overturn the verdict at hand. With `Assumption.needs_one`, the
+verdict stands if one alternative agrees; otherwise all must agree.
+"""
 
 from __future__ import annotations
 
@@ -40,7 +45,7 @@ def settle(
     ]
     for doubt in doubts:
         if not doubt.alternatives or (
-            doubt.needs_one and validity not in map(outcomes.of, doubt.alternatives)
+            doubt.needs_one and validity not in map(outcomes.verdict_under, doubt.alternatives)
         ):
             raise outcomes.disagreement([doubt])
     for count, (involved, alternative) in enumerate(
@@ -50,7 +55,7 @@ def settle(
             remedies = "; ".join(doubt.remedy for doubt in doubts)
             subjects = ", ".join(doubt.subject for doubt in doubts)
             raise outcomes.refusal(f"the verdict could depend on {subjects}: {remedies}")
-        if outcomes.of(alternative) not in {validity, INAPPLICABLE}:
+        if outcomes.verdict_under(alternative) not in {validity, INAPPLICABLE}:
             raise outcomes.disagreement(involved)
     return outcomes.trials()
 
@@ -81,7 +86,7 @@ class _Outcomes:
         self._assumptions = assumptions
         self._known: dict[str, str] = {}
 
-    def of(self, alternative: Alternative) -> str:
+    def verdict_under(self, alternative: Alternative) -> str:
         option = alternative.option
         if option not in self._known:
             try:
@@ -106,9 +111,9 @@ class _Outcomes:
 
     def disagreement(self, involved: Sequence[Assumption]) -> AmbiguousHistoryError:
         listed = "; ".join(
-            f"{self.of(one)} with {one.option}{one.meaning and f' ({one.meaning})'}"
-            for one in itertools.islice(_choices(involved), _LISTED_MAX)
-            if self.of(one) != INAPPLICABLE
+            f"{self.verdict_under(other)} with {other.option}{other.meaning and f' ({other.meaning})'}"
+            for other in itertools.islice(_choices(involved), _LISTED_MAX)
+            if self.verdict_under(other) != INAPPLICABLE
         )
         remedies = " and ".join(doubt.remedy for doubt in involved)
         if not listed:

@@ -10,6 +10,10 @@ of the operations of one name are of one of three kinds:
 
 Some results fit two kinds, such as a 1 from every enqueue. They count as observations unless they contradict the
 object's state at least `_CONVENTION_MIN` times.
+
+``f`` is the name of an operation, as in Jepsen, and ``fs`` is a set of such names. An *answer* is a successful
+operation. A *put* adds an element to a queue or stack, and a *take* removes one; the put of a key-value store is called
+a write.
 """
 
 from __future__ import annotations
@@ -53,7 +57,9 @@ _FULLER_MODELS = {
     **dict.fromkeys(("mutex", "owned-mutex"), ("fenced-mutex",)),
     "reentrant-mutex": ("reentrant-fenced-mutex",),
 }
+#: The lock models that check the arguments that ``mutex`` ignores.
 _MODELS_WITH_OWNERS = ("owned-mutex", "fenced-mutex")
+#: If an addition returns a map, these fields may hold the counter.
 _COUNTER_NAMES = frozenset({"value", "count", "counter", "total", "new_value"})
 #: Updates that may return the previous value of their key.
 _REPLACING = WRITES | {"delete"}
@@ -76,6 +82,7 @@ class _Answer(NamedTuple):
 
     @property
     def is_silent(self) -> bool:
+        """Whether the result is null or repeats the argument."""
         return self.completion.value is None or same(self.completion.value, self.invocation.value)
 
     @property
@@ -122,9 +129,8 @@ def assumptions_of(history: History, name: str, uses: Mapping[str, Use]) -> Iter
         models: Sequence[str] = _MODELS_WITH_OWNERS if (name, noun) == ("mutex", "argument") else ()
         if part.is_observation:
             models = [one for one in _FULLER_MODELS.get(name, ()) if _checks_result(one, f)]
-        is_conditional = (
-            f == "cas" and part.is_observation and bool(models)
-        )  # its result may say that it failed
+        # The result of a cas may say that it failed, which can overturn either verdict.
+        is_conditional = f == "cas" and part.is_observation and bool(models)
         yield Assumption(
             subject,
             EITHER if is_conditional else VALID if models or part.is_observation else (),
@@ -143,7 +149,7 @@ def _assumptions_on_nulls(history: History) -> Iterator[Assumption]:
     """
     updates = _answers(history, *WRITES, "delete")
     results = {hashable(one.completion.value) for one in updates}
-    has_previous_values = not results.isdisjoint(_written(history) - {NO_RESULT, TRUE, FALSE})
+    has_previous_values = not results.isdisjoint(_written_values(history) - {NO_RESULT, TRUE, FALSE})
     for f in sorted({one.completion.f for one in updates}):
         if all(one.completion.value is NO_RESULT for one in updates if one.completion.f == f):
             overwrites = _count_overwrites(updates, f, exists_at_first=history.initial is not None)
@@ -178,7 +184,9 @@ def unused_parts(history: History, uses: Mapping[str, Use]) -> list[UnusedPart]:
         return parts
     for f in sorted(history.client_fs() & uses.keys()):
         may_report = f in {"delete", "remove"} or (f == "add" and "subtract" not in uses)
-        if Use.RESULT not in uses[f] and not _columns_show_none(history, f, may_report=may_report):
+        if Use.RESULT not in uses[f] and not _columns_have_only_acknowledgments(
+            history, f, may_report=may_report
+        ):
             parts += _unused_results(history, _answers(history, f), may_report=may_report)
     return parts
 
@@ -206,18 +214,18 @@ def _unused_arguments(history: History, uses: Mapping[str, Use]) -> list[UnusedP
     return [] if other is None else [UnusedPart("arguments", other)]
 
 
-def _columns_show_none(history: History, f: str, *, may_report: bool) -> bool:
+def _columns_have_only_acknowledgments(history: History, f: str, *, may_report: bool) -> bool:
     """Whether the columns of a scanned history show that all results are acknowledgments."""
     pairs = pairs_of(history, needs_indexes=False) if isinstance(history.lines, Events) else None
     if pairs is None:
         return False
     places = pairs.distinct_results(pairs.table.words.number_of(f), _SPELLINGS_MAX)
     return len(places) < _SPELLINGS_MAX and all(
-        _says_nothing(history.lines[place].value, may_report=may_report) for place in places
+        _is_only_acknowledgment(history.lines[place].value, may_report=may_report) for place in places
     )
 
 
-def _says_nothing(result: Any, *, may_report: bool) -> bool:
+def _is_only_acknowledgment(result: Any, *, may_report: bool) -> bool:
     return is_acknowledgment(result) and not (may_report and result is True)
 
 
@@ -226,7 +234,8 @@ def _unused_results(history: History, answers: Sequence[_Answer], *, may_report:
     others = [
         answer
         for answer in answers
-        if not answer.is_silent and not _says_nothing(answer.completion.value, may_report=may_report)
+        if not answer.is_silent
+        and not _is_only_acknowledgment(answer.completion.value, may_report=may_report)
     ]
     if not others or all(answer.returns_operand(1) for answer in answers):
         return []
@@ -242,7 +251,7 @@ def _informative_results(
 ) -> list[UnusedPart]:
     """Classify results of which some, the `others`, are no plain acknowledgments."""
     distinct, first = {hashable(answer.completion.value) for answer in answers}, others[0].completion
-    written = _written(history)
+    written = _written_values(history)
     if len(distinct) == 1 and _is_status(history, others, written, may_report=may_report):
         may_be_length = first.f in {*_PUTS, "append"} and type(first.value) is int
         if may_be_length and first.value == 1 and _may_be_wrong_ones(history, first.f):
@@ -284,7 +293,7 @@ def _flags(answers: Sequence[_Answer], written: set[Hashable]) -> dict[Hashable,
     return dict.fromkeys(negative, False) | dict.fromkeys(positive, True) if is_pair else {}
 
 
-def _written(history: History) -> set[Hashable]:
+def _written_values(history: History) -> set[Hashable]:
     """Return the initial value and all values that operations try to store."""
     values = (
         op.value[-1] if op.f == "cas" and isinstance(op.value, list | tuple) and op.value else op.value
@@ -482,9 +491,8 @@ def _are_current_values(history: History, answers: Sequence[_Answer], others: Se
         return False
     unexplained = {id(one.completion) for one in others}
     writes = [call for call in calls_of(history) if call.f in WRITES and call.status != "fail"]
-    ends: dict[
-        Hashable, float
-    ] = {}  # for a key and a value, the latest return among the writes invoked so far
+    # For a key and a value, the latest return among the writes invoked so far.
+    ends: dict[Hashable, float] = {}
     invoked = 0
     for call in sorted(
         (one for one in writes if id(one.complete) in unexplained), key=lambda one: one.ret or 0
@@ -554,7 +562,7 @@ def with_plain_results(history: History, model: str) -> History:
     for f in history.client_fs().intersection(fs):
         answers = _answers(history, f)
         flags = (
-            _flags(answers, _written(history))
+            _flags(answers, _written_values(history))
             if answers and (f in observed or (f == "delete" and not observed))
             else {}
         )
@@ -577,9 +585,8 @@ def _plain_results(
         return [flags.get(hashable(result), result if is_of_set else NO_RESULT) for result in results]
     if f not in observed and (observed or f == "cas" or any(result is not None for result in results)):
         return [NO_RESULT] * len(results)
-    if f == "cas" and not any(
-        answer.returns_operand(0) for answer in answers
-    ):  # then it returns the value afterwards
+    # A cas that never returns its expected value returns the value after the swap, rather than the previous one.
+    if f == "cas" and not any(answer.returns_operand(0) for answer in answers):
         return [NO_RESULT if answer.returns_operand(1) else answer.completion.value for answer in answers]
     if f in WRITES and None not in results:  # runs record the argument in place of null
         return [NO_RESULT if answer.is_silent else answer.completion.value for answer in answers]

@@ -22,6 +22,7 @@ _MAY_BE_PARTS = (
     "warning: each file was checked alone; if they are parts of one run, such as one file for each client, "
     "check them together with --join\n"
 )
+#: The verdict for each word that the table of ``--expect`` may have.
 _EXPECTED = {"linearizable": "valid", "nonlinearizable": "invalid", "valid": "valid", "invalid": "invalid"}
 
 
@@ -56,10 +57,10 @@ def _check_all(args: argparse.Namespace, tasks: Sequence[Task], folder: Path | N
     """Print a line for each history and a total. A file that was named is never skipped."""
     stream = sys.stderr if args.json else sys.stdout
     done: list[Checked] = []
-    skipped: list[tuple[Path, str]] = []
-    faulty: list[tuple[Path, str]] = []
-    surprises: list[str] = []
-    noted: set[str] = set()
+    skipped: list[tuple[Path, str]] = []  # files that are not histories, with the reason
+    faulty: list[tuple[Path, str]] = []  # histories that could not be checked, with the reason
+    surprises: list[str] = []  # verdicts that differ from those of --expect
+    noted: set[str] = set()  # the notes that were already printed
     for task in tasks:
         name = task.path if folder is None else task.path.relative_to(folder)
         try:

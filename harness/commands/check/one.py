@@ -123,7 +123,7 @@ def check(args: argparse.Namespace, task: Task) -> Checked:
     except ValueError as error:
         raise ConfigError(str(error).replace("bytes_max", "mib").replace("budget ", "--", 1)) from None
     running = budget.before_reading()
-    named = _named_model(args, task)
+    named = _requested_model(args, task)
     history = read_within(running, lambda: _read(args, task, named))
     if isinstance(history, Verdict):
         return Checked(
@@ -132,7 +132,7 @@ def check(args: argparse.Namespace, task: Task) -> Checked:
     if len(history) > _SLOW_EVENTS and not fast.installed():
         sys.stderr.write(f"splitbrain: {fast.slowness()}\n")
     try:
-        judged = _judged(args, task, history, named, running)
+        judged = _judge_task(args, task, history, named, running)
     except HistoryError as error:
         _explain(args, history, getattr(error, "trials", ()))
         raise
@@ -140,10 +140,10 @@ def check(args: argparse.Namespace, task: Task) -> Checked:
     model, verdicts = judged.model, judged.verdicts
     if args.with_log:
         verdicts.append(_with_log(args, history, model, budget))
-    judged = replace(judged, verdicts=_hinted(verdicts, judged.history or history, model))
+    judged = replace(judged, verdicts=_with_hints(verdicts, judged.history or history, model))
     verdict = judged.verdict(history)
     order = (
-        tuple(_order(judged.history or history, model, budget))
+        tuple(_linearization_lines(judged.history or history, model, budget))
         if args.show_order and verdict.valid != "invalid"
         else ()
     )
@@ -170,7 +170,7 @@ def _explain(args: argparse.Namespace, history: History, trials: Sequence[Trial]
     return lines
 
 
-def _named_model(args: argparse.Namespace, task: Task) -> str | Model | None:
+def _requested_model(args: argparse.Namespace, task: Task) -> str | Model | None:
     """Return the model of the options or of the table of expectations; a user-defined one is loaded."""
     try:
         if args.model is not None or task.model is None:
@@ -192,7 +192,7 @@ def _read(args: argparse.Namespace, task: Task, model: str | Model | None) -> Hi
     return read_history(task.path, args.format, order=args.order, fields=fields)
 
 
-def _hinted(verdicts: Sequence[Verdict], history: History, model: Model | None) -> list[Verdict]:
+def _with_hints(verdicts: Sequence[Verdict], history: History, model: Model | None) -> list[Verdict]:
     """Add notes on possible recording mistakes to the first invalid verdict."""
     invalid = next((verdict for verdict in verdicts if verdict.valid == "invalid"), None)
     if invalid is None:
@@ -204,7 +204,7 @@ def _hinted(verdicts: Sequence[Verdict], history: History, model: Model | None) 
     return [replace(one, notes=(*one.notes, *notes)) if one is invalid else one for one in verdicts]
 
 
-def _order(history: History, model: Model | None, budget: Budget) -> Iterator[str]:
+def _linearization_lines(history: History, model: Model | None, budget: Budget) -> Iterator[str]:
     """Yield the lines of a linearization of each key, for ``--show-order``."""
     if model is None:
         raise ConfigError(
@@ -236,7 +236,7 @@ def _order(history: History, model: Model | None, budget: Budget) -> Iterator[st
         yield "no valid order of the operations was found within the time and memory limits"
 
 
-def _judged(
+def _judge_task(
     args: argparse.Namespace, task: Task, history: History, model: str | Model | None, budget: Budget
 ) -> Judgement:
     """Apply ``--initial`` and ``--checker``, and call the judge."""
