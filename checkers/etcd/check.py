@@ -2,6 +2,9 @@
 
 The cheap checks come first: each watch by itself (`watches`), and revisions against real time (`timing`). Then `replay`
 compares every response and watch event with a model of the store.
+
+A *revision* is etcd's counter of changes to the store; every response names one. A *watch* is a subscription to the
+changes of some keys. An *indeterminate* operation has no response, and may or may not have taken effect.
 """
 
 from __future__ import annotations
@@ -25,7 +28,7 @@ from splitbrain.checkers.verdict.words import counted
 
 _VIOLATIONS_SHOWN = 4
 #: The attempt limit of the second search, which ignores watches and only chooses the violation to report.
-_BLAME_ATTEMPTS = 50_000
+_SECOND_SEARCH_ATTEMPTS = 50_000
 
 
 def check_etcd(history: History, *, seconds: float = math.inf) -> Verdict:
@@ -37,6 +40,7 @@ def check_etcd(history: History, *, seconds: float = math.inf) -> Verdict:
     operations, watches = operations_of(history)
     verdict = Verdict(valid="valid", checker=CHECKER, operations=len(operations) + len(watches))
     stream_violations = {watch: violation for watch in watches if (violation := stream_violation(watch))}
+    # Stage 1: the checks that need no model of the store.
     violations = list(timing_violations(operations))
     violations += [
         Violation(
@@ -47,6 +51,7 @@ def check_etcd(history: History, *, seconds: float = math.inf) -> Verdict:
         for op in operations
         if op.revision == FIRST_REVISION and op.changed_keys()
     ]
+    # Stage 2: the replay, which relies on consistent revisions, and uses only the well-formed watches.
     if not violations:
         try:
             violations = _replay(
@@ -60,38 +65,44 @@ def check_etcd(history: History, *, seconds: float = math.inf) -> Verdict:
             verdict = replace(verdict, valid="unknown", cause=cause)
     violations += stream_violations.values()
     if violations:
-        return _invalid(verdict, violations, history)
+        return _invalid_verdict(verdict, violations, history)
     if not any(op.revision for op in operations):
         return replace(verdict, valid="unknown", cause="no operation succeeded: there is nothing to check")
     return replace(verdict, notes=_notes(operations, watches)) if verdict.valid == "valid" else verdict
 
 
 def _replay(operations: Sequence[Operation], watches: Sequence[Watch], seconds: float) -> list[Violation]:
-    """Search for an order that explains everything. If there is none, prefer a violation that involves no watch."""
+    """Search for an order that explains all responses and watch events; return no violation or one.
+
+    If there is no such order, search again without the watches. A violation among the requests alone is preferred,
+    because a wrong response would otherwise be blamed on a watch.
+    """
     observations, deliveries = Observations(operations), Deliveries(watches)
     deadline_s = now_s() + seconds
     violation = Replay(observations, deliveries, checks_watches=True, deadline_s=deadline_s).run()
     if violation is None:
         return []
-    if deliveries.last is None:
+    # If no watch received anything, a search without watches would find the same violation.
+    if deliveries.furthest is None:
         return [violation]
     try:
         without_watches = Replay(observations, deliveries, checks_watches=False, deadline_s=deadline_s)
-        return [without_watches.run(_BLAME_ATTEMPTS) or violation]
+        return [without_watches.run(_SECOND_SEARCH_ATTEMPTS) or violation]
     except BudgetError:
         return [violation]
 
 
-def _invalid(verdict: Verdict, violations: Sequence[Violation], history: History) -> Verdict:
+def _invalid_verdict(verdict: Verdict, violations: Sequence[Violation], history: History) -> Verdict:
+    """Return the verdict as invalid, with the earliest violations as its evidence."""
     shown = sorted(violations, key=lambda violation: violation.at)[:_VIOLATIONS_SHOWN]
-    more = len(violations) - len(shown)
+    omitted_count = len(violations) - len(shown)
     return replace(
         verdict,
         valid="invalid",
         cause=None,
         evidence=(
             *(line for violation in shown for line in violation.lines(history)),
-            *([f"and {counted(more, 'more violation')}"] if more else []),
+            *([f"and {counted(omitted_count, 'more violation')}"] if omitted_count else []),
         ),
         at=tuple(sorted({violation.at for violation in violations})),
         anomalies=dict(sorted(Counter(violation.name for violation in violations).items())),
@@ -101,15 +112,16 @@ def _invalid(verdict: Verdict, violations: Sequence[Violation], history: History
 
 
 def _notes(operations: Sequence[Operation], watches: Sequence[Watch]) -> tuple[str, ...]:
-    indeterminate = sum(op.call.status == "info" for op in operations)
-    events = sum(1 for watch in watches for _ in watch.events())
+    """Describe what was checked, for a valid verdict."""
+    indeterminate_count = sum(op.call.status == "info" for op in operations)
+    event_count = sum(1 for watch in watches for _ in watch.events())
     notes = [
         (
-            f"{counted(len(operations), 'request')} ({indeterminate} with unknown outcome) can be "
+            f"{counted(len(operations), 'request')} ({indeterminate_count} with unknown outcome) can be "
             "linearized in revision order"
         ),
         (
-            f"checked {counted(len(watches), 'watch', 'watches')} with {counted(events, 'event')} against "
+            f"checked {counted(len(watches), 'watch', 'watches')} with {counted(event_count, 'event')} against "
             "etcd's watch guarantees"
         )
         if watches

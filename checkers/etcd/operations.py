@@ -1,4 +1,9 @@
-"""The operations and watches of an etcd history as typed values, and their descriptions."""
+"""The operations and watches of an etcd history as typed values, and their descriptions.
+
+A *revision* is etcd's counter of changes to the store, and a *watch* is a subscription to the changes of some keys. The
+records are those of `checkers.etcd.schema`. A `Call` is the history's invocation and completion of an operation; its
+status is "ok", "fail", or "info" if the outcome is unknown.
+"""
 
 from __future__ import annotations
 
@@ -41,7 +46,10 @@ class Operation:
 
     @property
     def revision(self) -> int:
-        """The store's revision in the response; 0 if there is none, or if it is not linearizable for this request."""
+        """The store's revision in a successful response, and otherwise 0.
+
+        It is 0 for compactions and defragmentations too, because the revision that they report is not linearizable.
+        """
         has_revision = self.call.status == "ok" and self.request.type not in {"compact", "defragment"}
         return self.response.revision if has_revision else 0
 

@@ -10,6 +10,12 @@ Theory of operation
     violation at the highest revision is reported.
 
     `checkers.etcd.timing` must have found no violation, since the order of acknowledged operations is taken as given.
+
+A *revision* is etcd's counter of changes to the store. An *acknowledged* operation got a successful response, and an
+*indeterminate* one got none. A revision's *writer* created it, and its *observers* saw it without changing it. A
+*sighting* is a response's evidence of when a key last changed. An *effect* is a key with its new value, or with None
+for a deletion. ``op.call.call`` is the position of an invocation in real time, and ``op.call.span`` names it in
+messages.
 """
 
 from __future__ import annotations
@@ -36,11 +42,14 @@ from splitbrain.checkers.etcd.schema import (
 from splitbrain.checkers.etcd.store import Change, Store
 from splitbrain.checkers.etcd.timing import returned_at
 from splitbrain.checkers.etcd.violations import Precedence, Violation
-from splitbrain.checkers.etcd.watches import Deliveries, agrees, effect_text, entry_text, pair_text
+from splitbrain.checkers.etcd.watches import Deliveries, effect_text, entry_text, matches_entry, pair_text
 from splitbrain.checkers.verdict.words import counted
 
 #: How many candidates for gaps one replay may try before its result is unknown.
 ATTEMPTS_MAX = 2_000_000
+#: How far the checks of one revision got before they failed: no candidate fitted, a candidate contradicted a sighting,
+#: or the revision had its writer and a response or watch event was wrong. A later stage explains more.
+_NO_CANDIDATE, _CANDIDATE_REJECTED, _WRITER_ACCEPTED = 0, 1, 2
 
 
 class BudgetError(Exception):
@@ -49,7 +58,7 @@ class BudgetError(Exception):
 
 @dataclass(slots=True)
 class _Gap:
-    """A choice point: the revision, the store's mark before it, and the candidates that are left."""
+    """A choice point: the revision, the `Store.mark` to undo to, and the candidate writers that are left."""
 
     revision: int
     mark: int
@@ -71,15 +80,18 @@ class Replay:
     ) -> None:
         self._observations, self._deliveries, self._checks_watches = observations, deliveries, checks_watches
         self._deadline_s = deadline_s
-        self._last = max(observations.last, deliveries.last[0] if checks_watches and deliveries.last else 0)
+        self._last_revision = max(
+            observations.last_revision,
+            deliveries.furthest[0] if checks_watches and deliveries.furthest else 0,
+        )
         self._store = Store()
         self._gaps: list[_Gap] = []
         #: The operation and the changes of each revision so far, from the first change on.
         self._order: list[tuple[Operation, list[Change]]] = []
-        self._used: set[Operation] = set()
+        self._used_writers: set[Operation] = set()
         self._attempts_left = 0
         #: The violation to report, ranked by its revision and then by how far the checks at that revision got.
-        self._deepest: tuple[tuple[int, int], Violation] | None = None
+        self._deepest_violation: tuple[tuple[int, int], Violation] | None = None
 
     @property
     def _revision(self) -> int:
@@ -94,7 +106,7 @@ class Replay:
         self._attempts_left = attempts_max
         if violation := self._check_observers():
             return violation
-        while self._revision < self._last:
+        while self._revision < self._last_revision:
             revision = self._revision + 1
             if writer := self._observations.writers.get(revision):
                 violation = self._advance(writer)
@@ -102,82 +114,94 @@ class Replay:
                     continue
                 if violation.is_certain:
                     return violation
-                self._record(violation, (revision, 2))
+                self._record_violation(violation, (revision, _WRITER_ACCEPTED))
             else:
-                self._record(self._unexplained(revision), (revision, 0))
+                self._record_violation(self._unexplained_revision(revision), (revision, _NO_CANDIDATE))
                 self._gaps.append(_Gap(revision, self._store.mark(), self._candidates(revision)))
-            if violation := self._choose():
+            if violation := self._fill_gap():
                 return violation
         return None
 
-    def _record(self, violation: Violation, depth: tuple[int, int]) -> None:
-        if self._deepest is None or depth > self._deepest[0]:
-            self._deepest = depth, violation
+    def _record_violation(self, violation: Violation, depth: tuple[int, int]) -> None:
+        """Keep the violation for the report if its `depth`, a revision and a stage, is the greatest so far."""
+        if self._deepest_violation is None or depth > self._deepest_violation[0]:
+            self._deepest_violation = depth, violation
 
-    def _choose(self) -> Violation | None:
-        """Fill the latest gap that has a fitting candidate left; if none has, return the violation to report."""
+    def _fill_gap(self) -> Violation | None:
+        """Fill the latest gap with its next fitting candidate, backtracking to earlier gaps as needed.
+
+        Return None on success, and otherwise the violation to report.
+        """
         while self._gaps:
             gap = self._gaps[-1]
             for candidate in gap.candidates:
                 self._rewind(gap)
-                if candidate in self._used:
+                if candidate in self._used_writers:
                     continue
                 self._attempts_left -= 1
                 if self._attempts_left < 0 or now_s() > self._deadline_s:
-                    raise BudgetError(f"revision {gap.revision} of {self._last}")
+                    raise BudgetError(f"revision {gap.revision} of {self._last_revision}")
                 violation = self._advance(candidate)
                 if violation is None:
                     return None
                 if violation.is_certain:
                     return violation
                 if violation is not _NOT_A_CANDIDATE:
-                    self._record(violation, (gap.revision, 1 + (self._revision == gap.revision)))
+                    stage = _WRITER_ACCEPTED if self._revision == gap.revision else _CANDIDATE_REJECTED
+                    self._record_violation(violation, (gap.revision, stage))
             self._gaps.pop()
-        assert self._deepest is not None, "a violation was recorded before the search backtracked"
-        return self._deepest[1]
+        assert self._deepest_violation is not None, "a violation was recorded before the search backtracked"
+        return self._deepest_violation[1]
 
     def _rewind(self, gap: _Gap) -> None:
+        """Undo the gap's revision and all later ones."""
         self._store.undo(gap.mark)
         while self._revision >= gap.revision:
-            self._used.discard(self._order.pop()[0])
+            self._used_writers.discard(self._order.pop()[0])
 
-    def _deadline(self, revision: int) -> float:
-        """Return the position in real time before which the creator of that revision was invoked."""
-        prover = self._observations.first_to_prove(revision)
-        return returned_at(prover) if prover else math.inf
+    def _invocation_bound(self, revision: int) -> float:
+        """Return the position in real time before which the revision's writer must have been invoked."""
+        first_response = self._observations.first_to_reach(revision)
+        return returned_at(first_response) if first_response else math.inf
 
     def _candidates(self, revision: int) -> Iterator[Operation]:
         """Yield the operations that may have created a revision, the likeliest first."""
-        observations, deadline = self._observations, self._deadline(revision)
-        required = [key for key, _ in observations.written.get(revision, ())]
+        observations, invoked_before = self._observations, self._invocation_bound(revision)
+        # The keys that the writer must have put. If there are none, it may also be a lease revocation.
+        required_keys = [key for key, _ in observations.sightings_by_mod_revision.get(revision, ())]
         effects = self._deliveries.effects(revision)
         if self._checks_watches:
-            required += [key for key, content in effects if content is not None]
-        if not required:
+            required_keys += [key for key, content in effects if content is not None]
+        if not required_keys:
             observers = observations.observers.get(revision, ())
-            yield from (op for op in observers if op.request.lease_revoke and op.call.call < deadline)
+            yield from (op for op in observers if op.request.lease_revoke and op.call.call < invoked_before)
         pool = (
-            observations.indeterminate_by_key.get(required[0], []) if required else observations.indeterminate
+            observations.indeterminate_by_key.get(required_keys[0], [])
+            if required_keys
+            else observations.indeterminate
         )
-        count = bisect_left(pool, deadline, key=lambda op: op.call.call)
+        count = bisect_left(pool, invoked_before, key=lambda op: op.call.call)
         latest_first = (pool[index] for index in reversed(range(count)))
+        # Even when watches are not checked, try the operations that match their events first.
         if effects and not self._checks_watches:
             yield from sorted(latest_first, key=lambda op: effects.keys().isdisjoint(_possible_effects(op)))
         else:
             yield from latest_first
 
-    def _unexplained(self, revision: int) -> Violation:
+    def _unexplained_revision(self, revision: int) -> Violation:
         """Describe a revision that nothing can have created."""
         witness: Operation | Watch | None
         claim = f"shows that the store reached revision {revision}"
-        if sighting := next(iter(self._observations.written.get(revision, {}).values()), None):
+        if sighting := next(
+            iter(self._observations.sightings_by_mod_revision.get(revision, {}).values()), None
+        ):
             witness, claim = sighting.reader, _sighting_text(sighting)
         elif self._checks_watches and (effects := self._deliveries.effects(revision)):
             effect, witness = next(iter(effects.items()))
             claim = f"received {effect_text(effect)} at revision {revision}"
         else:
-            witness = self._observations.first_to_prove(revision)
-            witness = witness or (self._deliveries.last[1] if self._deliveries.last else None)
+            witness = self._observations.first_to_reach(revision)
+            witness = witness or (self._deliveries.furthest[1] if self._deliveries.furthest else None)
         assert witness is not None, "only revisions that something proves are replayed"
         sentence = f"operation {witness.call.span} {claim}, but no operation can have created that revision"
         return Violation("unexplained revision", sentence, (witness,))
@@ -199,9 +223,11 @@ class Replay:
         ):
             return violation
         self._order.append((writer, changes))
-        self._used.add(writer)
-        watched = self._deliveries.violation(revision, writer, changes) if self._checks_watches else None
-        return self._check_observers() or watched
+        self._used_writers.add(writer)
+        watch_violation = (
+            self._deliveries.violation(revision, writer, changes) if self._checks_watches else None
+        )
+        return self._check_observers() or watch_violation
 
     def _apply_indeterminate(self, txn: Txn, revision: int) -> None:
         """Apply a transaction that has no response. It has no effect if it names a lease that does not exist."""
@@ -223,29 +249,34 @@ class Replay:
         """Reject a candidate for a gap early, if its changes contradict what reads or watches observed."""
         effects = {(change.key, change.after.content if change.after else None) for change in changes}
         puts = {(change.key, None) for change in changes if change.after}
-        sightings = self._observations.written.get(revision, {})
+        sightings = self._observations.sightings_by_mod_revision.get(revision, {})
         delivered = self._deliveries.effects(revision)
+        # A sighting without a value only needs a put of its key; one with a value needs a put of that value.
         fits_sightings = all(item in (puts if item[1] is None else effects) for item in sightings)
         fits_watches = not (self._checks_watches and delivered and effects.isdisjoint(delivered))
         if not (changes and fits_sightings and fits_watches):
             return _NOT_A_CANDIDATE
-        denial = next(
-            filter(None, (self._observations.denial(change.key, revision) for change in changes)), None
+        no_change_proof = next(
+            filter(None, (self._observations.proof_of_no_change(change.key, revision) for change in changes)),
+            None,
         )
-        if denial is None:
+        if no_change_proof is None:
             return None
+        # A read shows that the key did not change. That is worth reporting only if something else shows that it did.
         witnesses: list[Operation | Watch] = [item.reader for item in sightings.values()]
         witnesses += [watch for effect, watch in delivered.items() if effect in effects]
         if not witnesses:
             return _NOT_A_CANDIDATE
         sentence = (
-            f"operation {denial.reader.call.span} {_sighting_text(denial)} when the store was at "
-            f"revision {denial.revision}, but operation {writer.call.span} changed that key at "
+            f"operation {no_change_proof.reader.call.span} {_sighting_text(no_change_proof)} when the store was at "
+            f"revision {no_change_proof.revision}, but operation {writer.call.span} changed that key at "
             f"revision {revision} (as operation {witnesses[0].call.span} shows)"
         )
-        involved = (writer, denial.reader, witnesses[0])
+        involved = (writer, no_change_proof.reader, witnesses[0])
         shown = Precedence(writer, witnesses[0], "saw")
-        return Violation("stale read", sentence, involved, (*_missed(writer, denial.reader), shown))
+        return Violation(
+            "stale read", sentence, involved, (*_stale_read_cycle(writer, no_change_proof.reader), shown)
+        )
 
     def _check_observers(self) -> Violation | None:
         """Check the operations that see the current revision without changing it, and apply their leases."""
@@ -270,10 +301,12 @@ class Replay:
         """Apply the grants and revocations of the current revision, in the order of their invocations."""
         grants = self._observations.indeterminate_grants
         if grants:
-            previous = self._deadline(self._revision) if self._order else -1
+            # Assume that an indeterminate grant took effect as early as it could: at the first revision during which it
+            # may have been invoked.
+            earliest = self._invocation_bound(self._revision) if self._order else -1
             low, high = (
                 bisect_left(grants, bound, key=lambda op: op.call.call)
-                for bound in (previous, self._deadline(self._revision + 1))
+                for bound in (earliest, self._invocation_bound(self._revision + 1))
             )
             grants = grants[low:high]
         steps = [(op.call.call, op) for op in (*grants, *observers) if not op.request.range]
@@ -305,6 +338,7 @@ class Replay:
     def _check_conditions(
         self, operation: Operation, conditions: Sequence[Condition], *, has_failed: bool
     ) -> Violation | None:
+        """Check that the conditions are false in the model exactly if the transaction reported them false."""
         broken = [condition for condition in conditions if not self._store.holds(condition)]
         if bool(broken) == has_failed:
             return None
@@ -324,12 +358,16 @@ class Replay:
         )
 
     def _with_version_certainty(self, violation: Violation, key: str) -> Violation:
-        """Set whether a wrong version is certain: it counts all earlier writes, so it may depend on any choice."""
+        """Set `is_certain` for a violation about a key's version.
+
+        A version counts all earlier writes, so it is certain only if no indeterminate operation can change the key.
+        """
         return replace(violation, is_certain=self._observations.is_determinate(key))
 
     def _check_command(
         self, operation: Operation, command: Command, result: Result, revision: int
     ) -> Violation | None:
+        """Apply one command of a transaction to the model, and compare its result."""
         store = self._store
         if command.type == PUT:
             if command.put.lease and command.put.lease not in store.leases:
@@ -357,7 +395,9 @@ class Replay:
         keys, count = self._store.read(read)
         entries, pairs = self._store.entries, result.kvs or []
         for pair in pairs:
-            if pair.key not in entries or not agrees(pair, entries[pair.key], keys_only=read.keys_only):
+            if pair.key not in entries or not matches_entry(
+                pair, entries[pair.key], keys_only=read.keys_only
+            ):
                 return self._wrong_value(operation, pair)
         returned = {pair.key for pair in pairs}  # a report does not record the sort order that was requested
         for key in keys:
@@ -377,13 +417,15 @@ class Replay:
         return None
 
     def _wrong_value(self, operation: Operation, pair: KeyValue) -> Violation:
+        """Describe a read that returned a key in another state than the model has."""
         entry = self._store.entries.get(pair.key)
-        last = self._last_change(pair.key)
-        is_stale = last is not None and 0 < pair.mod_revision < last[0]
+        last_change = self._last_change(pair.key)
+        is_stale = last_change is not None and 0 < pair.mod_revision < last_change[0]
         claim = f"read key {pair.key} as {pair_text(pair)}"
         violation = self._contradiction(
             operation, "stale read" if is_stale else "wrong value", pair.key, claim
         )
+        # The read missed an acknowledged change, which no choice for a gap can excuse.
         if 0 < pair.mod_revision < self._observations.last_acknowledged(pair.key, self._revision):
             return replace(violation, is_certain=True)
         has_other_version = entry is not None and pair.version not in {0, entry.version}
@@ -401,10 +443,12 @@ class Replay:
 
     def _contradiction(self, operation: Operation, name: str, key: str, claim: str) -> Violation:
         """Describe an operation that contradicts the state of a key."""
-        revision, last = self._revision, self._last_change(key)
+        revision, last_change = self._revision, self._last_change(key)
         entry = self._store.entries.get(key)
         state = f"at revision {revision} that key {'was' if entry is None else 'had the value'} {entry_text(entry)}"
-        cause = f"; it was last changed by operation {last[1].call.span}" if last else ""
+        cause = f"; it was last changed by operation {last_change[1].call.span}" if last_change else ""
+        # No choice for a gap can change the key's state if only acknowledged transactions write the key, or if one of
+        # them wrote it after the latest gap.
         latest_gap = self._gaps[-1].revision if self._gaps else FIRST_REVISION
         is_certain = self._observations.is_determinate(
             key
@@ -412,8 +456,10 @@ class Replay:
         return Violation(
             name,
             f"operation {operation.call.span} {claim}, but {state}{cause}",
-            (last[1] if last else None, operation),
-            _missed(last[1], operation) if last and last[1] is not operation else (),
+            (last_change[1] if last_change else None, operation),
+            _stale_read_cycle(last_change[1], operation)
+            if last_change and last_change[1] is not operation
+            else (),
             # With a limit, whether a key is returned also depends on the keys before it.
             is_certain and not (name == "missing key" and _has_limit(operation)),
         )
@@ -428,7 +474,7 @@ def _has_limit(operation: Operation) -> bool:
     return any(read is not None and read.limit > 0 for read in reads)
 
 
-def _missed(writer: Operation, reader: Operation) -> tuple[Precedence, ...]:
+def _stale_read_cycle(writer: Operation, reader: Operation) -> tuple[Precedence, ...]:
     """Return the cycle of a stale read: the write has the earlier revision, but the read did not see it."""
     return Precedence(writer, reader, "revision"), Precedence(reader, writer, "missed")
 
@@ -439,6 +485,7 @@ def _sighting_text(sighting: Sighting) -> str:
 
 
 def _possible_effects(operation: Operation) -> Iterator[tuple[str, str | int | None]]:
+    """Yield the effects that either branch of a transaction could have."""
     txn = operation.request.txn
     for command in (*txn.branch(is_failure=False), *txn.branch(is_failure=True)) if txn else ():
         if command.type == PUT:

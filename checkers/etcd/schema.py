@@ -2,6 +2,9 @@
 
 Every field is declared here, and an undeclared one is an error, so nothing in a report is dropped unnoticed. A field
 that older reports lack has a default that means "not recorded".
+
+A *revision* is etcd's counter of changes to the store. A key's *modification revision* is that of its last change, and
+its *version* counts its puts since it was created. Revoking a *lease* deletes the keys that are attached to it.
 """
 
 from __future__ import annotations
@@ -15,7 +18,7 @@ from splitbrain.checkers.history import History
 
 #: The name of the checker, and the name of the model that selects this checker for a report.
 CHECKER, MODEL = "etcd", "revision-kv"
-#: The operation in a history for each type of request.
+#: The name (f) that an operation has in a history, for each type of request.
 OPERATIONS = {
     "range": "range",
     "txn": "txn",
@@ -25,6 +28,7 @@ OPERATIONS = {
     "defragment": "defragment",
 }
 WATCH = "watch"
+#: The types of a transaction's commands; a range is a read.
 PUT, DELETE, RANGE = "put-operation", "delete-operation", "range-operation"
 #: An empty store has this revision.
 FIRST_REVISION = 1
@@ -48,7 +52,7 @@ class Value(_Record, frozen=True):
 
     @property
     def content(self) -> Content:
-        """The form in which values are compared."""
+        """The value as it is compared: the text if it is short, and otherwise its hash, as a report would store it."""
         if self.hash:
             return self.hash
         data = self.value.encode(errors="surrogatepass")
@@ -244,11 +248,12 @@ class WatchRecord(_Record, frozen=True):
 
 def flaw_of(request: Request, response: Response) -> str | None:
     """Return why an operation cannot be checked, or None if it can."""
-    name = {"leaseGrant": "lease_grant", "leaseRevoke": "lease_revoke"}.get(request.type, request.type)
-    title = request.type[0].upper() + request.type[1:]
-    if request.type != "defragment" and getattr(request, name) is None:
-        return f"its Input has the Type {request.type} but no {title}"
+    attribute = {"leaseGrant": "lease_grant", "leaseRevoke": "lease_revoke"}.get(request.type, request.type)
+    report_field = request.type[0].upper() + request.type[1:]
+    if request.type != "defragment" and getattr(request, attribute) is None:
+        return f"its Input has the Type {request.type} but no {report_field}"
     parts = (request.range, request.txn, request.lease_grant, request.lease_revoke, request.compact)
+    # A request has exactly one of these parts, except a defragmentation, which has none.
     if sum(part is not None for part in parts) > (request.type != "defragment"):
         return f"its Input has the Type {request.type} and parts of another request"
     commands = (
@@ -256,10 +261,11 @@ def flaw_of(request: Request, response: Response) -> str | None:
     )
     if any(command.range.revision > 0 for command in commands):
         return "it reads an old revision inside a transaction"
-    return _response_flaw(request, response, title)
+    return _response_flaw(request, response, report_field)
 
 
-def _response_flaw(request: Request, response: Response, title: str) -> str | None:
+def _response_flaw(request: Request, response: Response, report_field: str) -> str | None:
+    """Return why a response cannot be checked, or None. `report_field` is the request's type, capitalized."""
     if response.partial_response or response.persisted or response.persisted_revision:
         return "its Output is a partial response, which no client receives"
     if response.client_error:
@@ -268,7 +274,7 @@ def _response_flaw(request: Request, response: Response, title: str) -> str | No
             return f"its ClientError {response.client_error[:80]!r} is unknown for a {request.type}"
     elif not response.error and request.type not in {"compact", "defragment"}:
         if request.type in {"range", "txn"} and getattr(response, request.type) is None:
-            return f"its Output has neither an Error nor a {title}"
+            return f"its Output has neither an Error nor a {report_field}"
         if response.revision < FIRST_REVISION:
             return "its Output has neither an Error nor a Revision"
     return None

@@ -1,4 +1,8 @@
-"""A sequential model of etcd's key space and leases, whose changes can be undone."""
+"""A sequential model of etcd's key space and leases, whose changes can be undone.
+
+A *revision* is etcd's counter of changes to the store. A *lease* is a handle whose revocation deletes the keys that are
+attached to it. Every change is written to a journal, from which `Store.undo` reverts it.
+"""
 
 from __future__ import annotations
 
@@ -16,9 +20,9 @@ class Entry(NamedTuple):
     """The state of a key that exists."""
 
     content: Content
-    mod_revision: int
-    version: int
-    lease: int
+    mod_revision: int  # the revision of the key's last change
+    version: int  # the number of puts since the key was created
+    lease: int  # 0 for none
 
 
 class Change(NamedTuple):
@@ -35,8 +39,8 @@ class Store:
     def __init__(self) -> None:
         self.entries: dict[str, Entry] = {}
         self.leases: set[int] = set()
-        self._keys: list[str] = []
-        self._attached: dict[int, set[str]] = {}
+        self._sorted_keys: list[str] = []
+        self._keys_by_lease: dict[int, set[str]] = {}
         self._journal: list[Change | int] = []  # an integer is a lease that was granted or revoked
 
     def mark(self) -> int:
@@ -46,11 +50,11 @@ class Store:
     def undo(self, mark: int) -> None:
         """Revert everything since `mark`."""
         while len(self._journal) > mark:
-            last = self._journal.pop()
-            if isinstance(last, int):
-                self.leases ^= {last}
+            record = self._journal.pop()
+            if isinstance(record, int):
+                self.leases ^= {record}  # undo a grant by removing the lease, and a revocation by adding it
             else:
-                self._set(last.key, last.before)
+                self._set(record.key, record.before)
 
     def changes_since(self, mark: int) -> list[Change]:
         """Return the changes of keys since `mark`."""
@@ -64,17 +68,19 @@ class Store:
         return (entry.mod_revision if entry else 0) == condition.expected_revision
 
     def read(self, read: Range) -> tuple[list[str], int]:
-        """Return the keys that a read returns, and how many are in its range."""
+        """Return the keys in a read's range, up to its limit, and their number without the limit."""
         if not read.end:
             return ([read.start], 1) if read.start in self.entries else ([], 0)
-        low = bisect_left(self._keys, read.start)
-        high = max(low, len(self._keys) if read.end == _NO_END else bisect_left(self._keys, read.end))
-        return self._keys[low : min(high, low + read.limit) if read.limit > 0 else high], high - low
+        low = bisect_left(self._sorted_keys, read.start)
+        high = max(
+            low, len(self._sorted_keys) if read.end == _NO_END else bisect_left(self._sorted_keys, read.end)
+        )
+        return self._sorted_keys[low : min(high, low + read.limit) if read.limit > 0 else high], high - low
 
     def put(self, put: Put, revision: int) -> None:
         """Write a key at that revision."""
         before = self.entries.get(put.key)
-        self._change(
+        self._set_with_journal(
             put.key, Entry(put.value.content, revision, before.version + 1 if before else 1, put.lease)
         )
 
@@ -82,12 +88,12 @@ class Store:
         """Delete a key, and return how many keys that removed."""
         if key not in self.entries:
             return 0
-        self._change(key, None)
+        self._set_with_journal(key, None)
         return 1
 
     def attached(self, lease: int) -> Iterator[str]:
         """Yield the keys of a lease in their order."""
-        yield from sorted(self._attached.get(lease, ()))
+        yield from sorted(self._keys_by_lease.get(lease, ()))
 
     def grant(self, lease: int) -> None:
         """Create a lease."""
@@ -103,19 +109,20 @@ class Store:
             self.leases.remove(lease)
             self._journal.append(lease)
 
-    def _change(self, key: str, entry: Entry | None) -> None:
+    def _set_with_journal(self, key: str, entry: Entry | None) -> None:
         self._journal.append(Change(key, self.entries.get(key), entry))
         self._set(key, entry)
 
     def _set(self, key: str, entry: Entry | None) -> None:
+        """Set or delete a key and update the indexes, without writing to the journal."""
         before = self.entries.pop(key, None)
         if before is not None and before.lease:
-            self._attached[before.lease].remove(key)
+            self._keys_by_lease[before.lease].remove(key)
         if entry is None:
-            del self._keys[bisect_left(self._keys, key)]
+            del self._sorted_keys[bisect_left(self._sorted_keys, key)]
             return
         if before is None:
-            insort(self._keys, key)
+            insort(self._sorted_keys, key)
         self.entries[key] = entry
         if entry.lease:
-            self._attached.setdefault(entry.lease, set()).add(key)
+            self._keys_by_lease.setdefault(entry.lease, set()).add(key)

@@ -14,7 +14,7 @@ _TEXT_CHARS = 300  # the most characters in the description of an operation
 
 
 class Precedence(NamedTuple):
-    """`before` must precede `after`; `kind` is that of a `checkers.verdict.drawing.Arrow`."""
+    """A constraint that `before` must precede `after`. `kind` is the reason, such as "real time" or "revision"."""
 
     before: Operation | Watch
     after: Operation | Watch
@@ -30,7 +30,8 @@ class Violation:
         sentence: the description of what happened.
         involved: the operations that show it; None stands for the initial state and is skipped.
         precedences: the orderings that contradict each other.
-        is_certain: whether it holds regardless of which indeterminate operations took effect.
+        is_certain: whether it holds regardless of which operations without a response took effect. If so, the search
+            in `checkers.etcd.replay` stops instead of backtracking.
     """
 
     name: str

@@ -1,7 +1,22 @@
 """etcd's watch guarantees.
 
-`stream_violation` checks what one watch shows by itself: ordered, unique, atomic, bookmarkable, and its key filter.
-`Deliveries` compares watches with the changes of each revision: reliable, resumable, prev-kv and is-create.
+A *watch* is a subscription to the changes of a key or prefix. It receives *events* in batches, and *progress
+notifications*. Each event carries its *revision*, etcd's counter of changes to the store.
+
+`stream_violation` checks what one watch shows by itself:
+
+    filter        events are only for watched keys
+    unique        no event comes twice
+    ordered       revisions never decrease
+    atomic        the events of one revision come in one batch
+    bookmarkable  after a progress notification, no event has its revision or an earlier one
+
+`Deliveries` compares watches with the actual changes of each revision, which `checkers.etcd.replay` supplies:
+
+    reliable      no change is skipped or invented
+    resumable     the events begin at the requested revision
+    prev-kv       an event's previous value is the key's state before the change
+    is-create     an event is marked as a creation iff the key did not exist
 """
 
 from __future__ import annotations
@@ -21,42 +36,43 @@ Effect = tuple[str, Content | None]
 
 def stream_violation(watch: Watch) -> Violation | None:
     """Return the first violation that shows in the responses of this watch alone."""
-    for guarantee, description in _stream_faults(watch):
+    for guarantee, description in _stream_breaches(watch):
         return Violation(f"watch {guarantee}", f"watch {watch.call.span} received {description}", (watch,))
     return None
 
 
-def _stream_faults(watch: Watch) -> Iterator[tuple[str, str]]:
+def _stream_breaches(watch: Watch) -> Iterator[tuple[str, str]]:
     """Yield the name of each broken guarantee, with a description of what the watch received."""
-    seen: set[tuple[int, str]] = set()
-    last = bookmark = -1
+    received: set[tuple[int, str]] = set()
+    last_revision = notified_revision = -1
     start = max(watch.request.revision, FIRST_REVISION + 1)
     for response in watch.responses:
-        last_of_earlier_batch = last
+        last_of_earlier_batch = last_revision
         for event in response.events or ():
             revision, text = event.revision, f"{effect_text(effect_of(event))} at revision {event.revision}"
-            broken = {
+            checks = {
                 "filter": (not watch.request.matches(event.key), ", a key that it does not watch"),
-                "unique": ((revision, event.key) in seen, " twice"),
-                "ordered": (revision < last, f" after an event of revision {last}"),
+                "unique": ((revision, event.key) in received, " twice"),
+                "ordered": (revision < last_revision, f" after an event of revision {last_revision}"),
                 "atomic": (
                     revision == last_of_earlier_batch,
                     " in a later response than the rest of that revision",
                 ),
                 "bookmarkable": (
-                    revision <= bookmark,
-                    f" after a progress notification for revision {bookmark}",
+                    revision <= notified_revision,
+                    f" after a progress notification for revision {notified_revision}",
                 ),
                 "resumable": (revision < start, ", which is before the start of the watch"),
             }
-            yield from ((name, text + how) for name, (is_broken, how) in broken.items() if is_broken)
-            seen.add((revision, event.key))
-            last = revision
+            yield from ((name, text + detail) for name, (is_broken, detail) in checks.items() if is_broken)
+            received.add((revision, event.key))
+            last_revision = revision
         if response.is_progress_notify:
-            if response.revision < max(last, bookmark):
-                fault = f"a progress notification for revision {response.revision} after revision {max(last, bookmark)}"
+            highest = max(last_revision, notified_revision)
+            if response.revision < highest:
+                fault = f"a progress notification for revision {response.revision} after revision {highest}"
                 yield "bookmarkable", fault
-            bookmark = response.revision
+            notified_revision = response.revision
 
 
 def effect_of(event: WatchEvent) -> Effect:
@@ -83,7 +99,7 @@ def pair_text(pair: KeyValue) -> str:
     return f"{content_text(pair.value.content)} (mod revision {pair.mod_revision}{version})"
 
 
-def agrees(pair: KeyValue, entry: Entry, *, keys_only: bool = False) -> bool:
+def matches_entry(pair: KeyValue, entry: Entry, *, keys_only: bool = False) -> bool:
     """Whether every recorded field of a returned key matches the key's state in the model."""
     content = pair.value.content
     return (
@@ -100,20 +116,20 @@ class _Coverage:
     watch: Watch
     first: int
     last: int
-    events: dict[int, list[WatchEvent]]
-    received_ns: dict[int, int]
+    events: dict[int, list[WatchEvent]]  # by revision
+    received_ns: dict[int, int]  # by revision, the time at which its events arrived
 
 
 class Deliveries:
     """The events that well-formed watches received, by revision.
 
     Attributes:
-        last: the highest revision that any of them proves to exist, with that watch.
+        furthest: the highest revision that any watch received, and that watch; None if none received anything.
     """
 
     def __init__(self, watches: Sequence[Watch]) -> None:
         self._coverages = [coverage for coverage in map(_coverage, watches) if coverage is not None]
-        self.last = max(
+        self.furthest = max(
             ((item.last, item.watch) for item in self._coverages), key=lambda item: item[0], default=None
         )
         self._effects: dict[int, dict[Effect, Watch]] = {}
@@ -121,9 +137,10 @@ class Deliveries:
             for revision, events in coverage.events.items():
                 for event in events:
                     self._effects.setdefault(revision, {}).setdefault(effect_of(event), coverage.watch)
-        self._starting: dict[int, list[_Coverage]] = {}
+        self._starting: dict[int, list[_Coverage]] = {}  # the coverages, by their first revision
         for coverage in self._coverages:
             self._starting.setdefault(coverage.first, []).append(coverage)
+        # For each revision compared so far, the coverages that include it.
         self._active: dict[int, list[_Coverage]] = {FIRST_REVISION: []}
 
     def effects(self, revision: int) -> dict[Effect, Watch]:
@@ -131,14 +148,17 @@ class Deliveries:
         return self._effects.get(revision, {})
 
     def violation(self, revision: int, writer: Operation, changes: Sequence[Change]) -> Violation | None:
-        """Compare the watches with the changes of a revision. The revision before must have been compared."""
+        """Return how a watch contradicts the `changes` that `writer` made at this revision, or None.
+
+        It must have been called for the previous revision first.
+        """
         if revision not in self._active:
             candidates = (*self._active[revision - 1], *self._starting.get(revision, ()))
             self._active[revision] = [item for item in candidates if item.last >= revision]
         for coverage in self._active[revision]:
             watch = coverage.watch
             expected = [change for change in changes if watch.request.matches(change.key)]
-            for guarantee, description in _delivery_faults(coverage, revision, writer, expected):
+            for guarantee, description in _delivery_breaches(coverage, revision, writer, expected):
                 arrows = (Precedence(writer, watch, "event"),)
                 return Violation(
                     f"watch {guarantee}", f"{watch.call.span} {description}", (writer, watch), arrows
@@ -148,8 +168,9 @@ class Deliveries:
 
 def _coverage(watch: Watch) -> _Coverage | None:
     """Return the range of revisions that a watch vouches for; None if it received no event or progress notification."""
+    # A watch without a start revision covers from its first event, or from after its first progress notification.
     first, last = watch.request.revision, 0
-    events: dict[int, list[WatchEvent]] = {}
+    events: dict[int, list[WatchEvent]] = {}  # by revision
     received_ns = {}
     for response in watch.responses:
         for event in response.events or ():
@@ -161,7 +182,7 @@ def _coverage(watch: Watch) -> _Coverage | None:
     return _Coverage(watch, max(first, FIRST_REVISION + 1), last, events, received_ns) if last else None
 
 
-def _delivery_faults(
+def _delivery_breaches(
     coverage: _Coverage, revision: int, writer: Operation, changes: Sequence[Change]
 ) -> Iterator[tuple[str, str]]:
     """Yield each guarantee that a watch breaks for the changes of one revision, with a description."""
@@ -194,6 +215,7 @@ def _delivery_faults(
             "reliable",
             f"received revision {revision} before the invocation of operation {span}, which created that revision",
         )
+    # If a revision changed a key twice, its first change has the state before the revision.
     previous = {change.key: change.before for change in reversed(changes)}
     for event in events:
         before = previous[event.key]
@@ -206,7 +228,7 @@ def _delivery_faults(
                     f"revision the key was {entry_text(before)}"
                 ),
             )
-        if event.prev_value is not None and (before is None or not agrees(event.prev_value, before)):
+        if event.prev_value is not None and (before is None or not matches_entry(event.prev_value, before)):
             claim = f"{event.key} was {pair_text(event.prev_value)} before revision {revision}"
             yield "prev-kv", f"was told that {claim}, but it was {entry_text(before)}"
 
