@@ -65,6 +65,7 @@ def resolve(
     """
     given = canonical(_without_none(options))
     in_file = read_toml(file) if file is not None else {}
+    # `anchored` resolves each relative path against these folders, in order: the file's, then the current one.
     folders = (file.parent if file is not None else beside or Path(), Path())
     cluster = given.get("cluster", in_file.get("cluster"))
     try:
@@ -109,7 +110,8 @@ def overlay(lower: Mapping[str, Any], upper: Mapping[str, Any]) -> dict[str, Any
         ("system_options", "system"),
     ):
         lower_value, upper_value = lower.get(name), upper.get(name)
-        if len({short(str(layer[owner])) for layer in (lower, upper) if owner in layer}) > 1:
+        named_owners = {short(str(layer[owner])) for layer in (lower, upper) if owner in layer}
+        if len(named_owners) > 1:
             continue  # the layers name different workloads or systems, so the upper value replaces the lower
         if isinstance(lower_value, dict) and isinstance(upper_value, dict):
             merged[name] = lower_value | upper_value
@@ -146,16 +148,18 @@ def _resolve_test(values: dict[str, Any], decorator_of: Callable[[str], Mapping[
     if not isinstance(name, str):
         raise ConfigError(f"scenario is {name!r}; give FILE.py:NAME or MODULE:NAME", setting="scenario")
     test = absolute(name)
+    # Put the settings of the test's decorator beneath the given ones. Its paths are relative to the test's file.
     folders = (Path(test.rpartition(":")[0]).parent, Path())
     try:
         declared = canonical(_without_none(decorator_of(test)))
         values = overlay(anchored(declared, folders, (declared | values).get("cluster")), values)
-    except ConfigError as error:
+    except ConfigError as error:  # in the message, name the test as the user wrote it
         raise ConfigError(str(error).replace(test, name, 1), setting="scenario") from error
     if "system" in values:
         config = _build(_cluster_test_defaults(values) | values)
         config = replace(config, scenario=ScenarioConfig(test, on_cluster=True))
         return Resolved(config, tuple(sorted({"scenario", *values, *FIXED_BY_TEST})))
+    # A scenario. Some of its settings belong in `ScenarioConfig`, and the test takes the place of the system.
     if unknown := next((name for name in values if name not in SCENARIO_SETTINGS), None):
         raise ConfigError(
             f"{unknown} does not apply to a scenario, which starts its own nodes; remove it", setting=unknown

@@ -93,6 +93,7 @@ class TimedRandom:
 
     def seed(self, key: int) -> None:
         """Replace the key."""
+        # The key of each of the next four draws, so that the faster methods can hash them side by side.
         keys = [key + number * _STEP for number in (1, 2, 3, 4)]
         self._key, self._keys_2, self._keys_4 = keys[0], _lanes(*keys[:2]), _lanes(*keys)
 
@@ -106,6 +107,7 @@ class TimedRandom:
         else:
             self._at_us, self._drawn = now_us, 1
         x &= _MASK
+        # The SplitMix64 finalizer; the top 53 bits become the fraction.
         x = (x ^ x >> 30) * _MIX_1 & _MASK
         x = (x ^ x >> 27) * _MIX_2 & _MASK
         return ((x ^ x >> 31) >> 11) * _UNIT
@@ -224,7 +226,7 @@ def skewed(rng: HasRandom, mean: float) -> float:
     It uses only multiplication, because a logarithm may differ in its last bit between machines.
     """
     r = rng.random()
-    # R * r averages 1/3, and the long tail adds 7%, so the result averages about `mean`.
+    # The square of `r` averages 1/3, and the long tail adds 7%. So the factor 2.78 makes the average about `mean`.
     delay = 2.78 * mean * r * r
     return delay * 10.0 if rng.random() < 1 / 128 else delay
 

@@ -31,15 +31,19 @@ def name_of(key: str) -> str:
 
 def canonical(values: Mapping[str, Any]) -> dict[str, Any]:
     """Return the settings by their names in `Config`; raise `ConfigError` if two keys mean the same one."""
-    keys: dict[str, str] = {}  # for each setting's name, the key under which it was given
+    key_by_name: dict[str, str] = {}  # for each setting's name, the key under which it was given
     for key in values:
-        if (other := keys.setdefault(name_of(key), key)) != key:
-            raise ConfigError(f"{other} and {key} are the same setting; remove one", setting=name_of(key))
-    if "date" in keys and isinstance(values[keys["date"]], date):  # TOML parses an unquoted date as an object
-        values = {**values, keys["date"]: values[keys["date"]].isoformat()}
+        if (earlier_key := key_by_name.setdefault(name_of(key), key)) != key:
+            raise ConfigError(
+                f"{earlier_key} and {key} are the same setting; remove one", setting=name_of(key)
+            )
+    # TOML parses an unquoted date as an object.
+    if "date" in key_by_name and isinstance(values[key_by_name["date"]], date):
+        values = {**values, key_by_name["date"]: values[key_by_name["date"]].isoformat()}
+    # A setting that is spelled like its flag also takes its value in the flag's form.
     return {
         name: values[key] if key == name else _from_flag_value(name, values[key])
-        for name, key in keys.items()
+        for name, key in key_by_name.items()
     }
 
 

@@ -41,7 +41,7 @@ class Setting:
         is_size: whether a run's memory grows with the value, which must then be positive.
         scope: whether it applies to a workload on a cluster, to a scenario, or to both.
         path: what the value names on disk (`harness.config.paths`): a file, a directory of programs, or user code
-            by an import spec. An `output` is written and not read, so it is relative to the current directory.
+            as FILE.py:NAME (`spec`). An `output` is written and not read, so it is relative to the current directory.
         owner: whether it describes the system, the machine or the test. When a failure that was saved as a regression
             test is run again, it keeps its own test settings, and takes the current system and machine settings.
     """
@@ -62,8 +62,10 @@ class Setting:
     def type(self) -> Any:
         """The class of a value that is not None, such as `int` or `tuple`."""
         hint = _FIELDS[self.name].type
-        hint = get_args(hint)[0] if isinstance(hint, UnionType) else hint
-        return str if self.choices or hint is ScenarioConfig else get_origin(hint) or hint
+        hint = get_args(hint)[0] if isinstance(hint, UnionType) else hint  # `int | None` becomes `int`
+        if self.choices or hint is ScenarioConfig:  # the user gives these as text
+            return str
+        return get_origin(hint) or hint  # `tuple[str, ...]` becomes `tuple`
 
     @property
     def default(self) -> Any:
@@ -99,7 +101,8 @@ class Setting:
         low, high = self.limits
         number = "a whole number" if self.type is int else "a number"
         unit = f" {_UNITS[self.unit]}" if self.unit else ""
-        return f"{number} from {f'{low:.9f}'.rstrip('0').rstrip('.')} to {int(high)}{unit}"
+        low_text = f"{low:.9f}".rstrip("0").rstrip(".")  # 0.000001 rather than 1e-06
+        return f"{number} from {low_text} to {int(high)}{unit}"
 
     def allows(self, value: Any) -> bool:
         """Return whether a value of the right type is within the limits or among the choices."""

@@ -59,11 +59,14 @@ def read_toml(file: Path) -> dict[str, Any]:
 
 
 def _has_nul(value: Any) -> bool:
+    """Whether a TOML value has a string with a NUL character, outside the tables of options."""
     if isinstance(value, dict):  # options are the data of a workload or a system, and may hold anything
         return any(
             _has_nul(member) for name, member in value.items() if not name_of(name).endswith("_options")
         )
-    return any(map(_has_nul, value)) if isinstance(value, list) else isinstance(value, str) and "\0" in value
+    if isinstance(value, list):
+        return any(map(_has_nul, value))
+    return isinstance(value, str) and "\0" in value
 
 
 def _too_deep_line(text: str) -> int | None:
@@ -86,6 +89,7 @@ def _newlines(match: re.Match[str]) -> str:
 
 
 def _depth(value: Any) -> int:
+    """Return how deeply tables and arrays are nested in a value, level by level to avoid recursion."""
     depth, level = 0, [value]
     while level := [item for item in level if isinstance(item, dict | list)]:
         depth += 1
@@ -108,6 +112,7 @@ def line_of(file: Path, setting: str | None, table: str | None = None) -> str:
     # Blank out multi-line strings, whose lines may look like settings. Keep one-line strings: they may be quoted keys.
     text = _STRING_OR_COMMENT.sub(lambda match: _newlines(match) or match[0], text)
     for number, line in enumerate(text.split("\n"), 1):
+        # Drop the comment, spaces and quotes, which leaves `[suites.pg]`, `name=value` or `name.key=value`.
         compact_line = re.sub(r"[\s\"']", "", line.partition("#")[0])
         if compact_line.startswith("["):
             in_table = table is not None and compact_line.endswith(f".{table}]")

@@ -58,6 +58,7 @@ def convert(values: Mapping[str, Any], struct: type[T], *, strict: bool = False)
             ) from None
     # A known setting has a value of the wrong type.
     row, value = SETTINGS[name], mask_value(name, values[name])
+    # Say what to give: an import spec if the setting takes one, else its choices, else its type.
     expected = _IMPORT_SPECS.get(name) or " or ".join(row.choices) or _TYPE_NAMES[row.type]
     example = f", as [{value!r}]" if row.type is tuple and isinstance(value, str) else ""
     if row.metavar == "TIME":
@@ -68,7 +69,9 @@ def convert(values: Mapping[str, Any], struct: type[T], *, strict: bool = False)
 def setting_in(message: str) -> str | None:
     """Find the name of the setting that a message of msgspec is about."""
     match = re.search(r" - at `\$\.(\w+)|unknown field `([^`]*)`", message)
-    return match and (match[1] or match[2])
+    if match is None:
+        return None
+    return match[1] or match[2]  # from the path of a bad value, or the name of an unknown field
 
 
 def normalize_types(config: Config) -> Config:
@@ -166,6 +169,7 @@ def _values_to_check(config: Config) -> Iterator[tuple[Setting, Any]]:
         if config.rate_hz == 0 and not config.liveness:
             del values["rate_hz"]
     yield from ((SETTINGS[name], value) for name, value in values.items())
+    # A scenario keeps some settings in `config.scenario`, where they have their own limits. None has no such fields.
     for name, row in SCENARIO_SETTINGS.items():
         if hasattr(config.scenario, name):
             yield row, getattr(config.scenario, name)

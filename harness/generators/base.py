@@ -108,7 +108,8 @@ class Context:
     @classmethod
     def start(cls, concurrency: int, *, seed: int = 0, nemesis: bool = True) -> Context:
         """Return a context at time 0 in which all threads are idle."""
-        everyone = (1 << (concurrency + nemesis)) - 1
+        thread_count = concurrency + 1 if nemesis else concurrency
+        everyone = (1 << thread_count) - 1
         processes: list[int | str] = [*range(concurrency), *([NEMESIS] if nemesis else [])]
         return cls(0, everyone, everyone, processes, Draws(seed))
 
@@ -376,7 +377,7 @@ class _FromIterator(IgnoresUpdates):
 
     def advance(self) -> bool:
         """Take the next generator from the iterator, and return whether there was one."""
-        for item in self._iterator:
+        for item in self._iterator:  # takes at most one
             self.first = lift(item)
             self.rest = _FromIterator(self._iterator)
             return True

@@ -131,6 +131,7 @@ class _Groups:
             if answer is None:
                 waiting = waiting or group_context.free != group_context.all
                 continue
+            # Keep the earlier answer. The n-th of several tied answers replaces it with probability 1/n.
             order = compare_times(answer, best)
             ties = ties + 1 if order == 0 else ties
             if order > 0 or (order == 0 and context.dice.random() * ties >= 1):
@@ -160,6 +161,7 @@ class _Groups:
         """Return a copy in which the group has this generator."""
         generators = self.generators or ()
         generators = (*generators[:group], generator, *generators[group + 1 :])
+        # If all were deaf, only the new generator can change that.
         deaf = is_deaf(generator) if self.deaf else all(map(is_deaf, generators))
         return _Groups(self.size, self.keys, self.make, generators, self.masks, deaf=deaf)
 
@@ -185,7 +187,7 @@ class _Keys:
     def has_next(self) -> bool:
         """Whether there is another key. If so, it is stored in `first`."""
         if self._rest is None:
-            for key in self._iterator:
+            for key in self._iterator:  # takes at most one
                 self.first, self._rest = key, _Keys(self._iterator)
                 break
         return self._rest is not None

@@ -117,6 +117,7 @@ class _Cycle:
         answer = self._current.op(context)
         left = self._left
         if answer is None:
+            # This pass is over: start the next from the original generator, unless it was the last.
             left -= 1
             answer = self._original.op(context) if left else None
         return None if answer is None else (answer[0], _Cycle(left, self._original, answer[1]))
@@ -165,6 +166,7 @@ class _ProcessLimit:
         event, successor = answer
         if isinstance(event, Pending):
             return (event, _ProcessLimit(self._count, successor, self._counted_processes))
+        # Count the current process of every thread, since any of them could have taken this operation.
         current_processes = _processes(context)
         counted_processes = (
             self._counted_processes

@@ -48,7 +48,8 @@ class _Reserve:
         if self._all_threads == context.all:
             return self
         # The last generator has no count, but needs one thread unless it is empty.
-        wanted = sum(self._counts) + (self._generators[-1] is not NOTHING)
+        threads_for_last = 0 if self._generators[-1] is NOTHING else 1
+        wanted = sum(self._counts) + threads_for_last
         available = context.all.bit_count()
         if wanted > available:
             raise ValueError(
@@ -84,6 +85,7 @@ class _Reserve:
                     )
                 ),
             )
+        # Poll the others too, and take the earliest operation.
         best: Answer | None = None
         best_index = -1
         tied_threads = 0
@@ -138,8 +140,10 @@ def reserve(*parts: Any) -> Generator:
     >>> sorted({(event.thread, event.f) for event in events})
     [(0, 'write'), (1, 'read'), (2, 'read')]
     """
-    if len(parts) % 2 == 0 or not all(isinstance(count, int) and count >= 0 for count in parts[:-1:2]):
+    counts = parts[:-1:2]  # the arguments alternate: count, generator, count, generator, ..., last generator
+    if len(parts) % 2 == 0 or not all(isinstance(count, int) and count >= 0 for count in counts):
         raise ValueError(
             "reserve takes a number of threads before each generator, and a last one for the rest"
         )
-    return _Reserve(parts[:-1:2], tuple(lift(generator) for generator in (*parts[1:-1:2], parts[-1])))
+    generators = (*parts[1:-1:2], parts[-1])
+    return _Reserve(counts, tuple(lift(generator) for generator in generators))

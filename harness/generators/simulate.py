@@ -6,6 +6,9 @@ is polled again after every event.
 
 The same generator, seed and completions give the same operations. The simulation always ends: it raises
 `GeneratorError` if the generator blocks forever or exceeds `ops_max` operations.
+
+The protocol is in `base`. A poll returns an *answer*: the next event (or `PENDING`) and the generator that follows it,
+or None at the end. A *deaf* generator ignores updates. `Context.free` is the bit mask of the idle threads.
 """
 
 from __future__ import annotations
@@ -89,12 +92,13 @@ def simulate(
     invoked = 0
     while True:
         answer = run.poll()
+        # Nothing more to start: complete what is in flight. Each completion is followed by another poll.
         if answer is None or (until_us is not None and run.too_late(answer[0], until_us)):
             if run.finish_one():
                 continue
             return run.events
         event, successor = answer
-        if isinstance(event, Pending):
+        if isinstance(event, Pending):  # only a completion can unblock the generator
             if not run.finish_one():
                 if until_us is not None:
                     return run.events
@@ -121,7 +125,7 @@ class _Simulation:
         self._complete = complete
         self._processes = list(context.processes)
         context.processes = self._processes
-        self._client_count = len(self._processes) - bool(context.nemesis)
+        self._client_count = len(self._processes) - (1 if context.nemesis else 0)
         # A heap of (completion time, sequence number, completion).
         self._in_flight: list[tuple[int, int, Event]] = []
         self._invocations = 0
@@ -142,6 +146,7 @@ class _Simulation:
             )
         context.time_us = max(context.time_us, event.time_us)
         context.free &= ~(1 << event.thread)
+        # A `sleep` or a `log` occupies its thread like an operation, but is left out of `events`.
         delay_us, kind, value = 0, event.kind, event.value
         if event.kind == "sleep":
             delay_us = int(event.value * 1e6)

@@ -3,6 +3,9 @@
 Each public combinator wraps a private class that implements the protocol in `base`. A poll (`op`) returns an *answer*:
 a pair of the next event (or `PENDING`) and the generator that follows it; or None if the generator is exhausted. A
 `deaf` generator ignores updates. Sets of threads are bit masks, in which bit n stands for thread n.
+
+`Context.all` and `Context.free` are the sets of all threads and of the idle ones, and `Context.dice` is the seeded
+random number generator. `Liftable` is any value that `lift` can convert to a generator, such as a list or a function.
 """
 
 from __future__ import annotations
@@ -48,7 +51,8 @@ class _On:
         answer = self._generator.op(context.only(self._choose(context)))
         if answer is None:
             return None
-        return (answer[0], NOTHING if answer[1] is NOTHING else _On(self._choose, answer[1]))
+        event, successor = answer
+        return (event, NOTHING if successor is NOTHING else _On(self._choose, successor))
 
     def update(self, context: Context, event: Event) -> Generator:
         threads = self._choose(context)
@@ -115,6 +119,7 @@ class _Any:
         self._shortest = shortest
 
     def op(self, context: Context) -> Answer | None:
+        # Find the earliest answer. `tied_weight` is the total weight of the generators that are tied for it.
         best: Answer | None = None
         best_index, tied_weight = -1, 0
         any_pending = False
@@ -163,7 +168,7 @@ def compare_times(answer: Answer, best: Answer | None) -> int:
         return 1
     if isinstance(best[0], Pending):
         return -1
-    return (answer[0].time_us > best[0].time_us) - (answer[0].time_us < best[0].time_us)
+    return (answer[0].time_us > best[0].time_us) - (answer[0].time_us < best[0].time_us)  # 1, 0 or -1
 
 
 def any_of(*generators: Liftable, weights: Iterable[int] | None = None) -> Generator:
@@ -227,18 +232,19 @@ class _Each:
         self._by_process = by_process
 
     def _generator_for(self, thread: int, context: Context) -> Generator:
+        """Return the thread's copy; `initial` if it has none yet, or if the copy belongs to an earlier process."""
         process, generator = self._copies.get(thread, (None, self._initial))
         return self._initial if self._by_process and process != context.processes[thread] else generator
 
     def op(self, context: Context) -> Answer | None:
         best: Answer | None = None
         best_thread, ties = -1, 0
-        waiting = False
+        any_busy = False
         for thread in range(len(context.processes)):
             if not context.all >> thread & 1:
                 continue
             if not context.free >> thread & 1:
-                waiting = True  # a busy thread may have more operations once it is idle
+                any_busy = True  # a busy thread may have more operations once it is idle
                 continue
             answer = self._generator_for(thread, context).op(context.only(1 << thread))
             if answer is None:
@@ -254,7 +260,7 @@ class _Each:
                 ties = 1
             best, best_thread = answer, thread
         if best is None:
-            return (PENDING, self) if waiting else None
+            return (PENDING, self) if any_busy else None
         return (best[0], self._with_generator(best_thread, context, best[1]))
 
     def _with_generator(self, thread: int, context: Context, generator: Generator) -> _Each:
@@ -332,7 +338,7 @@ class _Mix:
                 event = tentative(event, context) if is_pending else event
                 generators = (*generators[:index], successor, *generators[index + 1 :])
                 next_draw = draw if is_pending else context.dice.random()
-                # None makes the constructor check every generator.
+                # If all were deaf, only the successor can change that. Otherwise None has the constructor check them.
                 deaf = is_deaf(successor) if self.deaf else None
                 return (event, _Mix(generators, weights, next_draw, deaf=deaf))
             # The selected generator is exhausted: remove it, and select again.
@@ -402,8 +408,12 @@ class _FlipFlop:
         return (event, _FlipFlop(self._other, successor))
 
     def update(self, context: Context, event: Event) -> Generator:
-        following, other = self._next.update(context, event), self._other.update(context, event)
-        return self if following is self._next and other is self._other else _FlipFlop(following, other)
+        next_generator, other = self._next.update(context, event), self._other.update(context, event)
+        return (
+            self
+            if next_generator is self._next and other is self._other
+            else _FlipFlop(next_generator, other)
+        )
 
 
 def flip_flop(first: Liftable, second: Liftable) -> Generator:

@@ -93,12 +93,14 @@ class _Spaced:
         if isinstance(event, Pending):
             # With `catch_up`, do not fix a due time before the first operation. That operation may wait for an
             # earlier phase to end, and all operations that were due meanwhile would then run in a burst.
-            following_us = self._next_us if self._catch_up else due_us
-            return (event, _Spaced(self._next_gap_us, successor, following_us, catch_up=self._catch_up))
+            kept_due_us = self._next_us if self._catch_up else due_us
+            return (event, _Spaced(self._next_gap_us, successor, kept_due_us, catch_up=self._catch_up))
+        # Schedule the next operation one gap after this one was due, or without `catch_up` after it is invoked.
         next_us = (due_us if self._catch_up else max(due_us, event.time_us)) + self._next_gap_us(context)
         return (event, _Spaced(self._next_gap_us, successor, next_us, catch_up=self._catch_up))
 
     def _first_us(self, context: Context) -> float:
+        """Return when the first operation is due: at once for `delay`, and after one gap for `stagger`."""
         return context.time_us if self._catch_up else context.time_us + self._next_gap_us(context)
 
     def update(self, context: Context, event: Event) -> Generator:
@@ -165,12 +167,12 @@ class _CycleTimes:
             f"{WINDOWS_MAX} windows of `cycle_times` went by without an operation; make them longer"
         )
 
-    def _window(self, into_us: int, now_us: int) -> tuple[int, int]:
-        """Return the index and end time of the window that lies `into_us` into the period."""
+    def _window(self, offset_us: int, now_us: int) -> tuple[int, int]:
+        """Return the index and end time of the window that contains `now_us`, which is `offset_us` into the period."""
         for index, length_us in enumerate(self._times_us):
-            if into_us < length_us:
-                return index, now_us + length_us - into_us
-            into_us -= length_us
+            if offset_us < length_us:
+                return index, now_us + length_us - offset_us
+            offset_us -= length_us
         raise AssertionError("a time within the period is within one of its windows")
 
     def update(self, context: Context, event: Event) -> Generator:
@@ -221,6 +223,7 @@ class _Cache:
         event, successor = self._cached
         if isinstance(event, Pending):
             return (event, self)
+        # Move the cached operation to an idle thread if its own is busy, and to the present if its time has passed.
         thread = event.thread if context.free >> event.thread & 1 else context.some_free()
         process = context.processes[thread]
         time_us = max(event.time_us, context.time_us)

@@ -1,7 +1,8 @@
 """The state of a nightly run: its findings, the results of each suite, and the overall verdict.
 
-A finding is one distinct failure, identified by its suite and signature; it is new, or saved in the regression corpus.
-A recheck reruns a saved failure. A trial is a rerun with varied timing, and is clean if the failed check passes.
+A finding is one distinct failure, identified by its suite and its signature (a short text that says how a run failed).
+It is new, or saved in the regression corpus. A recheck reruns a saved failure. A trial is a rerun with varied timing,
+and is clean if the check that once failed now passes.
 
 The overall verdict is the worst verdict of any finding or suite. It is at best unknown while a saved failure is not
 yet shown to be fixed. It is also at best unknown until the nightly run has ended: reports are written along the way,
@@ -46,7 +47,7 @@ class Finding:
         story: the timeline of the failure, if this nightly run made one.
         command: the command line that repeats the seed that found it, without any stored file.
         accepted: the user's reason to tolerate it (`[accept]` in the settings); None if it counts as a failure.
-        is_crash: a node crashed, which leaves a run unknown rather than invalid.
+        is_crash: the failure is a node's crash, so its verdict is unknown rather than invalid.
         server_version: as the last recheck reported it.
         real_cluster: for a failure of the virtual cluster, whether a real one agrees, or why that is not known.
     """
@@ -131,17 +132,20 @@ class SuiteCampaign:
         self.suite = suite
         self.tally = Tally.of(config, suite.stated)
         required = Requirements.of_campaign(config, suite.stated)
+        # Requiring an effect of each kind of fault already implies an effect of some fault.
         self.tally.requires_any_fault = required.any_fault and not required.each_fault
         self.first_failure_s: float | None = None
-        self._failed_starts = 0
+        self._failed_starts = 0  # runs in a row that ended with the same error before any operation
         self._last_signature = ""
 
     def add(self, result: Result) -> None:
         """Count a run."""
         if result.valid != "unknown" or result.ops:
             self._failed_starts = 0
+        elif result.signature == self._last_signature:
+            self._failed_starts += 1
         else:
-            self._failed_starts = (self._failed_starts if result.signature == self._last_signature else 0) + 1
+            self._failed_starts = 1
         self._last_signature = result.signature
         self.tally.add(result)
 

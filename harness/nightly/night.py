@@ -1,9 +1,18 @@
 """One nightly run, phase by phase (`_NightRunner.run`).
 
 It rechecks the failures that are saved in the regression corpus, runs each suite with fresh (newly drawn) seeds, and
-saves and shrinks the new failures. A finding is one distinct failure, and its `Recheck` tracks the runs made for it. A
-trial is a rerun with varied timing. A story is the timeline of a failure. `Config.repeatability` is "exact" in the
-simulator, "checked" on the virtual cluster (real servers on simulated time) and "statistical" on real time.
+saves and shrinks the new failures.
+
+Terms
+    suite       one configuration to test. Its *campaign* holds the results of its fresh seeds.
+    signature   a short text that says how a run failed, such as "linearizable: stale read (raft)".
+    finding     one distinct failure: a suite and a signature. Its state is in `FAILING` once a run has shown it in this
+                nightly run. Its `Recheck` tracks the runs made for it.
+    trial       a rerun with varied timing. The counts of a failure's trials are its *evidence*.
+    story       the timeline of a failure.
+
+`Config.repeatability` is "exact" in the simulator, "checked" on the virtual cluster (real servers on simulated time)
+and "statistical" on real time. If two checkers disagree about a run, which is an internal error, no new batch starts.
 
 Workers run the tasks, and only this process writes the corpus. No run starts after the time budget, except that each
 saved plan and each suite runs once, and the first new failures are shrunk.
@@ -46,19 +55,16 @@ from splitbrain.harness.verdict.signature import describe
 #: The fractions of the budget at which the rechecks, the fresh seeds and the shrinking end. The remaining time
 #: measures how often each failure reproduces.
 RECHECKS_END, FRESH_END, SHRINKING_END = 0.5, 0.8, 0.95
-REAL_TRIES_END = (
-    0.88  # likewise for reruns on a real cluster; a failure's first may start until the budget ends
-)
+#: The fraction at which reruns on a real cluster end. The first rerun of a failure may start until the budget ends.
+REAL_TRIES_END = 0.88
 SHRINK_S_MAX = 60.0  # for one failure
 #: The first `SHRUNK_LATE_MAX` failures get `SHRINK_S_MIN` even after the budget, so that the report has timelines.
 SHRINK_S_MIN, SHRUNK_LATE_MAX = 10.0, 3
 RUNS_KEPT = 3  # run directories of one finding
 NEW_MAX = 100  # new findings in one nightly run
 SAVE_EVERY_S = 10.0
-PROGRESS_EVERY_S, PROGRESS_SHARE = (
-    10.0,
-    0.1,
-)  # progress is logged at the longer interval: seconds, or of the budget
+#: Progress is logged every so many seconds, or after each such fraction of the budget if that is longer.
+PROGRESS_EVERY_S, PROGRESS_SHARE = 10.0, 0.1
 
 Owner = TypeVar("Owner")  # what a task is run for: a `Recheck` or a `SuiteCampaign`
 Log = Callable[[str], None]
@@ -116,6 +122,7 @@ class _NightRunner:
         self._run_trials(shard_rechecks, self._time_at(RECHECKS_END))
         for recheck in shard_rechecks:
             self._log(f"saved failure {recheck.saved.name}: {recheck.finding.status}")
+            # The saved failure did not show, but one of its runs failed in another way: that is a finding of its own.
             if recheck.other_failure is not None and recheck.finding.state not in FAILING:
                 self._add_failure(recheck.finding.suite, *recheck.other_failure)
         self._run_fresh_seeds(self._time_at(FRESH_END))
@@ -156,7 +163,7 @@ class _NightRunner:
         """Read the saved failures of the selected suites; return those that this shard (parallel CI job) rechecks."""
         shard_rechecks = []
         for saved in corpus.read_all(self._settings.failures):
-            if isinstance(saved, str):
+            if isinstance(saved, str):  # the error message for an entry that cannot be read
                 self._night.add_problem(saved)
             elif (suite := self._suites.get(saved.failure.suite)) is not None:
                 failure = saved.failure
@@ -185,10 +192,8 @@ class _NightRunner:
 
     def _run_saved_plans(self, rechecks: Sequence[Recheck]) -> None:
         """Run the best reproduction of each failure, then the original of those that did not fail."""
-        for plan_index in (
-            0,
-            1,
-        ):  # in `exact_tasks`: the best reproduction, then the original if there is one
+        # `exact_tasks` lists the best reproduction, then the plan that first failed if that is a different one.
+        for plan_index in (0, 1):
             waiting = [recheck for recheck in rechecks if recheck.finding.state not in FAILING]
             for group in _split_by_parallelism(waiting):
                 jobs = [
@@ -228,6 +233,7 @@ class _NightRunner:
     def _recheck(
         self, jobs: Iterable[tuple[Recheck, Task]], group: Sequence[Recheck], *, is_trial: bool
     ) -> None:
+        """Run tasks for the saved failures in `group`, record the results, and keep or delete each run's directory."""
         for recheck, task, result in self._run_jobs(
             jobs, is_parallel=_is_parallel(group[0].saved.plan.config)
         ):
@@ -235,11 +241,9 @@ class _NightRunner:
             was_failing = recheck.finding.state in FAILING
             shows_failure = recheck.add(task, result, is_trial=is_trial)
             if not shows_failure:
-                _, other_result = recheck.other_failure or (
-                    None,
-                    None,
-                )  # its run is kept for a separate finding
-                if result.run_dir is not None and other_result is not result:
+                # A run that failed in another way may become a separate finding, which needs its directory.
+                is_other_failure = recheck.other_failure is not None and recheck.other_failure[1] is result
+                if result.run_dir is not None and not is_other_failure:
                     store.discard(Path(result.run_dir))
             elif was_failing:
                 self._keep_run(recheck.finding, result)
@@ -255,6 +259,7 @@ class _NightRunner:
         if finding not in self._night.findings:  # another shard rechecks it
             self._night.findings.append(finding)
         is_new_plan = task.plan != trials.task_of(recheck.saved.plan).plan
+        # Also save a missing story, except in the simulator, where only shrinking writes one.
         if is_new_plan or not (recheck.saved.story or task.config.repeatability == "exact"):
             with self._writing():
                 finding.saved = corpus.update(
@@ -305,6 +310,7 @@ class _NightRunner:
                 if finding is not None and campaign.first_failure_s is None:
                     campaign.first_failure_s = time.monotonic() - self._started_s
                 is_accepted = finding is not None and finding.accepted is not None
+                # A failure that the user accepts (`[accept]` in the settings) counts as a valid run of its suite.
                 campaign.add(
                     replace(result, valid="valid", signature="", checks={}) if is_accepted else result
                 )
@@ -312,6 +318,7 @@ class _NightRunner:
     def _add_failure(self, suite: str, task: Task, result: Result) -> Finding | None:
         """Count a failing run toward the known failure with its signature, or save it as a new one at once."""
         known = [recheck for recheck in self._rechecks if recheck.finding.suite == suite]
+        # If several known failures match, prefer one that has already shown in this nightly run.
         for recheck in sorted(known, key=lambda candidate: candidate.finding.state not in FAILING):
             if recheck.failure.signature_in(result) == result.signature:
                 was_failing = recheck.finding.state in FAILING
@@ -321,6 +328,7 @@ class _NightRunner:
                 else:
                     self._on_reproduction(recheck, task, result)
                 return recheck.finding
+        # No saved failure matches.
         new_findings = [finding for finding in self._night.findings if finding.state == "new"]
         finding = next(
             (
@@ -330,7 +338,7 @@ class _NightRunner:
             ),
             None,
         )
-        if finding is not None:  # the corpus could not be written
+        if finding is not None:  # it was found earlier in this nightly run, but could not be saved
             finding.count += 1
         elif len(new_findings) < NEW_MAX:
             finding = self._save_new(suite, task, result)
@@ -375,13 +383,14 @@ class _NightRunner:
 
         This comes before shrinking, because a shrunk plan needs exact timing, which a real cluster lacks.
         """
+        # The results of each failure's reruns. `is_traced` identifies the virtual cluster.
         tries: dict[Recheck, list[Result]] = {
             recheck: []
             for recheck in self._rechecks
             if recheck.finding.state in FAILING and recheck.saved.plan.config.cluster_kind.is_traced
         }
         untried = [recheck for recheck in tries if not recheck.failure.real_cluster]
-        for recheck in untried * real_cluster.TRIES_MAX:
+        for recheck in untried * real_cluster.TRIES_MAX:  # up to `TRIES_MAX` rounds of one rerun each
             results = tries[recheck]
             until_s = self._time_at(REAL_TRIES_END if results else 1.0)
             if time.monotonic() >= until_s or real_cluster.is_settled(recheck.failure, results):
@@ -487,6 +496,7 @@ class _NightRunner:
             self._log(f"{rechecks}{counted(runs, 'new seed')} tested in {night.seconds:.0f} s")
 
     def _write_evidence(self) -> None:
+        """Save each failure's record (`failure.json`) that has changed since it was last written."""
         for recheck in self._rechecks:
             if recheck.failure != recheck.written:
                 with self._writing():
@@ -523,9 +533,8 @@ def _reproduction(suite: Suite, task: Task, result: Result) -> tuple[Plan, str]:
     plan = suite.applied_to(subject_of(task.config).draw(task))
     if result.run_dir is not None:
         plan = trials.reproduction_of(plan, Path(result.run_dir))
-    return plan, "" if plan.config.cluster_kind.is_simulated else "".join(
-        f"{line}\n" for line in result.evidence
-    )
+    story = "" if plan.config.cluster_kind.is_simulated else "".join(f"{line}\n" for line in result.evidence)
+    return plan, story
 
 
 def _size_text(plan: Plan) -> str:

@@ -38,9 +38,8 @@ BODY = (
 )
 COMMAND_TIMEOUT_S = 300.0
 PUSHES_MAX = 10  # a push is retried because a parallel job may have pushed first
-_RESTORED = (
-    "refs/splitbrain/restored"  # prefix of the ref to the tree with which this job's nightly run began
-)
+#: The prefix of the ref to the tree with which this job's nightly run began.
+_RESTORED = "refs/splitbrain/restored"
 _LATEST = "9999"  # a `last_seen` that sorts after every date, for a sighting whose time could not be written
 _IDENTITY = {
     f"GIT_{role}_{field}": value
@@ -59,11 +58,15 @@ class _SideBranch(NamedTuple):
 def _is_overruled(
     start: FailureRecord | None, ours: FailureRecord | None, theirs: FailureRecord | None
 ) -> bool:
-    """Whether another job has seen a failure since this job started, and this job's record would hide that."""
+    """Whether another job has seen a failure since this job started, and this job's record would hide that.
+
+    The arguments are the failure's record before this job's nightly run, after it, and on the remote; None if missing.
+    """
     if theirs is None or not theirs.was_seen_since(start):
         return False
     if ours is None or not ours.was_seen_since(start):
         return True
+    # Both jobs saw it. Ours loses only if it no longer counts as failing, and their sighting is the later one.
     return not ours.is_failing and theirs.last_seen > ours.last_seen
 
 
@@ -77,6 +80,7 @@ class Repository:
 
     def __init__(self, folder: Path) -> None:
         folder = folder.resolve()
+        # Until git has named the root, run it in the nearest parent that exists.
         self._root = next(parent for parent in folder.parents or [folder] if parent.is_dir())
         self._environment = (
             _IDENTITY | dict(os.environ) | {"GIT_LITERAL_PATHSPECS": "1", "GIT_TERMINAL_PROMPT": "0"}
@@ -107,6 +111,7 @@ class Repository:
 
         They go to the tested branch if `may_push` is set and the remote accepts them, and else to the side branch.
         """
+        # Write the checkout's current corpus as a tree.
         with self._temporary_index("HEAD"):
             self._git("rm", "-rfq", "--cached", "--ignore-unmatch", "--", self._corpus_path)
             if (self._root / self._corpus_path).is_dir():
@@ -117,23 +122,26 @@ class Repository:
         start = restored or "HEAD"
         changed = self._changed_folders(start, ours)
         for _ in range(PUSHES_MAX):
-            base = self._fetch(self.branch) or self._git("rev-parse", "HEAD")
-            side = self._fetch_side(base)
-            theirs = self._overlay(base, side.commit, side.waiting)
+            # Merge: take the remote's state, and put our changed folders on top, except those that are overruled.
+            branch_tip = self._fetch(self.branch) or self._git("rev-parse", "HEAD")
+            side = self._fetch_side(branch_tip)
+            theirs = self._overlay(branch_tip, side.commit, side.waiting)
             overruled = {
                 folder
                 for folder in changed & self._changed_folders(start, theirs)
                 if _is_overruled(*(self._failure_in(tree, folder, start) for tree in (start, ours, theirs)))
             }
             tree = self._overlay(theirs, ours, changed - overruled)
-            commit = self._git("commit-tree", tree, "-p", base, "-m", SUBJECT)
+            commit = self._git("commit-tree", tree, "-p", branch_tip, "-m", SUBJECT)
+            # Push. With `lease`, a push to the side branch fails if another job has moved it since our fetch.
             lease = f"--force-with-lease=refs/heads/{self.side_branch}:{side.commit}"
-            has_changes = bool(self._changed_folders(base, tree))
+            has_changes = bool(self._changed_folders(branch_tip, tree))
             if not has_changes or (may_push and self._push(f"{commit}:refs/heads/{self.branch}")):
                 if side.commit:  # nothing waits any longer, so delete the side branch
                     self._push(lease, f":refs/heads/{self.side_branch}")
                 return self.branch if has_changes else None
-            is_overtaken = may_push and self._fetch(self.branch) not in ("", base)
+            # If the push failed only because another job pushed first, merge again. Otherwise use the side branch.
+            is_overtaken = may_push and self._fetch(self.branch) not in ("", branch_tip)
             if not is_overtaken and self._push(lease, f"{commit}:refs/heads/{self.side_branch}"):
                 return self.side_branch
         raise SetupError(

@@ -4,6 +4,11 @@ The failure's saved plans run first. Then come trials, which are reruns with var
 until the failure shows or enough trials are clean, meaning that the check that had failed passes. Once the failure has
 shown, further trials measure its rate. Whether it is fixed is decided only at the end of the nightly run, because a
 newly drawn seed may still show it.
+
+A run *shows* the failure (a *sighting*) if it fails with the same signature, the short text that says how a run failed.
+The *evidence* is the counts of the failure's trials over all nightly runs. `Recheck.failure` is the stored record,
+whose state is "open" or "fixed"; `Recheck.finding` has the state in this nightly run, which is in `FAILING` after a
+sighting.
 """
 
 from __future__ import annotations
@@ -37,8 +42,8 @@ class Recheck:
 
     Attributes:
         finding: the failure's state so far.
-        other: the first run that failed with another signature. It becomes a separate finding, unless the rechecked
-            failure still fails too.
+        other_failure: the first run that failed with another signature. It becomes a separate finding, unless the
+            rechecked failure still fails too.
         written: `failure.json` as it is on disk.
     """
 
@@ -48,9 +53,9 @@ class Recheck:
         self.written = self.failure
         self._fresh_template = fresh
         self._is_deterministic = self.saved.plan.config.repeatability == "exact"
-        self._in_flight = 0
-        self._useless_in_a_row = 0
-        self._measured_s = 0.0
+        self._in_flight = 0  # trials whose results have not arrived
+        self._useless_in_a_row = 0  # runs that neither showed the failure nor were clean
+        self._measured_s = 0.0  # spent on trials after the failure had shown
 
     @property
     def saved(self) -> Saved:
@@ -89,26 +94,31 @@ class Recheck:
     def add(self, task: Task, result: Result, *, is_trial: bool) -> bool:
         """Take the result of a saved plan or of a trial; return whether it shows this failure."""
         finding = self.finding
-        self._in_flight -= is_trial
+        if is_trial:
+            self._in_flight -= 1
         finding.seconds += result.wall_seconds
         finding.server_version = result.server_version or finding.server_version
-        self._measured_s += result.wall_seconds if is_trial and finding.state in FAILING else 0.0
+        if is_trial and finding.state in FAILING:
+            self._measured_s += result.wall_seconds
         # On real time every run differs, so a saved plan counts as a trial too. A fixed failure gathers no evidence.
-        is_repetition = task.config.repeatability != "statistical"
-        is_evidence = (is_trial or not is_repetition) and self.failure.state == "open"
+        is_repeatable = task.config.repeatability != "statistical"
+        is_evidence = (is_trial or not is_repeatable) and self.failure.state == "open"
         # An old record's signature cannot be compared, so any failure of its saved plan is taken for this one.
         is_old_record_failing = not is_trial and self.failure.version < VERSION and result.is_failure
-        if signature := self.failure.signature_in(result) or (
-            result.signature if is_old_record_failing else None
-        ):
+        signature = self.failure.signature_in(result)
+        if not signature and is_old_record_failing:
+            signature = result.signature
+        if signature:
             self._useless_in_a_row = 0
             self.record_sighting(result, signature, is_trial=is_evidence)
             return True
+        # A run that passed without injecting any of its faults proves nothing.
         lacks_planned_faults = not result.faults and task.plan and task.plan.faults
         if trials.is_clean(result, self.failure.check) and not lacks_planned_faults:
             self._useless_in_a_row = 0
             self._record_clean(is_evidence=is_evidence)
             return False
+        # The run neither showed the failure nor was clean.
         self._useless_in_a_row += 1
         if result.is_failure:
             self.other_failure = self.other_failure or (task, result)
@@ -128,9 +138,11 @@ class Recheck:
         """
         finding, evidence = self.finding, self.failure.evidence
         if finding.state == "unclear":
-            finding.state, finding.why = "passes" if self.failure.state == "fixed" else "not-reproduced", ()
+            finding.state = "passes" if self.failure.state == "fixed" else "not-reproduced"
+            finding.why = ()
         if is_evidence:
             evidence = evidence.after_clean()
+            # Here `after_sighting` ends the streak of clean trials, without counting another trial.
             self._update_record(
                 evidence=evidence.after_sighting(is_trial=False) if finding.state in FAILING else evidence
             )

@@ -7,7 +7,9 @@
         nights/          the nightly.json of every nightly run, from which `splitbrain serve` shows trends
         runs/            run directories of failures
 
-A finding is one distinct failure, and its story is its timeline. A campaign holds one suite's runs with new seeds.
+A finding is one distinct failure. Its signature is a short text that says how it failed, and its story is its timeline.
+Its state is in `FAILING` if this nightly run saw it, and it is *accepted* if the user has chosen to tolerate it. A
+campaign holds one suite's runs with new seeds, and its tally adds up their results.
 
 Rules of this module
     1. Text from users and tested systems is never interpreted as markup. In Markdown it is escaped or put into code
@@ -62,13 +64,14 @@ def write(night: Night, folder: Path) -> None:
     Raises:
         SetupError: the folder cannot be written.
     """
-    values = msgspec.json.format(msgspec.json.encode(to_json(night)), indent=2) + b"\n"
+    json_text = msgspec.json.format(msgspec.json.encode(to_json(night)), indent=2) + b"\n"
+    # The name in `nights/` sorts by the start time, such as 20310506T020000-seed7.json.
     name = f"{re.sub('[^0-9T]', '', night.started.partition('+')[0])}-seed{night.seed}.json"
     texts = {
         SUMMARY: markdown(night).encode("utf-8", "replace"),
         JUNIT: junit(night),
-        VALUES: values,
-        f"{NIGHTS}/{name}": values,
+        VALUES: json_text,
+        f"{NIGHTS}/{name}": json_text,
     }
     try:
         (folder / NIGHTS).mkdir(parents=True, exist_ok=True)
@@ -77,9 +80,10 @@ def write(night: Night, folder: Path) -> None:
         for old in sorted((folder / NIGHTS).glob("*.json"))[:-NIGHTS_MAX]:
             old.unlink(missing_ok=True)
     except OSError as error:
-        for name in texts if night.ended and night.valid != "invalid" else ():  # rule 5
-            with contextlib.suppress(OSError):
-                (folder / name).unlink()
+        if night.ended and night.valid != "invalid":  # rule 5
+            for name in texts:
+                with contextlib.suppress(OSError):
+                    (folder / name).unlink()
         raise unwritable(folder, error) from None
 
 
@@ -125,6 +129,7 @@ def markdown(night: Night) -> str:
             continue
         lines += [f"## {title}", ""]
         for finding in in_state[:LISTED_MAX]:
+            # One line by default. A finding that affects the verdict gets a whole section while there is room.
             finding_lines = [
                 f"- {_code_span(finding.name)}, found on {_escaped(finding.since)}: {_status(finding)}"
             ]
@@ -223,10 +228,11 @@ def in_short(story: Sequence[str]) -> list[str]:
     if len(story) <= STORY_LINES:
         return list(story)
     head = STORY_LINES * 3 // 5
+    tail = STORY_LINES - head - 2  # two lines go to the "..." and the closing note
     return [
         *story[:head],
         "...",
-        *story[head + 2 - STORY_LINES :],
+        *story[-tail:],
         f"(an excerpt; {STORY} has all {len(story)} lines)",
     ]
 
@@ -272,8 +278,8 @@ def _coverage(campaign: SuiteCampaign) -> list[str]:
 
 def _unknown_runs(campaign: SuiteCampaign) -> Iterator[str]:
     """Yield the Markdown lines that say why runs of a suite have no verdict, or what the suite failed to test."""
-    reasons = dict(campaign.unclear)
-    if campaign.without_evidence:
+    reasons = dict(campaign.unclear)  # the number of runs for each reason of an unknown verdict
+    if campaign.without_evidence:  # what the suite failed to test; it comes first, and has no count
         reasons = {campaign.without_evidence: 0, **reasons}
     if reasons:
         shown = [
@@ -292,10 +298,11 @@ def junit(night: Night) -> bytes:
     for campaign in night.campaigns:
         suite_findings = [finding for finding in night.findings if finding.suite == campaign.suite.name]
         suite = ET.SubElement(root, "testsuite", name=campaign.suite.name)
-        seeds = _add_case(suite, campaign.suite.name, "fresh seeds", campaign.tally.wall_seconds)
-        if campaign.without_evidence or campaign.unclear:  # an error even if the suite has findings too
+        seeds_case = _add_case(suite, campaign.suite.name, "fresh seeds", campaign.tally.wall_seconds)
+        # Unknown runs, or something that the suite failed to test, are an error even if it has findings too.
+        if campaign.without_evidence or campaign.unclear:
             why = campaign.without_evidence or "runs without a verdict"
-            _add_outcome(seeds, "error", why, [why, *list(campaign.unclear)[:WHY_LINES]])
+            _add_outcome(seeds_case, "error", why, [why, *list(campaign.unclear)[:WHY_LINES]])
         for finding in suite_findings:
             case = _add_case(suite, campaign.suite.name, finding.name, finding.seconds)
             if finding.valid != "valid":

@@ -41,13 +41,14 @@ def fresh_tasks(
         return not is_over and not campaign.is_given_up and (runs_max is None or runs < runs_max)
 
     def share_used(campaign: SuiteCampaign) -> tuple[bool, float, int]:
+        """Return the sort key: suites without a run first, then by the time used per share, then by runs."""
         runs = runs_started[campaign.suite.name]
         return runs > 0, campaign.tally.wall_seconds / campaign.suite.share, runs
 
     while waiting := list(filter(wants_run, campaigns)):
         suite = min(waiting, key=share_used).suite
         runs_started[suite.name] += 1
-        task = task_of(suite, is_long=not runs_started[suite.name] % LONG_EVERY)
+        task = task_of(suite, is_long=runs_started[suite.name] % LONG_EVERY == 0)
         yield replace(task, seed=int(streams[suite.name].random() * SEED_MAX))
 
 
@@ -58,8 +59,9 @@ def task_of(suite: Suite, *, is_long: bool) -> Task:
     Elsewhere a short run lasts `SHORT_S`. But if the system's recovery times are known (`timing_of`), all its runs are
     long: its faults are scaled to those times and would not fit. A scenario (an asyncio test) is left unchanged.
     """
-    config, stated = suite.config, None
+    config, stated = suite.config, None  # None: the seed randomizes no setting
     if config.scenario is None and suite.is_simulated:
+        # Leave the time limit to the seed, unless this is a long run.
         stated = tuple(name for name in suite.stated if name != "time_limit_s")
         if is_long:
             stated += ("time_limit_s",)

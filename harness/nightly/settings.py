@@ -98,6 +98,7 @@ class Suite(msgspec.Struct, frozen=True):
         system or the machine take today's.
         """
         today, saved = self.config, plan.config
+        # Settings that name files are left to `with_files_of` below.
         values = {
             name: getattr(today, name)
             for name, row in SETTINGS.items()
@@ -177,6 +178,7 @@ def _suites_by_file(folder: Path) -> dict[Path, list[str]]:
             suites = configs.read_toml(file).get("suites")
             if isinstance(suites, dict) and suites:
                 names_by_file[file] = list(suites)
+                # If the versions are invalid, the names of the tables remain.
                 names_by_file[file] += _expand_versions(file, suites)
     return names_by_file
 
@@ -224,9 +226,9 @@ def read(
         raise ConfigError(
             f"{file}: [accept] gives no reason for {unexplained!r}; say why this failure is acceptable"
         )
-    parts = _parts_of(
-        [name for name, (table, _) in suites.items() if not only or {name, table} & {*only}], shard
-    )
+    # `only` may name a suite, or the table that it comes from, which selects all versions.
+    selected = [name for name, (table, _) in suites.items() if not only or name in only or table in only]
+    parts = _parts_of(selected, shard)
     return Settings(
         suites=tuple(
             replace(_suite(file, name, *suites[name], artifacts), part=part, parts=count)
@@ -252,7 +254,7 @@ def _expand_versions(file: Path, tables: Mapping[str, Any]) -> dict[str, tuple[s
     suites: dict[str, tuple[str, Mapping[str, Any]]] = {}
     for table, given in tables.items():
         shared = dict(given) if isinstance(given, dict) else {}
-        versions = shared.pop("versions", {"": {}})
+        versions = shared.pop("versions", {"": {}})  # by default one unnamed version that overrides nothing
         if not (
             versions and isinstance(versions, dict) and all(isinstance(v, dict) for v in versions.values())
         ):
@@ -288,6 +290,7 @@ def _parts_of(suites: Sequence[str], shard: str | None) -> dict[str, tuple[int, 
     index, count = int(match[1]) - 1, int(match[2])
     if count <= len(suites):
         return dict.fromkeys(suites[index::count], (0, 1))
+    # This shard runs one suite, which it shares with every `len(suites)`-th shard.
     part, suite_index = divmod(index, len(suites))
     return {suites[suite_index]: (part, len(range(suite_index, count, len(suites))))}
 
@@ -323,8 +326,9 @@ def _suite(file: Path, name: str, table: str, given: Mapping[str, Any], artifact
         # Draw a plan to find configuration errors early. If the machine lacks something (`SetupError`), this suite's
         # runs will report that, and the other suites can still run.
         with contextlib.suppress(SetupError):
-            subject = subject_of(config)
-            subject.validate(subject.draw(Task(adapted(config, stated, lambda _note: None), 0)))
+            subject = subject_of(config)  # knows how to draw and validate this kind of test
+            with_defaults = adapted(config, stated, lambda _note: None)  # applies the adapter's defaults
+            subject.validate(subject.draw(Task(with_defaults, 0)))
         return Suite(name, float(share), config, stated)
     except ConfigError as error:
         line = line_of(file, error.setting, table) if error.setting else ""

@@ -75,9 +75,10 @@ def with_line(message: str, data: bytes) -> str:
         line, column = before.count(b"\n") + 1, len(before.rpartition(b"\n")[2].decode(errors="replace")) + 1
         return message.replace(byte[0], f" (line {line}, column {column})")
     path, field = _PATH.search(message), _UNKNOWN_FIELD.search(message)
-    if path is None and field is None:
+    if path is None and field is None:  # no location; for a truncated document it is the end
         last_line = data.rstrip().count(b"\n") + 1
         return message.replace("data was truncated", f"data was truncated (line {last_line})")
+    # Follow the path, and then the unknown field if there is one. The line number goes right after the path.
     steps: list[str | int] = [name or int(index) for name, index in _STEP.findall(path[1] if path else "")]
     line = _line_of(data.decode(), [*steps, field[1]] if field else steps)
     end = path.end() if path else len(message)

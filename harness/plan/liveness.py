@@ -80,6 +80,7 @@ def draw(config: Config, nodes: Sequence[str], streams: Streams, extended: Seque
     """Draw the core and the faults outside it. The core's operations come from `extended`; see `extended_plan`."""
     rng = streams.stream("liveness")
     homes = [nodes[worker % len(nodes)] for worker in range(config.concurrency)]
+    # Start the core with a node that has a client (invariant 2), and fill it up to a majority.
     client_node = pick(rng, homes)
     others = shuffled(rng, [node for node in nodes if node != client_node])
     chosen = {client_node, *others[: majority(len(nodes)) - 1]}
@@ -115,14 +116,16 @@ def among_members(
     )
     if not non_members:
         return plan
-    swaps = dict(zip(non_members, members_outside, strict=False))
-    core = {swaps.get(node, node) for node in plan.core}
-    replaced = {new: old for old, new in swaps.items()}
-    outside = tuple(_move_fault(event, replaced) for event in plan.outside)
-    if len(swaps) < len(non_members):
+    # Each non-member leaves the core, and inherits the fault of the member that takes its place.
+    joiner_by_leaver = dict(zip(non_members, members_outside, strict=False))
+    core = {joiner_by_leaver.get(node, node) for node in plan.core}
+    leaver_by_joiner = {new: old for old, new in joiner_by_leaver.items()}
+    outside = tuple(_move_fault(event, leaver_by_joiner) for event in plan.outside)
+    if len(joiner_by_leaver) < len(non_members):
         # Too few nodes are certain to be members, since a change is in progress. Heal all nodes, which is the only
         # choice that is sure to include a majority both before and after that change.
         core, outside = {*nodes}, ()
+    # The core may have other clients now, so deal out the operations again.
     workers = [worker for worker, home in enumerate(homes) if home in core]
     ops = tuple(_reassign(op, workers[number % len(workers)]) for number, op in enumerate(plan.ops))
     return LivenessPlan(

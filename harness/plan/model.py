@@ -104,6 +104,7 @@ def draw(config: Config, seed: int | None = None) -> Plan:
     """
     given_seed = seed if seed is not None else config.seed
     root_seed = given_seed if given_seed is not None else fresh_seed()
+    # `located` makes the paths of the user's files absolute.
     # Round-trip through JSON types, so that an int in a float field is stored exactly as it will be read back.
     config = msgspec.convert(
         msgspec.to_builtins(located(msgspec.structs.replace(config, seed=root_seed))), Config
@@ -111,14 +112,16 @@ def draw(config: Config, seed: int | None = None) -> Plan:
     streams = Streams(root_seed)
     nodes = _node_names(config)
     network = NetworkParams(slow_start_ms=SLOW_START_MS if config.depth == "whole" else 0.0)
+    # A Maelstrom node (a program that speaks the protocol of Jepsen's Maelstrom) gets its names and network.
     is_maelstrom = config.system.startswith(MAELSTROM)
     if is_maelstrom:
         nodes, network = maelstrom.node_names(config), maelstrom.network(config)
     workload = workloads.by_name(config.workload)
     ops, final = workload.plan(config, workloads.settings_of(config), streams) if config.rate_hz else ((), ())
-    extended: Sequence[OpTuple] = ()
+    # The liveness phase follows the time limit, so its operations come from a longer plan of the same workload.
+    extended_ops: Sequence[OpTuple] = ()
     if config.liveness:
-        extended, extended_final = liveness.extended_plan(config, workload, streams)
+        extended_ops, extended_final = liveness.extended_plan(config, workload, streams)
         final = [*final, *liveness.extra_final_ops(extended_final, final)]
     try:
         # Maelstrom's timing supports only kinds by name: no compositions such as mix(A,B), and no targets (A:ROLE).
@@ -139,7 +142,7 @@ def draw(config: Config, seed: int | None = None) -> Plan:
         faults=msgspec.convert(msgspec.to_builtins(faults), tuple[FaultEvent, ...]),  # round-trip
         ops=tuple(PlannedOp(*op) for op in ops),
         final=tuple(PlannedOp(*op) for op in final),
-        liveness=liveness.draw(config, nodes, streams, extended) if config.liveness else None,
+        liveness=liveness.draw(config, nodes, streams, extended_ops) if config.liveness else None,
         shares_operations=not config.cluster_kind.is_simulated
         and workloads.has_interchangeable_clients(config),
         reads_every_node=not config.cluster_kind.is_simulated,
@@ -158,6 +161,7 @@ def layout_of(config: Config, nodes: Sequence[str] = ()) -> Layout:
     nodes = nodes or _node_names(config)
     # `service` describes how to run the system's real servers.
     service = None if config.cluster_kind.is_simulated else systems.by_name(config.system).service
+    # Without declared roles or node names chosen by the user, each node is its own role.
     if service is None or not (service.roles or config.cluster_kind.names_nodes):
         return Layout({node: node for node in nodes}, config.spared, bool(service and service.is_application))
     roles = roles_of(nodes, service.roles)
@@ -168,7 +172,10 @@ def layout_of(config: Config, nodes: Sequence[str] = ()) -> Layout:
 
 
 def is_certain_application(config: Config) -> bool:
-    """Return whether the system is an application, and cannot be a database with roles and a fixed primary."""
+    """Return whether the system is certainly an application.
+
+    Several roles alone do not prove it: a database with a fixed primary and replicas has them too.
+    """
     service = systems.by_name(config.system).service if layout_of(config).is_application else None
     return service is not None and not service.may_be_database
 
@@ -282,6 +289,8 @@ def read(path: str | Path, *, allow_code: bool = False) -> Plan:
         plan = msgspec.structs.replace(
             plan, config=msgspec.structs.replace(plan.config, crash_model="ordered")
         )
+    # Paths in the file are resolved for this checkout. A failure that a nightly run saved is recognized by its record,
+    # and a stored run by its history.
     is_saved_failure = path.with_name("failure.json").exists()
     plan = msgspec.structs.replace(
         plan, config=paths.located(plan.config, path, is_saved_failure=is_saved_failure)
@@ -291,7 +300,8 @@ def read(path: str | Path, *, allow_code: bool = False) -> Plan:
         require_runnable(plan.config)  # a program may have made this run with settings outside the limits
     else:
         validate(plan.config)
-    # These checks import the user's code. If the plan is not allowed to run code, skip them.
+    # These checks import the user's code that the plan names. `named_by` forbids that unless it is allowed, and the
+    # checks are then skipped.
     with named_by(path, allow_code=allow_code), contextlib.suppress(CodeNotAllowedError):
         check_operations(plan, f"plan {path}")
         _check_fault_kinds(plan, path)
@@ -310,6 +320,7 @@ def check_operations(plan: Plan, where: str) -> None:
     """Raise `ConfigError` for an operation that the workload lacks. This imports a user-defined system or workload."""
     if plan.config.is_scenario:
         return
+    # The system's contract for the workload has an entry for each operation name (`f`) that it can perform.
     contract = systems.by_name(plan.config.system).contracts.get(
         workloads.contract_of(plan.config.workload), {}
     )

@@ -75,10 +75,11 @@ def profiled(config: Config, seed: int, explicit: Collection[str]) -> Config:
     """Return the configuration with the load and the faults of this seed."""
     if config.scenario is not None:
         return config
-    is_short = config.cluster_kind.is_traced and seed % 2 and draws_failpoints(config, explicit)
+    # On virtual time, an application alternates between long runs and short runs with failpoints.
+    is_short_turn = config.cluster_kind.is_traced and seed % 2 and draws_failpoints(config, explicit)
     # An application needs its long faults, so it keeps them, except in the short runs of odd seeds on virtual time.
     # It also keeps its load, since saturation would only fill its queues, unless it may really be a database.
-    if layout_of(config).is_application and not is_short:
+    if layout_of(config).is_application and not is_short_turn:
         keeps_load = is_certain_application(config) or config.cluster_kind.is_traced
         return config if keeps_load else _with_load(config, seed, explicit)
     if config.cluster_kind.is_traced:
@@ -149,7 +150,7 @@ def _with_faults(config: Config, seed: int, explicit: Collection[str]) -> Config
     mix = (config.faults, *FAULT_MIXES)[seed % (len(FAULT_MIXES) + 1)]
     families = {name.partition("-")[0] for name in mix}  # "kill" for "kill-all"
     # The mix must omit some of the configured faults and add no others, and all of those must be built-in kinds.
-    narrows_faults = families < set(config.faults) <= FAULTS.keys()
+    narrows_faults = families < set(config.faults) and set(config.faults) <= FAULTS.keys()
     if is_fixed or config.restart_s is None or not narrows_faults:
         return config
     disruptive_in_mix, disruptive_in_all = (
@@ -163,9 +164,10 @@ def _with_load(config: Config, seed: int, explicit: Collection[str]) -> Config:
     if not workloads.has_interchangeable_clients(config) or workloads.has_leases(config):
         return config
     options = workloads.by_name(config.workload).options
-    loads = TRANSACTION_LOADS if "txn_length" in options else LOADS
+    loads = TRANSACTION_LOADS if "txn_length" in options else LOADS  # only transactions have that option
     drawn = dict(list(loads.values())[seed % len(loads)])
     if "rate_hz" in drawn:
+        # Cap the profile's rate so that the history stays checkable, but never go below the configured rate.
         drawn["rate_hz"] = max(config.rate_hz, min(drawn["rate_hz"], OPERATIONS_MAX // config.time_limit_s))
         if config.workload == "register":  # with many timeouts, repeated values could explain any read
             drawn["unique_values"] = True

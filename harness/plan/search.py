@@ -4,8 +4,11 @@ A bug appears only under certain conditions: a stale snapshot needs snapshots, a
 a delay followed by a partition, and a vote that is counted twice needs duplicate messages. Many seeds of one
 configuration never leave its conditions. So each seed draws them: the workload, a few kinds of fault, the options of
 the nodes, the numbers of nodes and clients, how clients find the leader, session expiry, and whether to check liveness.
-This is swarm testing (Groce et al. 2012), extended to every setting. Two seeds in three draw from a narrower profile of
-related choices (`harness.plan.focus`).
+This is swarm testing (Groce et al. 2012), extended to every setting.
+
+The choices come from a *profile* (a `Focus`, see `harness.plan.focus`). One seed in three uses the profile `BROAD`, and
+the others a narrower one of related choices. A *mix* is a set of fault kinds that are drawn together. The *depth* is
+`fast` if only messages are simulated, and `whole` if sockets and files are too.
 
 Most runs are short and have few operations: per second of CPU time, runs of 3.5 s find about twice as many bugs as runs
 of 20 s. Some bugs do need a long run, so one run in 32 is longer, and one in 256 has the full time limit.
@@ -115,9 +118,10 @@ def varied(config: Config, seed: int, explicit: Collection[str]) -> Config:
         )
         length_s = config.time_limit_s if "time_limit_s" in explicit else _length_s(seed, config)
         ops_max = length_s * (config.rate_hz if "rate_hz" in explicit else RATE_MAX_HZ)
-        # The run is too small for the drawn workload.
+        # If the run is too small for the drawn workload, go back to the configured one.
         if ops_max < WORKLOAD_OPS_MIN.get(settings["workload"], 0):
             settings.draw("workload", lambda _: config.workload)
+    # The length of the run, the size of the cluster, and the clients' timeout.
     settings.draw("time_limit_s", lambda _: _length_s(seed, config))
     if settings["time_limit_s"] <= SHORT_S:
         settings.draw("recovery_s", lambda _: SHORT_RECOVERY_S)
@@ -131,10 +135,12 @@ def varied(config: Config, seed: int, explicit: Collection[str]) -> Config:
     has_disabled_option = any(value is False for value in config.system_options.values())
     may_be_stuck = has_disabled_option or waits_ms >= settings["attempt_timeout_ms"]
     settings.draw("liveness", lambda rng: pick(rng, focus.liveness) and not may_be_stuck)
+    # The faults. If no mix of this profile suits the run, those of `BROAD` are used.
     mix_counts = focus.liveness_mix_counts if settings["liveness"] else focus.mix_counts
     mixes = _mixes(settings, focus) or _mixes(settings, BROAD)
     settings.draw("faults", lambda rng: _draw_faults(_boosted_weights(mixes, enabled), mix_counts, rng))
     settings.draw("fault_intensity", lambda rng: config.fault_intensity * pick(rng, focus.intensities))
+    # The load: a rate that gives the workload and the enabled options enough operations, then the clients.
     ops_min = WORKLOAD_OPS_MIN.get(settings["workload"], 0)
     rates_hz = [OPTION_RATES_MIN_HZ.get(name, 0.0) for name in enabled]
     ops_min = max(ops_min, SHORT_S * max(rates_hz, default=0.0))
@@ -153,6 +159,7 @@ def varied(config: Config, seed: int, explicit: Collection[str]) -> Config:
     settings.draw("keys", lambda rng: pick(rng, KEYS))
     settings.draw("via", lambda rng: _via(pick(rng, focus.vias), focus, settings))
     settings.draw("session_ttl_ms", lambda rng: pick(rng, focus.session_ttls_ms))
+    # The final node options, of which the user's take precedence.
     options = _draw_options(
         config, focus, streams.stream("search/system_options"), keeps_on=settings["liveness"]
     )
@@ -161,6 +168,7 @@ def varied(config: Config, seed: int, explicit: Collection[str]) -> Config:
 
 
 def _focus(seed: int) -> Focus:
+    """Return the profile of a seed: `BROAD` for a longer run, else its `PERIODIC` one, else its turn in `ROUND`."""
     if seed % LONGER_EVERY == LONGER_EVERY - 1:
         return BROAD
     return PERIODIC.get(seed % PERIOD, ROUND[seed % len(ROUND)])
@@ -237,6 +245,7 @@ def _boosted_weights(weights: Mapping[T, int], enabled: Sequence[str]) -> dict[T
 
 
 def _names(item: object) -> Sequence[str]:
+    """Return the fault kinds of a mix, or the name of a workload as a sequence of one."""
     return item if isinstance(item, tuple) else (str(item),)
 
 
@@ -292,17 +301,19 @@ def _waits_ms(config: Config, workload: str) -> int:
 
 
 def _attempt_ms(config: Config, waits_ms: int, drawn_ms: int) -> int:
+    """Return the drawn timeout of an attempt, or the configured one if operations block that long by design."""
     return drawn_ms if drawn_ms > waits_ms else config.attempt_timeout_ms
 
 
 def _workloads(config: Config, focus: Focus) -> Mapping[str, int]:
+    """Return the weights of the profile's workloads that the system supports; if none, the configured workload."""
     contracts = systems.by_name(config.system).contracts
-    return {name: weight for name, weight in focus.workloads.items() if name in contracts} or {
-        config.workload: 1
-    }
+    supported = {name: weight for name, weight in focus.workloads.items() if name in contracts}
+    return supported or {config.workload: 1}
 
 
 def _mixes(settings: _DrawnSettings, focus: Focus) -> dict[tuple[str, ...], int]:
+    """Return the weights of the profile's fault mixes in which every kind suits the run."""
     return {
         kinds: weight
         for kinds, weight in focus.mixes.items()
@@ -338,10 +349,10 @@ def _draw_options(config: Config, focus: Focus, rng: Random, *, keeps_on: bool) 
     # `tunables` lists the possible values of each option, of which the first is the default.
     tunables = {name: values for name, values in system.tunables.items() if len(values) > 1}
     # Options that share a first word are drawn together: frequent snapshots alone, for example, compact nothing.
-    groups = {name.partition("_")[0]: rng.random() < chance for name in tunables}
+    is_group_drawn = {name.partition("_")[0]: rng.random() < chance for name in tunables}
     for name, values in tunables.items():
         value = pick(rng, focus.options.get(name, values))
-        is_drawn = name in focus.options or groups[name.partition("_")[0]]
+        is_drawn = name in focus.options or is_group_drawn[name.partition("_")[0]]
         if is_drawn and value != values[0] and not (keeps_on and values[0] is True):
             drawn[name] = value
     active = drawn | _fixed_options(config)

@@ -60,17 +60,18 @@ def interruptible(interrupt: Callable[[], None]) -> Iterator[None]:
 
 @contextlib.contextmanager
 def held() -> Iterator[list[int]]:
-    """Block the handlers of Ctrl-C, SIGTERM and SIGHUP, and yield a list that collects the signals that arrive.
+    """Within the block, collect Ctrl-C, SIGTERM and SIGHUP in the list that is yielded, instead of handling them.
 
     A signal without a Python handler keeps its default action.
     """
     received: list[int] = []
-    handled = {number: signal.getsignal(number) for number in (*_termination_signals(), signal.SIGINT)}
-    previous = {number: handler for number, handler in handled.items() if callable(handler)}
+    handlers = {number: signal.getsignal(number) for number in (*_termination_signals(), signal.SIGINT)}
+    previous = {number: handler for number, handler in handlers.items() if callable(handler)}
     if _current_thread() is not _main_thread():  # only the main thread handles signals
         yield received
         return
     try:
+        # The handler of Ctrl-C is replaced first and restored last, so that it cannot interrupt either loop.
         for number in reversed(previous):
             _set_handler(number, lambda number, _frame: received.append(number))
         yield received

@@ -82,7 +82,7 @@ def measure(
         calibration = _Calibration(plan, components, adapter, log)
         failover_s, restart_s = calibration.run()
         if calibration.failure:
-            present(calibration.seal())
+            present(calibration.seal())  # `seal` writes the results and the report of the stored run
             message = f"{calibration.failure}; the run is stored in {calibration.run_dir}"
             if calibration.lacks_failover:
                 raise NoFailoverError(
@@ -94,6 +94,7 @@ def measure(
             store.discard(calibration.run_dir)
         if failover_s is not None:
             return Timing(1000 * failover_s, 1000 * restart_s)
+        # Keep the restart time, so that the next cluster is not restarted.
         plan = replace(plan, config=replace(plan.config, restart_s=restart_s))
     raise SetupError(
         f"the failover time of {adapter.name} cannot be measured: it stopped answering without a fault; give "
@@ -167,12 +168,14 @@ class _Calibration:
         return seal(plan, self.run_dir, self._recorder, record, [check], wall_s=end_s)
 
     async def _main(self) -> tuple[float | None, float]:
+        """Start the cluster, and return (failover time, restart time) in seconds, measuring those not given."""
         config, cluster = self._plan.config, self._cluster
         failover_s, restart_s = config.failover_s, config.restart_s
         cluster.subscribe(lambda _event: None)  # leaders are recorded only if there is a listener
         with waiting(self._log, "the nodes to start and to elect a leader"):
             await cluster.open()
         try:
+            # If clients get no answer even without a fault, fall back to asking only whether there is a leader.
             self._uses_clients = (
                 await self._served_within(cluster.client_nodes, self._first_answer_s) is not None
             )
@@ -196,6 +199,7 @@ class _Calibration:
         cluster, limit_s = self._cluster, self._limit_s
         with waiting(self._log, "every node to be ready", limit_s):
             await cluster.recover()
+        # The nodes have no single leader, so there is nothing to fail over.
         if self._plan.is_application and cluster.monitor.claims.is_leaderless:
             return 0.0
         if settles_first:
@@ -218,6 +222,7 @@ class _Calibration:
             await cluster.resume(leader)
         self._note_fault(Pause(aim="named", nodes=(leader,)), f"pause {leader}", paused_ns, leader)
         if failover_s is None:
+            # No failover. If the cluster recovered with its old leader, it may only have been too new: try once more.
             is_back = await self._served_within(cluster.client_nodes, FIRST_ANSWER_S) is not None
             if is_back and not settles_first:
                 return await self._failover_s(settles_first=True)
@@ -229,9 +234,10 @@ class _Calibration:
                 f"the other nodes did not serve every key. The cluster {'served' if is_back else 'did not serve'} "
                 f"again within {FIRST_ANSWER_S:g} s after {leader} resumed"
             )
-        return None if failover_s is None else max(failover_s, POLL_S)
+        return None if failover_s is None else max(failover_s, POLL_S)  # 0 would mean a fixed primary
 
     def _expects_failover(self) -> bool:
+        """Whether the user requires a failover, or the nodes hold elections and that check is not turned off."""
         config, cluster = self._plan.config, self._cluster
         holds_elections = has_election(cluster.monitor.first_leaders, cluster.events.recorded())
         return bool(config.require_failover) or (holds_elections and not waives_failover(config))
@@ -281,9 +287,10 @@ class _Calibration:
         return None
 
     async def _is_serving(self, nodes: tuple[str, ...], unserved: list[PlannedOp]) -> bool:
-        """Try the workload and the probes of the `unserved` keys, and remove those probes that succeed.
+        """Return whether the workload is answered, and every key has been served by now.
 
-        The probes run at once: one after another, their latencies would add up to seconds on a slow system.
+        `unserved` holds one operation (a probe) for each key that has not been served yet; those that succeed are
+        removed. They run at once: one after another, their latencies would add up to seconds on a slow system.
         """
         if not self._uses_clients:
             return True
@@ -324,5 +331,6 @@ def _key_probes(plan: Plan) -> list[PlannedOp]:
     """Return one operation for each key that is safe to repeat: a register write if there is one, or else a read."""
     reads = [op for op in (*plan.final, *plan.ops) if op.is_read]
     writes = [op for op in plan.ops if op.f == "write" and plan.config.workload == "register"]
+    # A later operation replaces an earlier one on the same keys, so writes win.
     by_keys = {frozenset(keys_of(op.f, op.key, op.value)): op for op in (*reads, *writes)}
     return [*by_keys.values()][:PROBED_KEYS_MAX]

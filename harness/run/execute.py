@@ -103,7 +103,7 @@ def _execute(plan: Plan, run_dir: Path, progress: Progress, load: LoadSource) ->
             )
     finally:
         recorder.close()
-    if not load.is_planned:
+    if not load.is_planned:  # store the operations that were chosen during the run as its plan
         plan = msgspec.structs.replace(plan, ops=tuple(record.performed))
         store.save(run_dir, store.PLAN, plans.encode_for(plan, run_dir))
     # The system's committed log, or a string that says why there is none.
@@ -111,11 +111,12 @@ def _execute(plan: Plan, run_dir: Path, progress: Progress, load: LoadSource) ->
     if plan.config.with_log and not isinstance(committed_log, str):
         store.save_log(run_dir, committed_log)
     save_observations(run_dir, record)
-    if record.early_stop is not None:
+    if record.early_stop is not None:  # judge the run by the time that it really had
         config = msgspec.structs.replace(plan.config, time_limit_s=record.early_stop.at_ms / 1000)
         components = replace(components, config=config)
     if poll_history and isinstance(progress, Announcer) and len(recorder.ops) >= LONG_HISTORY_EVENTS:
         progress.announce(f"waiting for the check of all {len(recorder.ops):,} history events")
+    # With `confirm`, a second checker repeats the check; if they disagree, `seal` raises an error.
     checks = judge.check_run(recorder.ops, components, recorder, record, confirm="all")
     checks = (*load.checks(), *checks)
     if merged(checks) != "invalid" and not record.crashes:
@@ -197,6 +198,7 @@ def _reject_untriggered_faults(components: Components) -> None:
         catalogue = plans.catalogue_of(components.config)
         requested_kinds = kinds_in(parse(text, catalogue) for text in components.config.faults)
         kinds = (*requested_kinds, *components.workload.faults)
+        # For each kind, the prefix of the name of the kind that triggers it; None if it needs no other.
         triggers = {name: kind(name, catalogue).only_with for name in kinds}
     except FaultError as error:
         raise ConfigError(str(error)) from None

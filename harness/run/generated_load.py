@@ -52,9 +52,8 @@ class _Interpreter:
         self._processes: list[int | str] = list(range(len(workers)))  # each worker's current process number
         self._context = Context.start(len(workers), seed=seed, nemesis=False)
         self._context.processes = self._processes
-        self._tasks: dict[
-            asyncio.Task[None], None
-        ] = {}  # an ordered set, so that cancellation is deterministic
+        # An ordered set, so that cancellation is deterministic.
+        self._tasks: dict[asyncio.Task[None], None] = {}
         # Each completion with its worker's process number afterwards, or the exception of a task.
         self._completions: asyncio.Queue[tuple[Event, int] | BaseException] = asyncio.Queue()
         self._in_flight = 0
@@ -76,7 +75,7 @@ class _Interpreter:
                 self._complete(*await self._next_completion())
             context.time_us = self._now_us()
             choice = self._generator.op(context) if context.time_us < self._limit_us else None
-            if choice is None:
+            if choice is None:  # the generator is exhausted, or the time is up
                 if not self._in_flight:
                     return
                 self._complete(*await self._next_completion())
@@ -143,6 +142,7 @@ class _Interpreter:
             op = PlannedOp(self._now_us(), event.thread, event.f, event.key, event.value)
             self._run.record.performed.append(op)
             outcome = await worker.perform(op)
+            # The outcome "mismatch" (a condition that did not hold) is a `fail` to the generator.
             kind = "ok" if outcome == "ok" else "info" if outcome == "info" else "fail"
             value, process = worker.value, worker.process
         return Event(event.time_us, event.thread, event.process, event.f, event.key, value, kind), process

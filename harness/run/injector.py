@@ -118,7 +118,7 @@ class Injector:
         roles: Mapping[str, str] | None = None,
     ) -> None:
         self._is_paced = is_paced
-        self._node_roles = roles or {}
+        self._node_roles = roles or {}  # of an application; unrelated to `Roles`, which is about who leads
         self.kills: list[NodeEvent] = []
         self._timing = timing
         self.steps_in_flight = 0
@@ -153,7 +153,7 @@ class Injector:
 
     def sites(self) -> dict[str, int]:
         """Return each site that a node has reached, with the number of faults that were injected there."""
-        # `pinned` is set for a fault that was injected at a site, and `when` is its trigger.
+        # A fault that was injected at a site has `pinned`, the plan entry that repeats it; `when` is its trigger.
         hits = Counter(
             record.pinned.when.site for record in self.faults if record.pinned and record.pinned.when
         )
@@ -183,10 +183,14 @@ class Injector:
                 await self.stop(record)
 
     async def replay(self, sleep_until: SleepUntil, load_end_ms: float) -> None:
-        """Inject and heal in the recorded order. Behind schedule, at least half of each recorded pause is kept."""
+        """Inject and heal in the recorded order.
+
+        A step that is behind schedule still waits for half of the recorded pause after the step before it.
+        """
         previous_planned_ms, last_step_ms = 0, 0.0
         for at_ms, is_injection, record in self._steps():
-            await sleep_until(int(1000 * max(at_ms, last_step_ms + (at_ms - previous_planned_ms) / 2)))
+            earliest_ms = last_step_ms + (at_ms - previous_planned_ms) / 2
+            await sleep_until(int(1000 * max(at_ms, earliest_ms)))
             previous_planned_ms, last_step_ms = at_ms, self._now_ms()
             if is_injection:
                 record.is_late = last_step_ms > max(load_end_ms, at_ms + LATE_MS_MAX)
@@ -278,10 +282,13 @@ class Injector:
     # -- one fault --------------------------------------------------------------------------------------------
 
     async def _inject(self, record: FaultRecord, trigger: str | None) -> None:
+        """Inject one fault, and start to observe it. `trigger` is the node that triggered a reactive fault."""
         event = record.event
+        # As in Jepsen, the history gets two entries with this `f` (operation name): the request and its result.
         f = f"start-{name_of(record.event.fault)}"
         self._recorder.record("nemesis", "info", f, value=msgspec.to_builtins(event.fault))
         injected = await self.nemesis.inject(event, trigger=trigger)
+        # If a thread's visit to a site triggered the fault, keep a plan entry that repeats exactly this injection.
         if (hit := self._reactor.hits.get(event.id)) is not None:
             record.pinned = msgspec.structs.replace(hit.pinned, leader=self._leader)
             injected = msgspec.structs.replace(injected, details={**injected.details, **_details_of(hit)})
@@ -325,9 +332,12 @@ class Injector:
     def _with_roles(self, text: str) -> str:
         """Add the role to each node name that does not show it: "n1" becomes "n1 (api)"."""
         roles = {node: role for node, role in self._node_roles.items() if role not in node}
-        return re.sub(
-            r"\bn\d+\b", lambda node: f"{node[0]} ({roles[node[0]]})" if node[0] in roles else node[0], text
-        )
+
+        def with_role(match: re.Match[str]) -> str:
+            node = match[0]
+            return f"{node} ({roles[node]})" if node in roles else node
+
+        return re.sub(r"\bn\d+\b", with_role, text)
 
     async def _inject_triggered(self, event: FaultEvent, node: str) -> None:
         record = FaultRecord(event)
@@ -354,7 +364,7 @@ class Injector:
             self.events.append(event)
         if event.kind == "leader":
             is_change = self._leader not in (None, event.node)
-            self.leader_changes = (self.leader_changes or 0) + is_change
+            self.leader_changes = (self.leader_changes or 0) + (1 if is_change else 0)
             self._leader = event.node
         self._reactor.on_event(event)
 
@@ -384,7 +394,7 @@ class Injector:
 
 def _is_cut_off(node: str | None, impact: Impact, nodes: Sequence[str]) -> bool:
     """Whether a fault leaves a majority of the nodes running, but unable to hear from this one."""
-    # An upgraded node is down too briefly for a failover.
+    # A node that is killed for an upgrade (it is in `versions`) is down too briefly for a failover.
     down = {*impact.killed, *impact.paused}.difference(impact.versions)
     blocked = {dst for (src, dst), rule in impact.rules.links.items() if src == node and rule.blocked}
     others = [other for other in nodes if other != node and other not in down]

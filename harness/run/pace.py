@@ -103,6 +103,7 @@ class Pace:
             record.is_late = self._now_ms() > max(self._end_ms - HELD_MS_MIN, event.start_ms + HELD_MS_MIN)
             if record.is_late:
                 continue
+            # Choose how long to hold the fault: shorter if behind schedule (rule 2), unless rule 5 applies.
             began_ms = self._now_ms()
             held_ms = (event.stop_ms - event.start_ms) / self._speed(event.start_ms, began_ms)
             if self._recovery_ms:
@@ -110,6 +111,7 @@ class Pace:
             await self._start(record)
             # A graceful stop waits for its grace period, which does not count as time to inject.
             injection_ms = 0.0 if isinstance(event.fault, Stop) else self._now_ms() - began_ms
+            # Hold it that long, but after the injection at least as long again as the injection took (rule 4).
             await self._sleep_until(
                 max(began_ms + held_ms, self._now_ms() + max(injection_ms, min(held_ms, HELD_MS_MIN)))
             )
@@ -156,9 +158,8 @@ class Pace:
             now_ms, is_outage = self._now_ms(), self._silent_ms() > outage_ms
             if is_outage:
                 resume_ms = now_ms + min(REST_MS, outage_ms)
-            self._is_stopped = now_ms < resume_ms and stopped_ms < max(
-                PATIENCE_MS, PATIENCE_RECOVERIES * self._recovery_ms
-            )
+            patience_ms = max(PATIENCE_MS, PATIENCE_RECOVERIES * self._recovery_ms)
+            self._is_stopped = now_ms < resume_ms and stopped_ms < patience_ms
             if self._is_stopped:
                 stopped_ms += POLL_S * 1000
             elif not is_outage:
@@ -183,10 +184,12 @@ class ApplicationPace(Pace):
     _injected_kinds: frozenset[str] = frozenset()  # the kinds of fault that were injected at least once
 
     def _lane_name(self, record: FaultRecord) -> str:
-        # All kinds of fault that take a role out of service (`OUTAGES`) share one lane, so they cannot overlap.
+        # All kinds of fault that take a role out of service (`OUTAGES`) share the lane "", so they cannot overlap.
+        # A kind may name its target after a colon, as in "kill:db".
         return "" if record.kind.partition(":")[0] in OUTAGES else record.kind
 
     async def _wait_for(self, record: FaultRecord, healed_ms: float, gap_ms: float) -> None:
+        # Keep at least half of the planned gap. Then let the application recover, for a limited time.
         await self._sleep_until(min(self._end_ms, max(record.event.start_ms, healed_ms + gap_ms / 2)))
         until_ms = min(
             self._end_ms,
@@ -204,7 +207,7 @@ class ApplicationPace(Pace):
     async def _watch_outages(self, outage_ms: float) -> None:
         """Add up the time that the application spends in outages."""
         del outage_ms
-        counted_ms = 0.0
+        counted_ms = 0.0  # the time of the run up to which outages have been added
         while True:
             if (silent_ms := self._silent_ms()) > OUTAGE_MS:
                 self._outage_total_ms += min(silent_ms, self._now_ms() - counted_ms)

@@ -77,7 +77,7 @@ class PrefixChecker:
 
     def poll(self) -> str:
         """Return the violation once, as soon as there is one, and otherwise ""; this never blocks."""
-        if self._process is None or self._process.poll() != 0:
+        if self._process is None or self._process.poll() != 0:  # it is still running, or has crashed
             return ""
         process, self._process = self._process, None
         return process.communicate()[0].decode(errors="replace")
@@ -99,6 +99,7 @@ def _follow(history: str, model_name: str, checkers_json: str) -> str:
     partial_line, pause_s = b"", INTERVAL_S
     with Path(history).open("rb") as file:
         file.readline()  # the header
+        # Pause between checks. Standard input becomes readable only when the parent closes it or exits.
         while not select.select([sys.stdin], [], [], pause_s)[0]:
             started_s, checked = time.process_time(), len(ops)
             *lines, partial_line = (partial_line + file.read()).split(b"\n")

@@ -72,6 +72,7 @@ async def _count_responses(
     responses = 0
     unanswered: Counter[str] = Counter()  # for each kind of operation, how many in a row had no response
     for op in ops:
+        # Retry the operation while it is rejected. After a response or an indeterminate outcome, go to the next.
         while True:
             is_late = run.cluster.now_ns() >= deadline_ns
             if is_late or (responses >= liveness.needed and not unanswered):
@@ -159,7 +160,9 @@ class FinalPhase:
             problem = await settling.wait(
                 self._final_ops(), lambda: self._unrecorded_client("trial", next(attempts))
             )
-        record.problems += [problem] if problem else []
+        if problem:
+            record.problems.append(problem)
+        # Unless the adapter confirmed that the system had settled, the verdict relies on the settle time.
         record.assumed_settle_s = 0.0 if settling.is_declared else settling.time_s
         return not problem
 
@@ -227,6 +230,7 @@ class FinalPhase:
         sample = reads[::stride] if reads else []
 
         async def read_nodes_of_worker(index: int) -> None:
+            # The nodes are dealt out to the workers.
             for node in self._run.client_nodes[index :: len(workers)]:
                 await self._read_node(workers[index], node, sample)
 
@@ -244,6 +248,7 @@ class FinalPhase:
     async def _probe_writes(self, recovery: Recovery) -> None:
         """Check that a write succeeds again, unless the system is excused or already known not to have recovered."""
         run = self._run
+        # Excuses: a fault is still active, a fault destroyed data, or a node crashed, which is reported separately.
         is_excused = not recovery.is_healed or recovery.damaged or unexcused(run.cluster.exits())
         if is_excused or recovery.unready or recovery.read_error is not None:
             return

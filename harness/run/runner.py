@@ -57,7 +57,11 @@ STEP_POLL_S = 0.1  # while waiting for the injector to finish a step
 
 
 def load_source(live: object) -> LoadSource:
-    """Return the source for a `Conductor`, or for a generator in any of its forms; for None, the plan's operations."""
+    """Return the source of a run's operations.
+
+    `live` chooses them during the run: a generator in any of its forms, or a `Conductor`, which runs the user's async
+    test. With None they come from the plan.
+    """
     if live is None:
         return PlannedLoad()
     if isinstance(live, LoadSource):
@@ -205,10 +209,11 @@ class _Runner:
     async def _finish_faults(self, faults: asyncio.Future[None]) -> None:
         """Wait for the remaining faults. If the load ended early, cancel them and drop them from the record."""
         records, recorder = self._injector.faults, self._run.recorder
-        if self._record.early_stop is not None:
+        if self._record.early_stop is not None:  # `_stop_at_violation` has already cancelled the faults
             await asyncio.wait([faults])
             records[:] = [fault for fault in records if fault.requested_ms or fault.started_ns]
         elif recorder.is_violated or self._load.is_test:
+            # The online checker has found a violation, or the user's async test, which is the load, has ended.
             faults.cancel()
             await asyncio.wait([faults])
             if not recorder.is_violated:
@@ -272,6 +277,7 @@ class _Runner:
 
     async def _recovery_phase(self, workers: list[Worker]) -> None:
         run, record = self._run, self._record
+        # Let clients that were bound to their home node use any node from now on.
         for worker in workers:
             await worker.unpin()
         if (liveness := self._liveness) is not None and not run.is_stopped:
@@ -294,7 +300,7 @@ class _Runner:
 
     def _record_observations(self, observed: Observations) -> None:
         record, injector = self._record, self._injector
-        record.exits[:0] = observed.exits
+        record.exits[:0] = observed.exits  # before a crash that ended the run
         record.problems += [*observed.problems, *injector.problems, *record.crashes]
         record.facts = observed.facts
         record.replicas = observed.replicas
@@ -309,6 +315,8 @@ class _Runner:
         else:
             record.events = node_events.merge(observed.events, exits)
         record.violations = observed.violations
+        # If the cluster did not check its own invariants, check that no term had two leaders. With shards that does not
+        # hold, since each has its own leader.
         if record.violations is None and self._has_unique_terms and not record.facts.get("assumes_shards"):
             record.violations = election_safety.violations(record.events)
         record.violated_ns = (

@@ -57,7 +57,7 @@ class Settling:
         if time_s is None:  # a linearizable system has no delayed effects
             time_s = SETTLE_S if plan.is_application and components.model is None else 0.0
         self.time_s = time_s if plan.final else 0.0
-        self._quiet_factor = STUCK_FACTOR if self._has_is_settled else 1
+        self._quiet_factor = STUCK_FACTOR if self._has_is_settled else 1  # settle times without a change
         unit_s = max(self.time_s, 2 * POLL_S)
         # If the system's background workers were down for most of the run, their backlog takes about as long again.
         self.bound_s = max(PROGRESS_FACTOR * unit_s, plan.config.time_limit_s) + self._quiet_factor * unit_s
@@ -69,8 +69,10 @@ class Settling:
         if not is_read_only and not self._has_is_settled:
             await asyncio.sleep(self.time_s)
             return ""
+        # Wait for whichever comes first: the adapter says that it has settled, or the state stops changing.
         waits = [self._until_declared(connect)] if self._has_is_settled else []
-        waits += [self._until_unchanged(final, connect)] if is_read_only else []
+        if is_read_only:
+            waits.append(self._until_unchanged(final, connect))
         tasks = [asyncio.create_task(wait) for wait in waits]
         try:
             done, _ = await asyncio.wait(tasks, timeout=self.bound_s, return_when=asyncio.FIRST_COMPLETED)
@@ -80,14 +82,12 @@ class Settling:
             await asyncio.wait(tasks)
         for task in done:
             task.result()
+        if done:
+            return ""
         reasons = "; ".join(self._obstacles.values()) or "the trial reads did not finish"
         return (
-            ""
-            if done
-            else (
-                f"the system did not settle within {self.bound_s:g} s after all faults were healed ({reasons}); "
-                "if it only needs more time, raise --settle or lower --rate"
-            )
+            f"the system did not settle within {self.bound_s:g} s after all faults were healed ({reasons}); "
+            "if it only needs more time, raise --settle or lower --rate"
         )
 
     async def _until_declared(self, connect: Callable[[], Client]) -> None:
@@ -103,7 +103,7 @@ class Settling:
     async def _until_unchanged(self, final: Sequence[PlannedOp], connect: Callable[[], Client]) -> None:
         """Return once all trial reads succeed, and their results have been the same for long enough."""
         now_s = asyncio.get_running_loop().time
-        previous: dict[int, object] = {}
+        previous: dict[int, object] = {}  # the last successful result of each read, by its index
         first_s = changed_s = now_s()
         while True:
             began_s = now_s()
@@ -113,8 +113,9 @@ class Settling:
                 for index, result in enumerate(results)
                 if not isinstance(result, _Failure)
             }
-            if previous | latest != previous:
-                previous, changed_s = previous | latest, now_s()
+            updated = previous | latest
+            if updated != previous:  # a result is new, or has changed
+                previous, changed_s = updated, now_s()
                 self._obstacles["reads"] = f"its state still changed after {changed_s - first_s:.0f} s"
             elif len(latest) < len(final):
                 self._obstacles["reads"] = f"a read fails: {results[-1]}"

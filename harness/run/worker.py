@@ -56,9 +56,11 @@ class Worker:
         """Perform and record an operation; return ok, fail, info, or ``mismatch`` if its condition did not hold."""
         run = self._run
         invoked = run.recorder.record(self.process, "invoke", op.f, key=op.key, value=op.value)
+        # Remember which operation of the plan this invocation is; `run.positions` has their indexes by `id`.
         if id(op) in run.positions:
             run.record.positions[invoked.index] = run.positions[id(op)]
         outcome = await self._client.invoke(op.f, op.key, op.value)
+        # For `--with-log`: note the requests that the client sent, by which the operation is found in the log.
         if run.plan.config.with_log and isinstance(self._client, LoggedClient):
             run.record.requests += [(invoked.index, *request) for request in self._client.logged]
         self.value = op.value if outcome.value is None else outcome.value

@@ -53,6 +53,7 @@ class _Finder:
 
     def __init__(self, patch: Callable[[types.ModuleType], object]) -> None:
         self._patch = patch
+        # Our own search calls this hook again, which must then defer to the other hooks.
         self._is_searching = False
 
     def find_spec(self, name: str, _path: Any = None, _target: Any = None) -> Any:
@@ -139,10 +140,12 @@ def _sometimes_compared(
 
 
 def _always_some(named: Mapping[str, Any], message: str, details: Any = None) -> None:
+    """Assert that at least one of the named conditions holds, each time."""
     properties.always(any(named.values()), message, **{**named, **_as_keywords(details)})
 
 
 def _sometimes_all(named: Mapping[str, Any], message: str, details: Any = None) -> None:  # noqa: ARG001
+    """Assert that all the named conditions hold together, at least once."""
     properties.sometimes(all(named.values()), message)
 
 

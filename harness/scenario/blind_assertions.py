@@ -49,9 +49,8 @@ def find(memory: Memory, test: Callable[..., Any] | None, conditions: Sequence[A
         variables, function_module = function.__globals__, function.__globals__.get("__name__")
         if attributes and isinstance(owner := variables.get(name), types.ModuleType):
             variables, name = vars(owner), attributes[0]  # noqa: PLW2901 - the variable of an imported module
-        if variables.get("__name__") in user_modules and not changed_keys.isdisjoint(
-            _keys_of(variables, name)
-        ):
+        is_user_variable = variables.get("__name__") in user_modules
+        if is_user_variable and not changed_keys.isdisjoint(_keys_of(variables, name)):
             message = (
                 f"the test asserts on {variables['__name__']}.{name}, which only nodes changed, but {REMEDY}"
             )
@@ -79,16 +78,17 @@ def _asserted_globals(code: types.CodeType) -> list[tuple[str, ...]]:
         tree = ast.parse("if True:\n" + "".join(f" {line}" for line in lines))  # parses at any indentation
     except (SyntaxError, ValueError):
         return []
-    function = next((node for node in ast.walk(tree) if isinstance(node, ast.AsyncFunctionDef)), None)
+    function = next((syntax for syntax in ast.walk(tree) if isinstance(syntax, ast.AsyncFunctionDef)), None)
     paths: list[tuple[str, ...]] = []
     for statement in _asserts_in(function) if function is not None else ():
-        lambdas = [node for node in ast.walk(statement.test) if isinstance(node, ast.Lambda)]
-        deferred = {inner for node in lambdas for inner in ast.walk(node)}  # a node may run these
-        for node in (node for node in ast.walk(statement.test) if node not in deferred):
-            if isinstance(node, ast.Attribute) and isinstance(node.value, ast.Name):
-                paths.append((node.value.id, node.attr))
-            elif isinstance(node, ast.Name):
-                paths.append((node.id,))
+        lambdas = [syntax for syntax in ast.walk(statement.test) if isinstance(syntax, ast.Lambda)]
+        # Skip the bodies of lambdas, which a simulated node may run with its own copy of the variables.
+        in_lambdas = {inner for syntax in lambdas for inner in ast.walk(syntax)}
+        for syntax in (syntax for syntax in ast.walk(statement.test) if syntax not in in_lambdas):
+            if isinstance(syntax, ast.Attribute) and isinstance(syntax.value, ast.Name):
+                paths.append((syntax.value.id, syntax.attr))
+            elif isinstance(syntax, ast.Name):
+                paths.append((syntax.id,))
     local_names = {*code.co_varnames, *code.co_cellvars, *code.co_freevars}
     return [path for path in paths if path[0] not in local_names]
 

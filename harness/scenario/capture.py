@@ -51,6 +51,7 @@ class Capture:
 
     def open_streams(self) -> None:
         """Give the running process standard streams of its own. Its input is empty, except for a debugger."""
+        # A replaced `sys.stdin` may lack `isatty`; `bool()` then gives False.
         is_debuggable = self._observer is None and getattr(sys.stdin, "isatty", bool)()
         if not is_debuggable:
             sys.stdin = _text_stream(_Input(), "r")
@@ -71,13 +72,13 @@ class Capture:
                     stream.write(text)
             if self._observer is not None and not _is_logging.get():
                 *lines, rest = (partial_line + text).split("\n")
-                partial_line = rest[: 2 * TEXT_MAX]
+                partial_line = rest[: 2 * TEXT_MAX]  # bounded, since an event shows only the start of a line
                 for line in filter(str.strip, lines):
                     self._observer.emit(source, f"prints: {line.rstrip()}")
 
         return _text_stream(_Output(fd, write), "w")
 
-    def _intercepting(self, real: Callable[..., None]) -> Callable[..., None]:
+    def _intercepting(self, original: Callable[..., None]) -> Callable[..., None]:
         """Wrap `Logger.callHandlers`, to pass records that reach the root logger to the observer and the test."""
 
         def call(logger: logging.Logger, record: logging.LogRecord) -> None:
@@ -87,7 +88,7 @@ class Capture:
             if isinstance(error, AssertionError):
                 self._world.record_crash(host, error, is_fatal=False)
             if not _reaches_root(logger):
-                real(logger, record)
+                original(logger, record)
                 return
             if self._observer is not None:
                 self._observer.emit(host.name, f"logs {record.levelname}: {_message_of(record)}")
@@ -99,7 +100,7 @@ class Capture:
                         handler.handle(record)
                 # Without any handler, `logging` prints to stderr as a last resort. Skip that if the test has one.
                 if not test_handlers or logger.hasHandlers():
-                    real(logger, record)
+                    original(logger, record)
             finally:
                 _is_logging.reset(token)
 

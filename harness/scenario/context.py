@@ -114,7 +114,7 @@ class Sim:
             if isinstance(program, str):
                 return run_program(self.world, program, args)
             self.world.prepare_process()  # repeats the import-time statements that depend on the process
-            # If `isolate` named the program's package, call this process's own copy of the function.
+            # If `isolate` named the program's package, the process has imported its own copy: call that one.
             return self._switch.own_version(program)(host)
 
         host = self.world.host(name, start)
@@ -127,9 +127,9 @@ class Sim:
             errors: exception classes; `SystemExit` matches a nonzero exit code.
             node: the only node that may raise them; by default any node.
         """
-        given: tuple[Any, ...] = errors
-        if not given or not all(
-            isinstance(error, type) and issubclass(error, BaseException) for error in given
+        unchecked_errors: tuple[Any, ...] = errors
+        if not unchecked_errors or not all(
+            isinstance(error, type) and issubclass(error, BaseException) for error in unchecked_errors
         ):
             raise ConfigError(f"sim.expect_crash{errors!r}: give one or more classes of exceptions")
         self.expected_crashes.append(ExpectedCrash(errors, node))
@@ -149,7 +149,7 @@ class Sim:
 
     @property
     def _switch(self) -> Switch:
-        """The swapper of the modules of which each process imports its own copy."""
+        """The object that swaps in the running process's own copies of the packages that `isolate` named."""
         assert self.world.switch is not None, "set before the factory is called"
         return self.world.switch
 
@@ -231,10 +231,11 @@ class Sim:
                 holds, details["it"] = False, f"raised {error!r}"
             if not holds:
                 world.checks = tuple(other for other in world.checks if other is not check)
+                # Report the variables that the condition captures, and its exception if it raised one.
                 details = {**inspect.getclosurevars(condition).nonlocals, **details}
                 self.claims.always(False, what, details, location_of_function(condition))
 
-        # The world calls these after each step; a failed one removes itself.
+        # The world calls its `checks` after each step. A failed one removes itself, so that it is reported once.
         world.checks = (*world.checks, check)
 
     async def eventually(self, condition: Callable[[], Any], *, within: float, every: float = 0.01) -> Any:

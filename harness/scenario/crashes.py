@@ -86,7 +86,7 @@ def _exit_of(error: BaseException, crash: Crash, *, is_declared: bool) -> NodeEx
     faults = [*crash.faults]
     if is_declared:
         faults.append("declared")
-    if not crash.is_fatal and _is_connection_error(error, crash):
+    if not crash.is_fatal and _is_connection_error(error, crash):  # such as a handler whose peer went away
         faults.append("hang-up")
     verb = "crashed" if crash.is_fatal else "did not handle an exception"
     message = f"node {crash.host} {verb}: {summary_of(error)}"
@@ -132,10 +132,12 @@ def _is_connection_error(error: BaseException, crash: Crash) -> bool:
         return False
     if isinstance(error, CONNECTION_ERRORS) or (isinstance(error, OSError) and error.errno in NETWORK_ERRNOS):
         return True
-    if isinstance(error, EOFError):  # `pickle` and `gzip` raise it for a truncated file
+    # Rule 3. The user's code must have raised it, since `pickle` and `gzip` do so for a truncated file.
+    if isinstance(error, EOFError):
         return crash.time_us in (hung_up_us, broken_us) and _is_raised_by_user(error)
     if not any(NETWORK_NAMES.search(cls.__name__) for cls in type(error).__mro__):
         return False
+    # The class is named like a connection error: rule 2 if a library raised it, and rule 3 if the user did.
     return not _is_raised_by_user(error) or crash.time_us == broken_us
 
 

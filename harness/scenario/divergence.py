@@ -112,6 +112,7 @@ def _compare(
                 if reference is not None
                 else "never reaches this step"
             )
+            # If the failing run ended first, point at its last change.
             return Divergence(min(index, len(changes) - 1), f"{name} {note}")
     return None
 

@@ -46,7 +46,8 @@ class CountingProver:
             for counter, count in increases.items()
             if count
         ]
-        return merge([*begun.evidence, *evidence] or [NO_EFFECT])
+        all_evidence = [*begun.evidence, *evidence]
+        return merge(all_evidence or [NO_EFFECT])
 
     def _counts(self, impact: Impact) -> dict[str, int]:
         """Count the messages, disk calls, callbacks and processes that faults have affected at this fault's targets."""

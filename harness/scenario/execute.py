@@ -185,6 +185,7 @@ def run(  # noqa: PLR0913 - a released signature
                 if kinds
                 else result
             )
+        # The attempt was discarded. `run_trials` leaves a host named `TRIAL`; without one, the nodes shared state.
         was_trial = TRIAL in world.hosts
         if watcher is None and not was_trial:  # the user saw this attempt's output, and will see it again
             sys.stderr.write(
@@ -192,8 +193,8 @@ def run(  # noqa: PLR0913 - a released signature
             )
         for stateful in (watcher, lateness):
             if stateful is not None:
-                stateful.forget()
-        expect_rerun()
+                stateful.forget()  # drop what it recorded during the discarded attempt
+        expect_rerun()  # tells the isolation of variables that the next run repeats this one
     raise InternalError(
         f"in each of {ATTEMPTS_MAX} runs of seed {seed}, hosts shared more global state of modules"
     )
@@ -205,21 +206,24 @@ def _with_faults(
     """Add the check `faults`: whether the requested kinds of fault were injected and had an effect."""
     injected = {kind_of(injection.event) for injection in result.injections}
     requested = kinds_in(map(parse, kinds))
+    # The reason for each kind that had no effect. None stands for the overlaps of faults with operations, which a
+    # scenario does not measure.
     ineffective = without_effect(requested, result.record.faults, None, is_test_driven=True)
     if result.record.facts["messages_sent"] and not require_each:
-        # As on a cluster, a link can be broken although its nodes talk only to clients.
+        # A network fault that met no message is only noted, provided that the run sent any. As on a cluster, a link can
+        # be broken although its nodes talk only to clients.
         for name in [name for name in ineffective if name in injected and kind(name).category == "network"]:
             del ineffective[name]
             result = replace(result, notes=(*result.notes, f"fault {name} met no message"))
     none_had_effect = injected <= ineffective.keys()
     some_had_no_effect = not injected.isdisjoint(ineffective)
-    is_required = (require_effect and none_had_effect) or (require_each and some_had_no_effect)
+    lacks_required_effect = (require_effect and none_had_effect) or (require_each and some_had_no_effect)
     if not injected:
         result = replace(
             result,
             notes=(f"no fault was injected: the test was over after {result.sim_seconds:g} s", *result.notes),
         )
-    return result.with_checks((*result.checks, check_faults(ineffective, is_required=is_required)))
+    return result.with_checks((*result.checks, check_faults(ineffective, is_required=lacks_required_effect)))
 
 
 def _run_isolated(
@@ -239,12 +243,13 @@ def _run_isolated(
                 run_trials(world)
                 return None
             setup = Setup(world, fixtures)
-            with setup.done():
+            with setup.done():  # the block runs with the processes prepared and the fixtures set up
                 result = _run(scenario, sim, faults, timeout_s, setup)
-            if not setup.is_complete():
+            if not setup.is_complete():  # the run used a module that had not been prepared
                 return None
             setup.check_patches(sim.programs)
     except (NotSimulated, ConfigError):
+        # Shared state may have caused the error. If some was found, the next attempt decides.
         if world.memory is None or not world.memory.needs_rerun:
             raise
     assert world.memory is not None, "made with the modules"
@@ -290,6 +295,7 @@ def _run(
         raise
     except BaseException as error:  # noqa: BLE001 - whatever the test raises is its verdict, `sys.exit` too
         test_error = _unwrap(error)
+    # Each exit of a node, paired with the exception that caused it.
     exits = [*exits_of(world.crashes, sim.expected_crashes)]
     # The first exit of a node that no fault explains, with its exception, which takes precedence over the test's.
     unexcused_crash = next(
@@ -299,6 +305,7 @@ def _run(
     if cause is not None and (message := missing_attribute(cause)) is not None:
         raise ConfigError(f"{raised(cause)}: {message}")
     checks = [check_nodes(unexcused_crash), check_test(test_error), check_properties(assertions.broken)]
+    # Calls that the simulator does not support make the failures so far unknown; see the module's docstring.
     unsupported = [
         f"{host} caught the error of an unsupported call and continued: {call}"
         for host, call in world.unsupported
@@ -324,7 +331,8 @@ def _run(
         from splitbrain.harness.verdict.linearizable import check_model  # noqa: PLC0415 - most tests have no model
 
         model = _model_of(sim.model)
-        checks += [check_model(sim.ops, model, of_user=True)] if sim.ops else []
+        if sim.ops:
+            checks.append(check_model(sim.ops, model, of_user=True))
         checks.append(check_recorded(sim.ops))
     return ScenarioResult(
         seed=world.streams.seed,

@@ -38,7 +38,7 @@ class ScenarioObserver:
         self._watched = watched
         self.recorder = VariableRecorder(watched, self._now) if watched else None
         self._records_messages = watched is not None
-        self._seen_messages: set[tuple[str, str]] = set()
+        self._seen_messages: set[tuple[str, str]] = set()  # (receiver, line), to mark repeated messages
         self._world: World | None = None
 
     def forget(self) -> None:
@@ -72,6 +72,7 @@ class ScenarioObserver:
         sender = f'client host "{src}"' if src == TEST else src
         line = f"receives from {sender}: {text[:MESSAGE_MAX]}{suffix}"
         self.emit(dst, line, Kind.REPEATED_MESSAGE if (dst, line) in self._seen_messages else Kind.MESSAGE)
+        # A suffix means that the event shows only the start of the text, so keep the whole of it.
         if suffix and is_parsed and self.events and len(self.full_texts) < FULL_TEXTS_MAX:
             self.full_texts[self.events[-1]] = text
         if len(self._seen_messages) < EVENTS_MAX:

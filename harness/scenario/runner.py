@@ -66,7 +66,7 @@ class ScenarioRunner:
             seed,
             kinds=self.config.faults,
             limit_s=settings.time_limit_s,
-            arg=resolve("arg", settings.arg),
+            arg=resolve("arg", settings.arg),  # it may be a reference to a secret
             events=events,
             watcher=watcher,
             lateness=delays,
@@ -91,9 +91,10 @@ class ScenarioRunner:
         schedules_run = 1
         reached = dict(undelayed.reached)  # for each `sometimes` assertion, whether it held in any schedule
         # Breadth-first: the delayed events of a schedule that passed, and the events that could be delayed next.
-        pending: deque[tuple[tuple[int, ...], Sequence[int]]] = deque(
-            [((), delays.choices())] * bool(delays_max)
-        )
+        pending: deque[tuple[tuple[int, ...], Sequence[int]]] = deque()
+        first_choices = delays.choices()
+        if delays_max:
+            pending.append(((), first_choices))
         while pending:
             prefix, choices = pending.popleft()
             for choice in choices:

@@ -109,11 +109,15 @@ class Setup:
 
     @contextlib.contextmanager
     def done(self) -> Iterator[None]:
-        """Prepare the test's process, and each node's when it starts; tear the fixtures down after the block."""
+        """Run the block with the setup done: the test's process prepared, and the fixtures set up.
+
+        Each node's process is prepared when it starts. The fixtures are torn down after the block.
+        """
         world = self._world
         with world.patched() if self._effects.uses_process else contextlib.nullcontext():
             self._effects.apply_to_test()
         world.prepare_process = self._prepare_node
+        # `watching_tools` calls `_override` around each patch that is made with a monkeypatching tool.
         if self._fixtures is _NO_FIXTURES:
             with overrides.watching_tools(self._override):
                 yield
@@ -129,6 +133,7 @@ class Setup:
 
     def note_test(self, test: Callable[..., Any]) -> None:
         """Remember the test function, so that the attributes assigned in its source are changed in all processes."""
+        # Unwrap `functools.partial` objects, and then decorators.
         while isinstance(inner := getattr(test, "func", None), types.FunctionType | types.MethodType):
             test = inner
         self.test = inspect.unwrap(test)
@@ -175,13 +180,15 @@ class Setup:
         if self._world.current().host.name != TEST:
             yield
             return
-        variables = dict(cpython.environ_data()) if self._has_started_nodes else None
+        # The environment before the patch. It matters only if nodes are running, since they have their own copies.
+        environment_before = dict(cpython.environ_data()) if self._has_started_nodes else None
         with self._memory.in_all_processes():
             yield
         patched = self._late_targets if self._has_started_nodes else self._early_targets
-        patched += targets if len(patched) < TARGETS_MAX else []
-        if variables is not None and variables != cpython.environ_data():
-            self._share_environment(variables, cpython.environ_data())
+        if len(patched) < TARGETS_MAX:
+            patched += targets
+        if environment_before is not None and environment_before != cpython.environ_data():
+            self._share_environment(environment_before, cpython.environ_data())
 
     def _share_environment(self, before: dict[bytes, bytes], after: dict[bytes, bytes]) -> None:
         """Repeat the test's changes of environment variables in all running nodes."""

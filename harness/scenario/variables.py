@@ -139,7 +139,7 @@ class VariableRecorder:
         cached = self._lines_by_code.get(id(code))
         if cached is None:
             cached = self._lines_by_code[id(code)] = code, self._watched_lines(code)
-        lines = cached[1]
+        _, lines = cached
         if lines is None:
             return None
         self._calls += 1
@@ -191,6 +191,7 @@ class VariableRecorder:
             or _is_simulator_object(value)
         ):
             return
+        # Identify the variable by its slot, which is the same wherever the variable is used.
         code = frame.f_code
         if len(names) > 1:  # an attribute
             slot: Any = (_NO_FRAME, id(owner), names[-1])
@@ -198,7 +199,7 @@ class VariableRecorder:
             slot = (_NO_FRAME, code.co_filename, names[0])
         elif names[0] in frame.f_locals:
             slot = (id(frame), names[0])
-        else:
+        else:  # a global
             slot = (_NO_FRAME, id(frame.f_globals), names[0])
         if not self._is_watched(names[-1], code, value):
             return
@@ -357,7 +358,7 @@ class _BoundedRepr(reprlib.Repr):
         self.maxstring = self.maxlong = self.maxother = VALUE_MAX
 
     def repr_str(self, x: str, level: int) -> str:
-        """Mask secrets before the string is shortened."""
+        """Mask secrets before the string is shortened, since a part of a secret would not be recognized."""
         return super().repr_str(mask(x), level)
 
 
@@ -402,6 +403,7 @@ def location_of(frames: Sequence[tuple[types.FrameType, int]]) -> Location:
     frame, line = frames[-1]
     values = dict(_values_in(frame, line))
     lines += [f"    where {name} = {cut(shown(value))}" for name, value in values.items()]
+    # An attribute is watched in all user code, and a bare local only in the failing function.
     everywhere = [name.rpartition(".")[2] for name in values if "." in name]
     here = [name for name in values if "." not in name]
     return Location(tuple(lines), WatchList(everywhere, here, frame.f_code.co_filename, line))
@@ -416,7 +418,7 @@ def current_location() -> Location:
 
 
 def location_of_function(function: types.FunctionType) -> Location:
-    """Return where a condition is defined."""
+    """Return where a function, such as the condition of `Sim.always`, is defined, and the variables on that line."""
     path, number = function.__code__.co_filename, function.__code__.co_firstlineno
     expressions = _names_in_line(path, number)
     watched = WatchList(
@@ -446,5 +448,6 @@ def _values_in(frame: types.FrameType, line: int) -> Iterator[tuple[str, Any]]:
             if value is not NOTHING and not callable(value) and not isinstance(value, types.ModuleType):
                 values[names] = value
     for names, value in values.items():
-        if not any(other[: len(names)] == names != other for other in values):
+        is_prefix_of_another = any(other != names and other[: len(names)] == names for other in values)
+        if not is_prefix_of_another:
             yield ".".join(names), value
