@@ -27,6 +27,7 @@ from splitbrain.harness.record import divergence
 from splitbrain.harness.record.failure import Failure
 from splitbrain.harness.record.inevitability import Inevitability, Sample
 from splitbrain.harness.record.legacy import same_values
+from splitbrain.harness.record.results import find_results
 from splitbrain.harness.shrink import edits
 from splitbrain.harness.subjects import subject_of
 from splitbrain.harness.subjects.base import Rerun
@@ -49,13 +50,16 @@ class Bisection:
         result: the samples so far; it stays valid if the search is interrupted.
 
     Raises:
-        ConfigError: the run does not fail, or does not replay exactly.
+        ConfigError: the run was interrupted, does not fail, or does not replay exactly.
     """
 
     def __init__(self, plan: Plan, run_dir: Path, tries: int, budget_s: float) -> None:
         self._deadline_s = time.monotonic() + budget_s
         self._subject, self._tries = subject_of(plan.config), tries
         self._subject.validate(plan)
+        if (results := find_results(run_dir)) is not None and results.interrupted:
+            # A rerun would perform the whole plan, however long, and could not match the history.
+            raise ConfigError(f"run {run_dir}: it was interrupted; replay or shrink it, and give the new run")
         original = self._subject.rerun(plan)
         recorded = divergence.history_bytes(run_dir).partition(b"\n")[2]  # without the header line
         if not same_values(recorded, original.history):

@@ -288,7 +288,11 @@ def test_bisect_rejects_what_it_cannot_repeat(cli, stale, tmp_path):
     edited = shutil.copytree(stale, tmp_path / "edited")
     plan = json.loads((edited / "plan.json").read_text())
     (edited / "plan.json").write_text(json.dumps(plan | {"faults": []}))
+    interrupted = shutil.copytree(stale, tmp_path / "interrupted")
+    results = json.loads((interrupted / "results.json").read_text())
+    (interrupted / "results.json").write_text(json.dumps(results | {"interrupted": True}))
     for arguments, message in [
+        ((interrupted,), "it was interrupted"),
         ((valid,), "it does not fail"),
         ((edited,), "does not replay exactly"),
         (("absent",), "is not the directory of a run"),

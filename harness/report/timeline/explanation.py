@@ -30,7 +30,7 @@ GUARANTEES: Mapping[str, str] = {
     "answered": "Every request must get a response.",
     "echo": "The response must equal the request.",
     "unique-ids": "No identifier may be issued twice.",
-    "queue": "Only enqueued elements may be dequeued, and none twice.",
+    "queue": "Only enqueued elements may be dequeued, none twice, and in their order if the queue promises one.",
     "causal": "A client that has seen a write must also see the writes that precede it.",
     "causal-reverse": "A client that sees a write must see every write that was acknowledged before that one began.",
     "long-fork": "All clients must see two writes in the same order.",
