@@ -40,7 +40,8 @@ HELP_WIDTH = 79
 _ALLOCATIONS_PER_COLLECTION = 500_000
 LATEST = Path("latest")  # in place of a run directory: the newest run of the default store
 
-#: These commands report an interruption themselves once they have recorded something.
+#: These commands report an interruption themselves once they have recorded something. So if Ctrl-C reaches `main`,
+#: their run had not begun, which the message `NOT_BEGUN` says.
 _SINGLE_RUN_COMMANDS = frozenset({"run", "replay"})
 
 
@@ -57,14 +58,14 @@ class _Parser(argparse.ArgumentParser):
     def error(self, message: str) -> NoReturn:
         from splitbrain.harness.config.credentials.masking import register_arguments  # noqa: PLC0415 - only for a mistake
 
-        register_arguments(self._words)
+        register_arguments(self._words)  # so that `_without_secrets` hides any secrets among them
         unknown = re.match(r"argument COMMAND: invalid choice: '(.*?)'", message)
         if unknown and self.prog == "splitbrain":
             from difflib import get_close_matches  # noqa: PLC0415 - only for a mistake
 
             close = get_close_matches(unknown[1], COMMANDS, n=1)
             message = f"unknown command {unknown[1]!r}" + (f" (did you mean {close[0]!r}?)" if close else "")
-        write_error(f"{self.prog}: {_masked(message)}; see {self.prog} --help")
+        write_error(f"{self.prog}: {_without_secrets(message)}; see {self.prog} --help")
         sys.exit(EXIT_BAD_INPUT)
 
 
@@ -145,7 +146,7 @@ def main(argv: Sequence[str] | None = None) -> int:
         if isinstance(stream, io.TextIOWrapper):  # escape characters that the terminal cannot encode
             stream.reconfigure(errors="backslashreplace")
     try:
-        with terminated_as_interrupted():
+        with terminated_as_interrupted():  # SIGTERM then acts like Ctrl-C
             if arguments and arguments[0] in COMMANDS and arguments[0] not in PORTABLE_COMMANDS:
                 require_unix(f"the command `{arguments[0]}`")
             if (typed := completion.typed_words()) is not None:  # the shell is asking for tab completion
@@ -154,7 +155,7 @@ def main(argv: Sequence[str] | None = None) -> int:
             args = _parser_of_command(arguments[:1], owns_process=argv is None).parse_args(arguments)
             if getattr(args, "run_dir", None) == LATEST and not LATEST.exists():
                 args.run_dir = Path("store") / LATEST
-            with escaped_output():
+            with escaped_output():  # control characters in the output cannot reach the terminal
                 code: int = args.main(args)
     except SplitbrainError as error:
         return _report_error(str(error), error.exit_code)
@@ -180,18 +181,18 @@ def _on_unexpected(error: Exception, *, as_json: bool) -> int:
     # This is not an `except` clause of `main`, because importing `HistoryError` takes longer than all of `--help`.
     if isinstance(error, splitbrain.HistoryError):
         return _report_error(str(error), EXIT_BAD_INPUT)
-    EscapingStream(sys.stderr).write(_masked(traceback.format_exc()))
+    EscapingStream(sys.stderr).write(_without_secrets(traceback.format_exc()))
     return _report_error(
         f"internal error: {error!r}; this is a bug in splitbrain, please report it", EXIT_INTERNAL
     )
 
 
 def _report_error(message: str, code: int) -> int:
-    write_error(f"splitbrain: {_masked(message)}")
+    write_error(f"splitbrain: {_without_secrets(message)}")
     return code
 
 
-def _masked(text: str) -> str:
+def _without_secrets(text: str) -> str:
     from splitbrain.harness.config.credentials.masking import mask  # noqa: PLC0415 - only for an error
 
     return mask(text)

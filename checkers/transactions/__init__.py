@@ -14,7 +14,6 @@ Input rules
        ``"1"`` are different keys. If the call itself has a key, each step's key becomes ``[call key, step key]``.
     5. Each value is written to a key only once, so that it identifies the write that a read observed. A client may
        write it again after a definite failure (`without_retried`).
-       write it again after a definite failure (`without_retried`).
 """
 
 from __future__ import annotations
@@ -155,7 +154,10 @@ def _not_a_transaction(call: Call, value: Any, history: History) -> HistoryError
 
 
 def without_retried(transactions: Sequence[Transaction]) -> list[Transaction]:
-    """Remove failed writes that were retried, so that each value belongs to one attempt."""
+    """Remove failed writes that were retried, so that each value belongs to one attempt.
+
+    A value belongs to the attempt that did not fail; if all attempts failed, to the first of them.
+    """
     written = {
         (key, hashable(value))
         for transaction in transactions
@@ -180,16 +182,16 @@ def without_retried(transactions: Sequence[Transaction]) -> list[Transaction]:
 
 def shown(transaction: Transaction) -> str:
     """Format a transaction as one line: its indexes, its process and its steps."""
-    ops = ", ".join(_shown_op(op, known=transaction.committed) for op in transaction.ops)
+    ops = ", ".join(_shown_op(op, is_result_known=transaction.committed) for op in transaction.ops)
     node = f" on {transaction.call.complete.node}" if transaction.call.complete.node else ""
     state = "" if transaction.committed else f" ({transaction.call.status})"
     return f"{transaction.call.span} process {transaction.call.process}{node}{state}: {ops}"
 
 
-def _shown_op(op: MicroOperation, *, known: bool) -> str:
+def _shown_op(op: MicroOperation, *, is_result_known: bool) -> str:
     f, key, value = op
     if f == "r":
-        return f"read key {key}" + (f" -> {show_value(value)}" if known else "")
+        return f"read key {key}" + (f" -> {show_value(value)}" if is_result_known else "")
     return f"{'write' if f == 'w' else f} {show_value(value)} to key {key}"
 
 

@@ -51,7 +51,7 @@ def is_consistent(versions: Versions) -> bool:
 
     False does not mean a violation: the caller must then use `with_causality`, which decides and explains.
     """
-    if versions.lists or 1 in versions.anomalous:
+    if versions.lists or 1 in versions.anomalous:  # that column has a 0 or 1 for each transaction
         return False
     check = CausalCheck(versions)
     return len(versions.took_effect) * check.sessions <= CLOCK_ENTRIES_MAX and check.is_consistent()
@@ -143,6 +143,7 @@ class _CausalOrder:
                 written.add(key)
             elif f == "r" and key not in written:
                 values = (value or ()) if self.has_lists else (value,)
+                # A value without a writer, such as the initial one, maps to this node, and so is dropped too.
                 writers = (self.writers.get((key, hashable(element)), node) for element in values)
                 yield key, value, [writer for writer in writers if writer != node]
 
@@ -163,6 +164,7 @@ class _CausalOrder:
                     # It read the initial value, or a list without that append.
                     if not writers or self.has_lists:
                         return [cause, node], [self._reason(node, key, value, cause)]
+                    # It read the register from another transaction, so the cause must commit before that one.
                     constraints.setdefault((cause, writers[0]), (node, key))
         for first, second in constraints:
             self.successors[first].append(second)
@@ -197,6 +199,7 @@ class _CausalOrder:
         for node in order:
             clock = clocks.pop(node, None) or [-1] * len(self.sessions)
             yield node, clock
+            # A node is not its own cause, but is one for its successors. They merge clocks by elementwise maximum.
             clock[self.session_of[node]] = node
             for successor in self.successors[node]:
                 clocks[successor] = (

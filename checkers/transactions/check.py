@@ -8,6 +8,9 @@ anomalies of that check are reported in a note, as permitted.
 Each model maps to a `Level`, which has a `kind` (the dependency cycles that it forbids) and a `time_order` (whether
 process order, or real time too, adds edges). The ``causal`` model is checked as `causal.BASE`, a weaker model that has
 a level, followed by a separate check in `checkers.transactions.causal`.
+
+An anomaly is *ruled out* if a requested model prohibits it and the option ``allow`` does not name it. Of the anomalies
+that are found, those that are ruled out are *forbidden*, and the rest are *permitted*.
 """
 
 from __future__ import annotations
@@ -174,12 +177,14 @@ def check_transactions(
         if has_real_time or not all(map(is_weak, levels)):
             versions.guess_order()
         # For registers, the causal check finds all cycles that the search under its base model would find.
-        searches = model_names != [causal.MODEL] or versions.lists
-        verdict = _Check(transactions, versions, searched_models, checker, data, {}).verdict(
-            notes=has_real_time, allowed=allowed, seconds=seconds, searches=searches
+        needs_cycle_search = model_names != [causal.MODEL] or versions.lists
+        # The notes on permitted anomalies come from a check of the strongest model, which needs real time.
+        verdict = _Check(transactions, versions, searched_models, checker, data, cache={}).verdict(
+            notes=has_real_time, allowed=allowed, seconds=seconds, searches=needs_cycle_search
         )
         if causal.MODEL not in model_names:
             return verdict
+        # Name the model that the user asked for, and run its own check if the base model is satisfied.
         notes = tuple(note.replace(causal.BASE, causal.MODEL) for note in verdict.notes)
         verdict = replace(verdict, model=" and ".join(model_names), notes=notes)
         if verdict.valid != "valid" or causal.is_consistent(versions):
@@ -234,8 +239,9 @@ def _has_real_time(history: History) -> bool:
 
 def _load(history: History, write: str) -> tuple[Sequence[Transaction], Versions] | Verdict:
     """Return the transactions and their versions, or the verdict if they cannot be checked."""
-    from_columns = from_events(history, write) if prefers_columns(history) else None
-    loaded = from_columns or _load_from_objects(history, write)
+    # The fast path encodes the events directly. It gives None for an unusual history.
+    loaded_fast = from_events(history, write) if prefers_columns(history) else None
+    loaded = loaded_fast or _load_from_objects(history, write)
     if isinstance(loaded, Verdict):
         return loaded
     transactions, columns = loaded
@@ -247,6 +253,7 @@ def _load(history: History, write: str) -> tuple[Sequence[Transaction], Versions
 def _load_from_objects(history: History, write: str) -> tuple[Sequence[Transaction], Columns] | Verdict:
     """Encode the history as columns by way of `Transaction` objects, or return an unknown verdict."""
     transactions = transactions_of(history)
+    # Reject list reads that are not lists. A history with register writes is left for `columns_of` to reject.
     if write == "append" and not any(f == "w" for transaction in transactions for f, _, _ in transaction.ops):
         for transaction in transactions:
             if transaction.committed and any(
@@ -295,8 +302,9 @@ class _Check:
         seconds: float = math.inf,
         searches: bool = True,
     ) -> Verdict:
-        """Check single reads, and then cycles."""
+        """Check single reads, and then cycles. The options are those of `check_models`."""
         self.meter.deadline_s = time.process_time() + seconds
+        # Loading flagged the transactions with an anomalous read. The data type now names and describes each anomaly.
         anomalous = indexes_of(self.versions.anomalous, 1)
         for index in anomalous:
             self.data.check_reads(index)
@@ -305,7 +313,7 @@ class _Check:
         ruled_out = frozenset[str]().union(*map(forbids, self.models)) - allowed
         try:
             return self._verdict_by_cycles(ruled_out, allowed, notes=notes, searches=searches)
-        except OverBudget as error:
+        except OverBudget as error:  # an anomaly that was already found still proves the history invalid
             if not (forbidden := self._forbidden(ruled_out)):
                 raise
             verdict = self._build_verdict(forbidden, None, ruled_out, allowed)
@@ -326,7 +334,7 @@ class _Check:
             return self._verdict_allowing_cycles(ruled_out, allowed)
         for level in levels:
             try:
-                self._explain(violations(self.versions, level, self.meter), ruled_out)
+                self._record_violations(violations(self.versions, level, self.meter), ruled_out)
             except UndecidedTransactions as limit_reached:
                 undecided = limit_reached
         forbidden = self._forbidden(ruled_out)
@@ -342,18 +350,19 @@ class _Check:
         """
         levels = [Level(kind, time_order) for kind in CycleKind for time_order in range(len(SUFFIXES))]
         undecided: UndecidedTransactions | None = None
-        maybe_hidden_anomaly = ""
+        maybe_hidden_anomaly = ""  # the anomaly of the first level that is violated, if any
         for level in levels:
             name = _ANOMALY_NAMES[level.kind] + SUFFIXES[level.time_order]
             if name not in ruled_out or not ruled_out.isdisjoint(self.findings.examples):
-                continue
+                continue  # the level is not required, or the history is already known to be invalid
             try:
                 found = violations(self.versions, level, self.meter)
             except UndecidedTransactions as limit_reached:
                 undecided = limit_reached
                 continue
-            self._explain(found, frozenset())
-            maybe_hidden_anomaly = maybe_hidden_anomaly or (name if found else "")
+            self._record_violations(found, ruled_out=frozenset())  # at the weakest levels only
+            if found and not maybe_hidden_anomaly:
+                maybe_hidden_anomaly = name
         forbidden = self._forbidden(ruled_out)
         if not forbidden and not maybe_hidden_anomaly:
             self._record_permitted()
@@ -369,18 +378,18 @@ class _Check:
     def _record_permitted(self) -> None:
         """Record the anomalies that only stronger models forbid, within a tenth of the step limit."""
         try:
-            self._explain(
+            self._record_violations(
                 violations(self.versions, _STRONGEST, Meter(STEPS_MAX // 10, self.meter.deadline_s)),
                 frozenset(),
             )
         except UndecidedTransactions:
             return
 
-    def _explain(self, found: Sequence[Violation], ruled_out: frozenset[str]) -> None:
+    def _record_violations(self, found: Sequence[Violation], ruled_out: frozenset[str]) -> None:
         """Record each violation as anomalies of the weakest levels that its transactions violate.
 
-        If none of those anomalies is in `ruled_out`, the violation is also recorded at its original level, so that the
-        verdict shows something that the requested model forbids.
+        If `ruled_out` is not empty but has none of those anomalies, the violation is also recorded at its original
+        level, so that the verdict shows something that the requested model forbids.
         """
         for number, violation in enumerate(found):
             if number >= _EXPLAINED_MAX:
@@ -444,11 +453,12 @@ class _Check:
             allowed: the names of the anomalies that the option ``allow`` permits.
         """
         permitted = [name for name in self.findings.examples if name not in ruled_out]
-        names = " and ".join(self.models)
+        model_names = " and ".join(self.models)
+        # For each source of permission: one note that lists its anomalies, then the definitions of the first three.
         notes = [
             note
             for permitted_by, found in (
-                (names, [name for name in permitted if name not in allowed]),
+                (model_names, [name for name in permitted if name not in allowed]),
                 ("the allow option", [name for name in permitted if name in allowed]),
             )
             if found
@@ -460,7 +470,7 @@ class _Check:
         key_count = len(self.versions.columns.keys)
         common_fields: dict[str, Any] = {
             "checker": self.checker,
-            "model": names,
+            "model": model_names,
             "algorithm": "dependency graph",
             "operations": len(self.transactions),
             "keys": key_count,
@@ -468,9 +478,9 @@ class _Check:
             "anomalies": dict(sorted(self.findings.counts.items())),
         }
         if forbidden:
-            weakest, others = violated(self.findings.examples)
+            weakest_models, stronger_models = violated(self.findings.examples)
             at = sorted({anomaly.at for found in forbidden.values() for anomaly in found})
-            lines, figure = _evidence(forbidden, self.findings.counts, weakest)
+            lines, figure = _evidence(forbidden, self.findings.counts, weakest_models)
             main_example = _simplest(min(forbidden.values(), key=lambda found: len(found[0].lines)))
             return Verdict(
                 valid="invalid",
@@ -478,8 +488,8 @@ class _Check:
                 reason=main_example.summary or main_example.lines[0].rstrip(":"),
                 at=tuple(at),
                 evidence=lines,
-                violated=weakest,
-                also_violated=others,
+                violated=weakest_models,
+                also_violated=stronger_models,
                 figure=figure,
                 **common_fields,
             )
@@ -554,7 +564,7 @@ def _evidence(
     totals = ", ".join(f"{name} ({counts[name]})" for name in sorted(forbidden))
     models = "model" if len(weakest) == 1 else "models"
     lines = [f"anomalies found: {totals}; weakest consistency {models} violated: {', '.join(weakest)}"]
-    shown_as: dict[tuple[str, ...], str] = {}
+    shown_as: dict[tuple[str, ...], str] = {}  # for the lines of an example, the first anomaly that used it
     for name, examples in sorted(forbidden.items(), key=lambda item: len(item[1][0].lines)):
         example = _simplest(examples)
         example_lines = [f"{name}: {example.lines[0]}", *(f"  {line}" for line in example.lines[1:])]

@@ -32,7 +32,7 @@ _STATUS = {"ok": OK, "info": INFO, "fail": FAIL}
 
 
 def _empty() -> Column:
-    return array("q")
+    return array("q")  # of signed 64-bit integers
 
 
 class Columns(msgspec.Struct):
@@ -88,7 +88,7 @@ class Columns(msgspec.Struct):
             for version, key in enumerate(self.key_of):
                 self._versions.setdefault(key, []).append(version)
         if number not in self._by_value:
-            versions = reversed(self._versions.get(number, ()))
+            versions = reversed(self._versions.get(number, ()))  # so that the first version with a value wins
             self._by_value[number] = {
                 hashable(self.value(transactions, candidate)): candidate for candidate in versions
             }
@@ -121,6 +121,7 @@ def columns_of(  # noqa: C901
     keys: dict[Any, int] = {}
     versions: dict[tuple[int, Any], int] = {}  # by key number and value
     initial_value = None if write == "append" else hashable(initial)
+    # First pass: number the keys and the versions, and check that the written values are unique.
     for t, transaction in enumerate(transactions):
         last_version_of_key: dict[int, int] = {}
         for f, key, value in transaction.ops:
@@ -146,6 +147,7 @@ def columns_of(  # noqa: C901
         for last_version in last_version_of_key.values():
             columns.is_last_write[last_version] = 1
     columns.keys = list(keys)
+    # Second pass: encode the micro-operations. A read may refer to the version of a later transaction.
     for transaction in transactions:
         _append_operations(columns, transaction, keys, versions, initial_value, lists=write == "append")
     return columns

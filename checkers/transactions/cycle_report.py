@@ -49,12 +49,13 @@ def cycle_anomaly(
     members = list(dict.fromkeys(edge.first for edge in (*main_cycle, *supporting_edges)))
     names = {index: f"T{number}" for number, index in enumerate(members, 1)}
     lines = [f"cycle {_cycle_text(main_cycle, names)}"]
-    if len(members) > _MEMBERS_MAX:
+    if len(members) > _MEMBERS_MAX:  # abbreviate; `rpartition` drops the name that would close the cycle
         lines[0] = (
             f"cycle {_cycle_text(main_cycle[:_MEMBERS_MAX], names).rpartition(' ')[0]} ... ({len(main_cycle)} steps)"
         )
     if len(proof) > 1:
         lines[0] += " (the reads do not reveal the order of the writes, but every order gives a cycle)"
+    # After the headline come the transactions, then the edges, then the assumed orders of writes.
     lines += [f"{names[index]} = {shown(transactions[index])}" for index in members[:_MEMBERS_MAX]]
     explained: set[Edge] = set()
     for edge in main_cycle[:_MEMBERS_MAX]:
@@ -78,13 +79,14 @@ def cycle_anomaly(
     summary = "; ".join(
         _explain_edge(edge, spans, transactions, reason) for edge in main_cycle[:_SUMMARY_EDGES_MAX]
     )
+    ellipsis = "; ..." if len(main_cycle) > _SUMMARY_EDGES_MAX else ""
     return Anomaly(
         name,
         at,
         tuple(lines),
         _figure(name, main_cycle, names, transactions, reason),
         invocations,
-        f"these transactions form a cycle: {summary}{'; ...' * (len(main_cycle) > _SUMMARY_EDGES_MAX)}",
+        f"these transactions form a cycle: {summary}{ellipsis}",
     )
 
 
@@ -122,6 +124,7 @@ def _explain_choice(
 ) -> list[str]:
     """Explain why one of two transactions wrote first: the opposite order also gives a cycle."""
     assert step.choice is not None
+    # The step refutes its choice, so the example assumes the reverse order.
     later, earlier = (names[index] for index in step.choice)
     lines = [
         (
@@ -154,6 +157,7 @@ def _explain_real_time(first: Call, second: Call, earlier: str, later: str) -> s
     """Explain a real-time edge by timestamps, or by indexes if timestamps are missing or disagree."""
     ended, began = first.complete, second.invoke
     if ended.time_ns < began.time_ns:
+        # Show milliseconds if they tell the two times apart, else nanoseconds.
         digits = 3 if began.time_ns // 1_000_000 > ended.time_ns // 1_000_000 else 9
         return f"{earlier} ended at {seconds(ended, digits)}, and {later} began at {seconds(began, digits)}"
     return f"{earlier} ended at index {ended.index}, before {later} began at index {began.index}"
@@ -171,7 +175,7 @@ def _figure(
     boxes = []
     for index in members:
         transaction = transactions[index]
-        text = shown(transaction).partition(": ")[2]
+        text = shown(transaction).partition(": ")[2]  # only its steps
         call = transaction.call
         boxes.append(
             Box(call.invoke.index, str(call.process), text, call.status, call.call, call.ret, names[index])

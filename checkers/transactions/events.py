@@ -59,12 +59,13 @@ def from_events(history: History, write: str) -> tuple[LazyTransactions, Columns
     pairs = pairs_of(history) if has_only_transactions else None
     if pairs is None:
         return None
-    table = pairs.table
-    initial = table.code(history.initial if write == "w" else None, 0)
-    builder = TransactionColumns(table, STEP_WRITE if write == "w" else STEP_APPEND, initial)
-    if not is_scalar(initial) or not builder.fill(pairs):
+    table = pairs.table  # the event columns, which also translate between values and codes
+    initial_code = table.code(history.initial if write == "w" else None, 0)
+    builder = TransactionColumns(table, STEP_WRITE if write == "w" else STEP_APPEND, initial_code)
+    # `fill` adds all transactions, and returns False if it cannot encode one.
+    if not is_scalar(initial_code) or not builder.fill(pairs):
         return None
-    names = (
+    column_names = (
         "status",
         "call",
         "ret",
@@ -77,7 +78,7 @@ def from_events(history: History, write: str) -> tuple[LazyTransactions, Columns
         "elements",
     )
     columns = Columns(
-        **{name: getattr(builder, name).column() for name in (*names, "writer_of", "is_last_write")},
+        **{name: getattr(builder, name).column() for name in (*column_names, "writer_of", "is_last_write")},
         # A `Numbering` numbers pairs: (key number, value code) for `versions`, and (0, key code) for `keys`.
         key_of=builder.versions.first.column(),
         keys=[table.decode_value(code) for code in builder.keys.second.column()],

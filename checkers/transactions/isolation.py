@@ -139,6 +139,7 @@ def models_in(text: str) -> list[str]:
     >>> models_in("PL-2++read-atomic"), models_in("PL-2+")
     (['PL-2+', 'read-atomic'], ['PL-2+'])
     """
+    # A "+" at the end, or before another "+", is part of the name PL-2+.
     return re.split(r"\+(?=[^+])", text)
 
 
@@ -201,9 +202,8 @@ def violated(anomalies: Iterable[str]) -> tuple[tuple[str, ...], tuple[str, ...]
     weakest = [
         name for name in violated_models if not any(MODELS[other] < MODELS[name] for other in violated_models)
     ]
-    return tuple(map(_usual_name, weakest)), tuple(
-        _usual_name(name) for name in violated_models if name not in weakest
-    )
+    others = [name for name in violated_models if name not in weakest]
+    return tuple(map(_usual_name, weakest)), tuple(map(_usual_name, others))
 
 
 def _usual_name(name: str) -> str:

@@ -58,7 +58,9 @@ class Lists:
     """The list-specific part of the check: it finds anomalous reads, and explains dependencies.
 
     Transactions, keys and versions (one for each append) are numbered as in `checkers.transactions.columns.Columns`.
-    `txn_number` is an index into `transactions`, and `key_number` an index into the keys.
+    `txn_number` is an index into `transactions`, and `key_number` an index into the keys. `versions.longest` gives the
+    transaction that read each key's longest list, or -1 if there is none. Elements are compared in *canonical form*,
+    the result of `hashable`.
     """
 
     write = "append"
@@ -183,7 +185,9 @@ class Lists:
                     self._note_displaced(
                         key, key_number, transaction, first, f"before {show_value(self.value(second))}"
                     )
-            for version in range(bisect_left(versions.columns.writer_of, txn_number), max(own_versions)):
+            # Look for an append that the row skips, from the transaction's first version to its last in the row.
+            first_own_version = bisect_left(versions.columns.writer_of, txn_number)
+            for version in range(first_own_version, max(own_versions)):
                 if versions.key_of[version] == key_number and version not in own_versions:
                     self._note_displaced(
                         key,
@@ -198,7 +202,7 @@ class Lists:
         self, key: Any, key_number: int, transaction: Transaction, version: int, where: str
     ) -> None:
         """Record that an append is out of place in the longest list; `where` is "before X" or "without X"."""
-        longest = self.transactions[self.longest(key_number)[0]]
+        longest_reader = self.transactions[self.longest(key_number)[0]]
         reason = (
             "it was appended later"
             if where.startswith("before")
@@ -208,13 +212,14 @@ class Lists:
             f"in a read of key {key}, {show_value(self.value(version))} appears {where}, although {reason}"
         )
         self.findings.add_among(
-            "incompatible-order", longest.call.complete.index, message, transaction, longest
+            "incompatible-order", longest_reader.call.complete.index, message, transaction, longest_reader
         )
 
     def check_keys(self) -> None:
         """Record the first committed append that follows an aborted one, for each key."""
         for key_number, key in enumerate(self.versions.columns.keys):
             txn_number = self.versions.longest[key_number]
+            # If the longest list had an aborted element, its reader would have been flagged as anomalous.
             if txn_number < 0 or not self.versions.anomalous[txn_number]:
                 continue
             aborted: Any = None
@@ -315,8 +320,8 @@ class Lists:
         was never read, and so follows the whole list.
         """
         longest_list = self.longest(edge.key)[1] if self.versions.longest[edge.key] >= 0 else []
-        first_position = None
-        closest: tuple[int, Any, Any] | None = None
+        first_position = None  # of the latest element of `first_appends` so far
+        closest: tuple[int, Any, Any] | None = None  # (distance, earlier element, later element)
         for position, element in enumerate(longest_list):
             if element in first_appends:
                 first_position = position
@@ -334,9 +339,9 @@ class Lists:
             return closest[1:]
         observed = set(longest_list)
         later = next((value for element, value in second_appends.items() if element not in observed), None)
-        return list(first_appends.values())[-1] if first_position is None else first_appends[
-            longest_list[first_position]
-        ], later
+        if first_position is None:
+            return list(first_appends.values())[-1], later
+        return first_appends[longest_list[first_position]], later
 
 
 def _appended(transaction: Transaction, key: Any) -> list[Any]:

@@ -3,7 +3,8 @@
 If two transactions wrote the same key, the history may not show which wrote first. Each such pair is a *choice*, from
 which dependencies follow (`Part.link`): ww from the first writer to the second, and rw (an anti-dependency) from each
 reader of the first writer's version to the second. A wr edge, from a writer to its reader, never depends on a choice.
-A model forbids certain cycles (`CycleKind`), so the search must make all choices without closing one.
+An `Edge` leads from transaction `first` to transaction `second`. A model forbids certain cycles (`CycleKind`), so the
+search must make all choices without closing one.
 
 Reachability is kept as a bit set for each transaction. If one side of a choice would close a forbidden cycle, the other
 side is forced; this is propagated to a fixed point. The search then branches on an open choice. If both sides fail, the
@@ -157,7 +158,7 @@ def find_order(part: Part, kind: CycleKind, meter: Meter) -> SearchResult:
     """Search for a version order that avoids the cycles that `kind` forbids.
 
     Raises:
-        LimitReached: the bound is reached.
+        LimitReached: the search ran out of steps or time, or branched too deeply.
     """
     answer = _search(_State(part, kind, meter, builds_proof=False), is_root=True)
     if answer.order is not None:
@@ -182,6 +183,7 @@ def _search(state: _State, *, is_root: bool = False, depth: int = 0) -> SearchRe
     order = _greedy_order(state) if not state.builds_proof else None
     if order is not None:
         return SearchResult(order=order)
+    # Branch on the first open choice: try one order in a copy of the state, and the opposite order if that fails.
     pair = next(iter(state.open_choices))
     branch = state.copy()
     branch.choose(pair)
@@ -303,11 +305,13 @@ class _State:
         """
         first, second, kind = edge.first, edge.second, self.kind
         if kind == CycleKind.SNAPSHOT:
+            # Does the edge's head reach its tail? Node 2n is the begin of transaction n, and 2n + 1 its commit.
             if edge.kind == RW:
-                return bool(self.descendants[2 * second + 1] >> 2 * first & 1)
-            return bool(self.descendants[2 * second] >> 2 * first + 1 & 1)
-        back = self.descendants[second] >> first & 1
+                return bool(self.descendants[2 * second + 1] >> (2 * first) & 1)
+            return bool(self.descendants[2 * second] >> (2 * first + 1) & 1)
+        back = self.descendants[second] >> first & 1  # whether a path leads back from `second` to `first`
         if edge.kind != RW:
+            # Any path back is a forbidden cycle. Three cases also forbid a way back that uses one rw edge.
             return bool(
                 back
                 or (kind == CycleKind.VIEW and self._closes_single_rw(first, second))
@@ -318,6 +322,7 @@ class _State:
                 )
                 or (kind in _ATOMIC_KINDS and edge.kind != WW and self.rw_successors[second] >> first & 1)
             )
+        # The new edge is rw. The two-cycle kinds need a direct edge back; from `VIEW` on, a path back is enough.
         if kind in _ATOMIC_KINDS:
             return bool(self.wr_and_time_successors[second] >> first & 1)
         if kind == CycleKind.CURSOR:
@@ -344,26 +349,27 @@ class _State:
         while changed:
             changed = False
             for pair in list(self.open_choices):
-                is_impossible = self.closes(list(self.part.link(*pair)))
+                is_pair_impossible = self.closes(list(self.part.link(*pair)))
                 reverse = pair[::-1]
                 if self.closes(list(self.part.link(*reverse))):
-                    if is_impossible:
+                    if is_pair_impossible:
                         return pair
                     self._force(reverse, pair)
                     changed = True
-                elif is_impossible:
+                elif is_pair_impossible:
                     self._force(pair, reverse)
                     changed = True
         return None
 
-    def _force(self, impossible: Pair, pair: Pair) -> None:
+    def _force(self, impossible: Pair, forced: Pair) -> None:
         if self.builds_proof:
             self.refuted.append(_RefutedChoice(impossible, self.edges, len(self.edges)))
-        self.choose(pair)
+        self.choose(forced)
 
     def order(self) -> list[int]:
         """Return the transactions in a topological order."""
         nodes_per_transaction = 2 if self.kind == CycleKind.SNAPSHOT else 1
+        # A transaction has more ancestors than any of its ancestors has, so their count gives such an order.
         return sorted(
             range(self.part.size), key=lambda n: (self.ancestors[nodes_per_transaction * n].bit_count(), n)
         )
@@ -385,7 +391,7 @@ class _State:
         return refuted.step
 
     def cycle(self, edges: Sequence[Edge], known_edges: Sequence[Edge] | None = None) -> tuple[Edge, ...]:
-        """Return the simplest forbidden cycle through one of `edges`, using `others` (by default, all known edges)."""
+        """Return the simplest forbidden cycle through one of `edges`, using `known_edges` (by default, all so far)."""
         known_edges = self.edges if known_edges is None else known_edges
         outgoing: dict[int, list[Edge]] = {}
         for edge in (*known_edges, *edges):
@@ -400,11 +406,13 @@ class _State:
         """Return the cycles that refute both orders of a pair, preceded by those that they depend on."""
         sides = [ProofStep(pair, self.cycle(list(self.part.link(*pair)))) for pair in (failed, failed[::-1])]
         sides.sort(key=lambda step: (_count_assumed_edges(step.cycle, self.fixed), len(step.cycle)))
-        steps = [sides[1]]
+        # The simpler cycle forces the other order, whose cycle ends the proof.
+        simpler_side, final_side = sides
+        steps = [final_side]
         # Walk back through the refutations. A cycle that assumes a choice needs the refutation of the opposite one.
-        assumed_choices = _choices_behind(sides[1], self.part, self.fixed)
-        assert sides[0].choice is not None
-        for refuted in reversed([*self.refuted, _RefutedChoice(sides[0].choice, step=sides[0])]):
+        assumed_choices = _choices_behind(final_side, self.part, self.fixed)
+        assert simpler_side.choice is not None
+        for refuted in reversed([*self.refuted, _RefutedChoice(simpler_side.choice, step=simpler_side)]):
             if refuted.choice[::-1] in assumed_choices:
                 step = self._proof_step(refuted)
                 assumed_choices |= _choices_behind(step, self.part, self.fixed) - {refuted.choice}
@@ -425,6 +433,7 @@ def _choices_behind(step: ProofStep, part: Part, fixed: frozenset[Edge]) -> set[
         if edge.kind == WW:
             choices.add((edge.first, edge.second))
             continue
+        # An rw edge follows from placing a version that its reader saw before the write of its target.
         for (writer, key), readers in part.readers.items():
             if key == edge.key and edge.first in readers and writer != edge.second:
                 pair = min(writer, edge.second), max(writer, edge.second)
@@ -474,7 +483,10 @@ def _is_forbidden_two_cycle(edge: Edge, other: Edge, kind: CycleKind) -> bool:
         edge, other = other, edge
     if edge.kind != RW or other.kind == RW:
         return False
-    return other.kind != WW if kind in _ATOMIC_KINDS else other.kind == WW and edge.key == other.key
+    # Now `edge` is the only rw edge of the two.
+    if kind in _ATOMIC_KINDS:
+        return other.kind != WW
+    return other.kind == WW and edge.key == other.key
 
 
 def _follow(kind: CycleKind, is_rw_barred: int, edge: Edge) -> int:

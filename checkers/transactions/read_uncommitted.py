@@ -32,8 +32,10 @@ def committed_versions(versions: Versions) -> Versions:
         versions, [t for t, anomalous in enumerate(versions.anomalous) if anomalous]
     )
     longest = _longest_committed_reads(versions, untrusted_keys)
-    count = len(versions.key_of)
-    row_position, row_start, row = [0] * count, [0], []
+    # Build each key's row from its committed versions. A `row_position` of 0 means that a version is not in the row.
+    # `longest[key]` is None if the key's reads contradict each other; such a key gets no versions at all.
+    version_count = len(versions.key_of)
+    row_position, row_start, row = [0] * version_count, [0], []
     for key in range(len(columns.keys)):
         ordered = (
             longest[key]
@@ -103,6 +105,7 @@ def _longest_committed_reads(versions: Versions, keys: set[int]) -> dict[int, li
         for op in range(columns.op_start[t], columns.op_start[t + 1]) if status == OK and keys else ():
             if columns.op_kind[op] == READ and columns.op_key[op] in keys:
                 elements = columns.elements[columns.op_at[op] : columns.op_at[op] + columns.op_size[op]]
+                # The elements are versions; a negative one stands for a value that was never appended.
                 reads[columns.op_key[op]].append(
                     [e for e in elements if e >= 0 and columns.status[columns.writer_of[e]] == OK]
                 )
@@ -128,7 +131,7 @@ def version_cycles(versions: Versions, members: Iterable[int]) -> list[tuple[lis
                 read_versions.setdefault(key, []).append(version)
                 continue
             for earlier in read_versions.get(key, ()):
-                if earlier >= 0 and earlier != version:
+                if earlier >= 0 and earlier != version:  # negative: the initial value, or one never written
                     successors.setdefault(earlier, []).append(version)
                     successors.setdefault(version, [])
     cycle = find_cycle(successors)

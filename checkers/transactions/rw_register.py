@@ -57,14 +57,15 @@ class Registers:
         columns, transaction = self.versions.columns, self.transactions[txn_number]
         latest: dict[int, int] = {}  # for each key, the version that the transaction last read or wrote
         own_versions: set[int] = set()
-        reads = [value for f, _, value in transaction.ops if f == "r"]
+        read_values = [value for f, _, value in transaction.ops if f == "r"]
         for op in range(columns.op_start[txn_number], columns.op_start[txn_number + 1]):
+            # For a read, the version may be `INITIAL`, or `NO_WRITER` if its value was never written.
             key_number, version = columns.op_key[op], columns.op_at[op]
             if columns.op_kind[op] != READ:
                 latest[key_number] = version
                 own_versions.add(version)
                 continue
-            value, key = reads.pop(0), columns.keys[key_number]
+            value, key = read_values.pop(0), columns.keys[key_number]
             if key_number in latest and latest[key_number] != version:
                 expected_version = latest[key_number]
                 expected = (
@@ -146,6 +147,8 @@ class Registers:
                 f"{earlier} wrote {self._last_written(edge.first, edge.key)} to key {key}, and {later} overwrote "
                 f"it with {new_value}"
             )
+        # An rw edge: the first transaction read a value that the second overwrote. It may have read the key several
+        # times, so prefer a read that did not return the new value.
         reads = [
             show_value(self.value(version))
             for version in versions.reads[

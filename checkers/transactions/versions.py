@@ -90,6 +90,7 @@ class Versions:
         """Guess a serial order that respects `time_order`, store it in `rank`, and count its contradictions."""
         columns = self.columns
         txn_count, key_count, version_count = len(columns.call), len(columns.keys), len(self.key_of)
+        # The invocation and completion times. They are copies, because the next steps adjust them.
         begun, ret = columns.call[:], columns.ret[:]
         if not self.has_real_time:
             VersionOrder(self).guess_times(begun, ret)
@@ -109,11 +110,12 @@ class Versions:
                 full(txn_count, -1),  # scratch space
                 begun,
             )
+        # A writer must precede its readers, so its deadline is the earliest completion among itself and them.
         passes.deadlines(self.took_effect, self.read_start, self.reads, self.writer_of, deadline)
         previous_in_process = full(txn_count, -1)
         if time_order != NO_TIME_ORDER:
             passes.link_sessions(columns.status, columns.process, self.took_effect, previous_in_process)
-        passes.search_serial_order(
+        passes.search_serial_order(  # fills `order`
             previous_in_process,
             sort_order(deadline),
             sort_order(begun),
@@ -138,6 +140,7 @@ class Versions:
             full(len(order), 0),
             order,
         )
+        # Execute the transactions in that order, to fill `rank` and count the contradictions.
         self.rank = full(txn_count, 0)
         contradictions: Any = passes.replay(
             previous_in_process,
@@ -214,11 +217,16 @@ class Versions:
         times = [
             (columns.call[t], columns.ret[t], columns.process[t], columns.status[t] == OK) for t in members
         ]
-        for first, (begun, ret, process, is_committed) in enumerate(times):
+        for first, (first_call, first_ret, process, is_committed) in enumerate(times):
             if not is_committed:
                 continue
-            for second, (call, _, other_process, _) in enumerate(times):
-                if begun < call if process == other_process else time_order == REAL_TIME_ORDER and ret < call:
+            for second, (second_call, _, other_process, _) in enumerate(times):
+                # Within a process the order of invocations decides; across processes, only real time does.
+                if (
+                    first_call < second_call
+                    if process == other_process
+                    else time_order == REAL_TIME_ORDER and first_ret < second_call
+                ):
                     part.edges.append(Edge(first, second, PROCESS if process == other_process else REALTIME))
 
     def _add_writes(
@@ -231,7 +239,10 @@ class Versions:
         *,
         transitive: bool,
     ) -> None:
-        """Add the write dependencies of a key, and a choice for each pair of its free versions."""
+        """Add the ww edges of a key, and a choice for each pair of its free versions.
+
+        A version in the row gets an edge to the next one; if `transitive`, to all later ones.
+        """
         for position, earlier in enumerate(row):
             for later in row[position + 1 :] if transitive else row[position + 1 : position + 2]:
                 if self.writer_of[earlier] != self.writer_of[later]:
@@ -243,11 +254,14 @@ class Versions:
                             key,
                         )
                     )
-        writers = [member_index[self.writer_of[version]] for version in free]
+        # All free versions follow the row.
+        free_writers = [member_index[self.writer_of[version]] for version in free]
         for version in row if transitive else row[-1:]:
             row_writer = member_index[self.writer_of[version]]
-            part.edges += [Edge(row_writer, writer, WW, key) for writer in writers if writer != row_writer]
-        for first, second in combinations(writers, 2):
+            part.edges += [
+                Edge(row_writer, writer, WW, key) for writer in free_writers if writer != row_writer
+            ]
+        for first, second in combinations(free_writers, 2):
             part.choices.setdefault((min(first, second), max(first, second)), []).append(key)
 
     def _add_reads(
@@ -275,7 +289,7 @@ class Versions:
                 part.observed_before[reader, writer, key] = seen[version]
             if writer is not None:
                 part.edges.append(Edge(writer, reader, WR, key))
-            if self.row_position[version] == FREE:
+            if self.row_position[version] == FREE:  # its rw edges depend on choices, so only note the reader
                 if writer is not None:
                     part.readers.setdefault((writer, key), []).append(reader)
                 continue
@@ -285,7 +299,9 @@ class Versions:
                 for other in row
                 if self.row_position[other] > self.row_position[version] and self.writer_of[other] != t
             ]
-            missed = [*later, *free] if transitive else later[:1] or free
+            # The read missed every later version. Unless `transitive`, an rw edge to the next one in the row is enough;
+            # at the end of the row, any of the free versions may be next.
+            missed = [*later, *free] if transitive else (later[:1] or free)
             missed_writers = [
                 member_index[self.writer_of[other]] for other in missed if self.writer_of[other] != t
             ]

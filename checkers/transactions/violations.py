@@ -18,6 +18,9 @@ valid if some order of them gives no forbidden cycle.
 If a component is too large for that search, one of its cycles is examined instead. A cycle that depends on no guess is
 a violation, whatever its length. Otherwise the transactions of the cycle are the first part to search.
 
+A transaction's *rank* is its position in the guessed order. It contradicts the guess if it is *misplaced* (it would
+read or write the wrong version there) or *late* (its position violates real time or process order).
+
 When a limit is reached, `UndecidedTransactions` names the transactions that remain undecided.
 """
 
@@ -147,6 +150,7 @@ def violations(versions: Versions, level: Level, meter: Meter) -> list[Violation
     # Read-uncommitted has its own version order, in which anomalous reads may still form a cycle.
     if is_guess_valid and (level.kind != CycleKind.UNCOMMITTED or not any(versions.anomalous)):
         return []
+    # Choose the version order to start from, as in step 1 of the module docstring.
     if level.kind == CycleKind.UNCOMMITTED:
         if not versions.lists:
             cycles = version_cycles(versions, range(len(versions.took_effect)))
@@ -184,6 +188,7 @@ def _refine_and_decide(versions: Versions, level: Level, meter: Meter) -> list[V
             break
         if not suspects:
             return []
+        # A suspect that comes with a cycle is already proved. The others are parts, which must be searched.
         certain = [
             Violation(level, members, [ProofStep(None, cycle)]) for members, cycle in suspects if cycle
         ]
@@ -266,6 +271,7 @@ def _decide_part(versions: Versions, level: Level, members: list[int], meter: Me
     answer = find_order(versions.part(members, level.kind, level.time_order), level.kind, meter)
     if answer.order is None:
         return Violation(level, members, [_renumbered(step, members) for step in answer.proof])
+    # The members keep the same set of ranks, dealt out again in the order that the search found.
     ranks = sorted(versions.rank[t] for t in members)
     for n, rank in zip(answer.order, ranks, strict=True):
         versions.rank[members[n]] = rank
@@ -284,7 +290,10 @@ def _renumbered(step: ProofStep, members: Sequence[int]) -> ProofStep:
 
 
 def _suspects(versions: Versions, level: Level, meter: Meter) -> Iterator[tuple[list[int], tuple[Edge, ...]]]:
-    """Yield (transactions, cycle) for each forbidden cycle under the guess. The cycle is empty unless it is certain."""
+    """Yield (transactions, proof) for each forbidden cycle under the guess.
+
+    The proof is the cycle's edges if none of them depends on the guess. It is empty if a search must decide.
+    """
     order = VersionOrder(versions)
     position = order.arrange(
         versions.row_start, versions.row, versions.free_start, versions.free, versions.rank
@@ -335,6 +344,7 @@ class _CycleFinder(msgspec.Struct):
     def suspect(self, cycle: list[int]) -> tuple[list[int], tuple[Edge, ...]]:
         """Return the transactions of a cycle of nodes, and its edges if none of them depends on a guess."""
         transaction_nodes = [node for node in cycle if node < self.graph.size]
+        # A hop is (transaction, next transaction, whether the edge between them must be rw).
         if self.graph.split:
             # An edge from a transaction's start node to another transaction is an anti-dependency.
             hops = [
@@ -365,37 +375,41 @@ class _CycleFinder(msgspec.Struct):
 
         Certain edges are preferred, and then those that are not rw. In a split graph, `is_rw` asks for an rw edge.
         """
-        reasons = sorted(
-            self._dependencies(source, other), key=lambda reason: (reason[1], reason[0].kind == RW)
-        )
+        # Each candidate is (edge, is_guessed).
+        candidates = sorted(self._dependencies(source, other), key=lambda pair: (pair[1], pair[0].kind == RW))
         if self.graph.split:
-            reasons = [reason for reason in reasons if (reason[0].kind == RW) == is_rw] or reasons
-        return reasons[0]
+            of_wanted_kind = [pair for pair in candidates if (pair[0].kind == RW) == is_rw]
+            candidates = of_wanted_kind or candidates
+        return candidates[0]
 
     def _dependencies(self, source: int, other: int) -> Iterator[tuple[Edge, bool]]:
-        """Yield each dependency from transaction `source` to `other`, and whether it depends on the guess."""
+        """Yield each dependency from transaction `source` to `other`, and whether it depends on the guess.
+
+        A ww or rw edge depends on the guess if both of the versions that it compares are free.
+        """
         versions = self.versions
         time_edge_kind = versions.precedes(source, other, self.level.time_order)
         if time_edge_kind:
             yield Edge(source, other, time_edge_kind), False
-        first_writes = {
+        # For each key, the earliest version that `source` wrote: in reverse order, it is the last one stored.
+        source_writes = {
             versions.key_of[w]: w
             for w in versions.writes[versions.write_start[source] : versions.write_start[source + 1]][::-1]
         }
-        first_reads = versions.reads[versions.read_start[source] : versions.read_start[source + 1]]
-        second_reads = versions.reads[versions.read_start[other] : versions.read_start[other + 1]]
-        for version in second_reads:
+        source_reads = versions.reads[versions.read_start[source] : versions.read_start[source + 1]]
+        other_reads = versions.reads[versions.read_start[other] : versions.read_start[other + 1]]
+        for version in other_reads:
             if versions.writer_of[version] == source:
                 yield Edge(source, other, WR, versions.key_of[version]), False
         for version in versions.writes[versions.write_start[other] : versions.write_start[other + 1]]:
             key = versions.key_of[version]
-            before = first_writes.get(key)
-            if before is not None and self.position[before] < self.position[version]:
+            source_version = source_writes.get(key)
+            if source_version is not None and self.position[source_version] < self.position[version]:
                 yield (
                     Edge(source, other, WW, key),
-                    versions.row_position[before] == versions.row_position[version] == FREE,
+                    versions.row_position[source_version] == versions.row_position[version] == FREE,
                 )
-            for read_version in first_reads:
+            for read_version in source_reads:
                 if (
                     versions.key_of[read_version] == key
                     and self.position[read_version] < self.position[version]
@@ -429,9 +443,10 @@ class _CycleFinder(msgspec.Struct):
             node: [other for other in self._non_rw_successors(node) if other in inside] for node in nodes
         }
         order = topological_sort(non_rw_graph)
-        if len(order) < len(nodes):
+        if len(order) < len(nodes):  # the sort is incomplete, so there is a cycle without any rw edge
             yield find_cycle(non_rw_graph)
             return
+        # Every edge from a start node (even) is rw, except the one to its own commit node.
         rw_edges = [
             (node, other)
             for node in nodes
@@ -464,5 +479,6 @@ class _CycleFinder(msgspec.Struct):
     def _non_rw_successors(self, node: int) -> Iterator[int]:
         """Yield the successors of a node in a split graph, except those by anti-dependencies."""
         for other in self.graph.out[self.graph.start[node] : self.graph.start[node + 1]]:
+            # Keep the edges from auxiliary nodes, from commit nodes (odd), and from a start to its own commit.
             if node >= self.graph.size or node % 2 or other == node + 1:
                 yield other

@@ -199,11 +199,12 @@ class Verdict:
         anomaly_list = f" ({', '.join(names[:_ANOMALIES_SHOWN])}{ellipsis})" if names else ""
         if self._is_isolation_violation:
             return f"violates {self.model}{anomaly_list}"
+        # Checkers of a consistency condition are phrased as "not linearizable" or "not sequentially consistent".
         if self.model and self.checker.startswith(("linearizable", "sequential")):
             return f"not {self.checker.replace('sequential', 'sequentially consistent')}{anomaly_list}"
-        if self.checker == "multi-register" and self.model and self._has_reason:
+        if self.checker == "multi-register" and self.model and self._has_evidence_or_cause:
             return f"not linearizable{anomaly_list}"
-        return f"{self.checker} check failed{anomaly_list}" if self._has_reason else self.checker
+        return f"{self.checker} check failed{anomaly_list}" if self._has_evidence_or_cause else self.checker
 
     @property
     def named_anomalies(self) -> tuple[str, ...]:
@@ -217,7 +218,7 @@ class Verdict:
         return self.anomaly_names or tuple(dict.fromkeys(in_evidence))
 
     @property
-    def _has_reason(self) -> bool:
+    def _has_evidence_or_cause(self) -> bool:
         """Whether the verdict has evidence or a cause.
 
         If it has neither, the headline serves as the failure's signature, the text by which equal failures are grouped
@@ -239,17 +240,18 @@ class Verdict:
             return subject
         operations = counted(self.operations, "operation")
         # Without this word, the count in an invalid verdict could be misread as the number of violations.
-        checked_suffix = " checked" * (self.valid == "invalid")
-        if not self.model:
+        checked_suffix = " checked" if self.valid == "invalid" else ""
+        if not self.model:  # for example "set check passed, 10 operations"
             if self.valid == "valid":
                 subject += " check passed"
             # A checker name with a space is already a phrase, and "check" cannot be appended to it.
-            elif self.valid == "unknown" and self._has_reason and " " not in subject:
+            elif self.valid == "unknown" and self._has_evidence_or_cause and " " not in subject:
                 subject += " check was inconclusive"
             # Omit "0 operations" if no check took place: the run itself failed, or the history was unreadable.
             return (
                 f"{subject}, {operations}{checked_suffix}" if self.operations or not self.cause else subject
             )
+        # With a model, for example "linearizable with model register: 10 operations on 2 keys".
         checked_with = f"checker {self.checker}" if self._is_isolation_violation else f"model {self.model}"
         if self.valid == "valid" and self.checker == "sequential":
             subject = "sequentially consistent"

@@ -104,6 +104,7 @@ def _with_real_time_order(figure: Figure) -> Figure:
     successors: dict[int, list[int]] = {}
     for box in figure.boxes:
         later = [other for other in figure.boxes if box.ret is not None and box.ret < other.call]
+        # A box that is called after one of `later` has returned is reached through that one, and needs no arrow.
         first_return = min((other.ret for other in later if other.ret is not None), default=None)
         successors[box.index] = [
             other.index for other in later if first_return is None or other.call < first_return

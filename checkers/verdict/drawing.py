@@ -83,8 +83,8 @@ class Arrow:
         before, after: the `Box.index` of each operation, or `START`.
         kind: a key of `_COLOURS`.
         text: the reason for the constraint, as a sentence.
-        in_circle: whether it is part of the contradictory cycle; other arrows only justify those of the cycle. Stored
-            results have this name.
+        in_circle: whether it is part of the contradictory cycle; other arrows only justify those of the cycle. The
+            field is not called ``in_cycle`` because saved results use this name.
     """
 
     before: int
@@ -213,7 +213,7 @@ class _Picture:
         self._assign_columns()
         self.routes = [self._route(arrow) for arrow in figure.arrows]
         self._assign_ports()
-        self.tracks = [0] * (len(self.labels) + 1)  # for each channel
+        self.tracks = [0] * (len(self.labels) + 1)  # the number of tracks in each channel
         for route in self.routes:
             self._assign_tracks(route)
         self.heights = [
@@ -259,21 +259,22 @@ class _Picture:
         moments = sorted(
             {
                 position
-                for candidate in timed
-                for position in (candidate.box.call, candidate.box.ret)
+                for timed_shape in timed
+                for position in (timed_shape.box.call, timed_shape.box.ret)
                 if position is not None
             }
         )
         x_of_moment: dict[int | None, float] = {}
         cursor_x = self.left - _EVENT_GAP
+        # Each moment lies one gap after the previous one, or further right if a box that ends there needs the width.
         for moment in (*moments, None):  # None is the end of an operation that never returned
-            ending = [candidate for candidate in timed if candidate.box.ret == moment]
+            ending_here = [timed_shape for timed_shape in timed if timed_shape.box.ret == moment]
             cursor_x = x_of_moment[moment] = max(
                 [
                     cursor_x + _EVENT_GAP,
                     *(
-                        x_of_moment.get(candidate.box.call, cursor_x) + candidate.least_width
-                        for candidate in ending
+                        x_of_moment.get(timed_shape.box.call, cursor_x) + timed_shape.least_width
+                        for timed_shape in ending_here
                     ),
                 ]
             )
@@ -287,10 +288,11 @@ class _Picture:
         """Choose the channel in which each end of an arrow meets its box: the one that faces the other box."""
         tail, head = self.shapes[arrow.before], self.shapes[arrow.after]
         if tail.row == head.row:  # forwards above the row, backwards below it
-            channel = tail.row + (head.left < tail.left)
+            channel = tail.row + 1 if head.left < tail.left else tail.row
             return _Route(arrow, _End(tail, channel), _End(head, channel))
-        is_down = head.row > tail.row
-        return _Route(arrow, _End(tail, tail.row + is_down), _End(head, head.row + (not is_down)))
+        if head.row > tail.row:  # downwards: leave below the tail, and arrive above the head
+            return _Route(arrow, _End(tail, tail.row + 1), _End(head, head.row))
+        return _Route(arrow, _End(tail, tail.row), _End(head, head.row + 1))
 
     def _assign_ports(self) -> None:
         """Spread the ports evenly along the top and bottom of each box, sorted by where their arrows lead."""
@@ -319,6 +321,7 @@ class _Picture:
             return
         head.track = self.tracks[head.channel]
         self.tracks[head.channel] += 1
+        # The passage must avoid the x ranges of the boxes in the rows that it crosses, and of other passages and ports.
         rows = range(min(tail.channel, head.channel), max(tail.channel, head.channel))
         blocked = [
             (shape.left - _CLEARANCE, shape.right + _CLEARANCE)
@@ -343,7 +346,8 @@ class _Picture:
 
         def edge_y(end: _End) -> float:
             row = end.shape.row
-            return self.row_tops[row] + self.heights[row] * (end.channel > row)
+            is_below_box = end.channel > row
+            return self.row_tops[row] + (self.heights[row] if is_below_box else 0)
 
         def track_y(end: _End) -> float:
             return self.channel_tops[end.channel] + _CLEARANCE + _TRACK_GAP * end.track
@@ -363,11 +367,11 @@ class _Picture:
         figure = self.figure
         kinds = [kind for kind in _CAPTIONS if any(arrow.kind == kind for arrow in figure.arrows)]
         text_lines = [*figure.endings, figure.title, *(f"{'':6}{_CAPTIONS[kind]}" for kind in kinds)]
-        rights = [
+        right_edges = [
             *(shape.right for shape in self.shapes.values()),
             *(routed.passage_x or 0 for routed in self.routes),
         ]
-        width = 2 * _MARGIN + max([*rights, _CHAR_WIDTH * max(map(len, text_lines))])
+        width = 2 * _MARGIN + max([*right_edges, _CHAR_WIDTH * max(map(len, text_lines))])
         height = self.bottom + _MARGIN + 18 * (len(figure.endings) + len(kinds))
         yield (
             f'<svg xmlns="http://www.w3.org/2000/svg" viewBox="0 0 {width:.0f} {height:.0f}" width="{width:.0f}" '
@@ -437,6 +441,7 @@ def _wrap(text: str) -> list[str]:
     """
     lines: list[str] = []
     while len(text) > _LINE_CHARS and len(lines) < _LINES_MAX - 1:
+        # Break after the best separator that leaves at least a third of a line; without one, at the line's full width.
         ends = (text.rfind(mark, _LINE_CHARS // 3, _LINE_CHARS) + len(mark) for mark in (", ", " ", ","))
         at = next((end for end in ends if end > _LINE_CHARS // 3), _LINE_CHARS)
         lines.append(text[:at])

@@ -49,11 +49,13 @@ def excerpt_of(history: History, keys: Collection[str], verdict: Verdict | None)
 
     Return None if the keys have too many events and the verdict's counterexample cannot be cut out either.
     """
-    places = places_with_keys(history, keys)
-    count = len(history if places is None else places)
-    excerpt = _around_counterexample(history, verdict) if verdict and count > WHOLE_EVENTS else None
-    if excerpt is not None or count > EVENTS_MAX:
+    places = places_with_keys(history, keys)  # None stands for all events
+    event_count = len(history if places is None else places)
+    excerpt = _around_counterexample(history, verdict) if verdict and event_count > WHOLE_EVENTS else None
+    if excerpt is not None:
         return excerpt
+    if event_count > EVENTS_MAX:
+        return None
     return Excerpt(history if places is None else part_of(history, places))
 
 
@@ -73,7 +75,7 @@ def _around_counterexample(history: History, verdict: Verdict) -> Excerpt | None
             codes = pairs.table.code(written_key, 0), pairs.table.code(value, 0)
             if not all(map(is_scalar, codes)):
                 return None
-            search.want(*codes)
+            search.want(*codes)  # look for the first write of this value to this key
     if not search.run():
         return None
     places = set(pairs.places(operations + search.operations.column()))
@@ -94,9 +96,10 @@ def _counterexample(pairs: Pairs, verdict: Verdict) -> array[int]:
         # Search backwards from the event, since a completion belongs to one of the latest invocations before it.
         earlier = range(min(bisect_left(invocations, place), len(invocations) - 1), -1, -1)
         operations.add(next((n for n in earlier if place in {invocations[n], completions[n]}), -1))
-    if not operations or -1 in operations:
+    if not operations or -1 in operations:  # -1 marks an event that belongs to no operation
         return array("q")
-    operations_on_key = pairs.with_keys(array("q", [pairs.table.key.column()[invocations[min(operations)]]]))
+    key_code = pairs.table.key.column()[invocations[min(operations)]]  # the key of the earliest operation
+    operations_on_key = pairs.with_keys(array("q", [key_code]))
     operations.add(
         next((n for n in reversed(operations_on_key) if pairs.outcome(n) != FAIL), operations_on_key[-1])
     )

@@ -52,11 +52,12 @@ def check_bank(
         total = _sum(initial)
     if total is None:
         sums = Counter(read_total for call in reads if (read_total := _sum(_balances_read(call))) is not None)
+        # Assume the usual total if some read has it, and otherwise the most frequent sum.
         total = USUAL_TOTAL if USUAL_TOTAL in sums or not sums else sums.most_common(1)[0][0]
         notes.append(
             f"no expected total was given, so reads were compared with {total}; set it with --checker bank:total=N"
         )
-        if total != USUAL_TOTAL:
+        if total != USUAL_TOTAL:  # if the reads disagree, the verdict is invalid, and this cause is not used
             cause = (
                 f"every read adds up to {total}, but the expected total was not given; if {total} is "
                 f"correct, pass --checker bank:total={total}"
@@ -75,7 +76,7 @@ def _parse_balances(value: Any) -> dict[str, Any] | None:
         return None
     pairs: list[Any] = list(value.items() if isinstance(value, dict) else value or ())
     if not all(isinstance(pair, list | tuple) and len(pair) == 2 for pair in pairs):
-        pairs = list(enumerate(pairs))
+        pairs = list(enumerate(pairs))  # a plain list of balances: the accounts are its positions
     is_numeric = all(balance is None or is_amount(balance) for _, balance in pairs)
     return {str(name): hashable(balance) for name, balance in pairs} if is_numeric else None
 

@@ -48,12 +48,12 @@ def check_causal(history: History, *, convergence: bool = True) -> Verdict:
     findings = Findings()
     keys = len({hashable(call.key) for call in calls})
     order = _CausalOrder(calls, findings, history.initial)
-    unknown_reason = order.prepare()
-    if not unknown_reason and not findings.examples and order.compute_clocks():
+    why_unknown = order.prepare()
+    if not why_unknown and not findings.examples and order.compute_clocks():
         order.check_reads()
         if convergence and not findings.examples:
             order.check_conflicts()
-    return findings.verdict(NAME, len(calls), keys, unknown_reason)
+    return findings.verdict(NAME, len(calls), keys, why_unknown)
 
 
 class _CausalOrder:
@@ -94,8 +94,8 @@ class _CausalOrder:
             if c.f == "write" and c.status == "fail"
         }
         process_numbers: dict[Any, int] = {}
-        previous_node: dict[int, int] = {}
-        lengths: dict[int, int] = {}
+        previous_node: dict[int, int] = {}  # by client process: the node that causes its next operation
+        lengths: dict[int, int] = {}  # by process number: how many nodes it has so far
         final_node = {call.process: node for node, call in enumerate(self.calls)}
         for node, call in enumerate(self.calls):
             # An indeterminate write does not cause the later operations of its process (rule 2), so if there are any,
@@ -201,24 +201,27 @@ class _CausalOrder:
             if call.f != "read":
                 continue
             key, value = hashable(call.key), hashable(call.result)
-            causes = self._last_writes(node, key)
-            if self._is_initial(value) and causes:
-                write = self._describe(causes[0])
+            preceding_writes = self._last_writes(node, key)
+            if self._is_initial(value) and preceding_writes:
+                write = self._describe(preceding_writes[0])
                 problem = (
                     f"returned the initial value of key {format_values([key])}, "
                     f"although {write} causally precedes it"
                 )
                 message = f"{self._describe(node)} {problem}"
                 self._findings.add(
-                    "write-co-init-read", call.complete.index, message, proof=[self.calls[causes[0]]]
+                    "write-co-init-read",
+                    call.complete.index,
+                    message,
+                    proof=[self.calls[preceding_writes[0]]],
                 )
                 continue
-            writer = self._writer.get((key, value), -1)
+            writer = self._writer.get((key, value), -1)  # -1 for the initial value
             overwriter = next(
                 (
-                    cause
-                    for cause in causes
-                    if cause != writer and writer >= 0 and self._is_cause_of(writer, cause)
+                    candidate
+                    for candidate in preceding_writes
+                    if candidate != writer and writer >= 0 and self._is_cause_of(writer, candidate)
                 ),
                 None,
             )

@@ -25,6 +25,9 @@ Rules
        no final reads, or nothing was added.
     2. Failed additions never count. Those still in flight when the first final read began are indeterminate.
     3. Each key is a separate set or counter.
+
+Times are positions in the order of events: `Call.call` is that of an operation's invocation, and `Call.ret` that of its
+completion, or None if it is indeterminate.
 """
 
 from __future__ import annotations
@@ -60,10 +63,12 @@ def check_eventual_set(history: History) -> Verdict:
     """
     findings = Findings()
     groups = _by_key(calls_of(history))
-    known = 0
+    required_count = 0
     for key, calls in groups.items():
-        known += _check_set(key, calls, findings)
-    cause = _unknown_cause(groups, "" if known else "no element was known to be added before a final read")
+        required_count += _check_set(key, calls, findings)
+    cause = _unknown_cause(
+        groups, "" if required_count else "no element was known to be added before a final read"
+    )
     calls = [
         msgspec.structs.replace(call, f="read") if call.f == FINAL else call for call in calls_of(history)
     ]
@@ -82,7 +87,7 @@ def _check_set(key: Any, calls: Sequence[Call], findings: Findings) -> int:
             if call.ret is not None:
                 acknowledged[element] = min(call.ret, acknowledged.get(element, call.ret))
     reads: list[tuple[Call, set[Any]]] = []
-    first_seen: dict[Any, int] = {}
+    first_seen: dict[Any, int] = {}  # for each element, when the first read that returned it ended
     for call in calls:
         if call.f not in ("read", FINAL) or call.status != "ok":
             continue
@@ -106,15 +111,20 @@ def _check_set(key: Any, calls: Sequence[Call], findings: Findings) -> int:
                 for e, at in first_seen.items()
                 if at < call.call and e in begun and e not in present and e not in acknowledged
             ]
-            at = call.complete.index
+            read_index = call.complete.index
             findings.add_elements(
-                "lost", lost, key, at, f"acknowledged, but missing from {_describe_read(call)}", updates=calls
+                "lost",
+                lost,
+                key,
+                read_index,
+                f"acknowledged, but missing from {_describe_read(call)}",
+                updates=calls,
             )
             findings.add_elements(
                 "diverged",
                 diverged,
                 key,
-                at,
+                read_index,
                 f"seen by another read, but missing from {_describe_read(call)}",
                 updates=calls,
             )
@@ -192,6 +202,7 @@ class _PossibleSums:
         if self.high - self.low > SPREAD_MAX * self._unit:
             self._bits = 0
         else:
+            # For a negative number `low` has just moved down, so the shifted copy is the sums without it.
             self._bits |= self._bits << abs(int(number // self._unit))
 
     def has(self, value: Any) -> bool | None:
@@ -202,6 +213,7 @@ class _PossibleSums:
             return True if exact(value) in (self.low, self.high) else None
         units = max(0, round((exact(value) - self.low) / self._unit))
         nearest = self.low + units * self._unit
+        # `is_between` compares with a tolerance for floats, so this tests whether the value equals `nearest`.
         return is_between(value, nearest, nearest) and bool(self._bits >> units & 1)
 
     def __str__(self) -> str:

@@ -109,6 +109,7 @@ class _Bounds:
 
     def during(self, read: Call) -> tuple[Amount, Amount]:
         """Return the lowest and the highest value that the read may return."""
+        # `read.call` and `read.ret` are the positions of its invocation and completion in the order of events.
         end = read.ret if read.ret is not None else read.call
         low = self._initial + self._acknowledged[1].before(read.call) + self._begun[-1].before(end)
         high = self._initial + self._begun[1].before(end) + self._acknowledged[-1].before(read.call)
@@ -136,9 +137,9 @@ def check_unique_ids(history: History) -> Verdict:
     calls = [call for call in calls_of(history) if call.f == "generate"]
     findings = Findings()
     first_call_by_id: dict[Any, Call] = {}
-    returned = 0
+    id_count = 0
     for call in sorted((call for call in calls if call.status == "ok"), key=lambda call: call.ret or 0):
-        returned += 1
+        id_count += 1
         key_and_id = (hashable(call.key), hashable(call.result))
         first = first_call_by_id.setdefault(key_and_id, call)
         if first is not call:
@@ -149,9 +150,5 @@ def check_unique_ids(history: History) -> Verdict:
                 f"of process {first.process} and to operation {call.span} of process {call.process}",
                 proof=[first],
             )
-    return findings.verdict(
-        UNIQUE_IDS,
-        len(calls),
-        1,
-        "" if returned else "no operation returned an ID: there is nothing to check",
-    )
+    cause = "" if id_count else "no operation returned an ID: there is nothing to check"
+    return findings.verdict(UNIQUE_IDS, len(calls), keys=1, cause=cause)

@@ -63,8 +63,8 @@ class Findings:
     ) -> None:
         """Count a finding that the event at index `at` reveals and, if it `is_anomaly`, keep it as an example.
 
-        `proof` has the other operations that the event contradicts. It may be lazy, and is consumed only if this is
-        the earliest example of its anomaly so far.
+        `sentence` is the example's message. `proof` has the other operations that the event contradicts. It may be
+        lazy, and is consumed only if this is the earliest example of its anomaly so far.
         """
         self.count(name, 1)
         if is_anomaly:
@@ -115,8 +115,12 @@ class Findings:
             for _, message in sorted(examples)[:EXAMPLES_MAX]
         ]
         harmless = {name: count for name, count in self.counts.items() if name not in self.examples}
-        counts = "; ".join(_describe_harmless(name, count) for name, count in harmless.items())
-        (_, summary), proof = next(iter(self.proofs.values()), ((0, ""), ()))
+        harmless_note = "; ".join(_describe_harmless(name, count) for name, count in harmless.items())
+        first_message = ""
+        proof: tuple[int, ...] = ()
+        if self.proofs:  # the verdict takes its reason and proof from the anomaly that was reported first
+            earliest_example, proof = next(iter(self.proofs.values()))
+            _, first_message = earliest_example
         return Verdict(
             valid="invalid" if lines else "unknown" if cause else "valid",
             checker=checker,
@@ -127,8 +131,8 @@ class Findings:
             at=tuple(sorted(set(self.at))),
             anomalies={name: self.counts[name] for name in sorted(self.examples)},
             proof=proof,
-            reason=summary,
-            notes=(*([counts] if counts else []), *notes),
+            reason=first_message,
+            notes=(*([harmless_note] if harmless_note else []), *notes),
         )
 
     def _total(self, name: str) -> str:

@@ -46,14 +46,16 @@ def check_long_fork(history: History) -> Verdict:
         HistoryError: the history is malformed.
     """
     findings = Findings()
+    # For each group, its reads, with the members that they saw.
     groups: dict[Any, list[tuple[Call, frozenset[Any]]]] = {}
-    group_of: dict[Any, Any] = {}
+    group_of: dict[Any, Any] = {}  # for each key, the first group in which it was read
     mixed_groups_message = ""
     calls = calls_of(history)
     for call in calls:
         if call.status == "ok" and (seen := _members_seen(call)) is not None:
             group = _group(call)
             groups.setdefault(group, []).append((call, seen))
+            # A transaction's group is the tuple of its keys, and no key may belong to two groups.
             for member in group if _is_read_only_txn(call.result) else ():
                 if group_of.setdefault(member, group) != group:
                     mixed_groups_message = (
@@ -63,11 +65,11 @@ def check_long_fork(history: History) -> Verdict:
     for reads in groups.values():
         # Sorted by size, the reads are ordered by inclusion if each is a subset of the next.
         reads.sort(key=lambda read: (len(read[1]), read[0].call))
-        for (smaller, fewer), (larger, more) in itertools.pairwise(reads):
-            if not fewer <= more:
+        for (smaller, smaller_seen), (larger, larger_seen) in itertools.pairwise(reads):
+            if not smaller_seen <= larger_seen:
                 only_in_smaller, only_in_larger = (
-                    format_values(_ordered(fewer - more)),
-                    format_values(_ordered(more - fewer)),
+                    format_values(_ordered(smaller_seen - larger_seen)),
+                    format_values(_ordered(larger_seen - smaller_seen)),
                 )
                 noun = "the write to key " if _is_read_only_txn(smaller.result) else "element "
                 message = (
@@ -134,12 +136,13 @@ def check_causal_reverse(history: History) -> Verdict:
     for group in groups.values():
         writes = [call for call in group if call.f == "write" and call.status != "fail"]
         acknowledged = sorted((call.ret, n) for n, call in enumerate(writes) if call.ret is not None)
-        rets = [ret for ret, _ in acknowledged]
+        acknowledgement_times = [ret for ret, _ in acknowledged]
         by_value = {hashable(call.argument): call for call in writes}
         for call in group:
             if call.f != "read" or call.status != "ok":
                 continue
             seen = {hashable(element) for element in elements_read(call)}
+            # Of the writes that the read saw, the one that began last requires the most earlier writes.
             latest = max(
                 (by_value[element] for element in seen if element in by_value),
                 key=lambda w: w.call,
@@ -148,7 +151,9 @@ def check_causal_reverse(history: History) -> Verdict:
             if latest is None:
                 continue
             compared += 1
-            earlier_writes = [writes[n] for _, n in acknowledged[: bisect_left(rets, latest.call)]]
+            earlier_writes = [
+                writes[n] for _, n in acknowledged[: bisect_left(acknowledgement_times, latest.call)]
+            ]
             missing = [write for write in earlier_writes if hashable(write.argument) not in seen]
             if missing:
                 findings.add(

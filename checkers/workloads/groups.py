@@ -29,7 +29,7 @@ def check_multi_register(
     groups: dict[Any, list[Op]] = {}
     invoked_keys: dict[int, Any] = {}  # each process's latest key, since a completion may omit it
     for op in history.lines:
-        if isinstance(op.process, int):
+        if isinstance(op.process, int):  # a client, rather than the nemesis
             if op.type == "invoke":
                 invoked_keys[op.process] = op.key
             groups.setdefault(freeze(invoked_keys.get(op.process, op.key)), []).append(op)
@@ -43,6 +43,7 @@ def check_multi_register(
         show(key): History(lines, source=history.source, timed=history.timed, locate=history.locate)
         for key, lines in groups.items()
     }
+    # With `strict_nil`, a read of null means absent, rather than unknown.
     model = replace(_model(history.initial), strict_nil=True)
     verdicts = {
         key: check_linearizable(group, model, budget=budget, confirm=confirm)
@@ -53,6 +54,7 @@ def check_multi_register(
     if disputed := next((verdict for verdict in verdicts.values() if verdict.has_disagreement), None):
         return replace(disputed, checker=NAME)
     validity = worst(verdict.valid for verdict in verdicts.values())
+    # Report the first group that has the worst validity; if all are valid, a blank verdict.
     reported = next(
         (verdict for _, verdict in not_valid if verdict.valid == validity), Verdict(valid=validity)
     )

@@ -16,6 +16,7 @@ A hold is not checked if an earlier hold may have taken effect after it, and so 
 the earlier one was concurrent, or was indeterminate and timed out less than twice the ttl before.
 
 All times come from the history, and so from the harness's single clock. A history without times is ``unknown``.
+`Call.call` and `Call.ret` are not timestamps, but the positions of an invocation and its completion among all events.
 """
 
 from __future__ import annotations
@@ -70,22 +71,24 @@ def _check_key(calls: Sequence[Call], findings: Findings, ttl_ns: int) -> int:
             continue
         hold = holds.active_during(read)
         if hold is not None:
-            renewed = renewals.get(hashable(hold.result))
-            until_ns = (renewed.lease_start_ns(hold, read) if renewed else hold.invoke.time_ns) + ttl_ns
+            lease_renewals = renewals.get(hashable(hold.result))
+            until_ns = (
+                lease_renewals.lease_start_ns(hold, read) if lease_renewals else hold.invoke.time_ns
+            ) + ttl_ns
             if read.complete.time_ns < until_ns:
                 checked += 1
                 if read.result is None:
                     _report_early_expiry(findings, hold, read, until_ns)
-        dropped = drops.get(hashable(read.result)) if read.result is not None else None
+        lease_drops = drops.get(hashable(read.result)) if read.result is not None else None
         # Its first drop returned before the read began.
-        if dropped is not None and dropped.rets[0] <= read.call:
+        if lease_drops is not None and lease_drops.rets[0] <= read.call:
             lease = format_values([hashable(read.result)])
-            drop_span = dropped.calls[0].span
+            drop_span = lease_drops.calls[0].span
             message = (
                 f"the read {read.span} of process {read.process} still found the value {lease} after "
                 f"operation {drop_span} had released its lease"
             )
-            findings.add("alive-after-drop", read.complete.index, message, proof=dropped.calls[:1])
+            findings.add("alive-after-drop", read.complete.index, message, proof=lease_drops.calls[:1])
     return checked
 
 
@@ -106,6 +109,7 @@ class _Holds:
             if call.f == "hold" and call.ret is not None:
                 last_hold_ret = max(last_hold_ret, call.ret)
             elif call.f == "hold":
+                # A hold that never completed (`complete` is then its invocation) may take effect at any time.
                 has_completion = call.complete is not call.invoke
                 indeterminate_until_ns = max(
                     indeterminate_until_ns,
@@ -114,6 +118,7 @@ class _Holds:
 
     def active_during(self, read: Call) -> Call | None:
         """Return the hold that is certainly active throughout a read, or None."""
+        # Take the last hold or drop that began before the read ended. It must be a hold that ended before the read.
         index = bisect_left(self._begun, read.ret or read.call) - 1
         if index < 0 or not self._certain[index]:
             return None

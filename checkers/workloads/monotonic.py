@@ -99,7 +99,7 @@ def check_monotonic(history: History, *, order: str = "realtime", unique: bool =
     for component in cyclic_components(graph):
         members = set(component)
         nodes = find_cycle({node: [n for n in graph[node] if n in members] for node in component})
-        cycle = [observations[node] for node in nodes if node < len(observations)]
+        cycle = [observations[node] for node in nodes if node < len(observations)]  # without auxiliary nodes
         steps = [_reason(*pair) for pair in pairwise([*cycle, cycle[0]])]
         more = f"; and {len(steps) - _STEPS_SHOWN} more steps" if len(steps) > _STEPS_SHOWN else ""
         message = f"each operation must precede the next, in a cycle: {'; '.join(steps[:_STEPS_SHOWN])}{more}"
@@ -109,8 +109,9 @@ def check_monotonic(history: History, *, order: str = "realtime", unique: bool =
             message,
             proof=(observation.call for observation in cycle),
         )
+    # The check is vacuous unless some name was observed at least twice, and at least once with a number.
     is_compared = any(
-        sum(observations[n].values[name] is not None for n in nodes) and len(nodes) > 1
+        any(observations[n].values[name] is not None for n in nodes) and len(nodes) > 1
         for name, nodes in by_name.items()
     )
     cause = "" if is_compared else "no value was observed twice: there is nothing to check"
@@ -125,6 +126,7 @@ def _may_echo_argument(call: Call) -> bool:
     """Whether this is an update whose result may be a mere acknowledgement: null, or its own argument (rule 4)."""
     if _is_read(call) or call.f in WRITES or call.result not in (None, call.argument):
         return False
+    # An echoed 1 is taken for the amount of an increment, whatever the operation is called.
     is_addition = SPELLINGS.get(call.f, call.f) == "add" or call.result == 1
     return is_addition or call.f == "cas" or isinstance(call.result, str | None)
 
@@ -139,13 +141,15 @@ def _observations(call: Call, *, unique: bool) -> Iterator[_Observation]:
     elif result is not None:
         values = _values(call, result)
         names = [name for name in values if name != _TIMESTAMP]
-        yield _Observation(call, values, names[0] if unique and len(names) == 1 else "")
+        created = names[0] if unique and len(names) == 1 else ""  # rule 3
+        yield _Observation(call, values, created)
 
 
 def _values(call: Call, result: Any) -> dict[str, Any]:
     """Parse a result or a row into named values, by rule 1."""
     if isinstance(result, dict):
         fields = {str(name).removeprefix(":"): value for name, value in result.items()}
+        # A map with both a timestamp field and a value field is a row, and becomes the pair [timestamp, value].
         row = [[fields[name] for name in names if name in fields] for names in _ROW_FIELDS]
         result = [matches[0] for matches in row] if all(row) else result
     values = {}
@@ -172,9 +176,11 @@ def _order_by_value(
     ranks = {node: observations[node].rank(name) for node in nodes}
     levels = [list(equal) for _, equal in groupby(sorted(nodes, key=ranks.__getitem__), ranks.__getitem__)]
     for lower, higher in pairwise(levels):  # join each two levels of equal values by a new auxiliary node
+        auxiliary = len(graph)
         for node in lower:
-            graph[node].append(len(graph))
-        graph[len(graph)] = higher
+            graph[node].append(auxiliary)
+        graph[auxiliary] = higher
+    # Creators and readers of a value are on separate levels, so two creators on one level created it twice.
     for first, second in (
         (observations[level[0]], observations[level[1]]) for level in levels if len(level) > 1
     ):
@@ -209,8 +215,8 @@ def _order_by_time(
             [first_auxiliary + number + 1] if number + 1 < len(completions) else []
         )
     for node, call in calls.items():
-        if ended := bisect_left(completions, (call.call, 0)):
-            graph[first_auxiliary + ended - 1].append(node)
+        if completed_count := bisect_left(completions, (call.call, 0)):
+            graph[first_auxiliary + completed_count - 1].append(node)
 
 
 def _reason(earlier: _Observation, later: _Observation) -> str:

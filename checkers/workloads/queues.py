@@ -21,6 +21,9 @@ Rules
        elements, the verdict is ``unknown``.
     2. An ok dequeue of null found the queue empty. So did ``exhausted`` or ``empty``, unless that was enqueued.
     3. Each key is a separate queue.
+
+Times are positions in the order of events: `Call.call` is that of an operation's invocation, and `Call.ret` that of its
+completion, or None if it is indeterminate (``info``).
 """
 
 from __future__ import annotations
@@ -105,13 +108,14 @@ def _check_fifo_order(calls: Sequence[Call], findings: Findings) -> None:
     ]
     enqueue_counts = Counter(element for element, _ in enqueues)
     enqueues = [(element, call) for element, call in enqueues if enqueue_counts[element] == 1]
-    entered = [(call.ret, element) for element, call in enqueues if call.ret is not None]
-    removal_times = _earliest_removals(dequeues, sum(element not in dequeue_of for _, element in entered))
+    acknowledged = [(call.ret, element) for element, call in enqueues if call.ret is not None]
+    never_dequeued_count = sum(element not in dequeue_of for _, element in acknowledged)
+    removal_times = _earliest_removals(dequeues, never_dequeued_count)
     # An element that no dequeue returned may have been removed by an indeterminate dequeue. The earliest of those are
     # assigned to the earliest such elements.
     residences: list[_Residence] = [
         (ret, dequeue_of[element].call if element in dequeue_of else next(removal_times), element)
-        for ret, element in sorted(entered, key=lambda item: item[0])
+        for ret, element in sorted(acknowledged, key=lambda item: item[0])
     ]
     latest = _LatestLeaver(residences)
     for element, call in enqueues:  # in order of call
@@ -136,16 +140,19 @@ def _check_fifo_order(calls: Sequence[Call], findings: Findings) -> None:
 def _earliest_removals(dequeues: Sequence[Call], number: int) -> Iterator[int]:
     """Return the earliest times at which indeterminate operations could have removed 1 to `number` elements."""
     indeterminate = [call for call in dequeues if call.status == "info"]
-    drained = min((call.call for call in indeterminate if call.f == "drain"), default=_NEVER)
-    taken = sorted(call.call for call in indeterminate if call.f == "dequeue")[:number]
-    return (min(time, drained) for time in [*taken, *[_NEVER] * (number - len(taken))])
+    first_drain_start = min((call.call for call in indeterminate if call.f == "drain"), default=_NEVER)
+    dequeue_starts = sorted(call.call for call in indeterminate if call.f == "dequeue")[:number]
+    return (
+        min(time, first_drain_start) for time in [*dequeue_starts, *[_NEVER] * (number - len(dequeue_starts))]
+    )
 
 
 def _check_empty_dequeues(
     calls: Sequence[Call], residences: Sequence[_Residence], findings: Findings
 ) -> None:
     """Report empty dequeues during which the queue always held some element."""
-    periods: list[tuple[int, int, list[Any]]] = []  # non-empty periods: start, end, elements
+    # Merge overlapping residences into the periods in which the queue was never empty: (start, end, elements).
+    periods: list[tuple[int, int, list[Any]]] = []
     for entered, leaves, element in residences:
         if leaves <= entered:
             continue
@@ -160,15 +167,16 @@ def _check_empty_dequeues(
     for call in calls:
         if call.f != "dequeue" or call.status != "ok" or call.result is not None:
             continue
-        index = bisect_left(starts, call.call) - 1
-        if index >= 0 and periods[index][1] > (call.ret or _NEVER):
-            held = format_values(periods[index][2])
+        index = bisect_left(starts, call.call) - 1  # the last period that began before the dequeue
+        if index >= 0 and periods[index][1] > (call.ret or _NEVER):  # and it outlasted the dequeue
+            _, _, queued_elements = periods[index]
+            held = format_values(queued_elements)
             message = (
                 f"the dequeue {call.span} of process {call.process} found the queue empty, although "
                 f"throughout that operation the queue held at least one of these elements: {held}"
             )
             findings.add(
-                "not-empty", call.complete.index, message, proof=updates_of(periods[index][2][0], calls)
+                "not-empty", call.complete.index, message, proof=updates_of(queued_elements[0], calls)
             )
 
 
@@ -209,29 +217,31 @@ def check_total_queue(history: History, *, redelivery: bool = False) -> Verdict:
 
 def _check_total(key: Any, calls: Sequence[Call], findings: Findings, *, redelivery: bool) -> str:
     """Check one queue. Return the cause of an unknown verdict, or ""."""
-    drained = max((call.call for call in calls if _shows_empty_queue(call)), default=-1)
-    unmatched_enqueues, unmatched_dequeues, recovered = _match_dequeues(calls, drained)
+    last_drain_start = max((call.call for call in calls if _shows_empty_queue(call)), default=-1)
+    unmatched_enqueues, unmatched_dequeues, recovered = _match_dequeues(calls, last_drain_start)
     if redelivery:
         findings.count("redelivered", len(unmatched_dequeues["duplicated"]))
         unmatched_dequeues["duplicated"] = []
     last_index = max(
         (call.complete.index for call in calls if call.f != "enqueue" and call.status == "ok"), default=0
     )
-    for name, what in (
+    for name, predicate in (
         ("unexpected", "dequeued before being enqueued"),
         ("duplicated", "dequeued more often than enqueued"),
     ):
         findings.add_elements(
-            name, list(dict.fromkeys(unmatched_dequeues[name])), key, last_index, what, updates=calls
+            name, list(dict.fromkeys(unmatched_dequeues[name])), key, last_index, predicate, updates=calls
         )
     findings.count("recovered", recovered)
+    # Rule 1: excuse the elements that indeterminate operations name, and count the operations that name none.
     indeterminate = [call for call in calls if call.f in ("dequeue", "drain") and call.status == "info"]
     maybe_taken = Counter(element for call in indeterminate for element in _elements_taken(call))
-    unknown_takes = sum(call.result is None for call in indeterminate)
+    unnamed_removals = sum(call.result is None for call in indeterminate)
     missing = unmatched_enqueues[_BEFORE_DRAIN] - maybe_taken
     if not missing:
         # Elements that were enqueued after the last drain began may still be queued.
-        maybe_queued = unmatched_enqueues[_AFTER_DRAIN] - (maybe_taken - unmatched_enqueues[_BEFORE_DRAIN])
+        unused_excuses = maybe_taken - unmatched_enqueues[_BEFORE_DRAIN]
+        maybe_queued = unmatched_enqueues[_AFTER_DRAIN] - unused_excuses
         if not maybe_queued:
             return ""
         return (
@@ -240,10 +250,10 @@ def _check_total(key: Any, calls: Sequence[Call], findings: Findings, *, redeliv
         )
     # An indeterminate drain may have removed every element.
     has_unknown_drain = any(call.f == "drain" and call.result is None for call in indeterminate)
-    if has_unknown_drain or missing.total() <= unknown_takes:
+    if has_unknown_drain or missing.total() <= unnamed_removals:
         return (
             f"the queue {format_values([key])} is missing {counted(missing.total(), 'element')}, which "
-            f"{counted(unknown_takes, 'dequeue')} with unknown outcome may have taken"
+            f"{counted(unnamed_removals, 'dequeue')} with unknown outcome may have taken"
         )
     enqueues = [
         call
@@ -270,7 +280,7 @@ _BEFORE_DRAIN, _AFTER_DRAIN, _INDETERMINATE = range(3)
 
 
 def _match_dequeues(
-    calls: Sequence[Call], drained: int
+    calls: Sequence[Call], last_drain_start: int
 ) -> tuple[list[Counter[Any]], dict[str, list[Any]], int]:
     """Match each dequeued element with an enqueue that had begun, preferring those that must be dequeued.
 
@@ -278,7 +288,7 @@ def _match_dequeues(
 
     Args:
         calls: the operations on one queue.
-        drained: the time at which the last drain began.
+        last_drain_start: the time at which the last drain began; -1 if there was none.
 
     Returns:
         The unmatched enqueues of each kind; the unmatched elements, by anomaly; and the number of indeterminate
@@ -296,7 +306,7 @@ def _match_dequeues(
                 _INDETERMINATE
                 if call.status != "ok"
                 else _AFTER_DRAIN
-                if (call.ret or 0) > drained
+                if (call.ret or 0) > last_drain_start
                 else _BEFORE_DRAIN
             )
             unmatched_enqueues[kind][hashable(call.argument)] += 1
@@ -311,7 +321,7 @@ def _match_dequeues(
                 ),
                 -1,
             )
-            if kind < 0:
+            if kind < 0:  # no enqueue of any kind is left for this element
                 unmatched_dequeues["duplicated" if element in begun else "unexpected"].append(element)
             else:
                 unmatched_enqueues[kind][element] -= 1

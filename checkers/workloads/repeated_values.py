@@ -52,9 +52,10 @@ def check_repeated(
     labelled = _LabelledHistory(history)
     verdict = check(labelled.history({}))  # no choice is made, so all ambiguous reads are omitted
     if verdict.valid == "valid" and labelled.candidates:
-        serial_verdict = (
-            None if labelled.has_lists else _by_serial_order(labelled.history(None), budget, model, allow)
-        )
+        serial_verdict = None
+        # The searches for a serial order take only registers, with their original values.
+        if not labelled.has_lists:
+            serial_verdict = _by_serial_order(labelled.history(None), budget, model, allow)
         if serial_verdict is not None:
             return replace(
                 serial_verdict,
@@ -84,7 +85,7 @@ def check_repeated(
 def _by_serial_order(history: History, budget: Budget, model: str, allow: str) -> Verdict | None:
     """Search for a serial order. Return the verdict if it decides the model, or else None."""
     forbidden = {anomaly for name in models_in(model) if name != "causal" for anomaly in forbids(name)}
-    has_real_time = "G0-realtime" in forbidden
+    has_real_time = "G0-realtime" in forbidden  # every model that respects real time forbids this anomaly
     serial = forbids("strong-serializable" if has_real_time else "strong-session-serializable")
     # Finding no serial order proves a violation only if the model is exactly serializability. It proves nothing if the
     # history has an initial value: a read of null then stands for that value, which the search does not know.
@@ -112,7 +113,7 @@ class _LabelledHistory:
         self.has_lists = any(
             f == "append" for transaction in self._transactions for f, _, _ in transaction.ops
         )
-        # Values that need no write.
+        # The values that a read may return although nothing wrote them.
         self._initial = () if self.has_lists else (None, hashable(history.initial))
         self._writes: dict[Hashable, list[tuple[int, int]]] = {}  # the writes of each (key, value)
         self._labels: dict[tuple[int, int], str] = {}  # the label of each write
@@ -156,11 +157,12 @@ class _LabelledHistory:
         writes = sorted(
             self._writes[key, value], key=lambda write: not self._transactions[write[0]].committed
         )
-        if self.has_lists:
+        if self.has_lists:  # the nth occurrence in a list most likely comes from the nth append
             return [self._labels[write] for write in (*writes[occurrence:], *reversed(writes[:occurrence]))]
         # First the earlier committed writes, the latest first; then the initial value; then all other writes.
         earlier = [write for write in writes if write < (t, step) and self._transactions[write[0]].committed]
-        labels = [*map(self._labels.get, reversed(earlier)), *[value] * (value in self._initial)]
+        initial = [value] if value in self._initial else []
+        labels = [*map(self._labels.get, reversed(earlier)), *initial]
         return [*labels, *(self._labels[write] for write in writes[len(earlier) :])]
 
     def choices_in(self, verdict: Verdict) -> list[int]:
@@ -180,16 +182,18 @@ class _LabelledHistory:
 
         If `choices` is None, return the transactions with their original values.
         """
-        values = {}
+        steps_by_event_id = {}
         for t, transaction in enumerate(self._transactions):
             ops = transaction.ops if choices is None else self._steps(t, transaction, choices)
             steps = [[f, key.value if isinstance(key, OtherKey) else key, value] for f, key, value in ops]
-            values[id(transaction.call.invoke)] = values[id(transaction.call.complete)] = steps
+            steps_by_event_id[id(transaction.call.invoke)] = steps_by_event_id[
+                id(transaction.call.complete)
+            ] = steps
         return self._history.with_lines(
             [
-                msgspec.structs.replace(op, f="txn", key=None, value=values[id(op)])
+                msgspec.structs.replace(op, f="txn", key=None, value=steps_by_event_id[id(op)])
                 for op in self._history.lines
-                if id(op) in values
+                if id(op) in steps_by_event_id
             ]
         )
 
@@ -221,7 +225,7 @@ def _by_choices(
     # For each conflict's last choice and label, the conflict's other members.
     conflicts: dict[tuple[int, Any], list[_Choices]] = {}
     choices: dict[int, Any] = {}
-    example: _Choices = {}
+    example: _Choices = {}  # the latest conflict that `check` found; it becomes the counterexample
     steps_left = budget.configurations
 
     def is_invalid(numbers: Sequence[int]) -> bool:
@@ -231,6 +235,7 @@ def _by_choices(
 
     while steps_left > 0 and budget.seconds_left() > 0:
         steps_left -= 1
+        # Make the next choice, or check the history once all are made. Either step may end in a conflict.
         if len(choices) < len(labelled.candidates):
             conflict = _choose_next(choices, labelled.candidates[len(choices)], conflicts)
             if conflict is None:
@@ -239,6 +244,7 @@ def _by_choices(
             verdict = check(labelled.history(choices))
             if verdict.valid != "invalid":
                 return verdict
+            # Shrink the choices to a conflict, starting from those in the counterexample if they suffice.
             shown = labelled.choices_in(verdict)
             numbers = _minimal(shown if is_invalid(shown) else list(choices), is_invalid)
             example = conflict = {number: choices[number] for number in numbers}

@@ -66,7 +66,7 @@ def check_revisions(history: History, *, reads: str = "key") -> Verdict:
             )
             findings.add("repeated", call.complete.index, message, proof=[created_by[revision]])
         # A change must be higher by at least 1.
-        elif predecessor and revision < _revision(predecessor) + is_change:
+        elif predecessor and revision < _revision(predecessor) + (1 if is_change else 0):
             verb = "created" if is_change else "saw"
             predecessor_text = (
                 f"{_describe(predecessor)} had already returned revision {_revision(predecessor)}"
@@ -94,7 +94,8 @@ def _with_highest_predecessor(calls: list[Call], *, by_key: bool) -> Iterator[tu
             for scope in (ALL, (hashable(completed.key),)):
                 if scope not in highest or _revision(completed) > _revision(highest[scope]):
                     highest[scope] = completed
-        yield call, highest.get((hashable(call.key),) if by_key and not _is_change(call) else ALL)
+        compared_scope = (hashable(call.key),) if by_key and not _is_change(call) else ALL
+        yield call, highest.get(compared_scope)
         assert call.ret is not None, "it has been answered"
         heappush(pending, (call.ret, index))
 

@@ -42,9 +42,10 @@ def check_sequential(
         history = with_invoked_writes(history)  # a completion may omit the writes of its transaction
     steps = min(budget.configurations, _LINEARIZATION_STEPS + _STEPS_PER_EVENT * len(history))
     verdict = check_linearizable(history, model, budget=replace(budget, configurations=steps), explain=False)
+    # `client_fs` gives the names of the clients' operations; without any, there is nothing to search.
     if verdict.valid != "valid" and history.client_fs():
-        # The model may be the user's code. `returning` interrupts it with a ModelError if it hangs, and `retrying`
-        # restarts the search when it discovers a property of the model that the search must take into account.
+        # The model may be the user's code, so it is interrupted with a ModelError if it hangs. `retrying` restarts
+        # the search when it discovers a property of the model that the search must take into account.
         try:
             with collector_paused(), interrupting_hung_calls(model, budget.seconds):
                 verdict = retrying(lambda: _search(history, model, budget, explain=explain))
@@ -59,9 +60,9 @@ def default_register(history: History) -> Model:
     A failed cas normally proves that the register held another value. In Jepsen's formats (`History.bare_mismatch`) it
     may have failed for any reason, so the model draws no conclusion from it.
     """
-    compares = not history.bare_mismatch
+    trusts_failed_cas = not history.bare_mismatch
     return Register(
-        "kv", freeze(history.initial), cas=True, strict_nil=True, uses_mismatch=compares, delete=True
+        "kv", freeze(history.initial), cas=True, strict_nil=True, uses_mismatch=trusts_failed_cas, delete=True
     )
 
 

@@ -121,13 +121,13 @@ class _Sessions:
         if values[: len(previous_read.values)] != previous_read.values:
             vanished = [value for value in previous_read.values if value not in present]
             change = f"lacks {format_values(vanished)}, which" if vanished else "reorders values that"
-            what = (
+            problem = (
                 f"{change} the same process had read "
                 f"(previous read: {_format_tail(previous_read.values)}; now: {_format_tail(values)})"
             )
-            self._note("monotonic-reads", call, what, next(iter(vanished), None))
-        # All reads so far were monotonic, so this one has every element read.
+            self._note("monotonic-reads", call, problem, next(iter(vanished), None))
         elif ever_read is previous_read:
+            # All reads so far were monotonic, so this one has every element read.
             ever_read = read_list
         if ever_read is not read_list:  # keep the elements that earlier reads had and this one lacks
             ever_read = _ReadList([*values, *(value for value in ever_read.values if value not in present)])
@@ -156,6 +156,7 @@ class _Sessions:
         positions: dict[Any, int] = {}
         for n, value in enumerate(read_list.values):
             positions.setdefault(value, n)
+        # Below, `positions.get(x, n) >= n` means that x is absent, or does not come before the value at position n.
         for value, n in positions.items():
             previous_append, read_before = self._must_precede.get((key, value), (None, _ReadList()))
             if previous_append is not None and positions.get(previous_append, n) >= n:
@@ -176,8 +177,8 @@ class _Sessions:
             missing[0],
         )
 
-    def _note(self, name: str, call: Call, what: str, value: Any) -> None:
-        message = f"the read {call.span} of key {format_values([hashable(call.key)])} by process {call.process} {what}"
+    def _note(self, name: str, call: Call, flaw: str, value: Any) -> None:
+        message = f"the read {call.span} of key {format_values([hashable(call.key)])} by process {call.process} {flaw}"
         self.violations.append((name, call, message, value))
 
 

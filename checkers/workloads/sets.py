@@ -20,6 +20,9 @@ Rules
     1. Each key is a separate set.
     2. The verdict is ``unknown`` if no read succeeded, no element could be checked, or the history removes elements.
     3. An element that was added several times is known from the first acknowledgement.
+
+Times are positions in the order of events: `Call.call` is that of an operation's invocation, and `Call.ret` that of its
+completion, or None if it is indeterminate (``info``).
 """
 
 from __future__ import annotations
@@ -51,7 +54,7 @@ def check_set(history: History) -> Verdict:
         HistoryError: the history is malformed.
     """
     findings = Findings()
-    unread = []
+    unread_keys = []
     calls = calls_of(history)
     if _removes(calls):
         return _unsupported_verdict(SET, calls)
@@ -59,9 +62,10 @@ def check_set(history: History) -> Verdict:
     for key, calls in groups.items():
         finals = _final_reads(calls)
         if not finals:
-            unread.append(key)
+            unread_keys.append(key)
         for final in finals:
             _check_final_read(final, key, calls, findings, count_recovered=final is finals[0])
+        # The other reads may lack elements, but must not invent any.
         earlier = (
             call
             for call in calls
@@ -69,11 +73,11 @@ def check_set(history: History) -> Verdict:
         )
         report_unwritten(earlier, (call for call in calls if call.f in _ADDS), findings)
     reason = (
-        f"the set {format_values(unread)} was never read"
-        if unread and unread != [None]
+        f"the set {format_values(unread_keys)} was never read"
+        if unread_keys and unread_keys != [None]  # the key None is the only set of a history without keys
         else "no read succeeded"
     )
-    cause = f"{reason}: there is nothing to check" if unread or not groups else ""
+    cause = f"{reason}: there is nothing to check" if unread_keys or not groups else ""
     return findings.verdict(SET, sum(map(len, groups.values())), len(groups), cause)
 
 
@@ -82,6 +86,7 @@ def _final_reads(calls: Sequence[Call]) -> list[Call]:
     last_add = max((call.call for call in calls if call.f in _ADDS), default=-1)
     by_node: dict[object, Call] = {}
     for call in reversed(calls):
+        # The very last read (`by_node` is still empty) always counts, even if an add began after it.
         if call.f == "read" and call.status == "ok" and (not by_node or call.call > last_add):
             by_node.setdefault(call.complete.node, call)
     finals: list[Call] = []
@@ -251,7 +256,9 @@ def _record_last_reads(state: _SetState, reads: Sequence[tuple[Call, set[Any]]])
     """Record for each element the last read that contains it, and the last that lacks it after it was known."""
     # (time, index into `elements`) in the order in which elements become known. The loop moves them into `known`.
     waiting = sorted(
-        (record.known, e) for e, record in enumerate(state.elements.values()) if record.known is not None
+        (record.known, element_index)
+        for element_index, record in enumerate(state.elements.values())
+        if record.known is not None
     )
     elements = list(state.elements.items())
     known: dict[Any, _Element] = {}
@@ -261,6 +268,7 @@ def _record_last_reads(state: _SetState, reads: Sequence[tuple[Call, set[Any]]])
             element, record = elements[waiting[index][1]]
             known[element] = record
             index += 1
+        # This is `known.keys() - present`, but skips the subtraction in the usual case that nothing is missing.
         missed = known.keys() - present if len(present) < len(known) or not present >= known.keys() else ()
         for element in missed:
             known[element].last_read_without = call
@@ -275,31 +283,33 @@ def _classify(key: Any, state: _SetState, findings: Findings, *, linearizable: b
         if record.known_by is None or (record.last_read_with is None and record.last_read_without is None):
             findings.count("never-read" if record.status != "fail" else "failed", 1)
             continue
-        missed = record.last_read_without
-        late_ms = (
-            max(0.0, (missed.invoke.time_ns - record.known_by.time_ns) / 1e6) if missed is not None else 0.0
+        missed_by = record.last_read_without
+        latency_ms = (
+            max(0.0, (missed_by.invoke.time_ns - record.known_by.time_ns) / 1e6)
+            if missed_by is not None
+            else 0.0
         )
-        lost = missed is not None and (
-            record.last_read_with is None or record.last_read_with.call < missed.call
+        is_lost = missed_by is not None and (
+            record.last_read_with is None or record.last_read_with.call < missed_by.call
         )
-        (state.lost_ms if lost else state.stable_ms).append(late_ms)
-        if not lost:
+        (state.lost_ms if is_lost else state.stable_ms).append(latency_ms)
+        if not is_lost:
             findings.count("stable", 1)
-        if missed is not None:
+        if missed_by is not None:
             known_text = (
                 f"at {seconds(record.known_by)}" if timed else f"at history index {record.known_by.index}"
             )
-            begun_text = f"at {seconds(missed.invoke)}" if timed else "later"
+            begun_text = f"at {seconds(missed_by.invoke)}" if timed else "later"
             message = (
-                f"{_describe(element, key)} was present {known_text}, but is missing from the read {missed.span} of "
-                f"process {missed.process}, which began {begun_text}"
-                + ("; no later read contains it" if lost else "")
+                f"{_describe(element, key)} was present {known_text}, but is missing from the read {missed_by.span} of "
+                f"process {missed_by.process}, which began {begun_text}"
+                + ("; no later read contains it" if is_lost else "")
             )
             findings.add(
-                "lost" if lost else "stale",
-                missed.complete.index,
+                "lost" if is_lost else "stale",
+                missed_by.complete.index,
                 message,
-                is_anomaly=lost or linearizable,
+                is_anomaly=is_lost or linearizable,
                 proof=[record.known_by],
             )
 

@@ -125,6 +125,7 @@ def _written(call: Call) -> Iterator[_Event]:
         match call.result:
             case [value, int(revision)] if hashable(value) == hashable(call.argument):
                 yield _Event(revision, hashable(call.key), hashable(value))
+            # A pair with another value is malformed, unless the written value is itself that pair.
             case [_, int()] if hashable(call.result) != hashable(call.argument):
                 raise unknown_form(call, "the written value, or that and its revision")
 
@@ -149,7 +150,9 @@ class _Changes:
             for event in watch.events
             if watch.first < event.revision <= watch.last
         }
-        if len(delivered) >= self._change_counts[max(start, end)] - self._change_counts[start]:
+        # `end` is below `start` if the watch reported a reversed range, which then covers nothing.
+        known_in_range = self._change_counts[max(start, end)] - self._change_counts[start]
+        if len(delivered) >= known_in_range:
             return [], 0
         counts = Counter(revision for revision, _ in delivered)
         complete = {
@@ -206,10 +209,11 @@ def _check_resumption(calls: Sequence[Call], watches: Sequence[_Watch], findings
                 last_revision_of_process.pop(call.process, None)
             continue
         watch = watch_by_call_time.get(call.call)
-        if watch is None:  # it may have ended anywhere
+        if watch is None:  # an indeterminate watch may have ended anywhere
             last_revision_of_process.pop(call.process, None)
             continue
         previous_end = last_revision_of_process.get(call.process)
+        # A watch with an argument chooses its own start, so only one without must resume.
         if call.argument is None and previous_end is not None and previous_end != watch.first:
             message = (
                 f"{watch} begins after revision {watch.first}, but the previous watch of that process "

@@ -1,7 +1,8 @@
 """List and find the runs in a store, which is a folder with one directory for each run.
 
 Each run is summarized as a `Row`. An index caches the rows, so that a listing reads the results only of the runs that
-have changed. A run's files may be compressed, and then have the suffix `PACKED`.
+have changed. A run's files may be compressed, and then have the suffix `PACKED`. A *saved failure* is a run that was
+turned into a regression test; it is not listed.
 """
 
 from __future__ import annotations
@@ -106,7 +107,7 @@ def rows(directory: Path, memory: MemoryIndex | None = None) -> list[Row]:
     Raises:
         ConfigError: the directory cannot be read.
     """
-    cached = memory or _load_index(directory)
+    cached = memory or _load_index(directory)  # an in-memory index that is still empty starts from the file
     index: dict[str, tuple[_Stamp, Row]] = {}
     incomplete: list[Row] = []
     try:
@@ -132,10 +133,10 @@ def rows(directory: Path, memory: MemoryIndex | None = None) -> list[Row]:
         memory.update(index)
     elif index != cached:
         _save_index(directory, index)
-    return sorted((*(row for _, row in index.values()), *incomplete), key=_newest_first, reverse=True)
+    return sorted((*(row for _, row in index.values()), *incomplete), key=_start_and_name, reverse=True)
 
 
-def _newest_first(row: Row) -> tuple[float, str]:
+def _start_and_name(row: Row) -> tuple[float, str]:
     return row.started, row.name
 
 
@@ -183,7 +184,7 @@ def _read_row(run_dir: Path) -> Row:
         return Row(
             name=run_dir.name, state="damaged", started=started, size=size, why=str(error)[:WHY_CHARS_MAX]
         )
-    # Only a run that is not valid has a signature. Explain it by the first check that has the run's verdict.
+    # Explain the run by the first check that has the run's verdict. A valid run has no signature, and needs no reason.
     deciding = (check for check in results.checks.values() if check.valid == results.valid and signature)
     explaining_check = next((check for check in deciding if check.lines), None)
     return Row(
@@ -245,6 +246,7 @@ def find(store: Path, wanted: str) -> Path:
     Raises:
         ConfigError: no run matches, or several do.
     """
+    # A name in the store wins over a local directory of that name. `latest` is such a name: a link to the newest run.
     is_name = wanted not in ("", ".", "..") and "/" not in wanted
     if is_name and store.is_dir() and (folder_of(store) / wanted).is_dir():
         return folder_of(store) / wanted

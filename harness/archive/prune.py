@@ -77,6 +77,7 @@ def tidy(
         kept = [row for row in kept if row not in removed_for_size]
         removed = [*removed, *removed_for_size]
     if removed and not dry_run:
+        # The link `latest` may point to a removed run.
         store.link_newest(directory, kept[0].name if kept else None)
     return Tidied(removed, packed, kept, size_before - sum(row.size for row in kept))
 
@@ -178,7 +179,8 @@ def bytes_of(text: str, what: str) -> int:
     size = 0
     if match:
         number, prefix, is_binary = match.groups()
-        factor = 1024 ** " kmgt".index(prefix or " ") if is_binary else _UNITS[prefix]
+        power = " kmgt".index(prefix or " ")  # 0 without a prefix, 1 for k, 2 for m, and so on
+        factor = 1024**power if is_binary else _UNITS[prefix]
         size = int(float(number) * factor)
     if size <= 0:
         raise ConfigError(f"{what} is {text!r}; give a size as in 500MB or 10GB")

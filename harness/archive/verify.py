@@ -41,6 +41,7 @@ def _problems(run_dir: Path) -> Iterator[str]:
         yield str(error)
     results = yield from _check_results(run_dir)
     yield from _check_history(run_dir / store.HISTORY, results)
+    # `unpack.stored` gives the path under which a file exists, which may be that of its compressed copy.
     if unpack.stored(run_dir / store.LOG).is_file():
         try:
             read_log(run_dir / store.LOG)

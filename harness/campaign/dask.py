@@ -1,5 +1,7 @@
 """Run the seeds of a sweep on a Dask cluster, through the interface of `concurrent.futures`.
 
+A *sweep* runs one configuration under many seeds, one `Task` for each. A worker answers with a `Parcel`: the result,
+and the run's files if it is to be kept. The *store* is the caller's folder of run directories.
 Rules
     1. Dask is an optional dependency, imported only when it is used.
     2. If a worker dies, Dask's scheduler reruns its task elsewhere. A task that has lost several workers fails with
@@ -137,13 +139,14 @@ def unpack(parcel: Parcel) -> Result:
     if result.run_dir is None:
         return result
     try:
-        with postponed():
+        with postponed():  # Ctrl-C waits until the run directory is complete
             plan = msgspec.json.decode(parcel.plan, type=Plan)
+            # Take the paths and secrets from the caller's configuration, not from the worker's.
             plan = replace(plan, config=with_secrets_of(paths.with_files_of(plan.config, config), config))
             run_dir = store.create(Path(config.store), plan)
             _extract(parcel.archive, run_dir)
             _rewrite_run_dir(run_dir, result.run_dir)
-            page.save(run_dir)
+            page.save(run_dir)  # the HTML report
     except (SetupError, ConfigError, OSError) as error:
         return replace(result, run_dir=None, evidence=(*result.evidence, f"the run is not stored: {error}"))
     evidence = tuple(line.replace(result.run_dir, str(run_dir)) for line in result.evidence)
@@ -163,7 +166,7 @@ def _extract(archive: bytes, run_dir: Path) -> None:
 
 
 def _rewrite_run_dir(run_dir: Path, old: str) -> None:
-    """Replace the worker's temporary directory in the results and the report."""
+    """Replace the worker's directory `old` in the results and the report, and write both, which completes the run."""
     results = read_results(run_dir)
     results.run_dir = str(run_dir)
     report = (run_dir / files.REPORT).read_text(encoding="utf-8").removesuffix("\n")

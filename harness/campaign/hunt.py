@@ -109,8 +109,11 @@ def hunt(mutant: Mutant) -> HuntResult:
     runs = 0
     first_failing_task: Task | None = None
     elapsed_s = first_run_s = 0.0
-    task = Task(mutant.config, 0, keep=False, stated=("bug",))  # each seed draws all settings except the bug
+    # Each seed chooses random values for all settings except the bug. The runs are not stored.
+    task = Task(mutant.config, 0, keep=False, stated=("bug",))
 
+    # The tasks are consumed one at a time. So each sees the current `first` and `elapsed_s`, and in the loop below
+    # `task` is the one that gave the result.
     def tasks() -> Iterator[Task]:
         nonlocal task
         for seed in itertools.count():
@@ -135,6 +138,7 @@ def hunt(mutant: Mutant) -> HuntResult:
                 break
         if elapsed_s >= budget_s or (mutant.is_equivalent and first is not None):
             break
+    # Shrinking repeats the run, so skip it if a single run would use up its budget.
     size = (
         _shrunk_size(first_failing_task, mutant.shrink_s)
         if first_failing_task is not None and first_run_s < mutant.shrink_s
@@ -149,6 +153,7 @@ def _shrunk_size(task: Task, seconds: float) -> tuple[int, int] | None:
     shrunk = shrink(plan, Budget(seconds=seconds, clock=time.process_time))
     if shrunk is None or shrunk.run is None:
         return None
+    # Count only the clients' operations; their processes are numbers, unlike the nemesis.
     operations = sum(op.type == "invoke" and isinstance(op.process, int) for op in shrunk.run.ops)
     return operations, len(shrunk.case.faults)
 

@@ -46,7 +46,8 @@ class Campaign:
     """One configuration under many seeds.
 
     Attributes:
-        task: the template of all tasks; its seed is replaced.
+        task: the template of all tasks. Its seed is replaced, and its `keep` (whether to store a run) is turned off
+            once `STORED_MAX` runs are stored.
         stated: the names of the settings that the user set explicitly, if the task does not list them.
         is_single_run: the user asked for one particular seed, so the rules for many seeds do not apply.
         stops_at_failure: start no seed after one has failed. Seeds start in order, so the lowest failing one is found.
@@ -119,8 +120,9 @@ def run_tasks(
 
 
 def _with_determinism_checks(tasks: Iterable[Task]) -> Iterator[Task]:
-    """Request a determinism check for the first task of each suite that draws its plan from a seed.
+    """Request a determinism check for the first task of each suite that generates its plan from a seed.
 
+    `Task.suite` is the name of a nightly suite, or "" outside one. A task that has a `plan` runs that plan instead.
     If the program is nondeterministic, the user should learn that early: its seeds would reproduce nothing.
     """
     suites: set[str] = set()

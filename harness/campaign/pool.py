@@ -6,6 +6,9 @@ task is the culprit, and gets a result that reports this.
 
 Every task yields exactly one result, in any order. Any executor that returns `concurrent.futures.Future` works, local
 or remote.
+
+Two context managers shield code from Ctrl-C and similar signals. `postponed` acts on them when its block ends. `held`
+only collects them, and the caller passes them to `answer` later.
 """
 
 from __future__ import annotations
@@ -37,10 +40,9 @@ from splitbrain.harness.process.interrupts import UNINTERRUPTED, answer, held, p
 JOBS_MAX = 10_000
 POLL_S = 0.5
 PARENT_POLL_S = 1.0
-HEAL_TIMEOUT_S = (
-    30.0  # the time that a stopping worker has to undo the faults that it injected into real nodes
-)
-END_TIMEOUT_S = HEAL_TIMEOUT_S + 5.0  # after which the parent kills it
+# The time that a stopping worker has to undo the faults that it injected into real nodes.
+HEAL_TIMEOUT_S = 30.0
+END_TIMEOUT_S = HEAL_TIMEOUT_S + 5.0  # after this time, the parent kills a stopping worker
 DIED_TWICE = "the worker process died twice (out of memory, or killed)"
 
 # Windows has neither signal. The parent sends the first one to stop a worker.
@@ -79,7 +81,7 @@ class Workers(NamedTuple):
         idle: Callable[[], None],
     ) -> Generator[R, None, None]:
         """Run tasks on these workers; see the function `results`."""
-        return results(tasks, *self, work=work, failed=failed, idle=idle)
+        return results(tasks, self.jobs, self.make, self.queued, work=work, failed=failed, idle=idle)
 
 
 def job_count(jobs: int | None, default: int | None = None) -> int:
@@ -109,6 +111,7 @@ class _Processes(ProcessPoolExecutor):
 
     def end(self) -> None:
         """Signal the workers to stop and wait for them; kill any that are still running after `END_TIMEOUT_S`."""
+        # A process's sentinel is a handle that becomes ready when the process exits.
         workers = {worker.sentinel: worker for worker in (self._processes or {}).values()}
         for worker in workers.values():
             if worker.pid is not None and not connection.wait([worker.sentinel], 0):
@@ -147,8 +150,8 @@ def _exit_when_stopped(parent: int) -> None:
             _stop_requests.get(timeout=PARENT_POLL_S)
             break
     deadline_s = _now_s() + HEAL_TIMEOUT_S
-    never = threading.Event()  # to sleep on, since simulations patch `time.sleep`
-    signalled_handler: object = _on_stop_signal
+    never_set = threading.Event()  # to sleep on, since simulations patch `time.sleep`
+    signalled_handler: object = _on_stop_signal  # the last handler that needs no further SIGTERM
     while _now_s() < deadline_s:
         handler = signal.getsignal(signal.SIGTERM)
         if handler is _on_stop_signal and UNINTERRUPTED.acquire(timeout=0.1):
@@ -156,7 +159,7 @@ def _exit_when_stopped(parent: int) -> None:
         if handler is not _on_stop_signal and handler is not signalled_handler:
             signalled_handler = handler
             os.kill(os.getpid(), signal.SIGTERM)
-        never.wait(0.02)
+        never_set.wait(0.02)
     os._exit(1)
 
 

@@ -37,7 +37,7 @@ class Parcel(NamedTuple):
 
     Attributes:
         plan: as JSON. A pickle would make omitted defaults explicit, and so change the history of a replay.
-        archive: the run directory without its plan and its page, as a compressed tar file.
+        archive: the run directory without its plan and its HTML report, as a compressed tar file.
     """
 
     task: Task
@@ -109,7 +109,7 @@ def _end_child(thread: int) -> None:
 
 
 def pack(work: Callable[[Task], Result], task: Task) -> Parcel:
-    """Run a task with a temporary store, and archive the run that it keeps."""
+    """Run a task with a temporary folder for its runs (the store), and archive the run directory if it keeps one."""
     with tempfile.TemporaryDirectory(prefix="splitbrain-") as store:
         result = work(replace(task, config=replace(task.config, store=store)))
         if result.run_dir is None:
@@ -135,7 +135,7 @@ def serve(parent: int) -> None:
     pool.begin_worker(parent)
     with os.fdopen(os.dup(0), "rb") as requests, os.fdopen(os.dup(1), "wb") as responses:
         os.dup2(os.open(os.devnull, os.O_RDONLY), 0)  # user code must not reach the pipes
-        os.dup2(2, 1)
+        os.dup2(2, 1)  # what it prints goes to standard error
         while requests.peek(1):
             work, task = pickle.load(requests)  # noqa: S301 - from our own parent
             try:

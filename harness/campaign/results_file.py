@@ -3,6 +3,8 @@
 Each line is written with a single system call, so it survives if the process is killed later. The header holds the
 configuration and the seeds, so a sweep can resume from this file alone. A torn last line is dropped on resuming, and
 its seed is run again.
+
+A *sweep* runs one configuration under many seeds. A seed *draws* a setting if it chooses its value at random.
 """
 
 from __future__ import annotations
@@ -36,7 +38,7 @@ class Header(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
         guided: set only in files of version 0.1.0. Such a sweep resumes with its remaining seeds.
         splitbrain: a constant that marks the kind of file.
         stated: the names of the settings that the user set; each seed draws the others. With None it draws none.
-        until_s: the time limit of each session of the sweep; None for no limit. Unset in files of version 0.1.0.
+        until_s: the time limit, which starts anew on resuming; None for no limit. Unset in files of version 0.1.0.
     """
 
     config: Config
@@ -108,13 +110,13 @@ def resume(path: Path) -> ResultsFile:
     """
     try:
         data = path.read_bytes()
-        complete = data[: data.rfind(b"\n") + 1]
-        lines = complete.splitlines()
+        complete_lines = data[: data.rfind(b"\n") + 1]
+        lines = complete_lines.splitlines()
         header = msgspec.json.decode(lines[0] if lines else b"", type=Header)
         header = msgspec.structs.replace(header, config=paths.located(header.config, path))
         done = _migrated([msgspec.json.decode(line, type=Result) for line in lines[1:]], header.config.system)
-        if len(complete) < len(data):
-            os.truncate(path, len(complete))
+        if len(complete_lines) < len(data):
+            os.truncate(path, len(complete_lines))
         return ResultsFile(path, header, done)
     except OSError as error:
         raise ConfigError(f"sweep {path}: {error.strerror}; give the results file of a sweep") from None

@@ -8,6 +8,9 @@ A campaign is invalid if any seed is. Otherwise it is valid only if it tested wh
     - a required kind of fault took effect in no seed (`harness.config.requirements`);
     - faults hit the leader, and no seed had a failover (`harness.verdict.exercise`);
     - a `splitbrain.sometimes` assertion (a condition that must hold in at least one seed) never held.
+
+A *signature* is the text by which failures of the same kind are grouped. The signature `DISAGREEMENT` means that two
+checkers contradicted each other, which is a bug in splitbrain.
 """
 
 from __future__ import annotations
@@ -110,10 +113,11 @@ class Tally:
         self.wall_seconds += result.wall_seconds
         if result.recovered_ms is not None:
             self.recovered_ms_max = max(result.recovered_ms, self.recovered_ms_max or 0.0)
-        for kind, why in result.effects.items():
-            self.effects[kind] = why and self.effects.get(
-                kind, why
-            )  # "" wins; otherwise the first reason stays
+        for kind, why_no_effect in result.effects.items():
+            if why_no_effect:  # keep an earlier success or reason, if there is one
+                self.effects.setdefault(kind, why_no_effect)
+            else:  # it took effect, which replaces any earlier reason
+                self.effects[kind] = why_no_effect
         for name, held in result.properties.items():
             self.properties[name] = held or self.properties.get(name, False)
         if result.exercise is not None:
@@ -143,7 +147,7 @@ class Tally:
 
     @property
     def has_failure(self) -> bool:
-        """Whether some seed rules out a pass, whatever the other seeds do."""
+        """Whether some seed rules out a pass, whatever the other seeds do: it is invalid, or unknown and not thin."""
         return self.by_verdict["invalid"] + self.by_verdict["unknown"] > self.thin
 
     def failures(self) -> list[Group]:

@@ -66,7 +66,7 @@ def _argparse_keywords(row: Setting) -> dict[str, Any]:
     if row.type is bool:
         return {"dest": row.name, "action": argparse.BooleanOptionalAction}
     keywords = {"dest": row.name, "metavar": row.metavar}
-    if row.metavar == "N,N":
+    if row.metavar == "N,N":  # a comma-separated list of numbers
         return keywords | {"type": _parse_numbers}
     if row.type in (tuple, dict):
         return keywords | {"action": "append"}
@@ -99,7 +99,7 @@ def options_of(args: argparse.Namespace, names: Iterable[str] = Config.__struct_
 def command_of(
     config: Config, seed: int, *, pinned: Collection[str] = (), fault_plan: Path | None = None
 ) -> str:
-    """Return the command line that draws the same plan as this seed of a configuration.
+    """Return the command line that generates the same operations and faults as this seed of a configuration.
 
     A setting is omitted only if the command would derive the same value without it. The settings named in `pinned` are
     never omitted.
@@ -136,6 +136,7 @@ def _run_values(config: Config, pinned: Collection[str]) -> dict[str, Any]:
 def _has_default_requirements(config: Config, explicit: Collection[str]) -> bool:
     """Whether `run` would derive the same `require_effect` and `require_failover` without flags for them."""
     undecided = replace(config, require_effect=None, require_failover=None)
+    # Derive them as a single run does. `for_campaign` then converts the result to the form that `config` has.
     return for_campaign(with_failover_decided(for_single_run(undecided, explicit))) == config
 
 
@@ -149,7 +150,8 @@ def _scenario_values(config: Config, scenario: ScenarioConfig) -> dict[str, Any]
     has_faults = config.faults or scenario.fault_plan
     return {
         "faults": config.faults,
-        "require_effect": config.require_effect if has_faults else config.require_effect or None,
+        # Without faults, False needs no flag.
+        "require_effect": config.require_effect if has_faults else (config.require_effect or None),
         "crash_model": config.crash_model if config.crash_model != SETTINGS["crash_model"].default else None,
         **{name: getattr(scenario, name) for name in names},
     }
@@ -161,6 +163,7 @@ def _words(row: Setting, value: Any) -> Iterator[str]:
         yield row.flag if value else f"--no-{row.flag.removeprefix('--')}"
         return
     for text in _arguments(row, value):
+        # argparse would take a separate value that starts with "-" for another flag.
         yield from [f"{row.flag}={text}"] if text.startswith("-") else [row.flag, text]
 
 

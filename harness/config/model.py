@@ -57,6 +57,7 @@ class _ConfigMeta(msgspec.StructMeta):
         "nodes concurrency rate_hz time_limit_s faults fault_interval_s fault_intensity require_effect seed bug store "
         "keys ops_per_key unique_values op_timeout_ms attempt_timeout_ms session_ttl_ms recovery_s liveness "
         "liveness_bound_s online stop_when_broken with_log via node_cpus node_memory_mb hosts ssh_key ssh_known_hosts",
+        # The sixth argument was `nodes` in the old order, and is `checkers` now.
         is_old=lambda value: isinstance(value, int),
     )
     def __call__(self, *args: Any, **keywords: Any) -> Any:
@@ -195,14 +196,15 @@ class Config(msgspec.Struct, metaclass=_ConfigMeta, frozen=True, dict=True, forb
 
     @property
     def is_scenario(self) -> bool:
-        """Whether the run tests an asyncio program that starts its own nodes, rather than a cluster."""
+        """Whether the run tests an asyncio program that starts its own nodes; false if a scenario drives a cluster."""
         return self.scenario is not None and not self.scenario.on_cluster
 
     @property
     def cluster_kind(self) -> ClusterKind:
         """The capabilities of the chosen cluster."""
         kind = cluster_kind(self.cluster)
-        if kind.is_traced and self.has_containers:  # only the cluster `virtual` is traced
+        # Only the cluster `virtual` is traced: it runs real programs, and intercepts their system calls.
+        if kind.is_traced and self.has_containers:
             return VIRTUAL_WITH_DEPLOYMENT if self.compose_file else VIRTUAL_WITH_IMAGE
         return kind
 

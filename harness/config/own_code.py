@@ -30,7 +30,8 @@ def absolute(place: str, beside: Path | None = None) -> str:
     if not place.startswith(MAELSTROM):
         return own_code.absolute(place, beside)
     program, *arguments = _split_command(place)
-    if "/" not in program and not any((folder / program).is_file() for folder in (Path(), beside) if folder):
+    folders = [Path()] if beside is None else [Path(), beside]
+    if "/" not in program and not any((folder / program).is_file() for folder in folders):
         return place  # the name of a workload, or a program on the PATH
     return MAELSTROM + shlex.join([file_beside(program, beside), *arguments])
 

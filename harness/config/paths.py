@@ -15,7 +15,8 @@ Directory names such as `bin` are common, so a directory is made relative, and s
 A `row` is a `Setting` from `harness.config.table`. Its `path` is "file", "directory", "output", or "spec" for an import
 spec such as `FILE.py:CLASS` or the command line of a Maelstrom node. Its `owner` is "machine" if the setting describes
 this machine rather than the test, as an SSH key does. A *saved failure* is a run that is kept in the project as a
-regression test.
+regression test. A *plan* is the file from which a run is replayed, and the *store* is the folder that holds the runs.
+Searches go through `parents[:-1]`: all parents of a folder except the file system's root.
 """
 
 from __future__ import annotations
@@ -67,6 +68,7 @@ def _anchored_spec(spec: str, folders: Sequence[Path]) -> str:
     """Resolve the files in an import spec or a Maelstrom command line against the first folder that has them."""
 
     def find(name: str) -> str:
+        # If no folder has the file, fall back to the current directory, which leaves the name unchanged.
         folder = next((base for base in folders if os.path.isfile(base / name)), Path())  # noqa: PTH113 - a long word must not raise
         return name if folder.resolve() == Path.cwd() else str((folder / name).absolute())
 
@@ -115,6 +117,7 @@ def portable(config: Config, folder: Path) -> Config:
 def located(config: Config, plan_file: Path, *, is_saved_failure: bool = False) -> Config:
     """Return the configuration of a plan that was read from this file, with the paths of this checkout."""
     folder = plan_file.resolve().parent
+    # A run has moved if it is no longer inside the store in which it was recorded.
     has_moved = is_saved_failure or (
         Path(config.store).is_absolute() and not folder.is_relative_to(config.store)
     )
@@ -141,6 +144,7 @@ def _find_directory(row: Setting, path: Path, folder: Path) -> Path:
     projects = _projects_of(folder)
     if not path.is_absolute():
         exact = Path(os.path.normpath(folder / path))
+        # Otherwise try the path without its leading "..", under each project.
         elsewhere = (root / tail for tail in _tails(path)[:1] for root in (*projects, Path.cwd()))
         return _first_existing(row, (exact, *elsewhere)) or exact
     if not _first_existing(row, [path]):
@@ -201,7 +205,7 @@ def with_files_of(config: Config, source: Config) -> Config:
     If `source` names a different workload, the workload is not replaced, because the plan's operations came from it.
     """
     values = {name: value for name, value in _values_of(source).items() if SETTINGS[name].path}
-    if short(source.workload) != short(config.workload):
+    if short(source.workload) != short(config.workload):  # compare the names without their directories
         del values["workload"]
     return _with_values(config, values)
 
@@ -230,6 +234,7 @@ def _map_values(
         is_path = value and isinstance(value, str) and (row.name != "image" or is_image_archive(value))
         return change(row, value) if is_path else value
 
+    # If the cluster's programs live on other machines, so do the directories that the settings name.
     kind = CLUSTER_KINDS.get(str(cluster))
     has_remote_programs = kind is not None and kind.programs == "remote"
     return {

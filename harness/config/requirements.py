@@ -75,7 +75,7 @@ class Requirements:
 def draws_failpoints(config: Config, explicit: Collection[str]) -> bool:
     """Return whether each seed of a campaign replaces the default faults with failpoints and its own mix of faults.
 
-    A *failpoint* holds a thread, or kills or pauses a node, just before a system call. Only the cluster `virtual`
+    A *failpoint* suspends a thread, or kills or pauses a node, just before a system call. Only the cluster `virtual`
     (`is_traced`) supports that. A system whose default faults exclude kills or pauses gets no failpoints.
     """
     faults = set(config.faults)
@@ -94,6 +94,7 @@ def for_single_run(config: Config, explicit: Collection[str] = (), *, has_fault_
     if config.require_effect is not None:
         return config
     is_composed = any("(" in fault for fault in config.faults)
+    # Without random faults, the user may still have listed faults in a file, the fault plan.
     is_required = (_names_faults(config, explicit) and not is_composed) if config.faults else has_fault_plan
     return msgspec.structs.replace(config, require_effect=is_required or None)
 

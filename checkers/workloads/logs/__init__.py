@@ -88,11 +88,9 @@ def check_log(history: History, *, whole: bool = False) -> Verdict:
     if not findings.examples and (cycle := find_cycle(log_index, offset_bounds)) is not None:
         name, calls, message = cycle
         findings.add(name, max(call.complete.index for call in calls), message, proof=calls)
-    cause = (
-        ""
-        if log_index.has_evidence
-        else "no message was polled, and no send returned an offset: there is nothing to check"
-    ) or unread_logs_message
+    cause = unread_logs_message
+    if not log_index.has_evidence:
+        cause = "no message was polled, and no send returned an offset: there is nothing to check"
     polled_early = (
         f"for {counted(log_index.polled_early, 'message')}, the poll has an earlier time than the send; check for "
         "clock skew between clients"
@@ -130,7 +128,7 @@ def _check_offsets(log_index: MessageIndex, findings: Findings) -> None:
     for key, log in log_index.logs.items():
         first_offsets: dict[object, int] = {}
         for offset in log_index.offsets[key]:
-            messages = log[offset]
+            messages = log[offset]  # each with its sighting: the send or poll that showed it at this offset
             if len(messages) > 1:
                 described = " and ".join(
                     f"message {format_values([message])} ({sighting})"
@@ -174,10 +172,10 @@ def _check_lost_writes(
             continue
         offset = log_index.offset_of(key, message)
         upper_bound = offset_bounds[key, message].high if offset is None else None
-        highest_possible = (
-            offset if offset is not None else upper_bound - 1 if upper_bound is not None else None
-        )
-        end = log_index.ends.get(key)
+        highest_possible = offset
+        if upper_bound is not None:  # the bound is exclusive
+            highest_possible = upper_bound - 1
+        end = log_index.ends.get(key)  # (the highest polled offset, the operation that polled it)
         # A message that may lie beyond the highest polled offset is not lost, only not yet seen.
         if end is None or highest_possible is None or highest_possible > end[0]:
             unseen += 1
@@ -201,6 +199,7 @@ def _check_lost_writes(
 def _check_commits(log_index: MessageIndex, findings: Findings) -> None:
     """Report committed offsets that lie beyond an unpolled message (rule 5)."""
     for op in log_index.ops:
+        # Only an assign or subscribe has `keys`.
         result = op.call.result if op.keys is not None and op.call.status == "ok" else None
         committed = result.get("committed") if isinstance(result, Mapping) else None
         for key, end in committed.items() if isinstance(committed, Mapping) else ():
@@ -218,7 +217,7 @@ def _check_commits(log_index: MessageIndex, findings: Findings) -> None:
                 key,
                 op.call.complete.index,
                 what,
-                proof=_senders(log_index, key, skipped),
+                proof=_sender_of_first(log_index, key, skipped),
             )
 
 
@@ -236,6 +235,7 @@ def _check_final_polls(log_index: MessageIndex, findings: Findings) -> str:
     required: dict[str, list[tuple[object, int]]] = {}
     for (key, message), sender in log_index.senders.items():
         reader = log_index.polled.get((key, message))
+        # A message is required once its send was acknowledged, or a poll returned it.
         since = [
             op.call.ret
             for op in (sender if sender.call.status == "ok" else None, reader)
@@ -248,7 +248,7 @@ def _check_final_polls(log_index: MessageIndex, findings: Findings) -> str:
     fully_read_keys: set[str] = set()
     for op in log_index.ops:
         process = op.call.process
-        if op.keys is not None:
+        if op.keys is not None:  # an assign or subscribe
             rewound_keys[process] = op.keys if op.from_start and op.call.status == "ok" else frozenset()
         elif op.has_polls and op.call.status == "ok":
             seen = {(key, message) for key, _, message in op.polls}
@@ -266,7 +266,7 @@ def _check_final_polls(log_index: MessageIndex, findings: Findings) -> str:
                     key,
                     op.call.complete.index,
                     what,
-                    proof=_senders(log_index, key, missing),
+                    proof=_sender_of_first(log_index, key, missing),
                 )
     unread = sorted(required.keys() - fully_read_keys)
     return (
@@ -279,7 +279,7 @@ def _check_final_polls(log_index: MessageIndex, findings: Findings) -> str:
     )
 
 
-def _senders(log_index: MessageIndex, key: str, messages: Sequence[Hashable]) -> list[Call]:
+def _sender_of_first(log_index: MessageIndex, key: str, messages: Sequence[Hashable]) -> list[Call]:
     """Return the operation that sent the first of these messages, if there is one."""
     return [
         log_index.senders[key, message].call

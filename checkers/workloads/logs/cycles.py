@@ -70,9 +70,9 @@ class _Graph:
         for node, (low, high) in self._unplaced:
             key = self.events[node].key
             # Unless it was lost, a message with an unknown offset follows everything that was polled.
-            end = log_index.ends.get(key, (None,))[0]
+            highest_polled, _ = log_index.ends.get(key, (None, None))
             self.predecessors[node] += [
-                self._sends[key, offset] for offset in (low, end) if offset is not None
+                self._sends[key, offset] for offset in (low, highest_polled) if offset is not None
             ]
             if high is not None:
                 self.predecessors[self._sends[key, high]].append(node)
@@ -91,12 +91,14 @@ class _Graph:
         process = op.call.process
         took_effect = self._log_index.took_effect(op)
         nodes: list[int] = []
-        sent: list[int] = []  # marks that wait for the end of the operation
+        sent_marks: list[int] = []  # marks that wait for the end of the operation
         for step in op.steps:
             predecessors = [last_polls[process]] if process in last_polls else []
             if isinstance(step, Polled):
-                ends = [self._highest_mark(key, messages) for key, messages in step.logs]
-                node = self._add(_Event(op, "poll"), *predecessors, *(end for end in ends if end is not None))
+                reached_marks = [self._highest_mark(key, messages) for key, messages in step.logs]
+                node = self._add(
+                    _Event(op, "poll"), *predecessors, *(end for end in reached_marks if end is not None)
+                )
                 last_polls[process] = node
                 nodes.append(node)
             elif took_effect:
@@ -105,12 +107,12 @@ class _Graph:
                 nodes.append(node)
                 if offset is not None:
                     self._sends[step.key, offset] = node
-                    sent.append(self._marks[step.key, offset])
+                    sent_marks.append(self._marks[step.key, offset])
                 else:
                     self._unplaced.append((node, self._offset_bounds[step.key, step.value]))
-        if sent:
+        if sent_marks:
             end = self._add(_Event(op, "end"), *nodes)
-            for mark in sent:
+            for mark in sent_marks:
                 self.predecessors[mark].append(end)
 
     def _highest_mark(self, key: str, messages: Sequence[tuple[int | None, object]]) -> int | None:
@@ -153,21 +155,22 @@ def _explain(events: Sequence[_Event]) -> str:
     # Start at the end of an operation. Every cycle has one, because it has a poll that depends on a committed send.
     start = next(n for n, event in enumerate(events) if event.kind == "end")
     events = [*events[start:], *events[:start], events[start]]
-    # Two events, and the mark between them if there is one.
+    # Keep only the steps that need explaining: those between two operations, or through a mark. Each is two events,
+    # and the mark between them if there is one.
     steps: list[tuple[_Event, _Event, _Event | None]] = []
-    last = events[0]
+    previous = events[0]
     mark = None
     for event, following in zip(events[1:], [*events[2:], events[0]], strict=True):
         if event.kind == "mark":
             mark = event
             continue
-        if last.kind == event.kind == following.kind == "send" and last.key == following.key:
+        if previous.kind == event.kind == following.kind == "send" and previous.key == following.key:
             continue  # an intermediate send to the same log
-        assert last.op is not None
+        assert previous.op is not None
         assert event.op is not None
-        if mark is not None or last.op.call is not event.op.call:
-            steps.append((last, event, mark))
-        last, mark = event, None
+        if mark is not None or previous.op.call is not event.op.call:
+            steps.append((previous, event, mark))
+        previous, mark = event, None
     names: dict[str, str] = {}  # by the span of the operation
     links = [_explain_edge(*step, names) for step in steps[:_STEPS_SHOWN]]
     more = (
@@ -186,7 +189,7 @@ def _explain_edge(first: _Event, second: _Event, mark: _Event | None, names: dic
     earlier, later = (names.setdefault(op.call.span, f"T{len(names) + 1}") for op in (first.op, second.op))
     if mark is not None:
         reason = f"{earlier} sent a message to key {mark.key}, and {later} polled that message or a later one"
-    elif not first.kind == second.kind == "send":
+    elif first.kind != "send" or second.kind != "send":
         reason = f"process {second.op.call.process} ran them in this order"
     elif second.offset is None:
         reason = f"both sent to key {second.key}, and the message of {later} was never polled"

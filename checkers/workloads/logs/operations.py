@@ -95,6 +95,7 @@ def parse_operations(history: History) -> list[LogOperation]:
         HistoryError: the history is malformed, or has transactions of other steps.
     """
     calls = calls_of(history)
+    # `_steps` gives [] for a transaction that is not a list of sends and polls.
     malformed = next((c for c in calls if c.f == "txn" and c.argument and not _steps(c, c.argument)), None)
     if malformed is not None:
         raise HistoryError(
@@ -173,8 +174,9 @@ def _parse_send(requested: Sequence[Any], response: Any, *, from_completion: boo
     """
     key, value = name_of(requested[1]), hashable(requested[2])
     returned = value if response is None else hashable(response[2])
-    if returned is None or (returned == value and not from_completion):
+    if returned is None or (returned == value and not from_completion):  # the response gives no offset
         return Sent(key, value, None)
+    # The response is [offset, message].
     if (
         isinstance(returned, tuple)
         and len(returned) == 2
@@ -183,6 +185,7 @@ def _parse_send(requested: Sequence[Any], response: Any, *, from_completion: boo
     ):
         offset, message = returned
         return Sent(key, message, None if offset is None or offset < 0 else offset)
+    # Anything else is the bare message if there is no invocation to compare with, and otherwise a mismatch.
     return Sent(key, returned, None) if from_completion else None
 
 

@@ -66,6 +66,7 @@ def follow_polls(log_index: MessageIndex, findings: Findings) -> None:
                     if key in op.keys and not op.from_start
                 }
             continue
+        # For each log, the number of the last message that this operation polled.
         current: dict[str, int] = {}
         for step in op.steps:
             if isinstance(step, Polled):
@@ -104,23 +105,23 @@ def _follow_poll(
     """
     for key, messages in poll.logs:
         is_first = True  # whether this is the poll's first message from the log
-        for reported, message in messages:
-            offset = reported if reported is not None else log_index.offset_of(key, message)
+        for reported_offset, message in messages:
+            offset = reported_offset if reported_offset is not None else log_index.offset_of(key, message)
             if offset is None:
                 continue
             number = numbers[key][offset]
             position = positions.get(key)
             if key in current:  # a jump within one operation is an "internal" anomaly
-                previous_number, previous_poll_text, prefix = current[key], "", "int-"
+                previous_number, previous_poll_text, internal_prefix = current[key], "", "int-"
                 is_next = number == previous_number + 1
-            elif position is not None:
-                previous_number, previous_poll_text, prefix = (
+            elif position is not None:  # compare with where the process's earlier operations ended
+                previous_number, previous_poll_text, internal_prefix = (
                     position.last_polled,
                     f" (polled in operation {position.op.call.span})",
                     "",
                 )
                 is_next = position.continues(number)
-            else:
+            else:  # a consumer without a position may start anywhere
                 is_next = True
             if not is_next:
                 offsets = log_index.offsets[key]
@@ -131,11 +132,11 @@ def _follow_poll(
                     f"{_describe_jump(offsets, previous_number, number)}"
                 )
                 findings.add(
-                    prefix + name,
+                    internal_prefix + name,
                     op.call.complete.index,
                     description,
                     is_anomaly=not (may_be_rebalanced and is_first),
-                    proof=[position.op.call] if position is not None and not prefix else (),
+                    proof=[position.op.call] if position is not None and not internal_prefix else (),
                 )
             current[key] = number
             is_first = False
@@ -182,6 +183,7 @@ def follow_sends(log_index: MessageIndex, findings: Findings) -> dict[tuple[str,
     unplaced_by_process: dict[int, dict[str, list[Any]]] = {}
     for op in log_index.ops:
         process = op.call.process
+        # An assign or subscribe makes the process forget its sends to the logs that it does not name.
         if op.keys is not None and _may_have_happened(op):
             last_sends_by_process[process] = {
                 k: last_send
@@ -202,12 +204,13 @@ def follow_sends(log_index: MessageIndex, findings: Findings) -> dict[tuple[str,
         for sent in op.sends:
             key = sent.key
             offset = sent.offset if sent.offset is not None else log_index.offset_of(key, sent.value)
-            if offset is None:
+            if offset is None:  # the previous send gives the lower bound now
                 unplaced.setdefault(key, []).append(sent.value)
                 bounds[key, sent.value] = OffsetBounds(
                     last_sends[key][0] if key in last_sends else None, None
                 )
                 continue
+            # This send is the upper bound for the unplaced messages before it.
             for message in unplaced.pop(key, ()):
                 low, high = bounds[key, message]
                 bounds[key, message] = OffsetBounds(low, offset if high is None else min(offset, high))

@@ -67,7 +67,7 @@ def _named_values(text: str) -> Iterator[str]:
         position = name.end()
         if is_secret_name(name[1] or name[2]) and (value := _VALUE.match(text, position)):
             position = value.end()
-            yield "".join(value.groups(""))
+            yield "".join(value.groups(""))  # the one group that matched
 
 
 def is_secret(name: str, value: Any) -> bool:

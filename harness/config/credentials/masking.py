@@ -98,10 +98,11 @@ def read_tail(path: Path, size: int) -> list[str]:
 
     If those bytes begin in the middle of a secret, the rest of that secret is left out.
     """
-    margin = _longest_bytes(known())
+    margin = _longest_bytes(known())  # read this much more, to recognize a secret that the cut would split
     try:
         with path.open("rb") as file:
-            file.seek(max(0, file.seek(0, os.SEEK_END) - size - margin))
+            file_size = file.seek(0, os.SEEK_END)
+            file.seek(max(0, file_size - size - margin))
             data = file.read(size + margin)
     except OSError:
         return []
@@ -150,6 +151,8 @@ def _json_escaped_pattern(text: str) -> re.Pattern[bytes]:
 
 def _char_pattern(char: str, backslash_width: int) -> str:
     """Return a regular expression for one character, literal or in any JSON escape."""
+    # The alternatives are \uXXXX, a short escape such as \n, and the character itself. An escape may have several
+    # backslashes, because each further level of JSON escapes it again.
     utf16_units = char.encode("utf-16-be", "surrogatepass").hex(" ", 2).split()
     alternatives = ["".join(rf"\\\\{{0,3}}u(?i:{unit})" for unit in utf16_units)]
     if char in _SHORT_ESCAPES:

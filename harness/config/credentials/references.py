@@ -39,7 +39,8 @@ def conceal(name: str, value: Any) -> Any:
         record for record in user_state.names(_RECORDS) if user_state.read(_RECORDS, record) == content
     )
     copy_id = next(existing_ids, None) or os.urandom(6).hex()
-    return f"{reference}@{copy_id}" if user_state.write(_RECORDS, copy_id, content) else reference
+    is_saved = user_state.write(_RECORDS, copy_id, content)
+    return f"{reference}@{copy_id}" if is_saved else reference
 
 
 def look_up(name: str, value: Any) -> Any:
