@@ -73,7 +73,12 @@ class ScenarioObserver:
         line = f"receives from {sender}: {text[:MESSAGE_MAX]}{suffix}"
         self.emit(dst, line, Kind.REPEATED_MESSAGE if (dst, line) in self._seen_messages else Kind.MESSAGE)
         # A suffix means that the event shows only the start of the text, so keep the whole of it.
-        if suffix and is_parsed and self.events and len(self.full_texts) < FULL_TEXTS_MAX:
+        if (
+            suffix
+            and is_parsed
+            and 0 < len(self.events) < EVENTS_MAX
+            and len(self.full_texts) < FULL_TEXTS_MAX
+        ):
             self.full_texts[self.events[-1]] = text
         if len(self._seen_messages) < EVENTS_MAX:
             self._seen_messages.add((dst, line))

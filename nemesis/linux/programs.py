@@ -207,7 +207,8 @@ def _run_group(commands: list[list[str]]) -> int:
     while pid not in programs:  # their orphans are reparented to this process, and may exit freely
         pid, status = os.wait()
     code = os.waitstatus_to_exitcode(status)
-    how = f"signal {signal.Signals(-code).name}" if code < 0 else f"exit code {code}"
+    names = {known.value: known.name for known in signal.Signals}  # most real-time signals have none
+    how = f"signal {names.get(-code, -code)}" if code < 0 else f"exit code {code}"
     sys.stderr.write(f"{programs.pop(pid)[0]} ended with {how}, and so does its node\n")
     for other in programs:
         with contextlib.suppress(ProcessLookupError):

@@ -61,6 +61,7 @@ EVENT_US = 100  # the cost of one callback at normal speed; charged only on a sl
 LOSSES_SHOWN_MAX = 4  # how many files with lost data the timeline names
 CHILDREN_MAX = 1000  # of one host at once
 
+SIGNAL_NAMES = {known.value: known.name for known in signal.Signals}  # most real-time signals have none
 #: The signals whose default action does not end a process.
 NON_FATAL_SIGNALS = tuple(
     number for number in signal.Signals if number.name in ("SIGCHLD", "SIGURG", "SIGWINCH", "SIGCONT")
@@ -414,7 +415,7 @@ class Host(NetHost):
             handler(number, None)
         elif process.is_fatal(number):
             if process is self.process:
-                self._end(f"ended by {signal.Signals(number).name}")
+                self._end(f"ended by {SIGNAL_NAMES.get(number, f'signal {number}')}")
             else:
                 process.end(-number)  # `subprocess` reports death by a signal as a negative exit code
 
