@@ -64,7 +64,8 @@ __all__ = [
     "write_history",
 ]
 
-#: The module of each exported name, for lazy imports. The imports above repeat this for type checkers.
+#: The module of each exported name, for lazy imports; a trailing colon means that the name is that module itself. The
+#: imports above repeat this for type checkers.
 _PLACES = {
     "ALGORITHMS": "checkers.linear",
     "Budget": "checkers.budget",
@@ -96,7 +97,7 @@ _PLACES = {
 
 def __getattr__(name: str) -> Any:
     """Import a name on first use, so that a command that only reads histories does not load every search."""
-    moved = MOVED.get(f"checkers.{name}")
+    moved = MOVED.get(f"checkers.{name}")  # the new name of a submodule that has moved since its release
     places = _PLACES if moved is None else {name: f"{moved}:"}
     found = globals()[name] = found_at(__name__, places, name)
     return found

@@ -73,7 +73,10 @@ class Budget:
                 raise ValueError(f"budget {name} is {getattr(self, name)}: give a number above 0")
 
     def before_reading(self) -> Budget:
-        """Return a budget whose explicit limits are measured from now."""
+        """Return the budget to use from before the history file is read.
+
+        Explicit limits are measured from now. Default limits are left unstarted, so that reading does not count.
+        """
         return replace(
             self if isinstance(self.seconds, _DefaultSeconds) else self.started(),
             started_bytes=None if isinstance(self.bytes_max, _DefaultBytes) else _resident_bytes(),
@@ -98,7 +101,10 @@ class OverBudget(BaseException):
 
 
 def overtime(budget: Budget, patience_s: float = 0.0) -> AbstractContextManager[None]:
-    """Return a guard for explaining or confirming a verdict: the remaining time plus `OVERTIME_S`, and any memory."""
+    """Return a guard for explaining or confirming a verdict.
+
+    It allows the remaining time plus `OVERTIME_S` and `patience_s`, and does not limit memory.
+    """
     return guarded(replace(budget, bytes_max=sys.maxsize), 0, OVERTIME_S + patience_s)
 
 
@@ -175,6 +181,7 @@ def _free_timer() -> tuple[int, int] | None:
         return None
     for signal_name, timer_name in _TIMERS:
         signum, timer_id = getattr(signal, signal_name), getattr(signal, timer_name)
+        # `_get_timer` gives the delay and the interval, which are both 0 for an unused timer.
         if _get_handler(signum) is signal.SIG_DFL and not any(_get_timer(timer_id)):
             return signum, timer_id
     return None
@@ -182,7 +189,7 @@ def _free_timer() -> tuple[int, int] | None:
 
 def _resident_bytes() -> int:
     """Return the memory of this process; without Linux's /proc, its peak so far."""
-    if _set_timer is None:
+    if _set_timer is None:  # Windows, where no timer polls the memory
         return 0
     try:
         descriptor = _open("/proc/self/statm", os.O_RDONLY)

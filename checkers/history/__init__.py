@@ -287,7 +287,7 @@ class History:
 
     @property
     def unused(self) -> tuple[Assumption, ...]:
-        """An alias of `assumptions`."""
+        """An alias of `assumptions`, which include the input that the reader did not use."""
         return self.assumptions
 
     @unused.setter
@@ -298,7 +298,7 @@ class History:
         """Return a copy of this history with different events."""
         other = History(())
         vars(other).update(vars(self), lines=lines, reread=None, read_recorded=None)
-        vars(other).pop("operations", None)
+        vars(other).pop("operations", None)  # cached for the old events
         return other
 
     @property
@@ -336,7 +336,7 @@ class History:
 
     def where(self, index: int, type_: str = "invoke") -> str:
         """Return an event's location for an error message, such as ``h.edn: line 7, index 5``. May reread the file."""
-        line = self.locate and self.locate(index, type_)
+        line = self.locate(index, type_) if self.locate else None
         file_prefix = f"{self.source}: " if self.source else ""
         line_prefix = f"{line}, " if line else ""
         return f"{file_prefix}{line_prefix}index {index}"
@@ -358,11 +358,11 @@ def pair(history: History) -> tuple[Operation, ...]:
     """Pair the events of a history into operations. `History.operations` caches the result."""
     order = order_numbers(history)
     operations: list[Operation] = []
-    for call_position, position in paired_places(history):
-        if position is None:
+    for call_position, completion_position in paired_places(history):
+        if completion_position is None:
             operation: Operation | None = _operation(history, order, call_position, None, "info")
         else:
-            operation = _completed_operation(history, order, call_position, position)
+            operation = _completed_operation(history, order, call_position, completion_position)
         if operation is not None:
             operations.append(operation)
     operations.sort(key=lambda operation: operation.call)
@@ -380,7 +380,7 @@ def paired_places(history: History) -> Iterator[tuple[int, int | None]]:
         HistoryError: a process invokes an operation while another is pending, or completes one that it never invoked.
     """
     lines = history.lines
-    open_calls: dict[int, int] = {}
+    open_calls: dict[int, int] = {}  # by process, the position of its pending invocation
     for position, op in enumerate(lines):
         process = op.process
         if type(process) is not int:
@@ -442,8 +442,8 @@ def is_mismatch(op: Op, *, bare: bool) -> bool:
 
     Args:
         op: an event of type ``fail``.
-        bare: see `History.bare_mismatch`. In such a log, a failure with another cause has a keyword such as
-            ``:timed-out`` instead of the pair ``[old, new]``.
+        bare: whether a failure without an error counts as a mismatch, as in Jepsen logs. It must then have the
+            pair ``[old, new]`` as its value, because other failures have a keyword there, such as ``:timed-out``.
     """
     if op.f != "cas":
         return False
@@ -459,6 +459,7 @@ def _operation(
     completion_position: int | None,
     status: Status,
 ) -> Operation:
+    """Build an operation from the events at these positions. `order` has each event's order number."""
     invocation = history.lines[call_position]
     completion = None if completion_position is None else history.lines[completion_position]
     return Operation(
@@ -483,6 +484,7 @@ def order_numbers(history: History) -> Sequence[int]:
     lines = history.lines
     if not history.timed or history.is_line_order:
         return range(len(lines))
+    # Check that the times never decrease. If they are all distinct, the listed order is the real-time order.
     previous = None
     has_equal_times = False
     for op in lines:
@@ -493,8 +495,8 @@ def order_numbers(history: History) -> Sequence[int]:
         previous = op
     if not has_equal_times:
         return range(len(lines))
-    # Each time has three phases: 0 for invocations, 1 for all events of the client in `ordered_clients`, and 2 for
-    # completions. The sort is stable, so events within a phase keep their listed order.
+    # Sort by time and then by phase, as 3 * time + phase. The phases are 0 for invocations, 1 for all events of the
+    # client in `ordered_clients`, and 2 for completions. Events within a phase keep their listed order.
     ordered_clients = history.ordered_clients or {}
     sort_keys = [
         3 * op.time_ns
@@ -509,7 +511,7 @@ def order_numbers(history: History) -> Sequence[int]:
 
 
 def _duplicate_index(history: History, operations: Sequence[Operation]) -> HistoryError:
-    """Return the error for two invocations with one index. Evidence and witnesses identify operations by it."""
+    """Return the error for two invocations with one index. Indexes must be unique, since they identify operations."""
     index = Counter(operation.invoke_index for operation in operations).most_common(1)[0][0]
     where = f"{history.source}: " if history.source else ""
     return HistoryError(
@@ -588,5 +590,5 @@ def collector_paused() -> Iterator[None]:
 
 
 def refusal(history: History, sentence: str) -> AmbiguousHistoryError:
-    """Return the error that rejects an ambiguous history, prefixed with the name of its file."""
+    """Return the error for an ambiguous history. Its message is `sentence`, after the name of the file if any."""
     return AmbiguousHistoryError(f"{history.source}: {sentence}" if history.source else sentence)

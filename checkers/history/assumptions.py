@@ -20,7 +20,7 @@ from typing import Any
 
 import msgspec
 
-#: Values of `Assumption.overturns`.
+#: Values of `Assumption.overturns`: which verdicts a wrong guess could overturn.
 VALID, INVALID, EITHER = ("valid",), ("invalid",), ("valid", "invalid")
 #: The `Assumption.chosen` of input that the check ignores.
 UNUSED = "is not used"
@@ -45,6 +45,7 @@ class Alternative(msgspec.Struct, frozen=True):
     @property
     def option(self) -> str:
         """The command-line options that select this alternative, quoted for a shell."""
+        # A part that this alternative does not set is empty or None, and is filtered out.
         order = self.order and f"--order {self.order}"
         return " ".join(
             filter(None, (field_options(self.fields), order, self.target and option_of(self.target)))

@@ -76,7 +76,11 @@ def completed_steps(call: Call) -> Any:
     """Return the micro-operations of an ``ok`` transaction, including invoked writes that its completion leaves out.
 
     A micro-operation, or *step*, is ``[name, key, value]``, such as ``["r", "x", 1]``. Some systems return only the
-    reads of a transaction, so its writes must be taken from the invocation.
+    reads of a transaction, so its writes must be taken from the invocation. For example:
+
+        invocation  [["w", "x", 1], ["r", "y", null]]
+        completion  [["r", "y", 2]]
+        result      [["w", "x", 1], ["r", "y", 2]]
 
     Raises:
         UnknownFormError: the completion lacks a read, or its steps cannot be matched with the invoked ones.
@@ -93,7 +97,8 @@ def completed_steps(call: Call) -> Any:
     invoked_writes, returned_writes = (
         [step for step in steps if _target(step)[0] != "r"] for steps in (invoked_steps, returned_steps)
     )
-    # If the completion repeats every invoked write, in order, it is already complete.
+    # If the completion repeats every invoked write, in order, it is already complete. A write that was invoked without
+    # a value matches any.
     if len(invoked_writes) <= len(returned_writes) and all(
         step[-1] is None or (_target(step) == _target(returned_step) and same(step[-1], returned_step[-1]))
         for step, returned_step in zip(invoked_writes, returned_writes, strict=False)
@@ -109,6 +114,7 @@ def completed_steps(call: Call) -> Any:
         unmatched = unmatched_by_target.get(_target(step))
         if _target(step)[0] != "r":
             steps.append(step)
+            # If the completion repeats this write, with its value or with none, that returned step is accounted for.
             if unmatched and (unmatched[-1][-1] is None or same(unmatched[-1][-1], step[-1])):
                 unmatched.pop()
         elif unmatched:
@@ -146,9 +152,9 @@ def _pair(history: History) -> list[Call]:
     order = order_numbers(history)
     lines = history.lines
     calls: list[Call] = []
-    for call_position, position in paired_places(history):
+    for call_position, completion_position in paired_places(history):
         invocation = lines[call_position]
-        if position is None:
+        if completion_position is None:  # no completion: the invocation stands in for it, and for its value
             calls.append(
                 Call(
                     int(invocation.process),
@@ -164,16 +170,16 @@ def _pair(history: History) -> list[Call]:
                 )
             )
             continue
-        check_answer(history, invocation, lines[position])
-        calls.append(_call(order, lines, call_position, position))
+        check_answer(history, invocation, lines[completion_position])
+        calls.append(_call(order, lines, call_position, completion_position))
     calls.sort(key=lambda call: call.call)
     return calls
 
 
-def _call(order: Sequence[int], lines: Sequence[Op], call_position: int, position: int) -> Call:
-    invocation, completion = lines[call_position], lines[position]
+def _call(order: Sequence[int], lines: Sequence[Op], call_position: int, completion_position: int) -> Call:
+    invocation, completion = lines[call_position], lines[completion_position]
     status: CallStatus = completion.type  # type: ignore[assignment]  # `paired_places` checked it
-    ret = order[position] if status != "info" else None
+    ret = order[completion_position] if status != "info" else None
     process: int = invocation.process  # type: ignore[assignment]
     return Call(
         process,

@@ -63,7 +63,7 @@ class Events(Sequence[Op]):
     def __getitem__(self, place: int | slice) -> Op | list[Op]:
         if self._decoded is not None:
             return self._decoded[place]
-        chosen = range(len(self))[place]
+        chosen = range(len(self))[place]  # resolves negative indexes and slices, and checks the bounds
         return list(map(self._decode, chosen)) if isinstance(chosen, range) else self._decode(chosen)
 
     def _decode(self, place: int) -> Op:
@@ -83,7 +83,7 @@ class Events(Sequence[Op]):
     __hash__ = None  # type: ignore[assignment]
 
     def __reduce__(self) -> tuple[Any, ...]:
-        return list, (list(self),)
+        return list, (list(self),)  # pickle as a plain list of events
 
     def __repr__(self) -> str:
         return repr(list(self))
@@ -98,17 +98,20 @@ def table_of(history: History) -> EventTable | None:
 
 
 def prefers_columns(history: History) -> bool:
-    """Whether pairing on columns is faster than on objects; it is not if interpreted kernels must first encode them."""
+    """Whether pairing on columns is faster than on objects.
+
+    It is, unless this installation runs its kernels as plain Python and the events have yet to be put into columns.
+    """
     return IS_COMPILED or isinstance(history.lines, Events)
 
 
 def pairs_of(history: History, *, needs_indexes: bool = True) -> Pairs | None:
     """Pair a history on columns; None if it is unusual in any way, so that it must be paired as objects.
 
-    A caller that names events only by their places can unset `needs_indexes`. That admits records of whole operations,
-    whose two events share an index.
+    Normally the events' indexes must strictly increase. A caller that names events only by their places can unset
+    `needs_indexes`. That also admits files with one record for each operation, whose two events share an index.
     """
-    if history.ordered_clients:
+    if history.ordered_clients:  # the columns cannot express a special order among events with equal times
         return None
     cache = history.lines.pairs if isinstance(history.lines, Events) else {}
     by_time = history.timed and not history.is_line_order
@@ -184,7 +187,7 @@ def part_before(history: History, indexes: Collection[int], operations: int) -> 
     ]
     if not return_ranks:
         return None
-    start_place = invocations[max(0, min(max(operation_numbers), len(invocations) - 1) - operations)]
-    return part_of(
-        history, pairs.places(pairs.overlapping(pairs.rank(start_place), max(return_ranks)))
-    ), index_by_place[start_place]
+    last_operation = min(max(operation_numbers), len(invocations) - 1)
+    start_place = invocations[max(0, last_operation - operations)]
+    in_span = pairs.overlapping(pairs.rank(start_place), max(return_ranks))
+    return part_of(history, pairs.places(in_span)), index_by_place[start_place]

@@ -70,6 +70,7 @@ def in_terms_of(history: History, known: Collection[str], fs: Collection[str]) -
     """
     new_names = {f: name for f in fs if f not in known and (name := synonym_in(known, f))}
     if FINAL_READ in known and any(op.final for op in history.samples):
+        # Translate the other names first, so that a final ``get`` has become a ``read``.
         return _with_final_reads(in_terms_of(history, set(known) - {FINAL_READ}, fs))
     if not new_names:
         return history
@@ -91,6 +92,7 @@ def _with_final_reads(history: History) -> History:
 
 def with_invoked_writes(history: History) -> History:
     """Add to each ``ok`` transaction the invoked writes that its completion leaves out."""
+    # `completed_steps` returns the recorded result itself if nothing is missing.
     steps_by_index = {
         call.complete.index: steps
         for call in calls_of(history)

@@ -35,13 +35,14 @@ _time_of = attrgetter("time_ns")
 
 
 def has_ties(history: History) -> bool:
-    """Whether the intervals of the history lose some of a client's own order; False if its times decrease."""
+    """Whether the history has ties that are not yet ordered. Decreasing times give False; pairing reports them."""
     lines = history.lines
     if not history.timed or history.is_line_order or history.ordered_clients:
         return False
     # The history is stored as arrays, so compiled code can test for ties, and for times that never decrease.
     if isinstance(lines, Events):
         return lines.table.has_touching_operations() and is_rising(lines.table.time.column(), 0)
+    # Compare each time with the next. Most histories have no equal times, and need no closer look.
     times = list(map(_time_of, lines))
     has_equal_times = any(map(eq, times, islice(times, 1, None)))
     if not has_equal_times or any(map(gt, times, islice(times, 1, None))):
@@ -98,7 +99,8 @@ def with_client_order(
 ) -> _Result:
     """Run a check that compares intervals, so that it also finds the violations of a client's own order.
 
-    If the check passes as it is but fails in the listed order, return its result on the first relaxation that fails.
+    The history's own result is returned, unless it passes and the stronger `in_line_order` fails. Then the result is
+    that of the first relaxation that fails, if one does.
     """
     result = check(history)
     if is_violation(result) or not has_ties(history) or not is_violation(check(in_line_order(history))):

@@ -51,7 +51,7 @@ FALSE = Bool.FALSE
 
 @dataclass(frozen=True, slots=True, eq=False)
 class Words:
-    """A placeholder for several values, which is displayed as its text and equals only itself."""
+    """A placeholder for several values, such as "a value that no operation saw". It equals only itself."""
 
     text: str
 
@@ -103,6 +103,7 @@ class Map(_Tagged):
         return value
 
     def __contains__(self, key: object) -> bool:
+        # As in `__getitem__`, `self` marks a missing key.
         return self.get(key, self) is not self if isinstance(key, str) else tuple.__contains__(self, key)
 
 
@@ -136,6 +137,7 @@ def number(text: str) -> int | float | Decimal:
         exact = Decimal(text)
     except ArithmeticError:
         raise ValueError(f"the exponent of {text[:40]} is too large") from None
+    # Use the simplest type that is exact: an int if Python can print it, else a float, else a `Decimal`.
     if _EXACT.to_integral_value(exact) == exact and exact.adjusted() < _INTEGER_DIGITS - 1:
         return int(exact)
     return nearest_float if Decimal(repr(nearest_float)) == exact else _EXACT.normalize(exact)
@@ -257,6 +259,7 @@ def show_apart(one: Any, other: Any, limit: int = 60) -> tuple[str, str]:
     """
     are_strings = isinstance(one, str) and isinstance(other, str)
     are_lists = isinstance(one, tuple) and isinstance(other, tuple)
+    # Only two strings or two lists have a point of divergence, and short ones can be shown whole.
     if not (are_strings or are_lists) or max(len(one), len(other)) <= (
         limit if are_strings else _ELEMENTS_SHOWN
     ):
@@ -290,4 +293,5 @@ def _list_excerpt(values: tuple[Any, ...], start: int) -> str:
     end = start + _ELEMENTS_SHOWN
     before = f"... {start} more, " if start else ""
     after = f", ... {len(values) - end} more" if len(values) > end else ""
-    return f"[{before}{show(values[start:end])[1:-1]}{after}]"
+    elements = show(values[start:end])[1:-1]  # without the brackets
+    return f"[{before}{elements}{after}]"

@@ -99,9 +99,10 @@ def check_linearizable(
     if not isinstance(history, History):
         history = _history_of(history)
     model = _model_of(model, history)
-    # Normalize how the history records its operations, and pick the fastest equivalent model.
+    # For transactions, fill in writes that only the invocation records. For a user's model, undo the translations that
+    # the file reader made for the built-in models.
     history = with_invoked_writes(history) if type(model) is MultiRegister else as_recorded(history, model)
-    history, model = as_register(history, model)
+    history, model = as_register(history, model)  # a plain register is checked fastest, if one is equivalent
     budget = (budget or Budget()).started()
     # A report from etcd's own robustness tests has a checker of its own.
     if etcd.stands_for_checker(model.name, history):
@@ -154,7 +155,10 @@ def _model_of(model: Model | str, history: History) -> Model:
 
 
 def _decide(history: History, model: Model, budget: Budget, algorithm: str, *, explain: bool) -> Verdict:
-    """Check the history by its intervals, and handle ties if it has any."""
+    """Check the history by its intervals. If it has ties, also respect each client's own order.
+
+    That takes up to three attempts: the recorded order of ties, then ties as concurrent, and then the exact check.
+    """
     by_intervals = partial(_by_intervals, model=model, budget=budget, algorithm=algorithm, explain=explain)
     # Pause the garbage collector for speed, and interrupt a user's model if one of its calls hangs.
     with collector_paused(), interrupting_hung_calls(model, budget.seconds):
@@ -197,6 +201,7 @@ def _recheck_failing_keys(
     ):
         return None
     failing_part = part_with_keys(history, recorded_order_verdict.failing_keys)
+    # `part_with_keys` returns the history itself if that is short, or cannot be split.
     if failing_part is history or (verdict := by_intervals(failing_part)).valid != "invalid":
         return None
     return replace(verdict, operations=recorded_order_verdict.operations, keys=recorded_order_verdict.keys)
@@ -236,6 +241,7 @@ def _decide_transactions(
         cause=None,
         unknown_keys=(),
         evidence=graph_verdict.evidence,
+        # Name only the anomalies for which the evidence has an example.
         anomaly_names=tuple(
             name
             for name in graph_verdict.anomalies
@@ -256,15 +262,18 @@ def _history_of(lines: Any) -> History:
 
 
 def _crash_verdict(history: History, model: Model, error: Exception) -> Verdict:
+    """Return the verdict ``unknown`` for a check that raised this error."""
+    if isinstance(error, ModelError):
+        cause = error.args[0]
+    elif isinstance(error, MemoryError):
+        cause = OUT_OF_MEMORY
+    else:
+        cause = f"the check failed with {type(error).__name__}: {error}; a bug in the model or in splitbrain"
     return Verdict(
         valid="unknown",
         model=model.name,
         algorithm="none",
         operations=0 if isinstance(error, MemoryError) else sum(op.type == "invoke" for op in history.lines),
-        cause=error.args[0]
-        if isinstance(error, ModelError)
-        else OUT_OF_MEMORY
-        if isinstance(error, MemoryError)
-        else f"the check failed with {type(error).__name__}: {error}; a bug in the model or in splitbrain",
+        cause=cause,
         notes=history.notes,
     )

@@ -48,8 +48,8 @@ class Anomaly:
         name: the kind of anomaly.
         key: None if the model has a single object.
         index: `Op.index` of the completion that made the key's history impossible.
-        label: a more precise phrase for the headline, or "". `name` cannot be refined instead, because it is stored
-            with results and is used to recognize the same failure again.
+        label: a more precise phrase for the headline, such as "impossible cas" for a "lost write"; "" to use `name`.
+            `name` itself must stay as it is, because stored results use it to recognize the same failure again.
     """
 
     name: str
@@ -86,15 +86,18 @@ def anomalies_of(
 ) -> list[Anomaly]:
     """Classify the violations of these keys of an invalid history.
 
-    If the keys have too many events to search, classify only the violation in the verdict's counterexample.
+    If the keys have too many events to search, classify only the violation in the verdict's counterexample. `keys` are
+    written as in `Verdict.failing_keys`; None means all.
     """
     excerpt = excerpt_of(history, keys or (), verdict)
     if excerpt is None:
         return []
-    is_long = verdict.algorithm == "zones" and len(excerpt.history) > _SEARCHED_EVENTS * len(keys or [None])
-    has_whole_keys = excerpt.readers is None
+    key_count = len(keys) if keys else 1
+    is_long = verdict.algorithm == "zones" and len(excerpt.history) > _SEARCHED_EVENTS * key_count
+    has_whole_keys = excerpt.readers is None  # the excerpt has every operation of these keys
     if has_whole_keys and (not is_long or verdict.failing_index is None):
         return find_anomalies(excerpt.history, model, configurations=CONFIGURATIONS_MAX, keys=keys)
+    # `failing_index` is the invocation of the operation that the counterexample shows to be impossible.
     failing_completions = {
         operation.key: operation.complete_index
         for operation in excerpt.history.operations
@@ -106,7 +109,10 @@ def anomalies_of(
 def classify_counterexample(
     verdict: Verdict, history: History, model: Model, load_end_ns: int | None
 ) -> list[Anomaly]:
-    """Classify the violation that the verdict's figure shows, by the operation in it that completed last."""
+    """Classify the violation in the verdict's counterexample; see `find_anomalies` for `load_end_ns`.
+
+    The impossible operation is the one at `Verdict.failing_index`, or else the last one in the figure to complete.
+    """
     invoke_indexes = {box.index for box in verdict.figure.boxes} if verdict.figure else set()
     if verdict.failing_index is not None:
         invoke_indexes = {verdict.failing_index}
@@ -176,6 +182,7 @@ def _severity(name: str) -> int:
 def _register_anomaly(failing: Operation, history: History, model: Register, load_end_ns: int | None) -> str:
     """Return the name of the anomaly for a register's impossible read or cas, by the table in the module docstring."""
     if failing.f == "cas":
+        # A cas that failed although the value matched has compared against a stale value.
         return LOST_WRITE if failing.status == "ok" else STALE_READ
     if failing.result not in _written_before(failing, history, model):
         return FAILED_WRITE if _has_failed_write(history, failing) else NEVER_WRITTEN

@@ -10,8 +10,11 @@ algorithms run from the cheapest to the most general, and each passes the keys t
     quick search  a short compiled search (`checkers.linear.easy_keys`)
     search        the general search, interpreted or compiled (`checkers.linear.search`)
 
-Cost is counted in *configurations* (also called steps), the nodes of a search. The *columns* of a history are its
-operations as parallel arrays of integers (`checkers.linear.columns`), on which the compiled algorithms work.
+Cost is counted in *configurations* (also called steps), the nodes of a search. The `Budget` limits the whole check,
+and each search gets a share of it as a `Meter`. A `Problem` is one key's operations, encoded for a search.
+
+The *columns* of a history are its operations as parallel arrays of integers, one *row* for each operation
+(`checkers.linear.columns`). The compiled algorithms work on them. To *decode* a row is to create its `Operation`.
 
 Rules
     1. The verdict is fixed before the explanation is built, and stands even if that fails.
@@ -113,7 +116,7 @@ class Check:
         self.columns: ObjectColumns | None = None
         #: For each key that the zones algorithm refuted, the two values that clash.
         self.clashes: dict[Hashable, Column] = {}
-        #: The result of the zones algorithm, by key number.
+        #: The result of the zones algorithm, by key number: `FITS` (linearizable), `VIOLATION`, or else undecided.
         self.status = full(0, 0)
         #: The evidence of the interval, container and revision checks, for the keys that each refuted.
         self.stale: dict[Hashable, Stale] = {}
@@ -178,7 +181,8 @@ class Check:
     def _decide(self) -> None:
         """Apply the algorithms from the cheapest on; each leaves the keys that it cannot decide to the next."""
         is_auto = self.algorithm == "auto"
-        # Registers can also get their columns from `Operation` objects; other models only from events.
+        # Load the operations, as columns if possible. Columns come straight from the events or, for registers only,
+        # from `Operation` objects. So a register has a choice, and the other models must try the events.
         uses_events = prefers_columns(self.history) or type(self.model) is not Register
         if self.algorithm in {"auto", "zones"} and uses_events:
             self.columns = from_events(self.history, self.model)
@@ -188,6 +192,7 @@ class Check:
                 self.columns = columns_of(self.groups, self.model)
         if not self.count:
             self.notes.append("every operation failed, so nothing could contradict the model")
+        # Apply the shortcuts that the model and the requested algorithm allow.
         remaining = self.keys
         if self.columns is None:
             remaining = self._by_containers() if is_auto or self.algorithm == "containers" else remaining
@@ -195,6 +200,7 @@ class Check:
             remaining = self._by_intervals(self._by_zones()) if is_auto else self._by_zones()
         if is_auto or self.algorithm == "revisions":
             remaining = self._by_revisions(remaining)
+        # Search the remaining keys, unless the user asked for one shortcut alone.
         if self.algorithm in {"zones", "containers", "revisions"}:
             self.undecided.update(dict.fromkeys(remaining, replace(_NOT_SEARCHED, cause=WRONG_ALGORITHM)))
         elif self.algorithm == "graph":
@@ -252,7 +258,9 @@ class Check:
         """Verify the order that a heuristic has found, and return whether it found one."""
         self.spent += meter.used
         if order is not None:
-            self._record_outcome(key, Outcome(True, 0, meter.used, "wgl-dfs"))
+            self._record_outcome(
+                key, Outcome(valid=True, level=0, configurations=meter.used, algorithm="wgl-dfs")
+            )
             self._record_linearization(key, order)
         return order is not None
 
@@ -275,6 +283,7 @@ class Check:
         meter = self._meter(key, self.budget.configurations // 4)
         if meter is None:
             return False
+        # First try to refute the key with a more lenient model, which only counts the elements.
         counting_model = observed.counting(self.model)
         outcome = self.compiled(compile_problem(operations, counting_model), meter, wants_table=False)
         self.spent += meter.used
@@ -282,6 +291,7 @@ class Check:
             self._record_outcome(key, outcome)
             self._lenient_models[key] = counting_model
             return True
+        # Then try to find a linearization for the real model.
         meter = self._meter(key, self.budget.configurations // 4)
         return meter is not None and self._accept_order(
             key, observed.guided_order(self.model, operations, meter), meter
@@ -329,9 +339,12 @@ class Check:
         """Return the operations at these rows of the columns, which must all belong to one key."""
         columns = self.columns
         assert columns is not None, "the places are from them"
-        if columns.pairs is None:
+        if (
+            columns.pairs is None
+        ):  # the columns were built from `groups`, and `origin` indexes all their operations
             operations = [operation for group in self.groups.values() for operation in group]
             return [operations[columns.origin[row]] for row in rows]
+        # The columns were built from events. Make a history of just these rows' events; it has at most one group.
         part = part_of(self.history, columns.pairs.places(take(columns.origin, rows)))
         return next(iter(groups_of(part, self.model).values()), [])
 
@@ -371,7 +384,10 @@ class Check:
         return remaining
 
     def _accepts(self, result: revisions.Found, key: Hashable, operations: Sequence[Operation]) -> bool:
-        """Whether the result of the revision check also holds for the model, which may ignore revisions."""
+        """Whether the result of the revision check also holds for the model, which may ignore revisions.
+
+        If the model ignores them, contradictory revisions only add a note to the verdict.
+        """
         if result.valid:
             try:
                 verify(result.order, operations, self.model)
@@ -416,28 +432,32 @@ class Check:
         decided = easy_keys.decide(self.columns, keys, meter)
         self.spent += meter.used
         for key, is_linearizable in decided.items():
-            self._record_outcome(key, Outcome(is_linearizable, 0, 0, "wgl-dfs"))
+            self._record_outcome(
+                key, Outcome(valid=is_linearizable, level=0, configurations=0, algorithm="wgl-dfs")
+            )
         return [key for key in keys if key not in decided]
 
     def _first_search(self, key: Hashable) -> tuple[int, Callable[[Problem, Meter], Outcome]]:
         """Return the step limit and the search function for a key's first attempt."""
         count = len(self.operations(key))
-        # For these models a transition table would be too large.
+        # For these models a transition table (the next state for each state and operation) would be too large.
         if isinstance(self.model, UserModel | ReportingKv) or reaches_of(self.model):
-            return _INTERPRETED_STEPS + 4 * EASY_PER_OPERATION * count, partial(
-                self.compiled, wants_table=False
-            )
-        return (
-            (_INTERPRETED_STEPS, self._interpreted_search)
-            if count < _INTERPRETED_STEPS
-            else (2 * count, self.compiled)
-        )
+            steps = _INTERPRETED_STEPS + 4 * EASY_PER_OPERATION * count
+            return steps, partial(self.compiled, wants_table=False)
+        # A short key is often decided before a table would pay off.
+        if count < _INTERPRETED_STEPS:
+            return _INTERPRETED_STEPS, self._interpreted_search
+        return 2 * count, self.compiled
 
     def _interpreted_search(self, problem: Problem, meter: Meter) -> Outcome:
         return search(problem, meter, self.orders)
 
     def compiled(self, problem: Problem, meter: Meter, *, wants_table: bool = True) -> Outcome:
-        """Run the compiled search, or the interpreted one if there are no kernels or the problem does not fit."""
+        """Run the compiled search. With `wants_table`, it first tries to tabulate all transitions of the model.
+
+        Fall back to the interpreted search if this installation is not compiled, the model is append-only, or the
+        problem is too large.
+        """
         if not IS_COMPILED or reaches_of(self.model) is not None:
             return search(problem, meter, self.orders)
         from splitbrain.checkers.linear import compiled_search  # noqa: PLC0415 - only for hard keys
@@ -619,6 +639,7 @@ class Check:
         from splitbrain.checkers.linear.explain import explain_part, explain_with_reason, failed_search  # noqa: PLC0415  (rule 2)
 
         operations = self.operations(key)
+        # A *take* is a dequeue or pop. `lacks_takes`: more values vanished than indeterminate takes can have removed.
         if self.container_results[key].lacks_takes:
             part, summary = containers.shortage(operations, self.model, self.container_results[key])
             return explain_with_reason(part, self.model, key, len(operations), [summary], summary=summary)
@@ -627,6 +648,7 @@ class Check:
         with_takes = containers.with_open_takes(operations, part)
         if len(with_takes) > len(part) and failed_search(with_takes, self.model) is not None:
             part = with_takes
+        # Only sets have reads. `smallest` has cut their results down to `values`, and the text must say so.
         shown_values = values if any(operation.f == "read" for operation in part) else ()
         return explain_part(part, self.model, key, len(operations), values=shown_values, recorded=operations)
 
@@ -658,6 +680,7 @@ def _describe_limit(problem: Problem, outcome: Outcome, key: Hashable, budget: B
     level = min(outcome.level, len(levels.rets) - 1)
     returning = problem.operations[levels.rets[level]]
     pending_count = len(levels.pending[level])
+    # Count the indeterminate operations that have been called so far. `Levels.bit` is 0 for those alone.
     indeterminate_count = sum(
         1
         for index, bit in enumerate(levels.bit)

@@ -99,7 +99,10 @@ class ObjectColumns:
         for row in indexes_of(self.f, CAS):
             neighbours.setdefault(self.a[row], []).append(self.b[row])
             neighbours.setdefault(self.b[row], []).append(self.a[row])
-        is_marked, todo, count = full(len(self.value_key), 0), [value for value in values if value >= 0], 0
+        # Mark the values that can be reached from the given ones; -1 is an absent value.
+        is_marked = full(len(self.value_key), 0)
+        todo = [value for value in values if value >= 0]
+        count = 0
         while todo:
             value = todo.pop()
             if not is_marked[value]:
@@ -131,13 +134,16 @@ def from_events(history: History, model: Model) -> ObjectColumns | None:
     if pairs is None:
         return None
     table = pairs.table
-    # For each distinct word in the history, the form of the operation with that name, or -1.
+    # The table stores each distinct string of the history once, as a numbered *word*. For each word, find the form of
+    # the operation with that name, or -1.
     forms = array(
         "q", (form_by_name.get(table.words.text(word), -1) for word in range(table.words.starts.size - 1))
     )
     builder = OperationColumns(table, kind)
     if not builder.fill(pairs, forms, table.code(model.initial(), 0), mismatch_mode, is_nil_silent):
         return None
+    # The builder numbers each value as a pair whose first part is its key, and each key as a pair whose second part is
+    # the table's code for it.
     columns = (
         builder.form,
         builder.a,
@@ -159,6 +165,7 @@ def columns_of(groups: Mapping[Hashable, Sequence[Operation]], model: Model) -> 
     """Return the columns of operations that are grouped by key, or None if the model is not a register."""
     value_numbers: dict[tuple[int, Hashable], int] = {}
     initial = array("q")
+    # Each row is (call, ret, f, a, b, key, origin). The call comes first, so that rows sort by it.
     rows: list[tuple[int, int, int, int, int, int, int]] = []
     for key, operations in enumerate(groups.values()):
         initial.append(value_numbers.setdefault((key, model.initial()), len(value_numbers)))
@@ -195,6 +202,7 @@ def as_register(history: History, model: Model) -> tuple[History, Model]:
     # An absent key reads as null, which `StringKv` treats as "". If "" never occurs, null can stand for it unchanged.
     if None in read_values and "" not in (*read_values, *written_values):
         return history, Register(model.name, model.start or None, strict_nil=True)
+    # Otherwise both occur, so rewrite the nulls as "".
     if None in read_values:
         history = history.with_lines(
             [

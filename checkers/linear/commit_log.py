@@ -93,7 +93,8 @@ def narrowed(history: History, requests: Iterable[LoggedRequest], *, bounds_writ
     Args:
         history: the history of the run.
         requests: all requests of the run's operations that need a log entry.
-        bounds_writes: whether ``write`` and ``put`` are blind writes, which take effect whenever they are applied.
+        bounds_writes: whether ``write`` and ``put`` are blind writes in this model. Only then may an indeterminate one
+            become ``ok`` at its commit time.
 
     Raises:
         HistoryError: a request belongs to no invocation of the history, so the log is from another run.
@@ -102,6 +103,7 @@ def narrowed(history: History, requests: Iterable[LoggedRequest], *, bounds_writ
     for request in requests:
         requests_by_op.setdefault(request.op, []).append(request)
     positions = _event_positions(history, requests_by_op)
+    # Classify each operation. Drop the events of one that never happened, and give a bounded write a new completion.
     ops_by_fate: dict[str, list[int]] = {"left out": [], "lost": [], "denied": []}
     dropped_positions: set[int] = set()
     new_completions: list[Op] = []
@@ -177,6 +179,7 @@ def check_with_log(
         *_contradiction(resolved.lost, "completed as ok but are not in the committed log"),
         *_contradiction(resolved.denied, "completed as fail but are in the committed log"),
     )
+    # Name the violations, such as "stale read".
     if verdict.valid == "invalid" and isinstance(model, Register):
         from splitbrain.checkers.linear import anomalies  # noqa: PLC0415 - only for invalid histories
 
@@ -195,6 +198,7 @@ def check_with_log(
         valid="invalid" if contradictions else verdict.valid,
         checker=CHECKER,
         cause=None if contradictions else verdict.cause,
+        # If only the log makes the verdict invalid, the second checker's confirmation was of another verdict.
         confirmation=None if contradictions and verdict.valid != "invalid" else verdict.confirmation,
         evidence=(*contradictions, *verdict.evidence),
         notes=(
@@ -209,6 +213,7 @@ def check_with_log(
 
 
 def _contradiction(ops: Sequence[int], description: str) -> tuple[str, ...]:
+    """Return one line of evidence that lists these invocation indexes, or no line if there are none."""
     if not ops:
         return ()
     shown = ", ".join(map(str, ops[:_LISTED_MAX])) + (", ..." if len(ops) > _LISTED_MAX else "")
@@ -227,10 +232,12 @@ def _event_positions(
     """Map each invocation's `Op.index` to the positions of the invocation and its completion in the history.
 
     Raises:
-        HistoryError: an index in `wanted` is not that of an invocation.
+        HistoryError: an index in `logged_indexes` is not that of an invocation.
     """
     positions: dict[int, tuple[int, int | None]] = {}
-    open_calls: dict[int | str, tuple[int, int]] = {}
+    open_calls: dict[
+        int | str, tuple[int, int]
+    ] = {}  # by process, the pending invocation's index and position
     for position, line in enumerate(history.lines):
         if type(line.process) is not int:
             continue

@@ -69,10 +69,13 @@ class TooLarge(Exception):
 def explore(
     problem: Problem, cells_max: int = CELLS_MAX, until_s: float = math.inf
 ) -> list[list[int]] | None:
-    """Return the next state for each kind and state (-1: illegal); None if that is too large, or not done in time."""
+    """Return the transition table: ``table[kind][state]`` is the next state, or -1 if the step is illegal.
+
+    Return None if the table would exceed `cells_max` cells, or is not finished by the time `until_s`.
+    """
     kinds = len(problem.memo)
     explored = 0
-    while explored < len(problem.states):
+    while explored < len(problem.states):  # `problem.next` appends each new state that it meets
         if len(problem.states) * kinds > cells_max or now_s() > until_s:
             return None
         for kind in range(kinds):
@@ -86,9 +89,9 @@ def settle_effects(problem: Problem, table: Sequence[Sequence[int]]) -> None:
     for kind, row in enumerate(table):
         if problem.effect[kind] != GENERAL:
             continue
-        if all(after in (state, -1) for state, after in enumerate(row)):
+        if all(after in (state, -1) for state, after in enumerate(row)):  # it never changes the state
             problem.effect[kind] = PURE
-        elif row[0] >= 0 and len(set(row)) == 1:
+        elif row[0] >= 0 and len(set(row)) == 1:  # it is always legal, and always leads to the same state
             problem.effect[kind] = OVERWRITE
 
 
@@ -116,6 +119,7 @@ def _transitions(problem: Problem, until_s: float) -> tuple[Column, Column] | No
 
 
 def _task_of(problem: Problem, until_s: float) -> SearchTask:
+    """Encode a problem as the kernel's input. If no table is ready by `until_s`, the kernel will call the model."""
     transitions = _transitions(problem, until_s)
     ret = array("q", problem.ret)
     indeterminate: dict[int, list[int]] = {}
@@ -172,6 +176,7 @@ class CompiledSearcher:
                 outcome = self.run(
                     order, meter, turn_steps * (_BREADTH_FIRST_FACTOR if order == "bfs" else 1)
                 )
+                # After a depth-first turn that ends at a new level, try to refute a window there (strategy 3).
                 if (
                     outcome.valid is None
                     and order == "dfs"
@@ -184,7 +189,7 @@ class CompiledSearcher:
                     return outcome
                 if outcome.level >= farthest.level:
                     farthest = outcome
-                if outcome.cause == "bytes":
+                if outcome.cause == "bytes":  # this order is out of memory, but the other may still finish
                     active_orders.remove(order)
                 cause = "seconds" if meter.is_late() else outcome.cause
                 if cause == "seconds" or meter.left <= 0 or not active_orders:
@@ -196,8 +201,8 @@ class CompiledSearcher:
         for size in _WINDOW_LEVELS if self.task.states <= _WINDOW_STATES_MAX else ():
             if level - size <= 0 or meter.left <= 0:
                 break
-            window = LevelSearch(self.task, False, meter.bytes_max // 2, meter.is_late)
-            window.start_anywhere(level - size)
+            window = LevelSearch(self.task, False, meter.bytes_max // 2, meter.is_late)  # breadth-first
+            window.start_anywhere(level - size)  # from the most permissive configuration of each state
             outcome = self._turn(window, "window", meter, _WINDOW_CONFIGURATIONS, level + 1)
             if outcome.valid is False and outcome.level == level:
                 return outcome
@@ -240,6 +245,7 @@ def search(
         TooLarge: see `CompiledSearcher`.
     """
     began_s = now_s()
+    # The deadline for building the table. One that has already passed means that no table is built.
     until_s = began_s + _TABLE_TIME_FRACTION * (meter.deadline_s - began_s) if wants_table else -math.inf
     return CompiledSearcher(problem, until_s).search(meter, orders)
 

@@ -115,13 +115,12 @@ def _confirmed(verdict: Verdict, history: History, model: Model, scope: Confirma
         results = _decide(
             groups, model, counterexample_keys[:1], counterexample_indexes, is_brief=scope != "all"
         )
+        # Whether the graph checker confirms the violation: on the counterexample's key or, without one, on any failing
+        # key. Failing that, the counterexample's own operations give a weaker confirmation.
         is_refuted = any(results[key] is False for key in counterexample_keys or failing_keys)
         is_refuted = is_refuted or _is_counterexample_refuted(verdict, model)
-    except (
-        ImpureError,
-        NewTraitError,
-    ):  # these cast doubt on the fast verdict too, so the caller handles them
-        raise
+    except (ImpureError, NewTraitError):
+        raise  # a user's model is impure, or reads more than was assumed: the fast verdict is in doubt too
     except Exception as error:  # noqa: BLE001 - the fast verdict stands, as when a limit is reached
         reason = f"it failed with {type(error).__name__}: {error}"
         confirmation = Confirmation(keys=len(groups), confirmed_keys=0, scope=scope, reason=reason)
@@ -226,7 +225,7 @@ def _is_refuted_by_a_window(
     """Whether one of the `_windows` has no linearization. All windows together may take `steps_left` steps."""
     for window in _windows(operations, model, counterexample_indexes, first_anchor_index):
         result = search(window, model, steps_max=steps_left, bytes_max=BYTES_MAX)
-        if not result.is_linearizable:
+        if not result.is_linearizable:  # False, or None if it reached a limit, as a longer window would too
             return result.is_linearizable is False
         steps_left -= result.steps
     return False
@@ -250,7 +249,7 @@ def _windows(
     anchors_back = 1
     while anchors_back <= len(anchors):
         anchor = anchors[-anchors_back]
-        start_state = model.step(model.initial(), anchor)
+        start_state = model.step(model.initial(), anchor)  # an overwrite gives this state from any other
         if isinstance(start_state, Inconsistent):
             return
         assert anchor.ret is not None, "an anchor has returned"
@@ -280,7 +279,7 @@ def _disagreement(
         elif result is False:
             return f"found {_subject(labels[key])} linearizable, and the graph checker did not"
     for label, label_results in results_by_label.items():
-        if all(label_results):
+        if all(label_results):  # every key with this label was found linearizable
             return f"found {_subject(label)} not linearizable, and the graph checker found a linearization"
     return ""
 

@@ -56,7 +56,6 @@ Theory of operation
        original for FIFO and unordered queues, because no other assignment is better: this one minimizes the union of
        the gaps, and a value whose put returned earlier must leave before at least the same values. For the other
        containers the general search decides.
-    containers the search decides.
 
     Sets with other operations go to `checkers.linear.sets`.
 """
@@ -89,7 +88,8 @@ class Found:
 
     Attributes:
         valid: whether it is linearizable.
-        values: for a violation, values whose operations are impossible, together with the takes that found nothing.
+        values: for a violation, the values that show it. Their operations have no legal order, once the takes that
+            found the container empty are added to them.
         lacks_takes: whether the cause is that more values vanished than indeterminate takes can have removed.
     """
 
@@ -138,13 +138,16 @@ def decide(operations: Sequence[Operation], model: Model) -> Found | None:
     if rule is None:
         return None
     paired = _pair_by_value(operations)
-    return _by_rule(paired, rule) if isinstance(paired, _Container) else paired
+    if isinstance(paired, _Container):
+        return _by_rule(paired, rule)
+    return paired  # a violation that the pairing itself shows, or None for unsupported input
 
 
 def _by_rule(container: _Container, rule: _Rule) -> Found | None:
     """Decide a container by its ordering rule; see *Indeterminate operations* in the module docstring."""
     culprits = _violation(container, list(container.values.values()), rule)
     if culprits and container.open_takes:
+        # An indeterminate take may explain the violation, unless it also shows without the untaken values (case 2).
         taken = [value for value in container.values.values() if value.take[0] < NEVER]
         culprits = _violation(container, taken, rule)
         if not culprits:
@@ -184,7 +187,8 @@ def shortage(operations: Sequence[Operation], model: Model, found: Found) -> tup
     count = bisect_left(
         range(len(empties)), 1, key=lambda n: decide(others + empties[:n], model) != Found(valid=True)
     )
-    part = sorted(others + empties[:count][-1:], key=lambda op: op.call)
+    impossible_empty = empties[:count][-1:]  # one take, or none if the violation needs none
+    part = sorted(others + impossible_empty, key=lambda op: op.call)
     end = max(op.ret for op in part if op.ret is not None)
     missing = len(set(values) - {op.result for op in part if op.f in _TAKES})
     summary = (
@@ -266,11 +270,12 @@ def _pair_by_value(operations: Sequence[Operation]) -> _Container | Found | None
         elif operation.result is None:
             empties.append((operation.call, operation.ret))
         else:
-            # This is a violation only if no value was put twice, which is known after the loop.
+            # Note a value that was taken before. That is a violation only if no value is put twice, so finish the loop.
             twice |= takes.keys() & {operation.result}
             takes[operation.result] = operation
     if twice:
         return Found(valid=False, values=frozenset(twice))
+    # Find the values that were never put, or were taken before their put was called.
     culprits = [value for value, take in takes.items() if value not in puts or _ret(take) < puts[value].call]
     if culprits:
         return Found(valid=False, values=frozenset(culprits[:1]))
@@ -295,6 +300,7 @@ def _violation(container: _Container, values: Sequence[_Value], rule: _Rule) -> 
     culprits = rule(values)
     if culprits or not container.empties:
         return culprits
+    # A take that found the container empty is impossible if gaps cover its whole interval. Blame their values.
     gaps = _Gaps()
     for value in values:
         gaps.add(*value.gap)
@@ -338,7 +344,10 @@ def _unordered(_values: Sequence[_Value]) -> set[Hashable]:
 
 
 def _fifo(values: Sequence[_Value]) -> set[Hashable]:
-    """Find two values that left out of order: compare each y with the last taken of the values put before it."""
+    """Find values x and y such that x was put before y, but y was taken before x.
+
+    For each y it is enough to try one x, `latest`: of the values put before y, the one whose take was called last.
+    """
     by_return = sorted(values, key=lambda value: value.put[1])
     at = 0
     latest: _Value | None = None
@@ -373,6 +382,7 @@ def _stack(values: Sequence[_Value]) -> set[Hashable]:
         part = todo.pop()
         if len(part) < 2:
             continue
+        # Split the values into components of overlapping gaps. Then check each component without its bottom.
         part.sort(key=lambda value: value.gap)
         components: list[list[_Value]] = []
         end = -1
@@ -391,14 +401,15 @@ def _stack(values: Sequence[_Value]) -> set[Hashable]:
 
 def _bottom(component: Sequence[_Value]) -> _Value | None:
     """Return a value that can be pushed before all others and popped after them, or None."""
-    # Keep the two most extreme times, so that each value can be compared with the extreme of the others.
-    rets = sorted(value.put[1] for value in component)[:2]
-    calls = sorted((value.take[0] for value in component), reverse=True)[:2]
+    # The bottom's put must be called before any other put returns, and its take must not return before any other take
+    # is called. Keep two times of each sort, because a value is not compared with itself.
+    earliest_put_rets = sorted(value.put[1] for value in component)[:2]
+    latest_take_calls = sorted((value.take[0] for value in component), reverse=True)[:2]
     if len(component) == 1:
         return component[0]
     for value in component:
-        first_ret = rets[1] if value.put[1] == rets[0] else rets[0]
-        last_call = calls[1] if value.take[0] == calls[0] else calls[0]
+        first_ret = earliest_put_rets[1] if value.put[1] == earliest_put_rets[0] else earliest_put_rets[0]
+        last_call = latest_take_calls[1] if value.take[0] == latest_take_calls[0] else latest_take_calls[0]
         if value.put[0] < first_ret and value.take[1] >= last_call:
             return value
     return None
@@ -430,7 +441,7 @@ def _decide_set(operations: Sequence[Operation]) -> Found | None:
     latest = -1  # the latest call in all earlier groups
     for group in groups or ():
         if any(_ret(operation) < latest for operation in group):
-            groups = None
+            groups = None  # real time contradicts the only possible order
             break
         latest = max([latest, *(operation.call for operation in group)])
     values = frozenset(adds).union(*(elements for elements, _ in reads))

@@ -35,7 +35,8 @@ def decide(columns: ObjectColumns, keys: Sequence[Hashable], meter: Meter) -> di
     Raises:
         OrderError: a linearization from the search fails verification.
     """
-    # The search needs states that are integers. For strings, `StringStates` provides that encoding if it can.
+    # The search needs integers. `columns.a` has each operation's first operand, the value that it read or wrote; for
+    # strings, `StringStates` re-encodes those if it can.
     operands, strings = columns.a, None
     if columns.kind == pairing.STRINGS and columns.pairs is not None:
         strings = StringStates(columns.pairs.table.texts)
@@ -45,8 +46,8 @@ def decide(columns: ObjectColumns, keys: Sequence[Hashable], meter: Meter) -> di
         operands = strings.operands(columns.f, columns.a)
     search = QuickSearch(columns, operands, SEGMENT, strings, meter.is_late)
     base_limit = EASY_COUNTER if columns.kind == pairing.COUNTERS else EASY
-    # `verify_order` checks only the keys that are marked `FITS`, that is, those found linearizable. It skips
-    # `UNPLACED`.
+    # For each key, `FITS` once it is found linearizable. `verify_order` checks only those keys; `UNPLACED` merely
+    # stands for any other status.
     status = full(len(columns.keys), UNPLACED)
     decided: dict[Hashable, bool] = {}
     next_clock_read = 0  # reading the clock is slow, so it is done only once in `CLOCK_MASK` steps

@@ -97,8 +97,8 @@ class SearchResult:
     Attributes:
         is_linearizable: None if the search reached `limit` first.
         steps: how many steps of the model it tried.
-        completions: the longest linearizable prefix that it found, in completions.
-        blocked: the operation whose completion ends that prefix; None if there is none.
+        completions: the length, in completions, of the longest linearizable prefix that it found.
+        blocked: the operation with the next completion, which it could not pass; None if it passed all.
     """
 
     is_linearizable: bool | None
@@ -191,7 +191,8 @@ class _Graph:
         # are equal, and only the earliest may go next.
         next_by_process: dict[int, int] = {}
         for index in self._pending[node.position]:
-            if not node.ahead >> (index - node.position) & 1:
+            has_taken_effect = node.ahead >> (index - node.position) & 1
+            if not has_taken_effect:
                 next_by_process.setdefault(self.required[index].process, index)
         if node.is_fallback:
             self._add_optional_edges(
@@ -199,13 +200,16 @@ class _Graph:
             )
             return
         remaining = next_by_process.values()
+        # A read that fits the state gets the only edge.
         for index in remaining:
             if self._is_pure[index] and self._step(node, self.required[index]) is not None:
                 self._add_edge(node, _after_required(node, index, node.state))
                 return
+        # Otherwise each legal update gets one.
         for index in remaining:
             if not self._is_pure[index] and (state := self._step(node, self.required[index])) is not None:
                 self._add_edge(node, _after_required(node, index, state))
+        # If an optional operation has been called by now, add last a fallback copy of this node, for their edges.
         if self.optional and self.optional[0].call < _return_of(self.required[node.position]):
             self._allocate(_NODE_BYTES)
             self.digraph.add_edge(node, Configuration(*node[:-1], is_fallback=True))
@@ -237,6 +241,7 @@ class _Graph:
                 )
 
     def _add_edge(self, source: Configuration, target: Configuration) -> None:
+        """Add an edge, unless a node like `target` exists that has used only a subset of its optional operations."""
         known_masks = self._optional_sets.setdefault((target.position, target.ahead, target.state), [])
         if known_masks and any(optional & target.optional == optional for optional in known_masks):
             return
@@ -259,6 +264,7 @@ class _Graph:
         return self._targets[transition]
 
     def _index_of(self, state: State | Inconsistent) -> int | None:
+        """Return the index of a state, which is added if it is new; None for a rejection."""
         if isinstance(state, Inconsistent):
             return None
         index = self._state_indexes.setdefault(state, len(self.states))
@@ -268,6 +274,7 @@ class _Graph:
         return index
 
     def _allocate(self, size: int) -> None:
+        """Count this many bytes against the memory limit."""
         self._bytes_left -= size
         if self._bytes_left < 0:
             raise _LimitReached("bytes")
@@ -281,7 +288,7 @@ def _return_of(operation: Operation) -> int:
 def _after_required(node: Configuration, index: int, state: int) -> Configuration:
     """Return the node after the required operation `index` has taken effect and left this state."""
     position, ahead = node.position, node.ahead | 1 << (index - node.position)
-    while ahead & 1:
+    while ahead & 1:  # move `position` past the operations that have taken effect
         position, ahead = position + 1, ahead >> 1
     return Configuration(position, ahead, state, node.optional)
 
@@ -295,7 +302,7 @@ def _pending_at_each_return(required: Sequence[Operation]) -> Iterator[list[int]
             pending.append(uncalled.pop())
         pending.sort()
         yield pending
-        pending = pending[1:]
+        pending = pending[1:]  # indexes follow the order of returns, so the first one has just returned
 
 
 def _interchangeable(optional: Sequence[Operation], model: Model) -> list[list[int]]:

@@ -68,7 +68,7 @@ def _linearizations(history: History, model: Model, budget: Budget) -> dict[Hash
     with collector_paused(), interrupting_hung_calls(model, budget.seconds):
         # A tie is a client's operation that begins at the timestamp at which its previous one ended. With ties, first
         # assume that events happened in their recorded order. Keys that then have no linearization get the slower
-        # `OrderSearch`, which keeps only the order within each process.
+        # `OrderSearch`, which keeps real time and each process's order, but lets other equal times be concurrent.
         history_has_ties = has_ties(history)
         groups = groups_of(in_line_order(history) if history_has_ties else history, model)
         orders = _by_intervals(history, groups, model, budget)
@@ -105,6 +105,7 @@ def _by_intervals(
         result = revisions.decide(operations, model) if key not in orders else None
         if result is not None and result.valid and _is_linearization(result.order, operations, model):
             orders[key] = result.order
+    # The general search takes the remaining keys, and leaves the orders that it finds in `check.proofs`.
     check = Check(history, model, budget, "search", explain=False)
     check.groups = groups
     check.search_all(key for key in groups if key not in orders)
@@ -140,6 +141,7 @@ def _with_omitted_reads(order: Sequence[Operation], operations: Sequence[Operati
     """
     included = {operation.invoke_index for operation in order}
     omitted_reads = [op for op in operations if op.ret is not None and op.invoke_index not in included]
+    # For each operation of the order, by time of return: that return, and the position just after the operation.
     by_ret = sorted((op.ret, position + 1) for position, op in enumerate(order) if op.ret is not None)
     # An entry is (position in `order`, 0 to go before the operation at that position or 1 for that operation itself,
     # tie-breaker, operation).

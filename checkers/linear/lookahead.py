@@ -54,7 +54,8 @@ class Lookahead:
         """
         if any(self._reachable_by_appends(state, index) for index in self._pending_reads(used, level)):
             return True
-        for index in self._next_read(level):
+        for index in self._next_read(level):  # at most one
+            # Try the reads that are called between this level's return and the return of that next read.
             horizon = self.problem.ret[self.levels.rets[level]]
             start, end = (
                 bisect_left(self.read_calls, horizon),
@@ -90,6 +91,7 @@ class Lookahead:
             bisect_left(self.overwrite_calls, horizon),
             bisect(self.overwrite_calls, problem.ret[read]),
         )
+        # The candidates: pending operations, overwrites called before the read returns, and indeterminate overwrites.
         to_come = chain(
             (index for index in self.levels.pending[level] if not used & bits[index]),
             self.overwrites[start:end],

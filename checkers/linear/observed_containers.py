@@ -54,7 +54,9 @@ def guided_order(model: Machine, operations: Sequence[Operation], meter: Meter) 
     order: list[Operation] = []
     with suppress(Exhausted):
         while stack:
-            del order[len(stack) - 1 :]
+            del order[
+                len(stack) - 1 :
+            ]  # after backtracking, keep only the operations that lead to this depth
             move = next((move for move in stack[-1] if hash(move[1]) not in visited_hashes), None)
             if move is None:
                 stack.pop()
@@ -89,7 +91,10 @@ class _Guide:
         )
 
     def with_calls(self, state: Any, called: int, pending: list[int]) -> _Configuration:
-        """Add the operations that are called before the first pending one returns."""
+        """Return the configuration in which all operations called before the next return have become pending.
+
+        `called` counts the operations that were called already. `pending` is extended in place.
+        """
         deadline = min((self._rets[index] for index in pending), default=NEVER)
         while called < len(self._operations) and self._operations[called].call < deadline:
             pending.append(called)
@@ -107,6 +112,7 @@ class _Guide:
         for index in sorted(pending, key=partial(self._rank, put_deadline=min(puts, default=NEVER))):
             operation = self._operations[index]
             after = self._step(state, operation)
+            # Skip an illegal move, and an indeterminate operation that would change nothing.
             if after is None or (after is state and operation.ret is None):
                 continue
             yield operation, self.with_calls(after, called, [other for other in pending if other != index])
@@ -121,6 +127,7 @@ class _Guide:
         """
         operation, ret = self._operations[index], self._rets[index]
         if operation.f != self._put_name:
+            # A completed take that returned null found the container empty, so it is an observation too.
             is_observation = operation.f in {"size", "peek"} or (ret < NEVER and operation.result is None)
             return -1 if is_observation else ret, 0
         earliest, latest = self._earliest_exit[operation.argument], self._latest_exit[operation.argument]
@@ -128,7 +135,8 @@ class _Guide:
         if ret == latest == NEVER or self._model.name == "priority-queue":
             return ret, 0
         # A queue must receive first the element that leaves first, and a stack the element that leaves last.
-        return put_deadline, -earliest - latest if self._put_name == "push" else earliest + latest
+        exit_time = earliest + latest  # twice the midpoint
+        return put_deadline, -exit_time if self._put_name == "push" else exit_time
 
     def _step(self, state: Any, operation: Operation) -> Any:
         """Return the next state; None if the model rejects the operation, or the takes contradict a put's position."""

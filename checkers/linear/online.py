@@ -1,8 +1,8 @@
 r"""An online linearizability check of registers, whose memory does not grow with the history.
 
 Contract
-    1. The input is reads and writes. The generator guarantees that each value is written once per key, and that the
-       initial value is never written. Any other operation makes the verdict ``unknown``.
+    1. The input is reads and writes. The workload must write each value at most once per key, and must never write
+       the initial value. Any other operation makes the verdict ``unknown``.
     2. A violation is final. It is reported once the timestamp of the deciding completion has passed, since calls with
        the same timestamp may still follow. A pass covers only the events so far.
     3. For each key, memory holds the values that may still be read (about one per client), and the indeterminate writes
@@ -83,8 +83,10 @@ class _Completion:
     invocation: Op
     name: Hashable  # the key
     call: int  # the moment of the invocation
-    moment: int  # the moment of the completion, before one is added
-    follows: tuple[Hashable, ...]
+    moment: int  # twice the time of the completion; its moment as a return is one more
+    follows: tuple[
+        Hashable, ...
+    ]  # the value of the client's previous operation, if the two are tied; else empty
 
 
 @dataclass(slots=True)
@@ -116,10 +118,10 @@ class Online:
     _pending: dict[int, tuple[int, Op, Hashable, tuple[Hashable, ...]]] = field(default_factory=dict)
     #: The completions at the current timestamp, which are applied once a later timestamp arrives.
     _ended: list[_Completion] = field(default_factory=list)
-    _event_count: int = (
-        0  # the number of events so far, which serves as the clock if the history is not timed
-    )
-    #: For a process and a key, the value that it has last read or written at the current moment.
+    #: The number of events so far, which serves as the clock if the history is not timed.
+    _event_count: int = 0
+    #: For a process and a key, the value that it has last read or written at the current moment. The value is wrapped
+    #: in a tuple, the form of `_Completion.follows`, because None is a value too.
     _latest_value: dict[tuple[int, Hashable], tuple[Hashable]] = field(default_factory=dict, init=False)
 
     def add(self, op: Op) -> None:
@@ -158,6 +160,7 @@ class Online:
     def _key(self, key: Hashable) -> _Key:
         if key not in self._keys:
             initial = freeze(self.initial)
+            # The initial value counts as written before all events, at the moment -1.
             self._keys[key] = _Key({initial: _Block(-1, -1, initial)})
         return self._keys[key]
 
@@ -222,6 +225,7 @@ class Online:
                 self._extend(ended, blocks, freeze(op.value if invocation.f in READS else invocation.value))
         elif op.type == "fail" and invocation.f in WRITES:
             block = blocks.pop(freeze(invocation.value), None)
+            # The write never completed as ok, so a first return in its block must be that of a read.
             if block is not None and block.first_ret < NEVER:
                 self.evidence = (
                     f"the write at index {op.index} failed, but a client read its value "
@@ -243,6 +247,7 @@ class Online:
             return  # a write that was read, and then forgotten, before it returned
         block.first_ret = min(block.first_ret, ended.moment + 1)
         block.last_call = max(block.last_call, ended.call)
+        # Record a tie as an edge, unless it stays within this block or is known already.
         if ended.follows and ended.follows[0] not in (value, *block.follows):
             block.follows += ended.follows
         if value in block.follows:
@@ -250,6 +255,7 @@ class Online:
                 f"a client read the value {show(value, _VALUE_CHARS)} before it wrote it (index {op.index})"
             )
             return
+        # There is a cycle if this block must precede one of its ancestors, by real time or by a tie.
         for other in _ancestors(block, blocks):
             if other is not block and (block.first_ret < other.last_call or value in other.follows):
                 self.evidence = (
@@ -262,9 +268,11 @@ class Online:
 
 
 def _ancestors(block: _Block, blocks: dict[Hashable, _Block]) -> list[_Block]:
-    """Return the blocks that must precede this one, which may be among them."""
+    """Return the blocks that must precede this one. The result may also include the block itself."""
+    # Without ties, a cycle always implies a clash of two blocks, so the direct predecessors are enough.
     if not any(one.follows for one in blocks.values()):
         return [one for one in blocks.values() if one.first_ret < block.last_call]
+    # Otherwise follow both sorts of edges transitively. `by_return` has the earliest first return at its end.
     by_return = sorted(blocks.values(), key=lambda one: one.first_ret, reverse=True)
     ancestors: dict[Hashable, _Block] = {}
     todo = [block]
@@ -285,7 +293,7 @@ def _forget(blocks: dict[Hashable, _Block], earliest: int) -> None:
         return
     # The block with the latest last call is the best candidate to close any other. To close that block itself, the
     # runner-up is the best candidate.
-    latest, runner_up = sorted(settled, key=lambda block: block.last_call)[:-3:-1]
+    runner_up, latest = sorted(settled, key=lambda block: block.last_call)[-2:]
     for block in settled:
         closer = runner_up if block is latest else latest
         if block.last_call < earliest and block.first_ret < closer.last_call:

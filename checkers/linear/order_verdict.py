@@ -2,8 +2,8 @@
 
 That search looks for one order of all keys' operations that the model allows and that keeps each process's operations
 in sequence. If there is none, the counterexample starts as all operations of the conflicting keys. It is shrunk by
-*weakening* operations (`weaken_selected`): their results are discarded, so they constrain the order less. If the
-weakened history still has no order, those results were not needed to show the violation.
+*weakening* operations (`weaken_selected`): a read is removed, and any other operation becomes optional, with a ``ret``
+of None. If the weakened history still has no order, those operations were not needed to show the violation.
 """
 
 from __future__ import annotations
@@ -85,7 +85,7 @@ class OrderCheck:
             {key: self._groups[key] for key in self._conflicting_keys}, deadline_s
         )
         counterexample = self._shrink(counterexample, deadline_s)
-        # If several keys are involved, prefix the name of each operation with its key.
+        # Show the operations that were not weakened. With several keys, prefix each operation's name with its key.
         shown = [
             msgspec.structs.replace(op, f=f"{show(key, KEY_CHARS)}: {op.f}")
             if len(counterexample) > 1
@@ -103,6 +103,7 @@ class OrderCheck:
     def _shrink(self, counterexample: Groups, deadline_s: float) -> Groups:
         """Weaken ever smaller chunks of operations, reads and late ones first, while the rest has no order."""
         completed = [op for operations in counterexample.values() for op in operations if op.ret is not None]
+        # Chunks are tried from the end of this list, so put the reads last, and otherwise sort by call.
         completed.sort(key=lambda op: (effect_of(self._model, op) is Effect.PURE, op.call))
         chunk_size, steps_left = len(completed), _SHRINK_STEPS
         while chunk_size > 1:

@@ -68,7 +68,7 @@ class Problem:
     """The operations of one object in the order of their calls, with a memoized transition function.
 
     Args:
-        keys: for each operation, a value that is equal for operations of the same kind.
+        keys: for each operation, what identifies its kind: operations with equal values here share a kind.
         effects: for each operation, its effect.
         step: takes a state and an operation's index, and returns the next state or an `Inconsistent`.
 
@@ -99,13 +99,13 @@ class Problem:
         self.kind = [kinds.setdefault(key, len(kinds)) for key in keys]
         self.sample = [0] * len(kinds)
         self.effect = [GENERAL] * len(kinds)
-        for index in range(len(operations) - 1, -1, -1):
+        for index in range(len(operations) - 1, -1, -1):  # backwards, so that the first of each kind wins
             self.sample[self.kind[index]] = index
             self.effect[self.kind[index]] = effects[index]
         self.states: list[Hashable] = [initial]
         self._numbers: dict[Hashable, int] = {initial: 0}
         self._step = step
-        #: For a register, the code of each kind; otherwise None.
+        #: For a register, the code of each kind, such as ``("write", 3)``; otherwise None.
         self.forms: list[RegisterCode] | None = None
         #: For an append-only object, a function of a state and an operation's index: whether appends can extend the
         #: state to one that the operation accepts. Otherwise None. If it is set, all `GENERAL` operations are appends,
@@ -166,12 +166,16 @@ def compile_exact(operations: Sequence[Operation], model: Model) -> Problem:
 
 def _without_pure_infos(operations: Sequence[Operation], model: Model) -> tuple[list[Operation], list[int]]:
     pairs = [(operation, _EFFECTS[effect_of(model, operation)]) for operation in operations]
-    kept = [pair for pair in pairs if pair[0].status != "info" or pair[1] != PURE]
+    kept = [
+        (operation, effect) for operation, effect in pairs if operation.status != "info" or effect != PURE
+    ]
     return [operation for operation, _ in kept], [effect for _, effect in kept]
 
 
 def _compile_any(kept: Sequence[Operation], effects: Sequence[int], model: Model) -> Problem:
-    kind_of = getattr(model, "operation_symmetry", None)  # see `checkers.models.objects.Machine`
+    """Encode the operations for any model, by calling its own ``step``."""
+    # A model may define the kinds itself. By default, a kind is given by all the attributes that ``step`` reads.
+    kind_of = getattr(model, "operation_symmetry", None)
     keys = list(map(kind_of or attrgetter("f", "argument", "result", "status", *details_of(model)), kept))
     return Problem(kept, keys, effects, model.initial(), lambda state, at: model.step(state, kept[at]))
 
@@ -179,6 +183,7 @@ def _compile_any(kept: Sequence[Operation], effects: Sequence[int], model: Model
 def _compile_register(
     operations: Sequence[Operation], codes: Sequence[RegisterCode], effects: Sequence[int], model: Model
 ) -> Problem:
+    """Encode a register's operations: drop the unobserved info operations, and merge the irrelevant values."""
     needed = _needed(codes, [operation.status == "info" for operation in operations])
     indexes = [index for index, need in enumerate(needed) if need]
     relevant = {model.initial()}
@@ -197,25 +202,26 @@ def _compile_register(
     return problem
 
 
-def _needed(codes: Sequence[RegisterCode], infos: Sequence[bool]) -> list[bool]:
+def _needed(codes: Sequence[RegisterCode], is_info_flags: Sequence[bool]) -> list[bool]:
     """Return, for each operation, False if it is an unobserved info operation that can be dropped."""
     if any(code[0] == "differs" for code in codes):
         return [True] * len(codes)
     observed: set[Hashable] = set()
     # For each value, the values that an info cas would have replaced with it.
     expected_by_new_value: dict[Hashable, list[Hashable]] = {}
-    for code, is_info in zip(codes, infos, strict=True):
+    for code, is_info in zip(codes, is_info_flags, strict=True):
         if code[0] == "cas" and is_info:
             expected_by_new_value.setdefault(code[2], []).append(code[1])
         elif code[0] != "write" and len(code) > 1:
             observed.add(code[1])
+    # If an info cas writes an observed value, the value that it expects is observed too. Follow such chains.
     todo = [old for new in expected_by_new_value if new in observed for old in expected_by_new_value[new]]
     while todo:
         value = todo.pop()
         if value not in observed:
             observed.add(value)
             todo.extend(expected_by_new_value.get(value, ()))
-    return [not is_info or code[-1] in observed for code, is_info in zip(codes, infos, strict=True)]
+    return [not is_info or code[-1] in observed for code, is_info in zip(codes, is_info_flags, strict=True)]
 
 
 def _merge_irrelevant(code: RegisterCode, relevant: set[Hashable]) -> RegisterCode:
@@ -237,7 +243,7 @@ def _register_step(state: Hashable, code: RegisterCode) -> Hashable:
     return state if len(code) == 1 or state == code[1] else _REJECTED
 
 
-_REJECTED = Inconsistent("see the model")
+_REJECTED = Inconsistent("see the model")  # the search needs no reason; explanations ask the model for it
 
 
 def groups_of(history: History, model: Model) -> dict[Hashable, list[Operation]]:
@@ -249,6 +255,7 @@ def groups_of(history: History, model: Model) -> dict[Hashable, list[Operation]]
     object_of, keep_mismatch = partition_of(model), uses_mismatch(model)
     groups: dict[Hashable, list[Operation]] = {}
     for operation in history.operations:
+        # A mismatch is a cas that failed because the value differed. Some models draw no conclusion from that.
         if operation.status == "mismatch" and not keep_mismatch:
             continue
         misfit_reason = misfit(model, operation)
@@ -263,7 +270,8 @@ def groups_of(history: History, model: Model) -> dict[Hashable, list[Operation]]
 class Levels:
     """The returns of a problem in order, with the operations that are pending at each. The j-th return is *level* j.
 
-    Each pending operation holds a *slot*, a bit that is reused after its return.
+    Each pending operation, other than an info operation, holds a *slot*: a bit that is reused after its return. So a
+    set of pending operations is a small bit mask, however long the history is.
 
     Attributes:
         rets: for each level, the index of the returning operation.
@@ -291,6 +299,7 @@ class Levels:
         self.info_calls = [[call[index] for index in group] for group in self.info_places]
 
     def _assign_slots(self) -> None:
+        """Fill `bit` and `pending`: before each return, give a slot to every operation that was called since."""
         ret, call = self.problem.ret, self.problem.call
         free_slots: list[int] = []
         slot_count = 0

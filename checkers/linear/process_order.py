@@ -11,7 +11,8 @@ Terms
     An *object* is one key. An *info* is an indeterminate operation, which may take effect or not. A *cut* is a set of
     completed operations that have taken effect (`_Cut`). A *node* is a cut of one object with its state and its used
     infos (`_Node`), and a *move* applies one more operation to a node. An operation's `number` is its index in the
-    order of invocations, and an `owner` is the index of the object that it belongs to.
+    order of invocations, and an `owner` is the index of the object that it belongs to. States are numbers too, and so
+    are *kinds*, the classes of operations that the model cannot tell apart (`checkers.linear.problem`).
 
 Theory of operation
     Each object is searched by itself, depth first (`_Object`). The search remembers which of its nodes are *viable*:
@@ -51,8 +52,10 @@ class _Cut(NamedTuple):
     """A set of completed operations that have taken effect, described by those that come next.
 
     Attributes:
-        heads: the next operation of each process that has started, in the order of completions.
-        started: the number of processes that have started.
+        heads: the next operation of each process that has started, in the order of completions. It is empty once all
+            completed operations have taken effect.
+        started: the number of processes that have *started*. A process starts once real time allows its first operation
+            to come next, which keeps `heads` short in a history with many short-lived processes.
     """
 
     heads: tuple[int, ...]
@@ -99,7 +102,7 @@ class _Precedence:
 
     def ready(self, cut: _Cut) -> list[int]:
         """Return the completed operations that may come next."""
-        horizon = self.ret[cut.heads[0]]
+        horizon = self.ret[cut.heads[0]]  # the earliest remaining return; what is called later must wait
         return [number for number in cut.heads if self._call[number] < horizon]
 
     def blocker(self, cut: _Cut, number: int) -> int:
@@ -112,9 +115,10 @@ class _Precedence:
         return _NONE
 
     def has_remaining(self, cut: _Cut, last_by_process: Mapping[int, int]) -> bool:
-        """Whether one of these completed operations has yet to take effect."""
+        """Whether one of these completed operations, given as a number for each process, has yet to take effect."""
         if not cut.heads:
             return False
+        # An operation remains if its process has not passed it, or if it is called after the earliest remaining return.
         horizon = self.ret[cut.heads[0]]
         return any(head <= last_by_process.get(self.process[head], _NONE) for head in cut.heads) or any(
             self._call[number] > horizon for number in last_by_process.values()
@@ -122,25 +126,35 @@ class _Precedence:
 
 
 def queue_hint(operations: Sequence[Operation]) -> tuple[Operation, ...]:
-    """Return a hint for a FIFO queue: dequeue whenever possible, and enqueue in an order that dequeues can follow."""
-    added = {op.argument for op in operations if op.f == "enqueue"}
-    dequeues = [op for op in operations if op.f == "dequeue" and op.ret is not None and op.result in added]
-    taken = {op.result for op in dequeues}
-    enqueues = [op for op in operations if op.f == "enqueue" and op.argument in taken]
-    numbers = {op.argument: number for number, op in enumerate(enqueues)}
+    """Return a *hint* for a FIFO queue: its operations in the order in which the search should prefer them.
+
+    The hint is to dequeue whenever possible, and to enqueue in an order that the dequeues can follow.
+    """
+    enqueued_values = {op.argument for op in operations if op.f == "enqueue"}
+    dequeues = [
+        op for op in operations if op.f == "dequeue" and op.ret is not None and op.result in enqueued_values
+    ]
+    dequeued_values = {op.result for op in dequeues}
+    enqueues = [op for op in operations if op.f == "enqueue" and op.argument in dequeued_values]
+    enqueue_number_of = {op.argument: number for number, op in enumerate(enqueues)}
     enqueue_order, dequeue_order = (
         _Precedence(enqueues, real_time=True),
         _Precedence(dequeues, real_time=True),
     )
     enqueued, dequeued = enqueue_order.start, dequeue_order.start
     order = [op for op in operations if op.f == "dequeue" and op.ret is not None]
-    while enqueued.heads and dequeued.heads and len(enqueues) == len(dequeues) == len(taken):
-        pairs = ((numbers[dequeues[number].result], number) for number in dequeue_order.ready(dequeued))
+    # The dequeues come first in the hint, which gives them priority. To order the enqueues, repeatedly pick a value
+    # whose enqueue and dequeue may both come next. This needs each value to be enqueued and dequeued exactly once.
+    while enqueued.heads and dequeued.heads and len(enqueues) == len(dequeues) == len(dequeued_values):
+        pairs = (
+            (enqueue_number_of[dequeues[number].result], number) for number in dequeue_order.ready(dequeued)
+        )
         pair = next((pair for pair in pairs if enqueue_order.blocker(enqueued, pair[0]) == _NONE), None)
         if pair is None:
             break
-        order.append(enqueues[pair[0]])
-        enqueued, dequeued = enqueue_order.after(enqueued, pair[0]), dequeue_order.after(dequeued, pair[1])
+        enqueue, dequeue = pair
+        order.append(enqueues[enqueue])
+        enqueued, dequeued = enqueue_order.after(enqueued, enqueue), dequeue_order.after(dequeued, dequeue)
     return tuple(order)
 
 
@@ -287,13 +301,16 @@ class _Object:
             return [(number, after)]
 
         problem, ready = self.problem, self.order.ready(node.cut)
+        # A legal read loses nothing by going now, so it is the only move.
         for number in ready:
             if self.is_pure(number) and problem.next(problem.kind[number], node.state) != ILLEGAL:
                 yield from move_if_new(number)
                 return
+        # Otherwise try first what looks like a read, if the model declares none.
         for number in ready if len(ready) > 1 and self._guesses_reads else ():
             if problem.next(problem.kind[number], node.state) == node.state:
                 yield from move_if_new(number)
+        # Then try the completed operations by priority, each after the infos that the hint puts before it.
         for number in sorted(ready, key=self._rank.__getitem__):
             for info in self._hinted_infos.get(number, ()):
                 yield from move_if_new(info) if self._is_available(node, info) else ()
@@ -323,16 +340,19 @@ class _Object:
         while path:
             move = next(path[-1][2], None)
             if move is None:
-                self.furthest = max(self.furthest, path.pop()[1].cut.heads[0], key=self.order.ret.__getitem__)
+                _, exhausted, _ = path.pop()
+                self.furthest = max(self.furthest, exhausted.cut.heads[0], key=self.order.ret.__getitem__)
                 continue
             self._meter.spend(len(seen) + len(self._dead))
             number, node = move
             if not node.cut.heads or self.known_move(node) != _NONE:
+                # Success: every node on the path is viable. Record the move that leaves each.
                 for entered_by, earlier, _ in reversed(path):
                     self._viable.setdefault(earlier[:2], []).append((earlier.infos, number))
                     number = entered_by
                 return True
             path.append((number, node, self._new_moves(node, seen)))
+        # Failure: no node that was seen is viable.
         for cut_and_state, infos in seen.items():
             self._dead.setdefault(cut_and_state, []).extend(infos)
         return False
@@ -344,6 +364,7 @@ class _Frame(NamedTuple):
     Attributes:
         owner, number: the object and its operation that led here.
         before: the object's node before that operation.
+        cut: the cut of the whole history after that operation.
         causes: the objects on which the failure of the moves so far depends.
         moves: the moves that are left, each with its object.
     """
@@ -368,7 +389,8 @@ class OrderSearch:
 
     Attributes:
         conflict: after a search without success, the keys that together have no order.
-        stuck: then, or when the budget is spent, the operation that the search did not get past, if there is one.
+        stuck: the operation that the search of a single object could not pass, if that search failed or ran out of
+            budget; otherwise None.
     """
 
     def __init__(
@@ -430,6 +452,7 @@ class OrderSearch:
             self._meter.spend(len(dead_ends))
             frame = path[-1]
             if move := next(frame.moves, None):
+                # Make the move, and go on unless it leads into a known dead end.
                 owner, (number, node) = move
                 cut, causes = self._order.after(frame.cut, self._positions[owner][number]), set()
                 path.append(_Frame(owner, number, nodes[owner], cut, causes, self._moves(cut, causes)))
@@ -443,6 +466,7 @@ class OrderSearch:
                 if not causes:
                     continue
             else:
+                # All moves from here have failed, so this is a new dead end.
                 causes = frame.causes
                 dead_ends.setdefault(frame.cut, []).append({owner: nodes[owner] for owner in causes})
             # A dead end: backjump by undoing moves up to and including the latest move of an object that causes it.
@@ -459,11 +483,13 @@ class OrderSearch:
 
     def _moves(self, cut: _Cut, causes: set[int]) -> Iterator[tuple[int, _Move]]:
         """Yield the viable moves of a stubborn set, whose objects are added to `causes`."""
+        # Try first the move that the object's own search found. If it is a read, no alternative can do better.
         owner, known = self._known_move(cut)
         if known is not None:
             yield owner, known
             if self._objects[owner].is_pure(known[0]):
                 return
+        # Then try that object's other moves. If one must wait for another object, that object joins the set.
         tried, stubborn = (owner, known), [owner]
         for owner in stubborn:  # grows while it is iterated
             causes.add(owner)
@@ -480,7 +506,11 @@ class OrderSearch:
                     stubborn.append(self._owners[blocker])
 
     def _known_move(self, cut: _Cut) -> tuple[int, _Move | None]:
-        """Follow the known orders from the earliest completion to a move that waits for nothing, or to a cycle."""
+        """Return an object and its next move in the order that its own search found.
+
+        Start with the object of the earliest remaining completion. While the move must wait for another object, go on
+        to that object. If they wait for each other in a cycle, return one of them, with None for the move.
+        """
         owner, visited = self._owners[cut.heads[0]], set()
         while owner not in visited:
             visited.add(owner)

@@ -102,15 +102,18 @@ class _Solver:
     def _zones(self) -> tuple[Column, Column, Column]:
         """Compute the zones and record clashes. Return the zones' order, their first values, and the cas successors."""
         c, values = self.c, len(self.c.value_key)
+        # For each value: its block's first return and last call, and whether an operation has observed it.
         first_ret, last_call, observed = full(values, NEVER), full(values, -1), full(values, 0)
-        successor, seen = full(values, -1), full(values, 0)
+        # For each value: the value that a cas replaced it with, or -1; and a scratch mark for `zones.blocks`.
+        successor, visited = full(values, -1), full(values, 0)
+        # For each zone, of which there is at most one for each value. Its *root* is the first value of its chain.
         zone_first_ret, zone_last_call, zone_root = full(values, 0), full(values, 0), full(values, 0)
         inputs = (c.value_key, self.initial, self.status)
         per_value = (self.writer, self.reads, first_ret, last_call, observed)
         # Summarize the operations of each value, and then link each value to the one that a cas replaced it with.
         zones.gather(c.f, c.a, c.b, c.call, c.ret, *inputs, *per_value)
         zones.chain(c.f, c.a, c.b, c.ret, *inputs, self.writer, observed, successor, self.clash)
-        outputs = (successor, seen, zone_first_ret, zone_last_call, zone_root, self.clash)
+        outputs = (successor, visited, zone_first_ret, zone_last_call, zone_root, self.clash)
         # Compute the zone of each chain of blocks: its first return, its last call, and its first value.
         zone_count = zones.blocks(c.f, c.b, c.call, c.ret, *inputs, *per_value, *outputs)
         # Sort the zones by their starts, and look for conflicts between them.
@@ -154,6 +157,7 @@ class _Solver:
         # Real time confines each failed cas to a range of positions. Compute the lower bounds, and then the upper ones.
         lower_bounds, reversed_upper_bounds, gap = (full(len(failed_cas), -1) for _ in range(3))
         zones.bounds(failed_cas, sort_order(c.ret), *placement, full(keys, 0), lower_bounds)
+        # The kernel for the upper bounds works backwards in time, so its results must be put back in order.
         by_ret = sort_order(take(c.ret, failed_cas))
         latest_first = by_ret[::-1]
         zones.bounds_above(
@@ -164,6 +168,7 @@ class _Solver:
         operations = (c.f, c.a, c.b, c.call, c.ret, c.key, self.status)
         limits = (lower_bounds, upper_bounds, c.initial_value, full(keys, 0), gap)
         zones.place_refused(failed_cas, by_ret, order, key_start, *operations, *limits)
-        # The sorts are stable: at one spot the failed cas come first, in the order of their invocations.
+        # Merge by position (``+`` concatenates columns), and then group by key again. The sorts are stable, so at one
+        # position the failed cas operations come first, in the order of their invocations.
         merged = take(failed_cas + order, sort_order(gap + take(position, order)))
         return take(merged, sort_order(take(c.key, merged)))

@@ -88,6 +88,7 @@ class _Slot:
 
     @property
     def fixed(self) -> list[Operation]:
+        """The slot's operations that have a revision: its change, if known, and then its reads."""
         return self.reads if self.writer is None else [self.writer, *self.reads]
 
 
@@ -158,7 +159,8 @@ class _Check:
         self.reads: dict[int, list[Operation]] = {}  # by revision
         self.loose: list[Operation] = []
         self.infos: dict[Hashable, list[Operation]] = {}  # indeterminate writes, by the value that they write
-        self.assigned_revisions: dict[int, int] = {}  # the revisions assigned to indeterminate writes
+        #: The revision that was assigned to each indeterminate write, by invocation index.
+        self.assigned_revisions: dict[int, int] = {}
         self.spare: Counter[Hashable] = Counter()  # the number of unassigned indeterminate writes, by value
         start = model.start
         self.slots = [_Slot(0, start)]
@@ -184,10 +186,8 @@ class _Check:
                     self.infos.setdefault(code[-1], []).append(operation)
             elif revision is None:
                 self._add_loose(operation, changes=changes)
-            elif revision < (
-                1 if changes else 0
-            ):  # revision 0 is the initial value, so no change can create it
-                raise _UndecidedError
+            elif revision < (1 if changes else 0):
+                raise _UndecidedError  # revision 0 is the initial value, so no change can create it
             elif not changes:
                 self.reads.setdefault(revision, []).append(operation)
             else:
@@ -198,6 +198,7 @@ class _Check:
         self.spare.update({value: len(infos) for value, infos in self.infos.items()})
 
     def _add_loose(self, operation: Operation, *, changes: bool) -> None:
+        """Add an operation without a revision. The only change that may lack one is the delete of an absent key."""
         if changes and operation.f != "delete":
             raise _UndecidedError
         if changes:
@@ -225,10 +226,11 @@ class _Check:
             return
         if self._observed_value(self.reads[lowest]) == initial_slot.value:
             initial_slot.revision = lowest
+            # That is a guess if an indeterminate write of the same value could have created the revision.
             self.is_exact = initial_slot.value not in self.infos and self.is_exact
 
     def _observed_value(self, reads: Sequence[Operation]) -> Hashable:
-        """Return the value that reads saw at a revision without an acknowledged change."""
+        """Return the value that reads saw at a revision without an acknowledged change; undecided if none shows it."""
         for read in reads:
             code = self.code(read)
             if code[0] == "read" and len(code) > 1 and code[1] is not None:
@@ -239,7 +241,7 @@ class _Check:
         """Assign indeterminate writes to the slots without a writer."""
         slots_by_value: dict[Hashable, list[int]] = {}
         for at, slot in enumerate(self.slots):
-            if at and slot.writer is None:
+            if at > 0 and slot.writer is None:  # slot 0 has the initial value
                 slots_by_value.setdefault(slot.value, []).append(at)
         for value, indexes in slots_by_value.items():
             infos = sorted(self.infos.get(value, []), key=lambda operation: operation.call)
@@ -261,9 +263,11 @@ class _Check:
             for at in indexes:
                 self._assign(self.slots[at], self.slots[at - 1].value, infos)
 
-    def _assign(self, slot: _Slot, before: Hashable, infos: list[Operation]) -> None:
+    def _assign(self, slot: _Slot, previous_value: Hashable, infos: list[Operation]) -> None:
         """Assign the first write that fits the previous value; `check_times` checks its call later."""
-        fitting = (info for info in infos if self.code(info)[0] == "write" or self.code(info)[1] == before)
+        fitting = (
+            info for info in infos if self.code(info)[0] == "write" or self.code(info)[1] == previous_value
+        )
         slot.writer = next(fitting, None)
         if slot.writer is None:
             raise _UndecidedError
@@ -283,10 +287,11 @@ class _Check:
         for at, slot in enumerate(self.slots):
             for read in slot.reads:
                 self._check_read(read, slot)
+            # Only a cas constrains the previous value, so a slot without a writer counts as a plain write.
             code = ("write",) if slot.writer is None else self.code(slot.writer)
             if slot.writer is not None and code[0] == "cas" and code[1] != self.slots[at - 1].value:
                 before = self.slots[at - 1]
-                if self.spare[code[1]]:
+                if self.spare[code[1]]:  # an unobserved write may have supplied the expected value
                     raise _UndecidedError
                 why = (
                     f"{self.text(slot.writer)} created revision {slot.revision}, but the value before it was "
@@ -303,7 +308,7 @@ class _Check:
 
     def _check_read(self, read: Operation, slot: _Slot) -> None:
         code = self.code(read)
-        # A read must equal the slot's value, and a failed cas must differ from it.
+        # The value in the code must equal the slot's if this is a read, and differ from it if this is a failed cas.
         if len(code) == 1 or (code[1] == slot.value) is (code[0] == "read"):
             return
         actual_value = f"but the value at revision {slot.revision} was {show(slot.value, _VALUE_CHARS)}"
@@ -315,6 +320,8 @@ class _Check:
 
     def check_times(self) -> None:
         """Check that no operation returned before its slot's change, or anything in an earlier slot, was called."""
+        # Of the operations that must precede the current one, the one that was called last. A slot's reads commute, so
+        # they count only after all of them have been checked.
         latest: Operation | None = None
         for slot in self.slots:
             for operation in slot.fixed:
@@ -370,24 +377,30 @@ class _Check:
         return tuple(order)
 
     def _no_place(self, operation: Operation, start: int, at: int | None) -> Exception:
-        """Return the exception for a loose operation that fits no slot."""
+        """Return the exception for a loose operation that fits no slot.
+
+        `start` is the first slot that real time allows. `at` is the first slot from there on whose value fits, which
+        began too late; None if no value fits.
+        """
         if self.spare.total():
             return _UndecidedError()
-        after = self.slots[start]
+        earliest_slot = self.slots[start]
         why = (
-            f"{self.text(operation)} must take effect at revision {after.revision} or later, because that "
+            f"{self.text(operation)} must take effect at revision {earliest_slot.revision} or later, because that "
             "revision was reached before it was called"
         )
         if at is None:
             return _Clash(
-                f"{why}, but its result is impossible at all of those revisions", *after.fixed[:1], operation
+                f"{why}, but its result is impossible at all of those revisions",
+                *earliest_slot.fixed[:1],
+                operation,
             )
-        upcoming = self.slots[at]
+        fitting_slot = self.slots[at]
         why += (
-            f", but its result is not possible until revision {upcoming.revision}, which was created "
+            f", but its result is not possible until revision {fitting_slot.revision}, which was created "
             "after it returned"
         )
-        return _Clash(why, operation, *upcoming.fixed[:1])
+        return _Clash(why, operation, *fitting_slot.fixed[:1])
 
 
 class _SlotIndex:

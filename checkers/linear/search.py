@@ -48,7 +48,7 @@ Theory of operation
     the kind is an overwrite (where the second becomes optional again by R4), so both are tried.
 
     Depth-first search is quick to find a linearization and slow to refute one, and breadth-first search is the reverse.
-    `search` therefore alternates between them with growing budgets.
+    `search` therefore lets them take *turns*, with growing budgets.
 """
 
 from __future__ import annotations
@@ -154,7 +154,8 @@ class Searcher:
     def _explore(self, configs: Sequence[Config], level: int, bit: int, passed: _Antichain) -> list[Config]:
         """Return the configurations reachable within the level, and add those that pass it to `passed`.
 
-        `bit` is the slot of the returning operation.
+        `bit` is the slot of the returning operation. A configuration passes once that operation is linearized, or if it
+        was already optional when the level began.
         """
         returning = self.levels.rets[level]
         visited = _Antichain()
@@ -167,6 +168,7 @@ class Searcher:
                 settled, _ = self._settle(config, level)
                 if visited.add(settled):
                     work.append((settled, True, False))
+        # Linearize one more operation at a time, breadth-first. `work` is the queue, and also the result.
         at = 0
         while at < len(work):
             config, is_root, is_unobserved = work[at]
@@ -188,7 +190,10 @@ class Searcher:
         return [config for config, _, _ in work]
 
     def _settle(self, config: Config, level: int) -> tuple[Config, bool]:
-        """Apply R1 and R4. Also return whether a non-overwrite was linearized or became optional."""
+        """Apply R1 and R4 to the pending operations that are legal in the state and leave it unchanged.
+
+        Also return whether the state was *observed*: a non-overwrite was linearized or became optional.
+        """
         problem, bits = self.problem, self.levels.bit
         state, used, opt = config.state, config.used, config.opt
         observed = False
@@ -217,12 +222,13 @@ class Searcher:
         problem, levels = self.problem, self.levels
         returning = levels.rets[level]
         moves: list[tuple[int, Config]] = []
-        candidates, kinds = self._candidates(config, level)
+        candidates, pending_kinds = self._candidates(config, level)
         infos = self._available_infos(config, problem.ret[returning])
         # The kinds of the operations that could observe an overwrite or an info operation (R5).
         watchers = [problem.kind[p] for p in levels.pending[level] if not config.used & levels.bit[p]]
         watchers = [k for k in watchers if problem.effect[k] != OVERWRITE]
         watchers += [levels.info_kinds[n] for n in infos if problem.effect[levels.info_kinds[n]] != OVERWRITE]
+        # Moves of pending operations. Here `index` is an operation, and `state` is negative if the step is illegal.
         for index in candidates:
             kind = problem.kind[index]
             is_overwrite = problem.effect[kind] == OVERWRITE
@@ -240,10 +246,12 @@ class Searcher:
                     continue
             trail = Trail(config.trail, level, index)
             moves.append((index, Config(state, config.used | bit, opt & ~bit, config.infos, trail)))
+        # Moves of info operations. Here `number` is a position in `Levels.info_kinds`. A kind is skipped if a pending
+        # operation has it too: that one must be linearized anyway, so it goes first (R2).
         for number in infos:
             kind = levels.info_kinds[number]
             is_overwrite = problem.effect[kind] == OVERWRITE
-            if kind in kinds or (is_overwrite and is_unobserved):
+            if kind in pending_kinds or (is_overwrite and is_unobserved):
                 continue
             state = problem.next(kind, config.state)
             opt = self._absorbed(config, level) if is_overwrite else config.opt
@@ -260,7 +268,7 @@ class Searcher:
         """Return the pending operations that R2 allows next, and their kinds."""
         problem, levels = self.problem, self.levels
         # For each kind, and separately for optional and other operations, the operation that returns first.
-        best: dict[tuple[int, bool], int] = {}
+        first_to_return: dict[tuple[int, bool], int] = {}
         for index in levels.pending[level]:
             if config.used & levels.bit[index]:
                 continue
@@ -268,16 +276,16 @@ class Searcher:
             if problem.effect[kind] == PURE:
                 continue
             optional = problem.effect[kind] != OVERWRITE and bool(config.opt & levels.bit[index])
-            other = best.get((kind, optional))
+            other = first_to_return.get((kind, optional))
             if other is None or problem.ret[index] < problem.ret[other]:
-                best[kind, optional] = index
+                first_to_return[kind, optional] = index
         chosen = [
             index
-            for (kind, optional), index in best.items()
-            # An optional operation is tried only if it returns before the best non-optional one of its kind.
-            if not optional or problem.ret[index] <= problem.ret[best.get((kind, False), index)]
+            for (kind, optional), index in first_to_return.items()
+            # An optional operation is tried only if it returns before the first non-optional one of its kind.
+            if not optional or problem.ret[index] <= problem.ret[first_to_return.get((kind, False), index)]
         ]
-        return chosen, {kind for kind, _ in best}
+        return chosen, {kind for kind, _ in first_to_return}
 
     def _available_infos(self, config: Config, horizon: int) -> list[int]:
         """Return the positions in `Levels.info_kinds` whose next unused operation was called before `horizon`."""
@@ -306,6 +314,7 @@ class Searcher:
     def _absorbed(self, config: Config, level: int) -> int:
         """R3: return the mask of optional operations after an overwrite is linearized."""
         problem, bits = self.problem, self.levels.bit
+        # `unseen` has the effects that an overwrite hides: other overwrites and, for append-only objects, appends.
         unseen, opt = problem.unseen, config.opt
         for index in self.levels.pending[level]:
             if problem.effect[problem.kind[index]] in unseen and not config.used & bits[index]:
@@ -355,11 +364,13 @@ class Searcher:
                 successors = self.expand([config], level)
                 if not successors:
                     continue
+                # The last successor is tried first, so move those that the next observer accepts to the end.
                 successors.reverse()
                 kind = next_observer_kinds[level + 1]
                 if kind >= 0:
                     successors.sort(key=lambda c: self.problem.next(kind, c.state) >= 0)
                 stack.append(successors)
+                # `frontier` collects the configurations of the deepest level, and starts afresh at a deeper one.
                 if level + 1 >= deepest:
                     frontier = [*(frontier if level + 1 == deepest else []), *successors][:_FRONTIER_MAX]
                     deepest = level + 1
@@ -371,11 +382,13 @@ class Searcher:
 
     def _next_observers(self) -> list[int]:
         """Return, for each level, the kind of the next returning operation that is not an overwrite, or -1."""
-        wanted = [-1] * (len(self.levels.rets) + 1)
+        observer_kinds = [-1] * (len(self.levels.rets) + 1)
         for level in range(len(self.levels.rets) - 1, -1, -1):
             kind = self.problem.kind[self.levels.rets[level]]
-            wanted[level] = kind if self.problem.effect[kind] != OVERWRITE else wanted[level + 1]
-        return wanted
+            observer_kinds[level] = (
+                kind if self.problem.effect[kind] != OVERWRITE else observer_kinds[level + 1]
+            )
+        return observer_kinds
 
     def _outcome(
         self,

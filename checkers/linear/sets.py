@@ -51,6 +51,7 @@ def violation(operations: Sequence[Operation]) -> frozenset[Hashable] | None:
     reads = [() if op.result is None else op.result for op in relevant if op.f == "read"]
     if any(not isinstance(read, tuple) or len(set(read)) < len(read) for read in reads):
         return None
+    # A read involves all elements, so with reads there is a single part. Otherwise each element is its own part.
     parts: dict[Hashable, list[Operation]] = {}
     for operation in relevant:
         parts.setdefault(None if reads else operation.argument, []).append(operation)
@@ -82,12 +83,15 @@ class _Search:
             self.indeterminate.setdefault((self.masks[index], self.values[index]), []).append(
                 (call, 1 << number)
             )
+        #: For each level, the pending operations, with the one that returns at that level first.
         self.pending = list(self._levels())
 
     def _bit(self, element: Hashable) -> int:
+        """Return an element's bit in the state; a new element gets the next free one."""
         return self.bits.get(element) or self.bits.setdefault(element, 1 << len(self.bits))
 
     def _value(self, operation: Operation) -> int:
+        """Return the bits, within the operation's mask, that are set in the state that it observed or produces."""
         if operation.f == "read":
             return sum(map(self._bit, operation.result)) if isinstance(operation.result, tuple) else 0
         is_present = bool(operation.result) if operation.f == "contains" else operation.f == "add"
@@ -160,7 +164,8 @@ class _Search:
             yield self._flip(node, self.masks[returning])
         for index in pending:
             if not self.is_update[index] and index not in done:
-                yield self._flip(node, (state & self.masks[index]) ^ self.values[index])
+                mismatched_bits = (state & self.masks[index]) ^ self.values[index]
+                yield self._flip(node, mismatched_bits)
 
     def _flip(self, node: _Configuration, bits: int) -> _Configuration | None:
         """Apply an update for each of the bits; None if one has no update available."""
@@ -171,7 +176,7 @@ class _Search:
         while bits:
             bit = bits & -bits  # the lowest set bit
             bits ^= bit
-            change = (bit, state & bit)
+            change = (bit, state & bit)  # the mask and the value of an update that flips this bit
             # Prefer a pending update that makes this change, and otherwise use up an indeterminate one.
             for index in pending:
                 if (

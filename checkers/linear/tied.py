@@ -44,6 +44,7 @@ def decide(
     # If at most one client is tied at any timestamp, a single relaxation expresses the whole order.
     if ties.width == 1:
         return by_intervals(ties.relaxation())
+    # Run the exact search briefly. It gets the full budget only if the relaxations do not decide either.
     steps = min(budget.configurations, _FIRST_STEPS + _STEPS_PER_EVENT * len(history))
     short_budget, groups = replace(budget, configurations=steps), groups_of(history, model)
     exact_check = OrderCheck(

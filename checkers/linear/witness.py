@@ -45,7 +45,7 @@ class _Replay:
         self.inserted: list[int] = []
 
     def run(self, trail: Trail | None) -> list[Operation]:
-        choices: dict[int, list[int]] = {}
+        choices: dict[int, list[int]] = {}  # by level, the chosen operations, latest first as in the trail
         while trail is not None:
             choices.setdefault(trail.level, []).append(trail.operation)
             trail = trail.before
@@ -126,7 +126,7 @@ def verify_interleaving(
 ) -> None:
     """Like `verify`, for one order of all objects' operations, which must also keep the order of each process."""
     by_key: dict[Hashable, list[Operation]] = {key: [] for key in groups}
-    latest_calls: dict[int, int] = {}
+    latest_calls: dict[int, int] = {}  # by process, the latest call among its operations so far
     for key, operation in order:
         latest = latest_calls.get(operation.process, -1)
         if operation.ret is not None and operation.call < latest:
@@ -140,6 +140,7 @@ def verify_interleaving(
 
 
 def _verify_real_time(order: Sequence[Operation]) -> None:
+    """Check that no operation comes after one that was called only after it had returned."""
     latest_call = -1
     for operation in order:
         if operation.ret is not None and operation.ret < latest_call:
@@ -148,6 +149,7 @@ def _verify_real_time(order: Sequence[Operation]) -> None:
 
 
 def _verify_steps(order: Sequence[Operation], operations: Sequence[Operation], model: Model) -> None:
+    """Check that the order has each completed operation exactly once, and that the model accepts every step."""
     included = {operation.invoke_index for operation in order}
     if len(included) != len(order):
         raise WitnessError("an operation appears twice in the order")

@@ -11,7 +11,8 @@ Theory of operation
     from the hidden values (such as a hidden list's length or last element), in the hope that one run accepts it.
 
     The *kind* of a step is the operation's name together with whether the step rejected it. A step's *rank* is its
-    position among the sampled steps of its kind, from 0. An *answer* is a result that an operation is tried with.
+    position among the sampled steps of its kind, from 0. An *answer* is a made-up `Operation.result`, as opposed to
+    what `step` returns. A *location* is one variable that can hold hidden state.
 
 Invariants
     1. The test restores the hidden state afterwards, apart from what the model's own steps changed.
@@ -44,12 +45,8 @@ _TIME_FRACTION, _TIME_MIN_S = 0.02, 0.02
 #: How many rejected steps of each kind are tried with other results, and with how many results.
 _TRIED_STEPS, _TRIED_ANSWERS = 3, 8
 _fake_indexes = count(-2, -1)  # invocation indexes that no real operation has
-_BY_REFERENCE = (
-    FunctionType,
-    BuiltinFunctionType,
-    ModuleType,
-    type,
-)  # the types that a snapshot does not copy
+#: The types that a snapshot does not copy.
+_BY_REFERENCE = (FunctionType, BuiltinFunctionType, ModuleType, type)
 
 #: One call of `step`: the state, the operation, and the returned value.
 StepCall = tuple[State, Operation, State | Inconsistent]
@@ -100,7 +97,7 @@ class Snapshot:
         }
 
     def changed(self) -> dict[str, Location]:
-        """Return the locations whose values differ from the snapshot, by name."""
+        """Return the locations that are new since the snapshot, or whose tracked values differ from it, by name."""
         return {
             name: location
             for name, location in _locations(self._model).items()
@@ -112,7 +109,7 @@ class Snapshot:
         }
 
     def restore(self, locations: Mapping[str, Location]) -> None:
-        """Restore these locations to fresh copies of their values in the snapshot."""
+        """Reset these locations to copies of their values in the snapshot. Delete new ones; skip untracked ones."""
         for name, location in locations.items():
             pickled = self._initial_pickles.get(name)
             if pickled is not None:
@@ -162,13 +159,12 @@ def _locations(model: Any) -> dict[str, Location]:
     methods: list[FunctionType] = []
     for owner in type(model).__mro__[:-1]:  # all classes but `object`
         for name, value in vars(owner).items():
+            # Unwrap static methods, class methods and decorators such as `functools.cache`.
             function = getattr(value, "__func__", getattr(value, "__wrapped__", value))
             if isinstance(function, FunctionType):
                 methods.append(function)
-            elif isinstance(value, MemberDescriptorType) and hasattr(
-                model, name
-            ):  # an attribute in `__slots__`
-                locations[f"self.{name}"] = Location(model, name)
+            elif isinstance(value, MemberDescriptorType) and hasattr(model, name):
+                locations[f"self.{name}"] = Location(model, name)  # an attribute in `__slots__`
             elif not name.startswith("__") and _is_data(value):
                 locations.setdefault(f"{owner.__name__}.{name}", Location(owner, name))
     return locations | _globals_used_by(methods)
@@ -210,9 +206,9 @@ class _BoundedBuffer(io.BytesIO):
 class _Pickler(pickle.Pickler):
     """A pickler that stores functions, classes, modules and the model itself by identity."""
 
-    def __init__(self, file: _BoundedBuffer, referred: dict[int, Any]) -> None:
+    def __init__(self, file: _BoundedBuffer, by_identity: dict[int, Any]) -> None:
         super().__init__(file, 5)
-        self._by_identity = referred
+        self._by_identity = by_identity
 
     def persistent_id(self, value: Any) -> int | None:
         number = id(value)
@@ -222,9 +218,9 @@ class _Pickler(pickle.Pickler):
 
 
 class _Unpickler(pickle.Unpickler):
-    def __init__(self, packed: bytes, referred: Mapping[int, Any]) -> None:
-        super().__init__(io.BytesIO(packed))
-        self._by_identity = referred
+    def __init__(self, pickled: bytes, by_identity: Mapping[int, Any]) -> None:
+        super().__init__(io.BytesIO(pickled))
+        self._by_identity = by_identity
 
     def persistent_load(self, number: int) -> Any:
         return self._by_identity[number]
@@ -271,6 +267,7 @@ def find_impure_step(
             if not _same(
                 current_result, _step_with_initial_values(model, snapshot, changed_locations, state, variant)
             ):
+                # Blame each location whose reset alone changes the result. If none does, blame them all.
                 responsible = (
                     name
                     for name, location in changed_locations.items()
@@ -280,6 +277,7 @@ def find_impure_step(
                     )
                 )
                 return state, operation, tuple(responsible) or tuple(changed_locations)
+    # No location explains a difference, but a step that could not be repeated is impure all the same.
     if unrepeatable is None:
         return None
     state, operation, _ = unrepeatable

@@ -80,6 +80,7 @@ class OwnedLock:
         holder = operation.argument
         process = operation.process if holder is None else None
         token = operation.result if self.is_fenced and type(operation.result) is int else None
+        # A held lock can be acquired only if it is reentrant, and only by its holder.
         if state.holds and not (self.is_reentrant and (holder, process) == (state.holder, state.process)):
             return Inconsistent(f"acquired the lock while {state.describe()} held it")
         # Either the lock is not fenced, or the acquire is indeterminate and its token is unknown.

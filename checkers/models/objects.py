@@ -6,7 +6,8 @@ Each type of object is a table that maps the name of an operation to its `Effect
 A step gets the state, the argument, the result, and whether the result is known. It is unknown for an indeterminate
 (``info``) operation, and the step then returns the state that follows if the operation takes effect.
 
-An ``ok`` dequeue or pop that returned null found the container empty.
+An ``ok`` dequeue or pop that returned null found the container empty. Numbers are decimal (`exact`, `plus`), so that
+0.1 + 0.2 equals 0.3. `TRUE` and `FALSE` are JSON's booleans, which never equal a number.
 
 States
     A counter is a number, or None until its first update; a read may then return null or 0. A set is a frozenset. A
@@ -67,7 +68,7 @@ class Machine:
         return self.start
 
     def effect(self, operation: Operation) -> Effect:
-        """See `Effect`."""
+        """Return how the operation can change the state: for example, `Effect.PURE` if it never does."""
         return self.steps[operation.f][0] if operation.f in self.steps else Effect.GENERAL
 
     def misfit(self, operation: Operation) -> str | None:
@@ -78,7 +79,8 @@ class Machine:
                 f"{', '.join(self.steps)})"
             )
         argument = operation.argument
-        step = self.steps[operation.f][1]
+        _, step = self.steps[operation.f]
+        # Check the form of the result, and then that of the argument.
         if step in _RESULT_FORMS and operation.status == "ok":
             description, is_acceptable = _RESULT_FORMS[step]
             # The completion of an update often just repeats its argument, which is not a real result.
@@ -105,9 +107,10 @@ class Machine:
         return None
 
     def step(self, state: State, operation: Operation, /) -> State | Inconsistent:
-        """See `checkers.models.Model.step`."""
+        """Return the state after the operation, or `Inconsistent` if the operation is illegal in `state`."""
         known = operation.status != "info"
-        return self.steps[operation.f][1](state, operation.argument, operation.result, known)
+        _, step = self.steps[operation.f]
+        return step(state, operation.argument, operation.result, known)
 
 
 def _wrong_result(result: Hashable, expected: Hashable) -> Inconsistent:
@@ -146,7 +149,7 @@ def _is_count(value: Any) -> bool:
 
 def _matches_count(result: Any, count: Any) -> bool:
     """Whether a result equals the value of a counter, allowing for the rounding errors of floats."""
-    if type(result) is float:
+    if type(result) is float:  # `is_between` widens its bounds by the result's rounding error
         return is_between(result, count or 0, count or 0)
     return bool(result == count) or (count is None and result == 0)
 
@@ -313,14 +316,15 @@ def _lease_holder_step(*, stays_held: bool) -> Step:
 
     def step(state: Any, argument: Any, _result: Any, _known: bool) -> State | Inconsistent:  # noqa: FBT001
         highest, token = state
+        # After an indeterminate acquire, the holder may have any token above the highest known one.
         if not isinstance(argument, int) or (
             token != argument and not (token == _LEASE_UNKNOWN_TOKEN and argument > highest)
         ):
-            holder = {
+            situations = {
                 _LEASE_FREE: "the lease was not held",
                 _LEASE_UNKNOWN_TOKEN: "the lease was held with a newer token",
             }
-            situation = holder.get(token, f"the lease was held with token {token}")
+            situation = situations.get(token, f"the lease was held with token {token}")
             return Inconsistent(f"succeeded with the token {show(argument, _VALUE_CHARS)} while {situation}")
         return (max(highest, argument), argument if stays_held else _LEASE_FREE)
 
@@ -342,8 +346,8 @@ _COUNTER: dict[str, tuple[Effect, Step]] = {
 }
 #: The operations of a counter whose argument defaults to 1.
 _ARGUMENT_DEFAULTS_TO_ONE = frozenset({"add", "subtract"})
-#: The updates of a counter that return its value: the new value (True) or the old one (False).
-_RETURNING = {
+#: The steps ``add`` and ``subtract`` of counters that return their value, by whether that is the new value or the old.
+_RETURNING_STEPS = {
     is_new: {
         f: (_GENERAL, _with_checked_count(_COUNTER[f][1], is_new=is_new)) for f in _ARGUMENT_DEFAULTS_TO_ONE
     }
@@ -356,10 +360,10 @@ _SET = {
     "contains": (_PURE, _contains),
     "size": (_PURE, _size),
 }
-_REPORTING_SET = _SET | {f: (_GENERAL, _with_checked_flag(_SET[f][1])) for f in ("add", "remove")}
+_SET_WITH_RESULTS = _SET | {f: (_GENERAL, _with_checked_flag(_SET[f][1])) for f in ("add", "remove")}
 _LIST = {"read": (_PURE, _read_list), "append": (Effect.BLIND, _append)}
 _STACK = {"push": (_GENERAL, _append), "pop": (_GENERAL, _take_step(_last)), **_observers(_last)}
-_BAG = {
+_UNORDERED_QUEUE = {
     "enqueue": (_GENERAL, _enqueue_to_bags),
     "dequeue": (_GENERAL, _dequeue_from_bags),
     "size": (_PURE, _size_of_bags),
@@ -373,7 +377,7 @@ _LEASE = {
 _SEMAPHORE = {"acquire": (_GENERAL, _acquire_permits), "release": (_GENERAL, _add_number)}
 
 
-#: The steps that read less than both the argument and the result.
+#: The steps that ignore the argument, the result or both, with the part that they do use. The default is `Use.BOTH`.
 _USES: Mapping[Step, Use] = {
     **dict.fromkeys(
         (
@@ -399,13 +403,16 @@ _RESULT_FORMS: Mapping[Step, tuple[str, Callable[[Any], bool]]] = {
     _read_number: ("a number", _is_count),
     **dict.fromkeys((_size, _size_of_bags), ("an integer", lambda result: type(result) is int)),
     _acquire_lease: ("an integer token", lambda result: type(result) is int),
-    **{_REPORTING_SET[f][1]: ("true or false", (TRUE, FALSE, None).__contains__) for f in ("add", "remove")},
-    **{step: ("a number", _is_count) for steps in _RETURNING.values() for _, step in steps.values()},
+    **{
+        _SET_WITH_RESULTS[f][1]: ("true or false", (TRUE, FALSE, None).__contains__)
+        for f in ("add", "remove")
+    },
+    **{step: ("a number", _is_count) for steps in _RETURNING_STEPS.values() for _, step in steps.values()},
 }
 
 
 def _returning_counter(name: str, *, is_new: bool) -> Callable[[Any], Machine]:
-    steps = _COUNTER | _RETURNING[is_new]
+    steps = _COUNTER | _RETURNING_STEPS[is_new]
     return lambda initial: Machine(
         name, _initial_count(name, initial), steps, numeric=True, optional=_ARGUMENT_DEFAULTS_TO_ONE
     )
@@ -490,7 +497,9 @@ OBJECTS: dict[str, Callable[[Any], Machine]] = {
         optional=frozenset(_SEMAPHORE),
     ),
     "set": _collection_factory("set", _SET, frozenset),
-    "set-with-results": _collection_factory("set-with-results", _REPORTING_SET, frozenset),
+    "set-with-results": _collection_factory("set-with-results", _SET_WITH_RESULTS, frozenset),
     "stack": _collection_factory("stack", _STACK),
-    "unordered-queue": _collection_factory("unordered-queue", _BAG, lambda elements: frozenset({elements})),
+    "unordered-queue": _collection_factory(
+        "unordered-queue", _UNORDERED_QUEUE, lambda elements: frozenset({elements})
+    ),
 }

@@ -6,7 +6,11 @@ Theory of operation
     proper state for the correct answer, and a string (or None) for every other answer, even an absurd one. A correct
     model never behaves like that, because it returns `Inconsistent` for wrong answers.
 
-    The correct answer is unknown, so candidates are derived from states, such as their size or their sum.
+    For example, a counter's read might end with ``return state if result == state else "wrong value"``. In the state 5,
+    it returns 5 for the answer 5, and "wrong value" for the answer 987654321987.
+
+    The correct answer is unknown, so candidates are derived from states, such as their size or their sum. Probes run
+    through `try_step`, which returns `FAILED` if the step raises an exception.
 
 Rules
     1. A model may store the client's answer in a string state. Two returned strings that differ only in the answer that
@@ -59,6 +63,8 @@ def is_rejection(
     # It is a state if the client supplied it, or if the model, when in that state, properly rejects a wrong answer.
     if comes_from_client(state, operation, after) or _rejects_absurd_answers(model, after, operation):
         return False
+    # Probe in this state, an invented one, and a few earlier ones. The message itself may name the correct answer
+    # ("expected 5"), but only for the state that it came from.
     earlier_states = dict.fromkeys(before for before, _ in earlier_steps if before not in (state, after))
     invented_state = _invented_state(state)
     states = [state, invented_state, *list(earlier_states)[-_PROBED_STATES_MAX:]]
@@ -123,7 +129,7 @@ def _rejects_false(model: Any, state: State, operation: Operation) -> bool:
 
 
 def _invented_state(state: State) -> State:
-    """Invent another state of the same type, for a history that has no other."""
+    """Invent another state, for a history that has no other. A state of an unsupported type is returned unchanged."""
     if state is None or type(state) is int:
         return 7_654_321
     return "an impossible state" if isinstance(state, str) else state
@@ -159,7 +165,7 @@ def _results_for_absurd_answers(model: Any, state: State, operation: Operation) 
             or not (result is None or isinstance(result, str))
         ):
             return None
-        returned += [result, _masked(result, answer)]
+        returned += [result, _masked(result, answer)]  # the masked form matches the message for any answer
     return tuple(returned) or None
 
 
@@ -195,6 +201,8 @@ def _candidate_answers(state: Any, operation: Operation) -> Iterator[Hashable]:
 def _literals_in(after: State) -> Iterator[Hashable]:
     """Yield the Python literals that a message mentions, such as the 5 in ``expected 5``."""
     text = after if isinstance(after, str) else ""
+    # A literal may start at a word, quote, bracket or minus sign. From each of the last few such places, try the whole
+    # rest of the text, and then ever longer runs of words.
     starts = [match.start() for match in re.finditer(r"(?<!\w)[\w\"'(\[{-]", text)]
     for start in starts[-_CANDIDATES_MAX:]:
         for end in (len(text), *(match.end() for match in re.finditer(r"\w+", text[start:]))):

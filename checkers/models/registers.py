@@ -2,7 +2,9 @@
 
 A model's `step` returns the state after an operation, or `Inconsistent` if a correct object could not have given that
 result. Its optional methods are described in `checkers.models.protocol`: `misfit` says why an operation does not belong
-to the model at all, and `effect` says how an operation can change the state, which lets the search prune.
+to the model at all, and `effect` says how an operation can change the state, which lets the search prune. A register
+reduces each operation to a *code*: ``("read", value)``, ``("read",)`` if any value fits, ``("write", value)``,
+``("cas", old, new)``, or ``("differs", old)`` for a failed cas. An operation's name is its `f`.
 
 *Nil* is JSON's null, or None. `TRUE` and `FALSE` are JSON's booleans, which never equal a number. The status
 ``mismatch`` marks a compare-and-set (cas) that failed because the value differed.
@@ -144,7 +146,10 @@ NO_RESULT = "ok"
 
 @dataclass(frozen=True, slots=True)
 class ReportingKv:
-    """A register per key whose updates return the previous value. A put or delete may return whether there was one."""
+    """A register for each key, whose updates return the previous value.
+
+    A put or delete may instead return a boolean, which says whether the key existed.
+    """
 
     register: Register
     name: str = REPORTING_KV
@@ -177,7 +182,9 @@ class ReportingKv:
             result_matches_state = result_matches_state or bool(result) == (state is not None)
         if _reports_previous(operation) and not result_matches_state:
             return Inconsistent(_wrong_value_text(state, f"returned {show(result)}"))
-        if operation.f in READS and result_matches_state:
+        if (
+            operation.f in READS and result_matches_state
+        ):  # the register itself would not accept "" for an absent key
             return state
         after = self.register.step(state, operation)
         # A cas that correctly reported a previous value other than the expected one has failed, and changes nothing.
@@ -238,6 +245,7 @@ class StringKv:
         f, argument = operation.f, operation.argument
         if f in READS:
             result = "" if operation.result is None else operation.result
+            # `Deferred` is an `Inconsistent` that formats its reason only on demand; most are never shown.
             return state if result == state else Deferred(partial(_wrong_string, operation.result, state))
         if not isinstance(argument, str):
             return _MISFIT
@@ -323,7 +331,7 @@ class MultiRegister:
             elif value is None and not (self.strict_nil and operation.status == "ok"):
                 continue  # a read without a value constrains nothing
             elif values.get(key, self.default) is ANYTHING:
-                values[key] = value
+                values[key] = value  # the first read of an unknown key reveals its value
             elif values.get(key, self.default) != value:
                 return Inconsistent(
                     _wrong_value_text(

@@ -4,7 +4,9 @@ A *revision* is a number that the store increases with each change, as etcd does
 result: it identifies the change that the operation made or observed, and must be correct. An operation without a
 revision, which includes every indeterminate one, is checked only by its value.
 
-A read of nil means that the key is absent, and a failed compare-and-set that the value differed.
+A read of nil means that the key is absent, and a failed compare-and-set (status ``mismatch``) that the value differed.
+An indeterminate operation has the status ``info``. The models' optional methods, such as `effect` and `misfit`, are
+described in `checkers.models.protocol`.
 """
 
 from __future__ import annotations
@@ -22,6 +24,7 @@ from splitbrain.checkers.models.registers import Register
 _VALUE_CHARS = 48  # the most characters of a value in a message
 
 #: The value, the last known revision, and the number of *hidden* changes since then, whose revisions are unknown.
+#: For example, ``("x", 7, 2)`` means that the value is "x" and its revision is 9 or more.
 RegisterState = tuple[Hashable, int, int]
 
 
@@ -54,7 +57,11 @@ class RevisionRegister:
         return Effect.PURE if operation.f in READS and has_no_revision else Effect.GENERAL
 
     def code(self, operation: Operation) -> tuple[Hashable, ...] | None:
-        """Return the operation's `checkers.models.RegisterCode`, or None if the model does not support it."""
+        """Return the operation in normal form, or None if the model does not support it.
+
+        The forms are ``("read", value)``, ``("write", value)``, ``("cas", old, new)``, and ``("differs", old)`` for a
+        failed cas.
+        """
         f, argument = operation.f, operation.argument
         if f in READS:
             return ("read", operation.result)
@@ -82,6 +89,7 @@ class RevisionRegister:
             return Inconsistent("is not an operation of this model")
         value = state[0]
         reported = None if operation.status == "info" else operation.revision
+        # Check the value first, and then the revision.
         if code[0] == "differs" and value == code[1]:
             return Inconsistent(
                 f"failed its comparison although the value was the expected {show(value, _VALUE_CHARS)}"
@@ -94,7 +102,7 @@ class RevisionRegister:
         if code[0] in {"read", "differs"}:
             return _after_read(state, reported)
         if operation.f == "delete" and value is None and reported is None:
-            return state
+            return state  # deleting an absent key is not a change
         return _after_change(state, code[-1], reported)
 
 
@@ -207,10 +215,10 @@ class _Store:
     """A mutable copy of the state, to which one operation is applied."""
 
     def __init__(self, revision: int, records: Map) -> None:
-        self.before = revision  # all changes of one operation share the revision after this one
+        self.before = revision  # the revision before this operation, all of whose changes get `before` + 1
         self.revision = revision
         self.records: dict[Hashable, _Record] = dict(records)
-        self._deleted: set[Hashable] = set()
+        self._deleted: set[Hashable] = set()  # by this operation
 
     def value(self, key: Hashable) -> Hashable:
         return self.records.get(key, _ABSENT)[0]
@@ -222,6 +230,7 @@ class _Store:
     def put(self, key: Hashable, value: Hashable) -> None:
         self.revision = self.before + 1
         _, create, _, version = self.records.get(key, _ABSENT)
+        # Version 0 means that the key is absent, so this put creates it.
         self.records[key] = (value, create if version else self.revision, self.revision, version + 1)
 
     def delete(self, key: Hashable) -> int:
@@ -280,6 +289,7 @@ def _on_cas(store: _Store, operation: Operation) -> str | None:
 
 def _on_txn(store: _Store, operation: Operation) -> str | None:
     result = freeze(_run(store, _decide(store, operation.argument)))
+    # A transaction whose result is unknown, or was not recorded, may have returned anything.
     if operation.status == "info" or operation.result in (None, result):
         return None
     return f"returned {show(operation.result, _VALUE_CHARS)} instead of {show(result, _VALUE_CHARS)}"
@@ -297,7 +307,10 @@ _KV_STEPS: dict[str, Callable[[_Store, Operation], str | None]] = {
 
 
 def _decide(store: _Store, txn: Any) -> tuple[bool, list[Any]]:
-    """Evaluate a transaction's conditions. Return the outcome and the chosen commands, with nested ones decided too."""
+    """Evaluate a transaction's conditions, and return whether they hold and the commands of the branch to run.
+
+    A nested transaction is evaluated now too, before anything changes, and becomes ``("txn", (holds, commands))``.
+    """
     parts = dict(txn)
     succeeded = all(map(store.holds, parts.get("compare", ())))
     commands = parts.get("then" if succeeded else "else", ())

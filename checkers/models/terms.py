@@ -61,6 +61,7 @@ def _referents(item: Any) -> Iterable[Any]:
         parts = (item.__code__, *cells, *map(item.__globals__.get, item.__code__.co_names))
     elif isinstance(item, type):  # a method may be named after its operation
         methods = (name for name, value in vars(item).items() if isinstance(value, FunctionType))
+        # Skip data such as ``__doc__`` and a named tuple's ``_fields``, whose strings are not about operations.
         members = (
             value
             for name, value in vars(item).items()

@@ -13,8 +13,11 @@ whether it is nondeterministic. A search assumes that the model has no trait tha
 invalidates the search so far, and the check restarts (`NewTraitError`).
 
 As in Jepsen, `f` is the name of an operation. A *refusal* is an update that returned false, which by convention means
-that it did not take effect. A model's declared *effects* (`Effect`) tell the search which operations are reads and
-which are overwrites.
+that it did not take effect. That differs from a *rejection*, in which the model's step returns `Inconsistent`. A
+nondeterministic step returns `AnyOf`, a set of possible states.
+
+A model's declared *effects* (`Effect`) tell the search which operations are reads and which are overwrites. Its *hidden
+state* is any data that it keeps outside its states, such as in ``self``. The *reader* is the parser of history files.
 """
 
 from __future__ import annotations
@@ -41,7 +44,8 @@ if TYPE_CHECKING:
     from splitbrain.checkers.models.hidden_state import Snapshot
 
 _VALUE_CHARS = 60  # the most characters of a value in a message
-#: For each f, how many returned strings are probed by `checkers.models.reasons`, and how many earlier steps it gets.
+#: A step that returns a string or None may mean it as a rejection, so `UserModel.check_string_state` *probes* it with
+#: other results. This limits both the steps that are probed for each f, and the earlier steps that a probe may use.
 _PROBES_MAX = 16
 #: For each f, the first 500 steps are run twice, and then every 61st.
 _REPEATED_FIRST, _REPEATED_EVERY = 500, 61
@@ -85,7 +89,10 @@ def retrying(check: Callable[..., _Result], *arguments: Any) -> _Result:
 
 
 def terms_of(model: object) -> ModelTerms | None:
-    """Return what the history reader must know of a validated model; None if it uses the built-in vocabulary."""
+    """Return what the history reader must know of a user's model: above all, the names that its code mentions.
+
+    Return None for a built-in model, and for one that declares itself a register by having ``register_code``.
+    """
     return model.terms if isinstance(model, UserModel) and not hasattr(model, "register_code") else None
 
 
@@ -124,10 +131,10 @@ def _recording_operation_class(names: Iterable[str], read: set[str]) -> type[Ope
 
         return property(get)
 
-    watched = type("Operation", (Operation,), {})
+    recording_class = type("Operation", (Operation,), {})
     for name in names:
-        setattr(watched, name, recording(name))
-    return watched
+        setattr(recording_class, name, recording(name))
+    return recording_class
 
 
 def validate_model(model: Any) -> Model:
@@ -153,7 +160,10 @@ vetted = validate_model  # its released name
 
 
 def _is_plain_state(result: object) -> bool:
-    """Whether the result of a step is certainly a state. A pair may be a flag and a state, as in Porcupine."""
+    """Whether the result of a step is certainly a state.
+
+    A pair counts only if both parts have plain types: ``(True, state)`` is how a Porcupine model accepts a step.
+    """
     if type(result) is not tuple:
         return type(result) in _PLAIN_TYPES
     try:
@@ -196,9 +206,8 @@ class UserModel:
         self.remarks: dict[str, str] = {}
         self.details_read: tuple[str, ...] = ()
         self.is_nondeterministic = False
-        self._attributes_read: set[str] = (
-            set()
-        )  # `_recording_class` adds an attribute's name to this when the model reads it
+        # `_recording_class` adds an attribute's name to this when the model reads it.
+        self._attributes_read: set[str] = set()
         self._recording_class = _recording_operation_class(_DETAILS, self._attributes_read)
         self._has_effects = hasattr(model, "effect")
         # These are looked up for every operation, and `__getattr__` is slow to fail.
@@ -210,7 +219,9 @@ class UserModel:
         self._initial_states: list[State] = []
         self._sample = Sample()
         self._snapshot: Snapshot | None = None
-        self._probe_counts: dict[str, int] = {}  # by f, how many returned strings passed as states
+        self._probe_counts: dict[
+            str, int
+        ] = {}  # by f, how many steps `check_string_state` has probed and accepted
 
     def __getattr__(self, name: str) -> Any:
         if name.startswith("__") or (name in {"effect", "reaches"} and self.is_nondeterministic):
@@ -297,18 +308,18 @@ class UserModel:
 
     def _ignores_result(self, state: State, operation: Operation) -> bool:
         """Whether the model's step never reads the operation's result. If so, add a remark."""
-        watched, read = self._result_recorder
-        read.clear()
+        recording_class, attributes_read = self._result_recorder
+        attributes_read.clear()
         # A unique description defeats any cache in the model.
         unique = msgspec.structs.replace(operation, description=str(next(_probe_numbers)))
-        self._model.step(state, watched(*msgspec.structs.astuple(unique)))
-        if not read:
+        self._model.step(state, recording_class(*msgspec.structs.astuple(unique)))
+        if not attributes_read:
             self.remarks.setdefault(
                 "refusal",
                 f"a {operation.f} that returned false was taken to have no effect, because step() of the model "
                 f"{self.name} does not read its result; to turn this off, set as_recorded = True",
             )
-        return not read
+        return not attributes_read
 
     def _call_step(self, state: State, operation: Operation) -> State | Inconsistent:
         """Call the model's step once, and record the traits that this reveals."""
@@ -334,7 +345,10 @@ class UserModel:
         return after
 
     def _step(self, state: State, operation: Operation) -> State | Inconsistent:
-        """Step one state. Sampled steps, and all steps of a model that declares effects, get every test."""
+        """Step one state, and validate the result.
+
+        A *sampled* step is run twice, to test that it is deterministic; see `_REPEATED_FIRST`.
+        """
         state_hash = hash(state)
         after = self._call_step(state, operation)
         step_count = self._step_counts[operation.f] = self._step_counts.get(operation.f, 0) + 1
@@ -344,7 +358,7 @@ class UserModel:
                 f"step() of the model {self.name} mutated the state {_StepText(state, operation)}: "
                 "return a new state instead"
             )
-        # The fast path: skip the remaining tests if the result is clearly well-formed.
+        # The fast path: with no repetition and no declared effect to test, a clearly well-formed result is enough.
         if not (is_sampled or self._has_effects):
             if after is state or type(after) is Inconsistent:
                 return after
@@ -353,6 +367,7 @@ class UserModel:
                 return after
         at = _StepText(state, operation)
         repeated = self._call_step(state, operation) if is_sampled else after
+        # A rejection is wrong only if the operation was declared to be legal in every state.
         if isinstance(after, Inconsistent) and isinstance(repeated, Inconsistent):
             if self._declared_effect(operation) is Effect.OVERWRITE:
                 raise ModelError(
@@ -453,6 +468,7 @@ class UserModel:
         declared = self._declared_effect(operation)
         if declared is None:
             return
+        # The step cannot tell operations of one kind apart, so an overwrite must always give them the same state.
         kind = attrgetter("f", "key", "argument", "result", *self.details_read)(operation)
         if declared is Effect.PURE and after != state:
             contradiction = f"PURE, which changes no state, but step made it {_repr(after)}"
@@ -494,8 +510,11 @@ class UserModel:
         initial_state = self._initial_states[0] if self._initial_states else self.initial()
         pair = after if isinstance(after, tuple) and len(after) == 2 else ()
         if (
+            # `return True`, unless the states are booleans
             (isinstance(after, bool) and not isinstance(initial_state, bool))
+            # `return True, state`, unless the states are tuples
             or (pair and isinstance(pair[0], bool) and not isinstance(initial_state, tuple))
+            # `return Inconsistent(reason), state`
             or any(part is Inconsistent or isinstance(part, Inconsistent) for part in pair)
         ):
             raise ModelError(f"step of the model {self.name} returned {_repr(after)} {at}: {advice}")
@@ -522,6 +541,7 @@ def interrupting_hung_calls(model: Model, seconds: float) -> Iterator[None]:
         return
     from splitbrain.checkers.models.watchdog import PATIENCE_S, watchdog  # noqa: PLC0415  (rule 4)
 
+    # The watchdog recognizes a call of the model by the code object of its stack frame.
     methods = [
         inspect.unwrap(getattr(model, name)) for name in _OPTIONAL if callable(getattr(model, name, None))
     ]

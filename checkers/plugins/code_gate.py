@@ -30,9 +30,8 @@ from splitbrain.checkers.plugins import user_state
 _RECORD_KIND = "stores"  # the kind of record in `user_state` under which `remember` writes
 #: The limits on how many of the project's TOML files are searched for stores, and on the size of each.
 _CONFIG_FILES_MAX, _CONFIG_BYTES_MAX = 100, 1 << 20
-_PACKAGE_DIRECTORIES = frozenset(
-    {"site-packages", "dist-packages"}
-)  # the directories that hold installed packages
+#: The directories that hold installed packages.
+_PACKAGE_DIRECTORIES = frozenset({"site-packages", "dist-packages"})
 
 
 class CodeNotAllowedError(HistoryError):
@@ -111,6 +110,7 @@ def _is_of_project(run: Path, file: Path) -> bool:
     Code inside a store does not count, since it may have arrived with a run. Nor does an installed package.
     """
     project = Path.cwd().resolve()
+    # The root directory is not a project, since it would contain every file.
     if project == project.parent or not file.is_relative_to(project):
         return False
     stores = [(project / store).resolve() for store in _stores_of(project)]

@@ -69,8 +69,10 @@ def short(name: str) -> str:
     ('MyDb', 'raft', 'postgresql-ReadCommitted')
     """
     module_or_file, _, attribute = name.rpartition(":")
-    if not module_or_file or module_or_file.endswith(".py"):
-        return attribute.rpartition(".")[2] if module_or_file else name
+    if not module_or_file:  # not an import spec
+        return name
+    if module_or_file.endswith(".py"):
+        return attribute.rpartition(".")[2]
     return f"{module_or_file.rpartition('.')[2]}-{attribute.rpartition('.')[2]}"
 
 
@@ -121,7 +123,7 @@ def made(option: str, place: str, see: str) -> Any:
 
 
 def remember(place: str, run: Path) -> None:
-    """Record that the user ran this code for a run, so that checking the run may load it again."""
+    """Tell the gate that the user chose this code for the stored run `run`, so that checking it may load the code."""
     if (file := next(_candidate_files(place.rpartition(":")[0]), None)) is not None:
         code_gate.remember(run, file)
 
@@ -157,6 +159,7 @@ def _spec_of(module: str) -> ModuleSpec | None:
 
 def _import_module(option: str, place: str, module_or_file: str, usage: str) -> ModuleType:
     """Import the module or file of an import spec, once the gate has admitted it."""
+    # `admit` returns the file to load, or None if there is no candidate. It raises if the code is not allowed.
     path = code_gate.admit(place, _candidate_files(module_or_file))
     if not module_or_file.endswith(".py"):
         path = None  # the gate has admitted the module's file, but a module is imported by its name
@@ -199,8 +202,11 @@ def _from_file(path: Path) -> ModuleType:
     """Execute a file once. If a library has the file's name, imports of that name find the library (rule 2)."""
     other_directories = [entry for entry in sys.path if Path(entry or ".").resolve() != path.parent]
     library = PathFinder.find_spec(path.stem, other_directories)
+    # A file that has a library's name is loaded as ``own_NAME``. If that library is imported already, nothing more is
+    # needed, since imports look in `sys.modules` first.
     if library is None or path.stem in sys.modules:
         return module_from_file(path, path.stem if library is None else f"own_{path.stem}")
+    # Otherwise an import would find the file itself, whose directory is on `sys.path`. Redirect it to the library.
     finder = _LibraryFinder(library)
     sys.meta_path.insert(0, finder)
     try:

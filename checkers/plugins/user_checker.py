@@ -71,7 +71,7 @@ def check_at(place: str) -> Callable[..., Any]:
         CheckerCallError: it cannot be loaded, or cannot be called with a history.
     """
     try:
-        checker = made("--checker", place, MANUAL)
+        checker = made("--checker", place, MANUAL)  # imports it, and instantiates it if it is a class
     except OwnCodeError as error:
         raise CheckerCallError(str(error)) from error
     return _check_of(checker, f"--checker {place}")
@@ -83,7 +83,7 @@ def _check_of(checker: Any, subject: str) -> Callable[..., Any]:
     if not callable(check):
         raise CheckerCallError(f"{subject}: it has no method check; see {MANUAL}")
     try:
-        inspect.signature(check).bind_partial(None)
+        inspect.signature(check).bind_partial(None)  # can it take a positional argument?
     except TypeError:
         raise CheckerCallError(
             f"{subject}: its check method has no history parameter; write check(self, history), see {MANUAL}"
@@ -102,6 +102,7 @@ def run_own(call: CheckerCall, history: History) -> Verdict:
     """
     name = short(call.name)
     check = call.check if isinstance(call, CheckerObject) and call.check else check_at(call.name)
+    # The harness marks such a run with a last event, whose process is a name rather than a client's number.
     lacks_final_reads = any(
         op.f == NO_FINAL_READS and not isinstance(op.process, int) for op in history.lines[-1:]
     )

@@ -19,6 +19,10 @@ completes there is the *failing* operation. `explain` then takes three steps:
 
 The other ``explain_...`` and ``stale_...`` functions serve the checkers that find a violation without a search.
 
+An operation has two pairs of numbers. ``call`` and ``ret`` are positions in real-time order, for comparisons; ``ret``
+is None if the operation is optional. ``invoke_index`` and ``complete_index`` are the indexes that the user sees, as in
+``[4..7]``. `Levels.rets` gives, for each level, the index in `Problem.operations` of the operation that completes.
+
 The same history always gives the same text. Work is therefore limited by counting searches and their nodes
 (*configurations*); the deadline that each `Meter` requires is set an hour away.
 """
@@ -99,8 +103,9 @@ class _Reasons:
 
     Attributes:
         lines: the explanation as text.
-        arrows: the explanation as arrows between operations, if it is a cycle.
-        endings: the lines to print below the figure.
+        arrows: the explanation as arrows between operations, if it is a cycle. The cycle's own arrows have
+            `Arrow.in_circle`; the others only justify them.
+        endings: the lines to print below the figure: the conclusion for a cycle, and otherwise all of `lines`.
         mismatches: each distinct way in which the failing operation contradicts the model, if there is no cycle.
     """
 
@@ -185,18 +190,23 @@ def explain(
         model: the model that they contradict.
         key: the object's key; None if the history has only one object.
         outcome: the result of the failed search of these operations.
-        recorded: the original operations, if the caller removed values from the reads in `operations`.
-        scope: in that case, a note that says which values were kept; otherwise "".
+        recorded: the original operations, if the caller *reduced* the reads in `operations`: a set's read of
+            ``[1, 2, 3]`` becomes a read of ``[2]`` if only the value 2 matters.
+        scope: in that case, a note for the user that says which values were kept; otherwise "".
     """
     problem = compile_problem(operations, model)
     levels = Levels(problem)
-    # An append-only object, whose search looks ahead and may have failed too early.
+    # The search of an append-only object looks ahead, so it may have failed at too early a level.
     if problem.grows is not None:
         outcome = first_impossible(problem, levels, outcome, model)
     failing = problem.operations[levels.rets[outcome.level]]
+
+    # Find the window, and reduce it to its core.
     is_impossible = _ImpossibilityCheck(model)
     window = _find_window(problem, levels, outcome, model, is_impossible)
     core = _minimal(window, model, is_impossible)
+
+    # Show the operations of the core that were not weakened and, for context, the writes behind their values.
     originals = {operation.invoke_index: operation for operation in operations}
     completed = [originals[o.invoke_index] for o in core if o.ret is not None]
     writers = _writers_of_observed_values(completed, core, operations, failing, model)
@@ -204,37 +214,39 @@ def explain(
         write for write in _last_write(window, operations, model) if write not in (*completed, *writers)
     ]
     shown = sorted([*completed, *writers], key=lambda operation: operation.call)
-    headline = [_headline(len(operations), failing, model, key), *_table_introduction(window, shown, model)]
-    diagnosis = _reasons(window, core, shown, model)
-    reasons, endings = diagnosis.lines, diagnosis.endings
-    summary = _summary(diagnosis, originals, originals[failing.invoke_index])
+
+    # The text has three parts: a header, the table of operations, and the reasons.
+    header = [_headline(len(operations), failing, model, key), *_table_introduction(window, shown, model)]
+    reasons = _reasons(window, core, shown, model)
+    reason_lines, endings = reasons.lines, reasons.endings
+    summary = _summary(reasons, originals, originals[failing.invoke_index])
     if scope:  # the table has the results as recorded, and only the reasons have the reduced ones
         unreduced = {operation.invoke_index: operation for operation in recorded}
         shown = [unreduced.get(operation.invoke_index, operation) for operation in shown]
-        reasons, endings = (f"{scope}:", *reasons), (f"{scope}:", *endings)
+        reason_lines, endings = (f"{scope}:", *reason_lines), (f"{scope}:", *endings)
         summary = f"{summary} ({scope})"
     figure = Figure(
-        headline[0],
+        header[0],
         f"held {' or '.join(state_text(start, model, _VALUE_CHARS) for start in window.starts)}",
         tuple(_box(operation) for operation in shown),
-        diagnosis.arrows,
+        reasons.arrows,
         tuple(endings),
         summary,
     )
-    rows = max(_OPERATIONS_MIN, min(_OPERATIONS_SHOWN, LINES_MAX - len(headline) - len(reasons)))
-    lines = [*headline, *_table(shown, rows), *reasons]
+    rows = max(_OPERATIONS_MIN, min(_OPERATIONS_SHOWN, LINES_MAX - len(header) - len(reason_lines)))
+    lines = [*header, *_table(shown, rows), *reason_lines]
     return Explanation(tuple(lines[:LINES_MAX]), figure, failing.invoke_index, (window.starts, core))
 
 
-def _summary(diagnosis: _Reasons, operations: Mapping[int, Operation], failing: Operation) -> str:
+def _summary(reasons: _Reasons, operations: Mapping[int, Operation], failing: Operation) -> str:
     """Summarize the reasons in one sentence."""
-    cycle = [arrow for arrow in diagnosis.arrows if arrow.in_circle]
+    cycle = [arrow for arrow in reasons.arrows if arrow.in_circle]
     if not cycle:
-        if len(diagnosis.mismatches) != 1:
+        if len(reasons.mismatches) != 1:
             return "no order of these operations explains the results"
-        return f"process {failing.process} {diagnosis.mismatches[0]}, whatever the order of these operations"
+        return f"process {failing.process} {reasons.mismatches[0]}, whatever the order of these operations"
     # A stale read is a cycle of two arrows: real time puts a newer operation before the read, and the old value that
-    # the read returned forces the read before that operation.
+    # the read returned forces the read before that operation. An arrow's ends are invocation indexes, or `START`.
     forced = [arrow for arrow in cycle if arrow.kind == "forced"]
     if (
         len(cycle) == 2
@@ -447,15 +459,17 @@ def _find_window(
     """
     last_resort = None
     failing_ret = problem.ret[levels.rets[outcome.level]]
-    for size in _WINDOW_SIZES if outcome.level >= _SHORT_LEVELS else ():
+    sizes = _WINDOW_SIZES if outcome.level >= _SHORT_LEVELS else ()
+    for size in sizes:
         level = outcome.level - size
         states = outcome.recent.get(level, ())
         if level <= 0 or not 0 < len(states) <= _STATES_MAX:
             continue
-        start = levels.rets[level - 1]
-        operations = between(problem.operations, problem.ret[start], failing_ret, model)
+        # The window starts at the previous completion. `between` weakens the operations that only overlap it.
+        start_index = levels.rets[level - 1]
+        operations = between(problem.operations, problem.ret[start_index], failing_ret, model)
         if is_impossible(operations, states):
-            window = _Window(problem.operations[start], states, operations)
+            window = _Window(problem.operations[start_index], states, operations)
             if not any(isinstance(state, Words) for state in states):
                 return window
             last_resort = last_resort or window
@@ -523,7 +537,10 @@ def _writers_of_observed_values(
 
 
 def _last_write(window: _Window, operations: Sequence[Operation], model: Model) -> list[Operation]:
-    """Return the last write of a register that completed before the window, which replaced all earlier values."""
+    """Return the last write of a register that completed before the window, as a list that is empty if there is none.
+
+    That write replaced all earlier values, so it shows where the window's start state came from.
+    """
     if window.after is None or window.after.ret is None or not isinstance(model, Register):
         return []
     start = window.after.ret
@@ -546,7 +563,8 @@ def _headline(count: int, failing: Operation, model: Model, key: Hashable) -> st
 def _table_introduction(window: _Window, shown: Sequence[Operation], model: Model) -> list[str]:
     """Introduce the table of operations, with the state that the window starts from."""
     if window.after is None:
-        return [TABLE_HEADINGS[len(shown) == 1]]
+        for_several, for_one = TABLE_HEADINGS
+        return [for_one if len(shown) == 1 else for_several]
     starts = " or ".join(state_text(start, model, _VALUE_CHARS) for start in window.starts)
     if model.name == "mutex":
         starts = " or ".join("`locked`" if bool(start) else "`unlocked`" for start in window.starts)
@@ -626,6 +644,7 @@ def call_text(operation: Operation) -> str:
     ):
         value, version = (show(part, _VALUE_CHARS) for part in operation.argument)
         argument = f" {value} if version is {version}"
+    # Omit a result that is unknown or only repeats the argument. If both are null, this was a read of null.
     if operation.status != "ok" or operation.result == operation.argument:
         return operation.f + (
             argument or (" -> null" if operation.status == "ok" and operation.f not in _LOCKS else "")
@@ -653,6 +672,7 @@ def _dead_ends(
     illegal_by_end: list[dict[str, str]] = []  # for each dead end, the result of `_illegal_pending`
     failing_text = ""
     for start in starts:
+        # Search up to the failing completion, with the model's own states, so that its reasons can be quoted.
         problem = compile_exact(core, _ModelStartingAt(model, start))
         searcher = Searcher(problem, Meter(_CONFIGURATIONS_PER_CHECK, _DEAD_END_BYTES_MAX, now_s() + 3600))
         outcome = searcher.bfs()
@@ -681,6 +701,7 @@ def _dead_ends(
         lines.append(
             f"  it also contradicts the model in {counted(len(paths) - _REASONS_SHOWN, 'other state')}"
         )
+    # The (operation, reason) pairs that all dead ends share: those of the first, if any, that the others have too.
     always_illegal = [
         item
         for first_end in illegal_by_end[:1]
@@ -706,12 +727,12 @@ def _illegal_pending(
     failing_ret = problem.operations[failing_position].ret
     assert failing_ret is not None, "it returns"
     reasons = {}
-    for place, operation in enumerate(problem.operations):
+    for position, operation in enumerate(problem.operations):
         has_returned = operation.ret is not None and operation.ret <= failing_ret
         # A configuration only counts its linearized info operations, so any of them may be this one. For the other
         # operations it has bit masks: `used` for the linearized ones, and `opt` for those that may count as linearized.
         may_be_linearized = (
-            any(end.infos) if operation.ret is None else (end.used | end.opt) & searcher.levels.bit[place]
+            any(end.infos) if operation.ret is None else (end.used | end.opt) & searcher.levels.bit[position]
         )
         if (
             operation.call > failing_ret
@@ -746,6 +767,7 @@ def _dead_end_line(reason: str, path: Sequence[Operation]) -> str:
     index_only = [f"[{path[0].invoke_index}]"]
     prefixes = [steps[: last + 1] for last in range(len(steps))]
     line = f"  {reason}"
+    # Try ever longer versions of the line, and keep the last one that fits.
     for listed in (index_only, *prefixes):
         earlier = "a sequence that ends with " if len(listed) < len(path) else ""
         longer = f"  if placed after {earlier}{' and '.join(reversed(listed))}: {reason}"

@@ -11,7 +11,8 @@ so a cycle proves that there is none. The kinds of edges are:
 A value with several writers gives no edge, because it is unknown which of the writes a reader observed.
 
 A `RegisterCode` is an operation in normal form, such as ``("read", value)``, ``("write", value)`` or
-``("cas", expected, new)``. The dictionaries called `codes` hold them by invocation index.
+``("cas", expected, new)``. The dictionaries called `codes` hold them by invocation index. In texts, ``[4]`` is the
+operation with invocation index 4.
 """
 
 from __future__ import annotations
@@ -95,6 +96,7 @@ def contradiction(
     if unwritten_lines:
         return Contradiction(tuple(unwritten_lines))
     constraints = _direct_constraints(nodes, register_codes, model)
+    # Add forced edges until a cycle appears. Each round adds at least one edge, which bounds the number of rounds.
     for _ in range(_NODES_MAX * _NODES_MAX):
         cycle = shortest_cycle(constraints.graph, sorted(constraints.graph))
         if cycle:
@@ -137,17 +139,17 @@ def _direct_constraints(
 ) -> _Constraints:
     """Build the graph with the edges that follow directly from the history: real time, start and saw."""
     constraints = _Constraints()
-    writer_of: dict[Hashable, list[int]] = {model.initial(): [INITIAL]}
+    writers_of: dict[Hashable, list[int]] = {model.initial(): [INITIAL]}
     for index, code in codes.items():
         for value in _new_value(code):
-            writer_of.setdefault(value, []).append(index)
+            writers_of.setdefault(value, []).append(index)
     completed = [operation for operation in nodes if operation.ret is not None]
     # An operation certainly took effect if it completed, or if it is the only writer of a value that was observed.
     certain = {operation.invoke_index for operation in completed}
     for operation in completed:
         index = operation.invoke_index
         for value in _seen_value(codes[index]):
-            writers = writer_of.get(value, [])
+            writers = writers_of.get(value, [])
             if len(writers) == 1 and writers[0] != index:
                 constraints.read_from.append((index, writers[0]))
                 certain.add(writers[0])
@@ -163,8 +165,8 @@ def _direct_constraints(
             f"{_INITIAL_NAME} comes before [{index}], as it does before every write",
         )
     for reader, writer in constraints.read_from:
-        order = "" if writer == INITIAL else f"[{writer}] must come before [{reader}]: "
-        constraints.edge(writer, reader, "saw", f"{order}[{reader}] saw {_value_of(writer)}")
+        prefix = "" if writer == INITIAL else f"[{writer}] must come before [{reader}]: "
+        constraints.edge(writer, reader, "saw", f"{prefix}[{reader}] saw {_value_of(writer)}")
     return constraints
 
 
@@ -202,6 +204,7 @@ def _add_forced_edges(constraints: _Constraints) -> bool:
         if other not in (reader, writer)
     ]
     has_new_edge = False
+    # The first rule.
     for reader, writer, other in triples:
         if other in descendants.get(writer, ()):
             text = (
@@ -209,7 +212,10 @@ def _add_forced_edges(constraints: _Constraints) -> bool:
                 f"[{other}] overwrote that value"
             )
             has_new_edge |= constraints.edge(reader, other, "forced", text, constraints.path(writer, other))
-    for reader, writer, other in [] if has_new_edge else triples:
+    if has_new_edge:
+        return True
+    # The second rule.
+    for reader, writer, other in triples:
         if reader in descendants.get(other, ()):
             text = (
                 f"[{other}] must come before {_name(writer)}: otherwise [{reader}] could not have seen "
@@ -221,9 +227,9 @@ def _add_forced_edges(constraints: _Constraints) -> bool:
 
 def _describe_cycle(graph: nx.DiGraph, cycle: Sequence[tuple[int, int]], initial_name: str) -> Contradiction:
     """Describe the edges of a cycle, each after the edges that it follows from."""
-    ordered_edges: dict[tuple[int, int], None] = {}
+    ordered_edges: dict[tuple[int, int], None] = {}  # an ordered set
     for edge in cycle:
-        for step in _with_reasons(graph, edge, set()):
+        for step in _with_premises(graph, edge, set()):
             ordered_edges.setdefault(step)
     text = {edge: graph.edges[edge]["text"].replace(_INITIAL_NAME, initial_name) for edge in ordered_edges}
     arrows = tuple(
@@ -239,15 +245,15 @@ def _describe_cycle(graph: nx.DiGraph, cycle: Sequence[tuple[int, int]], initial
     return Contradiction(("because", *lines, conclusion), arrows)
 
 
-def _with_reasons(
+def _with_premises(
     graph: nx.DiGraph, edge: tuple[int, int], done: set[tuple[int, int]]
 ) -> Iterator[tuple[int, int]]:
     """Yield the edges that an edge follows from, recursively, and then the edge itself. Skip those in `done`."""
     if edge in done:
         return
     done.add(edge)
-    for reason in graph.edges[edge]["because"]:
-        yield from _with_reasons(graph, reason, done)
+    for premise in graph.edges[edge]["because"]:
+        yield from _with_premises(graph, premise, done)
     yield edge
 
 

@@ -77,6 +77,7 @@ def first_impossible(problem: Problem, levels: Levels, outcome: Outcome, model: 
         model: the model of that problem.
     """
     last = len(levels.rets) - 1
+    # The first impossible level is at least `low`. Raise `high` until it is impossible, and then bisect between them.
     low, high, step = outcome.level, outcome.level, 1
     while high < last and not _is_prefix_impossible(problem, levels, high, model):
         low, high, step = high + 1, min(last, high + step), 2 * step
@@ -85,6 +86,7 @@ def first_impossible(problem: Problem, levels: Levels, outcome: Outcome, model: 
         low, high = (
             (low, middle) if _is_prefix_impossible(problem, levels, middle, model) else (middle + 1, high)
         )
+    # Search that prefix again for `Outcome.recent`, the states in which its last levels are reached.
     prefix_outcome = Searcher(_prefix_problem(problem, levels, high, model), _meter()).bfs()
     return replace(outcome, level=high, recent=prefix_outcome.recent)
 
