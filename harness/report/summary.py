@@ -34,7 +34,7 @@ def full(execution: Execution) -> list[str]:
 def short(execution: Execution, failure: Failure, lines_max: int = LINES_MAX) -> list[str]:
     """Return what is wrong, the events from cause to symptom, and the first line of a few other checks."""
     deciding = next(check for check in execution.checks if check.name == failure.check)
-    lines = report.check_lines(deciding)
+    lines = _lines(deciding)
     head = [lines[0], f"  {failure.reason}"] if failure.operations and lines else _first_and_last(lines)
     facts = execution.results.facts
     repeatability = [
@@ -51,6 +51,11 @@ def short(execution: Execution, failure: Failure, lines_max: int = LINES_MAX) ->
     ]
 
 
+def _lines(check: Check) -> list[str]:
+    """Return the lines of a check as the screen shows them: one message, such as a traceback, may take several."""
+    return [line for message in report.check_lines(check) for line in message.split("\n")]
+
+
 def _first_and_last(lines: list[str]) -> list[str]:
     """Shorten the lines of a check. A panic has its message at the start, and a traceback or a trace at the end."""
     half = CHECK_LINES_MAX // 2
@@ -62,7 +67,7 @@ def _remarks(execution: Execution, deciding: Check) -> list[str]:
     bugs = [check for check in by_relevance(execution.checks) if check.shows_bug and check is not deciding]
     notes = [check for check in execution.checks if check.valid == "valid" and "checker" not in check.details]
     return [
-        *(f"also {line}" for check in bugs for line in report.check_lines(check)[:1]),
+        *(f"also {line}" for check in bugs for line in _lines(check)[:1]),
         *(f"note: {hint}" for hint in deciding.hints[:1]),
-        *(line for check in notes for line in report.check_lines(check)[:1]),
+        *(line for check in notes for line in _lines(check)[:1]),
     ]

@@ -52,7 +52,9 @@ def _outside_history(check: Check, ops: Sequence[Op], record: RunRecord) -> Iter
             failure, what=INVARIANT + broken.invariant, anomaly=broken.anomaly(), reason=broken.headline()
         )
     if not invariants:
-        yield replace(failure, reason=next(iter(check.lines), ""))
+        # Of a message with a node's last output, the last line usually names the error.
+        first, *rest = next(iter(check.lines), "").strip().split("\n")
+        yield replace(failure, reason=f"{first} ... {rest[-1].strip()}" if rest else first)
 
 
 def _with_cause(failure: Failure, faults: Sequence[FaultRecord]) -> Failure:

@@ -4,6 +4,7 @@ import html
 import json
 import re
 import shutil
+import sys
 from pathlib import Path
 
 import pytest
@@ -70,6 +71,14 @@ import splitbrain
 async def test_it(sim):
     await asyncio.sleep(3)
     raise AssertionError("fails every time")
+"""
+CRASHING_NODE = """#!{python}
+import json
+
+init = json.loads(input())
+body = dict(type="init_ok", in_reply_to=init["body"]["msg_id"])
+print(json.dumps(dict(src=init["dest"], dest=init["src"], body=body)), flush=True)
+json.loads(input())["boom"]
 """
 SCENARIO = """
 import asyncio
@@ -232,6 +241,19 @@ def test_a_lack_of_progress_shows_at_its_deadline_and_not_after_the_final_reads(
         until=lambda one: one["signature"].startswith("liveness"),
     )
     assert read_results(tmp_path / found["run_dir"]).failure.time_ns == 4e9
+
+
+def test_a_traceback_keeps_its_lines_and_its_exception(cli, tmp_path):
+    node = tmp_path / "node.py"
+    node.write_text(CRASHING_NODE.format(python=sys.executable))
+    node.chmod(0o755)
+    options = ("-w", "echo", "--bin", node, "--node-count", 1, "--time-limit", 1, "--seed", 1)
+    done = cli("maelstrom", *options, cwd=tmp_path)
+    assert re.search(r"(?m)^  \| +KeyError: 'boom'$", done.stdout)
+    assert "\\u000a" not in done.stdout
+    assert re.fullmatch(
+        r"n0 exited .* KeyError: 'boom'", read_results((tmp_path / "store/latest").resolve()).failure.reason
+    )
 
 
 def test_the_page_of_a_crash_says_so_and_offers_to_shrink_it(stale, tmp_path):
