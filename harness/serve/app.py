@@ -1,7 +1,8 @@
 """The Starlette application of `splitbrain serve`: routes, page handlers and security middleware.
 
 `harness.serve` lists the security rules. A `Site` supplies the data: the stored runs, each with a summary (`Run.row`),
-and the reports of nightly runs (*nights*).
+and the reports of nightly runs (*nights*). A *store* is a directory of runs, which URLs identify by its index. A run's
+files may be compressed; `unpack` finds and reads them in either form.
 """
 
 from __future__ import annotations
@@ -180,8 +181,10 @@ class _Pages:
         def list_url(**changed: Any) -> str:
             """Return the URL of this list with some query parameters changed."""
             values = {"q": words, "state": state, "sort": sort, "page": 1} | changed
+            # Leave out the defaults: an empty filter, and page 1.
             return "/?" + urlencode({name: value for name, value in values.items() if value not in ("", 1)})
 
+        # The heading of each column links to descending order, or to ascending if the list is already sorted so.
         columns = [
             (
                 title,
@@ -198,7 +201,7 @@ class _Pages:
         )  # fmt: skip
 
     def failures(self, request: Request) -> Response:
-        """Render the failures, grouped by signature, with a timeline for each group."""
+        """Render the failures, in groups that failed in the same way (by signature), with a timeline for each."""
         return self._render("failures.html", request, groups=self.site.groups())
 
     def nights(self, request: Request) -> Response:
@@ -236,13 +239,13 @@ class _Pages:
             response = self._render("running.html", request, run=run, lines=lines, limit_s=limit_s)
             response.headers["refresh"] = str(REFRESH_S)
             return response
-        names = [
+        names_and_sizes = [
             (path.relative_to(run.directory).as_posix(), path.stat().st_size)
             for path in listing.files_of(run.directory)
         ]
         has_plot = unpack.stored(run.directory / files.PLOT).is_file()
         return self._render(
-            "run.html", request, run=run, results=_results(run), files=names, has_plot=has_plot,
+            "run.html", request, run=run, results=_results(run), files=names_and_sizes, has_plot=has_plot,
             faults_shown=FAULTS_SHOWN,
         )  # fmt: skip
 
@@ -266,11 +269,11 @@ class _Pages:
             page = history.page(run.directory, _int_param(request, "from", 0), key, process)
         except (OSError, HistoryError) as error:
             raise HTTPException(404, f"the history cannot be read: {error}") from None
-        more = None
+        next_page_url = None
         if page.next is not None:
-            more = "?" + urlencode({"from": page.next, "key": key, "process": process})
+            next_page_url = "?" + urlencode({"from": page.next, "key": key, "process": process})
         return self._render(
-            "history.html", request, run=run, lines=page.lines, more=more, key=key, process=process
+            "history.html", request, run=run, lines=page.lines, more=next_page_url, key=key, process=process
         )
 
     def file(self, request: Request) -> Response:
@@ -331,7 +334,7 @@ def _sort_direction(sort: str, name: str) -> str:
 
 
 def _int_param(request: Request, name: str, minimum: int) -> int:
-    """Return an integer query parameter, whose default and minimum is `least`."""
+    """Return an integer query parameter; `minimum` is both its default and its lower limit."""
     try:
         return max(minimum, int(request.query_params.get(name, minimum)))
     except ValueError:
@@ -357,7 +360,8 @@ def _settings(run: Run) -> dict[str, Any]:
     try:
         with unpack.open_lines(run.directory / files.PLAN) as plan:
             head = plan.read(CHUNK_BYTES).decode("utf-8", "replace")
-        settings = json.JSONDecoder().raw_decode(_CONFIG.split(head, maxsplit=1)[1])[0]
+        from_settings_on = _CONFIG.split(head, maxsplit=1)[1]
+        settings, _end = json.JSONDecoder().raw_decode(from_settings_on)  # ignores what follows the value
     except (OSError, HistoryError, ValueError, IndexError, RecursionError):
         return {}
     return settings if isinstance(settings, dict) else {}

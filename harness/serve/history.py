@@ -54,7 +54,7 @@ def page(run_dir: Path, start: int, key: str, process: str) -> Page:
     """
     lines: list[Line] = []
     # Byte strings that a matching line must contain, so that most other lines are skipped without being parsed.
-    needles = [_encode(key)[1:-1]] if key else []
+    needles = [_encode(key)[1:-1]] if key else []  # without JSON's quotes, since the key may be a number
     if process:
         needles.append(b'"process":' + (process.encode() if process.isdecimal() else _encode(process)))
     with unpack.open_lines(run_dir / files.HISTORY) as file:
@@ -84,7 +84,7 @@ def _candidates(file: IO[bytes], start: int, needles: Sequence[bytes]) -> Iterat
 
 
 def tail(run_dir: Path) -> list[Line]:
-    """Return the last lines of a history that is still being written."""
+    """Return the last lines of a history that is still being written. Their numbers are unknown, and given as 0."""
     try:
         with (run_dir / files.HISTORY).open("rb") as file:
             size = file.seek(0, os.SEEK_END)
@@ -104,5 +104,7 @@ def _parse_line(number: int, raw: bytes) -> Line | None:
     value = "" if op.value is None else _encode(op.value).decode("utf-8", "replace")
     if len(value) > VALUE_CHARS_MAX:
         value = f"{value[:VALUE_CHARS_MAX]}... ({len(value)} characters)"
-    key = "" if op.key is None else op.key if isinstance(op.key, str) else _encode(op.key).decode()
+    key = ""
+    if op.key is not None:
+        key = op.key if isinstance(op.key, str) else _encode(op.key).decode()
     return Line(number, f"{op.time_ns / 1e9:.6f}", str(op.process), op.type, op.f, key, value, op.error or "")

@@ -27,7 +27,7 @@ NIGHTS_SHOWN = 60
 
 
 class Run(msgspec.Struct, frozen=True):
-    """A stored run. `store` is the index of its store in `Site.stores`."""
+    """A stored run. `row` is its summary for lists, and `store` is the index of its store in `Site.stores`."""
 
     row: Row
     store: int
@@ -127,6 +127,7 @@ class Site:
             )
         self.folders = folders
         self.stores = [listing.folder_of(folder) for folder in folders]
+        # For each store, a cache of the summaries of its runs.
         self._indexes: list[listing.MemoryIndex] = [{} for _ in self.stores]
         self._lock = threading.Lock()
 
@@ -134,8 +135,8 @@ class Site:
         """Return the runs of all stores, newest first."""
         runs = []
         with self._lock:
-            for number, (store, memory) in enumerate(zip(self.stores, self._indexes, strict=True)):
-                runs += [Run(row, number, store / row.name) for row in listing.rows(store, memory)]
+            for number, (store, cache) in enumerate(zip(self.stores, self._indexes, strict=True)):
+                runs += [Run(row, number, store / row.name) for row in listing.rows(store, cache)]
         return sorted(runs, key=lambda run: (run.row.started, run.row.name), reverse=True)
 
     def run(self, store: int, name: str) -> Run | None:

@@ -71,6 +71,7 @@ def _chart(title: str, days: Sequence[str], series: Mapping[str, Sequence[float]
     label_every = max(1, math.ceil(len(days) / LABELS_MAX))
     for index, day in enumerate(days):
         x, y = LEFT + slot_width * (index + 0.5), baseline
+        # Stack the series from the bottom up. `tone` is the number of a colour in the style sheet.
         for tone, (name, values) in enumerate(series.items()):
             height = values[index] * scale
             if height > 0:

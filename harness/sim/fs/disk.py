@@ -1,4 +1,4 @@
-"""The disk of a simulated host: a page cache over storage that crashes, tears writes, lies, rots and fills up.
+"""The disk of a simulated host: a page cache over storage that can lose, tear or corrupt writes, and fill up.
 
 Theory of operation
     The disk keeps two copies of its files. The view (the page cache) is what a process reads, and shows every write at
@@ -35,8 +35,13 @@ Theory of operation
     the damage only after a restart.
 
     A call returns at once although a sync takes virtual time. The disk works in order, and is idle again at `end_us`.
-    The caller must appear to have waited until then. So a function that runs inline in an executor gets its result
-    delivered at `end_us`, and for any other caller the disk calls `block_caller`, which suspends its thread or host.
+    The caller must appear to have waited until then. The simulator may run a function given to `run_in_executor`
+    "inline", without a thread; its result is then delivered at `end_us`. For any other caller the disk calls
+    `block_caller`, which suspends its thread or host.
+
+    There are two crash models. In the strict one, the default, a crash may keep later changes and lose earlier ones, a
+    failed sync drops the file's pending writes, and each directory is synced separately. The ordered one is milder, and
+    exists to replay older plans. `nemesis.crash_model` defines both.
 """
 
 from __future__ import annotations
@@ -450,7 +455,8 @@ class SimFiles:
 
     def _complete_due(self, at_us: int | None = None) -> None:
         """Apply the operations of the journal that have completed by now, or by `at_us`."""
-        journal, now_us = self._journal, self._clock.now_us if at_us is None else at_us
+        journal = self._journal
+        now_us = self._clock.now_us if at_us is None else at_us
         while journal and journal[0][0] <= now_us:
             self._complete(journal.popleft()[1])
 
@@ -469,9 +475,9 @@ class SimFiles:
                     self._make_durable(change)
             case _NameChange() | _DirectoryMove():
                 self._pending_names.append(operation)
-            case _SyncNames(directory=str(directory)):
+            case _SyncNames(directory=str(directory)):  # one directory
                 self._make_names_durable(crash_names.synced_with(directory, self._pending_paths()))
-            case _SyncNames():
+            case _SyncNames():  # all directories
                 self._make_names_durable(range(len(self._pending_names)))
 
     def _drop_pending(self, inode: int) -> None:
@@ -531,8 +537,10 @@ class SimFiles:
         if self._is_strict and self._pending_names:
             self._make_names_durable(crash_names.survivors(self._pending_paths(), self._rng))
         else:
-            self._make_names_durable(range(surviving_names(len(self._pending_names), self._rng)))
+            kept_count = surviving_names(len(self._pending_names), self._rng)
+            self._make_names_durable(range(kept_count))
         self._pending_names.clear()
+        # Reset the view to the durable state. A file whose name survived without any contents is empty.
         self._names = dict(self._durable_names)
         self._view = {
             inode: bytearray(self._durable.setdefault(inode, bytearray())) for inode in self._names.values()
@@ -550,6 +558,7 @@ class SimFiles:
             for inode, changes in self._pending.items()
         ]
         if self._is_strict and self._rule.lose_unsynced:
+            # `atomic_bytes=1`: a torn append may end at any byte.
             survivors = crash_model.power_loss(files, self._rule, self._rng, atomic_bytes=1)
         else:
             survivors = [surviving_changes(file.changes, self._rule, self._rng) for file in files]

@@ -3,7 +3,8 @@
 `harness.sim.patches.files` directs a node's calls here. There are three layers, as in a real process: `Files` is the
 table of descriptors, an `OpenFile` is what a descriptor refers to, and a `RawFile` is the Python object around a
 descriptor. Paths are resolved by the host's `Tree`, an overlay of the simulated disk on the real one. In this module a
-`name` is a path in the form that the tree uses, and "real" means on the machine that runs the simulator.
+`name` is a path in the form that the tree uses, and "real" means on the machine that runs the simulator. `tree.files`
+is the simulated disk (not a `Files`), and `tree.find` returns the inode of a name on that disk, or None.
 
 Simulated descriptors have numbers that no real file has. `open` uses Python's own buffers, so a kill loses their
 contents, as in reality. Writes of a dead process, made when Python frees its files, are discarded.
@@ -119,7 +120,8 @@ class OpenFile:
         try:
             self._disk.write_inode(self.copy_up(), begin, payload)
             written = len(payload)
-        except OSError:  # a full disk takes a part, and raises at the next write
+        except OSError:
+            # A full disk may have taken a part, by which the file has grown. Report that as a short write.
             written = max(0, min(len(payload), self.size - max(begin, old_size)))
             if not written:
                 raise
@@ -170,7 +172,8 @@ class OpenFile:
         """Drop one descriptor."""
         self.descriptors -= 1
         if self.inode is not None:
-            self.files.tree.locks.on_close(self.inode, self.files.process, None if self.descriptors else self)
+            fully_closed = None if self.descriptors else self  # None while other descriptors keep it open
+            self.files.tree.locks.on_close(self.inode, self.files.process, fully_closed)
         if not self.descriptors and self.files.process.alive and self.inode is not None:
             self._disk.release(self.inode)
 
@@ -325,10 +328,11 @@ class Files:
             if not flags & os.O_CREAT:
                 raise self.tree.not_found_error(name)
             return self._add(OpenFile(self, self.tree.create(name, mode & ~self._umask), name, flags))
+        # From here on, the name is an existing file.
         if flags & DIRECTORY_FLAG or (flags & os.O_EXCL and flags & os.O_CREAT):
             error = errno.ENOTDIR if flags & DIRECTORY_FLAG else errno.EEXIST
             raise os_error(error, os.fspath(path))
-        if not writes and self.tree.find(name) is None:
+        if not writes and self.tree.find(name) is None:  # a real file that is only read needs no copy
             return self._add(OpenFile(self, None, name, flags, real_contents=self.tree.read_real(name)))
         inode = self.tree.copy_up(name)
         if flags & os.O_TRUNC:
@@ -418,7 +422,7 @@ class Files:
         self.lookup(fd)
         return False
 
-    isatty = get_inheritable
+    isatty = get_inheritable  # also always False
 
     def fchown(self, fd: int, *_ignored: int) -> None:
         self.lookup(fd)
@@ -526,7 +530,7 @@ class Files:
     def truncate(self, path: Any, length: int) -> None:
         fd = path if isinstance(path, int) else self.open(path, os.O_WRONLY)
         self.ftruncate(fd, length)
-        if fd is not path:
+        if fd is not path:  # it was opened just for this call
             self.close(fd)
 
     def chmod(self, path: Any, mode: int, *, dir_fd: int | None = None, **_options: Any) -> None:
@@ -589,7 +593,7 @@ class Files:
         name = self.lookup(path).path if isinstance(path, int) else self._name(path)
         if not self.tree.is_directory(name):
             raise os_error(errno.ENOENT, os.fspath(path))
-        self.cwd = self.tree.absolute_path(name) if name else self.tree.home
+        self.cwd = self.tree.absolute_path(name) if name else self.tree.home  # the name of `home` is empty
 
     fchdir = chdir
 
@@ -650,9 +654,9 @@ class DirEntry:
             return self._tree.link_stat(self._name)
         return self._tree.stat(self._tree.name(self._tree.absolute_path(self._name), "/"))
 
-    def _is(self, has_type: Callable[[int], bool], *, follow_symlinks: bool) -> bool:
+    def _is(self, mode_test: Callable[[int], bool], *, follow_symlinks: bool) -> bool:
         try:
-            return has_type(self.stat(follow_symlinks=follow_symlinks).st_mode)
+            return mode_test(self.stat(follow_symlinks=follow_symlinks).st_mode)
         except FileNotFoundError:
             return False
 
@@ -672,7 +676,8 @@ class DirEntry:
 def _read_into_buffers(buffers: Any, read: Callable[[int], bytes]) -> int:
     """Read as many bytes as the buffers hold, and scatter them."""
     views = [memoryview(buffer).cast("B") for buffer in buffers]
-    return sum(map(io.BytesIO(read(sum(map(len, views)))).readinto, views))
+    stream = io.BytesIO(read(sum(map(len, views))))
+    return sum(map(stream.readinto, views))
 
 
 # -- `open` ----------------------------------------------------------------------------------------------------------
@@ -700,7 +705,7 @@ def open_file(  # noqa: PLR0913, PLR0917 - as the built-in function
         fd = opener(file, flags)
     else:
         fd = files.open(file, flags, 0o666)
-    if not files.knows(fd):
+    if not files.knows(fd):  # a real descriptor, as of a device or an installed file
         return _open_real(fd, mode, buffering, *text_options, closefd)
     if opener is None and not isinstance(file, int) and files.lookup(fd).is_directory:
         files.close(fd)
@@ -721,7 +726,9 @@ def _parse_mode(mode: str, text_options: tuple[Any, ...]) -> tuple[str, int]:
     ):
         return "", 0
     flags = FLAGS_BY_MODE[letters[0]]
-    return letters[0], flags & ~os.O_WRONLY | os.O_RDWR if "+" in mode else flags
+    if "+" in mode:
+        flags = (flags & ~os.O_WRONLY) | os.O_RDWR
+    return letters[0], flags
 
 
 def _wrap_in_buffers(raw: Any, mode: str, buffering: int, encoding: Any, errors: Any, newline: Any) -> Any:

@@ -7,6 +7,7 @@ Theory of operation
 
     A callback finds its process through the VFS, and not by asking which process is running, because Python may close
     the connection of a killed process at any time. A process is represented by its `Files`, the table of descriptors.
+    Behind that, `files.tree` is the host's directory tree, and `files.tree.files` is its disk.
 
 Rules of this module
     1. Locks belong to the host, and end with the process that holds them.
@@ -174,9 +175,9 @@ def _lock(file: Any, wanted: int) -> int:
     if wanted == SHARED_LOCK:
         if any(other >= PENDING_LOCK for other in other_levels):
             return BUSY
-    elif any(other >= RESERVED_LOCK for other in other_levels):
+    elif any(other >= RESERVED_LOCK for other in other_levels):  # there is another writer
         return BUSY
-    elif wanted == EXCLUSIVE_LOCK and other_levels:
+    elif wanted == EXCLUSIVE_LOCK and other_levels:  # there are still readers
         holders[sqlite_file] = PENDING_LOCK  # keeps new readers out
         return BUSY
     holders[sqlite_file] = wanted
@@ -234,10 +235,9 @@ def _lock_slots(file: Any, first: int, count: int, flags: int) -> int:
         return OK
     exclusive = not flags & SHM_SHARED
     for slot in slots:
-        others_exclusive = [
-            slot[holder] for holder in sqlite_file.shared.alive(slot) if holder is not sqlite_file
-        ]
-        if any(others_exclusive) or (exclusive and others_exclusive):
+        others = [holder for holder in sqlite_file.shared.alive(slot) if holder is not sqlite_file]
+        is_held_exclusively = any(slot[holder] for holder in others)
+        if is_held_exclusively or (exclusive and others):
             return BUSY
     for slot in slots:
         slot[sqlite_file] = exclusive
@@ -297,7 +297,10 @@ def _delete(vfs: int, name: bytes, syncs_directory: int) -> int:
 
 
 def _access(vfs: int, name: bytes, flags: int, into: Any) -> int:
-    """Implement xAccess: whether a file exists and is not empty, is writable, or (otherwise) is readable."""
+    """Implement xAccess. `flags` asks whether the file exists, is writable or is readable.
+
+    As in SQLite's own VFS, an empty file counts as not existing.
+    """
     files = _files_of(vfs)
     path = os.fsdecode(name)
     into[0] = files.access(path, os.W_OK if flags == ACCESS_READWRITE else 0) and (
@@ -320,7 +323,7 @@ def _randomness(_vfs: int, size: int, into: int) -> int:
 
 
 def _sleep(_vfs: int, us: int) -> int:
-    with contextlib.suppress(NotSimulated):
+    with contextlib.suppress(NotSimulated):  # raised if the sleep would block the event loop
         time.sleep(us / 1e6)
     return us
 
@@ -365,7 +368,7 @@ def _find_function(name: str, result: Any, *arguments: Any) -> Any:
 # The callbacks in the order of their C structs, each as (function, result type, argument types...). The three lambdas
 # are xFileControl, xSectorSize and xDeviceCharacteristics. The four `None` are the functions that load extensions.
 # In the structs below, the function pointers are the fields f0, f1 and so on; f0 of a VFS is xOpen.
-_I, _P, _L = c_int, c_void_p, c_int64
+_I, _P, _L = c_int, c_void_p, c_int64  # int, pointer and long
 _FILE_METHODS = (
     (_close, _I, _P), (_read, _I, _P, _P, _I, _L), (_write, _I, _P, _P, _I, _L), (_truncate, _I, _P, _L),
     (_sync, _I, _P, _I), (_size, _I, _P, POINTER(_L)), (_lock, _I, _P, _I), (_unlock_file, _I, _P, _I),

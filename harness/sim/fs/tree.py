@@ -5,8 +5,8 @@ Rules of this module
        disk ("copied up", as overlayfs says), which hides the real one. The real file never changes.
     2. Installed packages, ``/dev``, ``/proc`` and ``/sys`` are "always real": they are never copied.
     3. The disk is a flat table of names. The name of a file below the initial working directory is its relative path
-       (``data/log``), and that of any other file is its absolute path. `host.files` and disk faults use these names,
-       and so does every parameter called `name` here.
+       (``data/log``), and that of any other file is its absolute path. Tests (through `host.files`) and disk faults use
+       these names, and so does every parameter called `name` here.
     4. A directory is an empty file whose name ends with a slash.
     5. A symbolic link is an empty file whose target the tree stores. Real links are followed too.
 """
@@ -26,7 +26,7 @@ from splitbrain.harness.sim.fs.locks import Locks
 from splitbrain.harness.sim.kernel.failures import os_error
 from splitbrain.harness.sim.kernel.unsupported import NotSimulated
 
-# The originals: these are patched while a world runs.
+# The originals: these are patched during a simulation.
 _stat, _lstat, _listdir, _getcwd = os.stat, os.lstat, os.listdir, os.getcwd
 _open_real, _readlink = open, os.readlink
 
@@ -88,8 +88,9 @@ class Tree:
         resolved = None if self._link_targets else self._resolved.get(path)
         if resolved is None:
             parent, last = posixpath.split(path)
-            if parent == path:
+            if parent == path:  # the root
                 return path
+            # Resolve the parent first. The last component may then be a simulated link, or else a real one.
             resolved = posixpath.join(self._resolve_links(parent, links_max), last)
             target = self.target(self._name_of(resolved))
             if target is not None:
@@ -131,7 +132,7 @@ class Tree:
         return _is_always_real(self.absolute_path(name))
 
     def _is_hidden(self, name: str) -> bool:
-        """Whether the real file of that name, or a directory around it, has been copied, moved or removed."""
+        """Whether the real file is out of sight, because it or a parent directory was copied, moved or removed."""
         while name and name != "/":
             if name in self._copied:
                 return True
@@ -193,20 +194,11 @@ class Tree:
         modified_s = modified_ns // 10**9
         mode = kind | self._modes.get(inode, mode)
         links = 2 if is_directory else self.files.links(inode)
+        device = 1
         return os.stat_result(
-            (
-                mode,
-                inode,
-                1,
-                links,
-                os.getuid(),
-                os.getgid(),
-                size,
-                modified_s,
-                modified_s,
-                modified_s,
-            )  # 1 is the device
-            + (modified_ns / 1e9,) * 3  # the times of access, modification and change, as floats
+            (mode, inode, device, links, os.getuid(), os.getgid(), size)
+            + (modified_s,) * 3  # the times of access, modification and change, in whole seconds
+            + (modified_ns / 1e9,) * 3  # the same as floats
             + (modified_ns,) * 3  # the same in nanoseconds
             + (4096, -(-size // 512), 0)  # st_blksize, st_blocks (rounded up) and st_rdev
         )
@@ -232,7 +224,7 @@ class Tree:
             entries.update(
                 child for child in _listdir(self.absolute_path(name)) if not self._is_hidden(prefix + child)
             )
-        return sorted(entries - {""})
+        return sorted(entries - {""})  # the empty entry comes from the directory's own name
 
     # -- copies -----------------------------------------------------------------------------------------------
 
@@ -371,7 +363,7 @@ class Tree:
                 raise os_error(errno.EISDIR, self.absolute_path(new))
             self.copy_up(old)
             if self.exists(new):
-                self.copy_up(new)
+                self.copy_up(new)  # hides the real file that is replaced
             self.files.rename(old, new)
             return
         if new.startswith(old + "/"):

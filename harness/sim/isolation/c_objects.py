@@ -88,6 +88,7 @@ def _restore_view(obj: memoryview, saved: bytes) -> None:
 
 
 def _file_state(obj: Any) -> Any:
+    """Return the contents and position of an in-memory file, or None if it is closed and cannot be restored."""
     return None if obj.closed else obj.__getstate__()
 
 
@@ -114,7 +115,7 @@ def iteration_state(obj: Any) -> Any:
     """Return a value that shows how far an iterator or a generator has advanced."""
     if isinstance(obj, types.GeneratorType):
         frame = obj.gi_frame
-        if frame is None:
+        if frame is None:  # it has finished
             return None
         values = frame.f_locals.values()
         return frame.f_lasti, [v if isinstance(v, _SCALARS) else id(v) for v in values]
@@ -133,6 +134,7 @@ def iterator_factory(obj: Any, state: Any) -> Callable[[], Any] | None:
     """Return a function that creates an iterator like `obj` in this `iteration_state`; None if that is impossible."""
     if type(obj) in _SEQUENCE_ITERATORS:
         return functools.partial(_make_iterator, *state)
+    # The state of a cycle begins with that of its source: a tuple if the source can be rebuilt, and else its `id`.
     if type(obj) is itertools.cycle and isinstance(state[0], tuple):
         return functools.partial(_make_cycle, *state)
     return None

@@ -54,7 +54,7 @@ class Environment:
         self._argv = [*sys.argv]
         # Only for a process with a command line: its own `sys.path` and standard streams, by their names in `sys`.
         self._sys_variables: dict[str, Any] | None = None
-        # While such a process runs: the previous values of these attributes, and the previous `__main__` as "main".
+        # While such a process runs: the previous `sys.path` and streams, and the previous `__main__` as "main".
         self._displaced: dict[str, Any] = {}
         if argv is not None:
             self._set_command(argv)
@@ -62,6 +62,7 @@ class Environment:
     def _set_command(self, argv: Sequence[str]) -> None:
         self._main = types.ModuleType("__main__")
         self._main.__dict__["__builtins__"] = __builtins__
+        # `sys.path` begins with the script's directory, or with the working directory if `argv[0]` is -m or -c.
         directory = os.path.dirname(argv[0]) if not argv[0].startswith("-") else ""  # noqa: PTH120 - as Python itself
         self._sys_variables = {"path": [os.path.abspath(directory), *sys.path]}  # noqa: PTH100
         self._argv = [*argv]
@@ -74,7 +75,7 @@ class Environment:
 
     @classmethod
     def outside(cls, memory: Memory) -> Environment:
-        """Create the environment of the test, which uses the real environment variables and log handlers."""
+        """Create the environment of the test, outside all hosts. It has the real variables and log handlers."""
         environment = cls(None)
         environment._memory, environment._saved_state = memory, memory.test_state()
         environment.environ = cpython.environ_data()
@@ -138,6 +139,7 @@ def restoring_loggers() -> Iterator[None]:
     try:
         yield
     finally:
+        # A logger that the block has created gets the configuration of a fresh one.
         for logger in _loggers():
             vars(logger).update(saved.get(logger) or _configuration(logging.Logger("new")))  # noqa: LOG001
         cpython.clear_log_level_cache()

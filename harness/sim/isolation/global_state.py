@@ -153,18 +153,16 @@ class Snapshot:
 
         Few programs replace code, so comparing only the data is a quick check that finds most changes.
         """
-        for contents, owner in zip(
-            self.dicts[len(self._is_ordinary_dict) :],
-            self._owners[len(self._is_ordinary_dict) :],
-            strict=True,
-        ):
+        # First extend the masks and getters to the dictionaries that were added since the last call.
+        classified = len(self._is_ordinary_dict)
+        for contents, owner in zip(self.dicts[classified:], self._owners[classified:], strict=True):
             self._is_ordinary_dict.append(owner is None)
             self._is_namespace.append(owner is not None)
             if owner is not None:
                 self._getters.append(_data_getter(contents))
-        plain = [*itertools.compress(dicts, self._is_ordinary_dict)]
-        owned = map(operator.call, self._getters, itertools.compress(dicts, self._is_namespace))
-        return _flatten(itertools.chain(owned, _keys_then_values(plain)), sequences)
+        ordinary_dicts = [*itertools.compress(dicts, self._is_ordinary_dict)]
+        namespace_data = map(operator.call, self._getters, itertools.compress(dicts, self._is_namespace))
+        return _flatten(itertools.chain(namespace_data, _keys_then_values(ordinary_dicts)), sequences)
 
     def data(self) -> list[Any]:
         """Return the copied values that are not code."""
@@ -177,9 +175,10 @@ class Snapshot:
         for change in changes:
             is_container = change.kind in ("dicts", "sequences")
             alive = _without_dead_refs(change.before, change.after) if is_container else None
-            if alive is None or len(alive) == len(change.before):
+            if alive is None or len(alive) == len(change.before):  # no dead reference was removed
                 yield change
                 continue
+            # Remove the dead references from this snapshot too, and report only the difference that remains.
             getattr(self, change.kind)[change.position] = alive
             self.invalidate_caches()
             if not _is_identical(change.after, alive):
@@ -215,7 +214,7 @@ def _data_getter(contents: dict[Any, Any]) -> Callable[[Any], Iterable[Any]]:
     names = [
         name for name, value in contents.items() if name[:2] != "__" and not isinstance(value, CODE_TYPES)
     ]
-    if len(names) > 1:
+    if len(names) > 1:  # with fewer names, `itemgetter` would not return a tuple
         return operator.itemgetter(*names)
     return lambda current: [current[name] for name in names]
 
@@ -274,7 +273,8 @@ class GlobalState:
         slots: closure cells and slots of instances, each as (holder, descriptor).
         opaque: objects with state in C, such as counters, random number generators and bounded caches.
         caches: the `id` of each dictionary that holds the results of a `functools.cache`.
-        external_refs: classes and functions that the walk has met, and that belong to none of the packages.
+        external_refs: by `id`, the classes and functions that the walk has met, and that belong to none of the
+            packages. The caller takes them as leads to further packages that are in use.
     """
 
     def __init__(self) -> None:
@@ -322,7 +322,8 @@ class GlobalState:
         for holder, attribute in slots:
             value, external_refs = read_slot(holder, attribute), self.external_refs
             if is_passive_registry(holder, attribute.name):
-                self.external_refs = {}  # discarded below, so that this value makes no package count as used
+                # Being listed in such a registry does not make a package used, so collect into a throwaway dictionary.
+                self.external_refs = {}
             # A hook is not walked: it may be a method of a test runner, and lead to all of the runner's state.
             if callable(value):
                 self.external_refs[id(value)] = value
@@ -356,9 +357,10 @@ class GlobalState:
         if issubclass(kind, types.ModuleType):
             return id(obj) not in self._modules
         is_code = kind is types.FunctionType or issubclass(kind, type)
+        # The class or function that shows which package the object is from: the object itself, or else its class.
         code = obj if is_code or kind is types.BuiltinFunctionType or is_cython_function(kind) else kind
         if self.owns(code):
-            if issubclass(kind, type):
+            if issubclass(kind, type):  # the class may have foreign bases, or a foreign metaclass
                 self.external_refs |= {id(base): base for base in (*obj.__mro__, kind) if not self.owns(base)}
             elif kind is types.FunctionType and obj.__globals__.get("__name__") != obj.__module__:
                 self.external_refs[id(obj)] = obj  # a decorator's wrapper
@@ -377,13 +379,14 @@ class GlobalState:
             return self._add_dict(cpython.class_dict(obj), obj)
         if kind in _REFERENTS_OF:
             return _REFERENTS_OF[kind](obj)
+        # An iterator is recorded itself. A buffer, file or queue is recorded as a getter and setter of its contents.
         opaque = obj if kind in ITERATORS or kind is types.GeneratorType else content_accessors(obj, kind)
         if opaque is not None:
             self.opaque.append(opaque)
         package = str(kind.__module__).partition(".")[0]
         is_skipped = package in _SKIPPED_MODULES and not issubclass(kind, threading.local)
-        is_of_module = kind is dict and "__spec__" in obj  # such as `globals()`
-        if opaque is not None or is_skipped or is_of_module or package in TOOLS or obj is sys.modules:
+        is_module_dict = kind is dict and "__spec__" in obj  # such as `globals()`
+        if opaque is not None or is_skipped or is_module_dict or package in TOOLS or obj is sys.modules:
             return ()
         return self._visit_instance(obj, kind)
 
@@ -405,6 +408,7 @@ class GlobalState:
                 yield read_slot(cell, _CELL_CONTENTS)
 
     def _visit_instance(self, obj: Any, kind: type) -> Iterator[Any]:
+        """Record an instance's contents, attributes and slots, and yield the objects that they hold."""
         if issubclass(kind, dict):
             if issubclass(kind, collections.OrderedDict):
                 self.opaque.append(order_accessors(obj))
@@ -447,14 +451,16 @@ class GlobalState:
     def matches(self, snapshot: Snapshot, *, is_quick: bool = False) -> bool:
         """Whether all locations match the snapshot; `is_quick` compares only data in dictionaries and sequences."""
         try:
-            flat = snapshot.flattened()
-            if _sizes(self.dicts, self.sequences) != flat.sizes:
+            expected = snapshot.flattened()
+            if _sizes(self.dicts, self.sequences) != expected.sizes:
                 return False
             if is_quick:
                 return snapshot.data_of(self.dicts, self.sequences) == snapshot.data()
             return (
-                _is_same(_flatten(_keys_then_values(self.dicts), self.sequences), flat.flat, flat.mutable)
-                and _is_same(_read_slots(self.slots), snapshot.slots, flat.mutable_slots)
+                _is_same(
+                    _flatten(_keys_then_values(self.dicts), self.sequences), expected.flat, expected.mutable
+                )
+                and _is_same(_read_slots(self.slots), snapshot.slots, expected.mutable_slots)
                 and list(map(state_of, self.opaque)) == snapshot.opaque
             )
         except Exception:  # noqa: BLE001 - a name is gone, or a new object has an `__eq__` that raises

@@ -12,7 +12,7 @@ Theory of operation
     A trial finds these statements: `run_trials` executes each statement that has a call once more, in a simulation that
     is thrown away. A statement "uses the process" if it calls a simulated function of the standard library, such as a
     clock. The trial also notes the environment variables that it reads. Each process starts by executing the statements
-    that do either, and then those that read a variable that has changed as a result.
+    that use the process or the environment, and then those that read a module variable that has changed as a result.
     `harness.sim.isolation.memory` keeps the results of different processes apart.
 
 Rules of this module
@@ -41,7 +41,7 @@ from splitbrain.harness.sim.isolation.modules import file_of, is_user_module
 from splitbrain.harness.sim.isolation.statements import Statement, Variable, statements_of
 from splitbrain.harness.sim.kernel.unsupported import NotSimulated
 
-ALL_VARIABLES = "*"  # recorded for a statement that iterates over the environment
+ALL_VARIABLES = "*"  # stands for all environment variables, for a statement that iterates over them
 _IGNORED_VARIABLES = ("PYTEST_CURRENT_TEST", "TZ")  # pytest and the simulator change these themselves
 
 
@@ -90,7 +90,9 @@ def remember_imports(importing: str) -> None:
 def not_from_imports(objects: Iterable[Any]) -> list[Any]:
     """Return those objects that were no variable of a user's module when `remember_imports` saw it."""
     remaining = {id(obj): obj for obj in objects if not is_constant(obj)}
-    for variables in _as_imported.values() if remaining else ():
+    if not remaining:
+        return []
+    for variables in _as_imported.values():
         for key in remaining.keys() & map(id, variables.values()):
             del remaining[key]
     return [*remaining.values()]
@@ -187,8 +189,10 @@ class ImportEffects:
         """Repeat the statements in the test's process, before its fixtures are set up."""
         kept_patches = self._apply(self._directly_affected(())) if self.uses_process else {}
         self._replaced.clear()
+        # The test's fixtures come next, so record the present values as the unpatched ones.
         for module in self._analyses:
             variables = self._unpatched_variables[module] = dict(vars(module))
+            # A variable that is already patched is recorded as `MISSING`, so that its value still counts as a patch.
             variables.update((name, MISSING) for owner, name in kept_patches if owner == module.__name__)
             if self.uses_process or self._uses_environment:
                 self._unpatched_contents |= {
@@ -210,13 +214,15 @@ class ImportEffects:
     def _directly_affected(self, isolated: Collection[str]) -> set[Statement]:
         """Return the statements that depend directly on the running process, its environment or an isolated package."""
         affected: set[Statement] = set()
+        # The environment variables that this process has added, removed or changed.
         differing = (
             {name for name, _ in self._environment.items() ^ os.environ.items()}
             if self._environment
             else set()
         )
         differing.difference_update(_IGNORED_VARIABLES)
-        differing |= {ALL_VARIABLES} if differing else set()
+        if differing:
+            differing.add(ALL_VARIABLES)
         for analysis in self._analyses.values():
             affected |= analysis.using_process
             affected |= {
@@ -234,7 +240,9 @@ class ImportEffects:
         """Execute these statements and all that depend on them; return the variables that kept the test's values."""
         changed: set[Variable] = set()
         kept_patches: set[Variable] = set()
-        for module, analysis in self._analyses.items() if affected else ():
+        if not affected:
+            return kept_patches
+        for module, analysis in self._analyses.items():
             name = module.__name__
             # A statement such as `items.append(...)` is repeated together with the `items = []` before it.
             filled_variables = {
@@ -270,6 +278,7 @@ class ImportEffects:
                 f"{statement} is executed again by each process, because its result depends on the process"
             )
             raise
+        # An assignment in a class body: copy its results to the class, except where the test has patched that.
         if statement.class_name is not None:
             cls = variables[statement.class_name]
             _, unpatched = self._unpatched_contents.get(id(cls), (cls, vars(cls)))
@@ -279,10 +288,12 @@ class ImportEffects:
                 with contextlib.suppress(AttributeError):  # a member of an enum
                     setattr(cls, name, results[name])
             return
+        # A top-level statement: find the variables that it has rebound.
         for name, new in [*variables.items()]:
             old, variable = before.get(name, MISSING), (module.__name__, name)
             if new is old or (type(new) is type(old) and is_constant(new) and new == old):
                 continue
+            # The old value is a patch if it came neither from the import nor from an earlier repetition.
             if variable not in changed and old is not MISSING and unpatched.get(name, old) is not old:
                 variables[name] = old
                 kept_patches.add(variable)
@@ -292,7 +303,7 @@ class ImportEffects:
 
     def _carry_over_patches(self, old: Any, new: Any, statement: Statement) -> None:
         """Give a new object what the test has set on the one that it replaces."""
-        if isinstance(old, logging.Handler):
+        if isinstance(old, logging.Handler):  # detach it, or it would log in addition to the new one
             for logger in (logging.root, *logging.Logger.manager.loggerDict.values()):
                 if old in getattr(logger, "handlers", ()):
                     logger.handlers.remove(old)  # type: ignore[union-attr]
@@ -311,15 +322,13 @@ class ImportEffects:
         The arguments are the objects that the test patched before and after the first node started.
         An early patch of the replaced object itself is carried over. A late one is not, nor is any patch of its parts.
         """
-        for old, statement in self._replaced.values() if patched_early or patched_late else ():
+        if not patched_early and not patched_late:
+            return None
+        for old, statement in self._replaced.values():
             reachable = GlobalState()
             reachable.walk([old])
-            if any(
-                map(
-                    reachable.has_seen,
-                    (*patched_late, *(target for target in patched_early if target is not old)),
-                )
-            ):
+            not_carried_over = (*patched_late, *(target for target in patched_early if target is not old))
+            if any(map(reachable.has_seen, not_carried_over)):
                 return statement
         return None
 

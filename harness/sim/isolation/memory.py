@@ -6,8 +6,11 @@ Theory of operation
     when another process runs. The sibling modules provide the parts:
 
         global_state   finds the locations (dictionaries, lists, slots, objects in C) and takes a `Snapshot` of them
-        swap           has the `SwapEntry`, or entry, which saves and restores one location
-        usage          finds the packages in use; its `Tripwire` reports the first access to any other package
+        swap           has the `SwapEntry`, or entry, which saves and restores one location. Its `key` is the pair
+                       (`id` of the location, name of the variable within it)
+        usage          finds the packages in use; its `Tripwire` reports the first access to any other package. Its
+                       `ModuleIndex`, called `loaded` here, lists the loaded packages; `loaded.tracked` are those whose
+                       state can be swapped
 
     Swapping everything would be slow, and nearly all of it never changes. A location is swapped only after a process
     has been seen to change it. The run in which that is first seen proves nothing, and is repeated:
@@ -110,6 +113,7 @@ def _track_packages(loaded: ModuleIndex, packages: Iterable[str]) -> set[str]:
                 state.external_refs |= {id(module): module for module in modules.values()}
         added |= pending
         external_refs, state.external_refs = state.external_refs, {}
+        # The next round adds the packages that these import or refer to.
         imported = {name for package in pending & user_modules for name in loaded.imported_by(package)}
         pending = (
             (imported | packages_reachable_from(external_refs.values(), loaded, _Cache.visited))
@@ -125,35 +129,37 @@ def _prepare(scenario: Any, shared: Iterable[Any], *, is_repeat: bool) -> tuple[
 
     `is_repeat` means that only the simulator has run since the last run of this scenario, so its snapshot still holds.
     """
-    before, tripwire = _Cache.before, _Cache.tripwire
-    # Whether, in addition, no module has been imported since.
+    baseline, tripwire = _Cache.before, _Cache.tripwire
+    # Whether, in addition, no module has been imported since: none is after the old end of `sys.modules`.
     is_unchanged = is_repeat and tripwire is not None and tripwire.loaded.end.after() == []
     loaded = tripwire.loaded if tripwire is not None and is_unchanged else ModuleIndex.now()
     is_same_scenario = scenario is _Cache.scenario
-    # Search from scratch, unless the old snapshot is known or found to hold.
-    if before is None or not (
-        is_repeat or ((is_same_scenario or not _Cache.used) and _Cache.state.matches(before))
+    # Search from scratch, unless the old snapshot still holds. In a repeat it does. Otherwise it is compared with the
+    # present state, provided that it has no packages of another scenario.
+    if baseline is None or not (
+        is_repeat or ((is_same_scenario or not _Cache.used) and _Cache.state.matches(baseline))
     ):
         _Cache.state = GlobalState()  # nothing that was there before is kept alive
         _Cache.used = _Cache.used if is_same_scenario else set()
-        before = Snapshot(_Cache.state)
+        baseline = Snapshot(_Cache.state)
     if not is_unchanged:
         _Cache.unchanged = Bookmark()
         old_counts = _Cache.state.count()
         _Cache.state.exclude(shared)
         _Cache.scenario, _Cache.visited = scenario, {}
+        # No tripwire can watch the `unguarded` packages, so they always count as used.
         _track_packages(
             loaded,
             _Cache.used | loaded.unguarded | packages_reachable_from([scenario], loaded, _Cache.visited),
         )
         if old_counts != _Cache.state.count():
-            before.add(Snapshot(_Cache.state, old_counts))
-    if before is not _Cache.before:
+            baseline.add(Snapshot(_Cache.state, old_counts))
+    if baseline is not _Cache.before:
         _forget_entries()
     if tripwire is None or not tripwire.is_current(loaded, _Cache.used, is_repeat=is_unchanged):
         tripwire = Tripwire(loaded, _Cache.used)
-    _Cache.before, _Cache.tripwire = before, tripwire
-    return before, tripwire
+    _Cache.before, _Cache.tripwire = baseline, tripwire
+    return baseline, tripwire
 
 
 def _forget_entries() -> None:
@@ -222,16 +228,14 @@ class Memory:
         # The keys of entries found in this run, which are swapped from the next on.
         self._new_keys: set[Any] = set()
         self._original_state: list[Any] = []  # the values of the entries before the run
-        self._start_state: list[Any] | None = (
-            None  # their values when the first host started; new processes copy them
-        )
+        # Their values when the first host started, which new processes copy; None until then.
+        self._start_state: list[Any] | None = None
         # Every list of saved values: the two above and each process's. They all grow when `_entries` does.
         self._process_states: list[list[Any]] = [self._original_state]
         self._switch_count, self._next_check_switch = 0, FIRST_CHECK
         self._check_factor = CHECK_FACTOR if is_repeat else FIRST_RUN_CHECK_FACTOR
-        self._at_import: Snapshot | None = (
-            None  # while a package is being loaded: the state before its import
-        )
+        # While a package is being loaded: the state before its import.
+        self._at_import: Snapshot | None = None
         # True while we walk or compare objects. That can run their code, which must not count as a use of a package.
         self._is_inspecting = False
         self._add_entries()
@@ -301,9 +305,10 @@ class Memory:
         """Return the keys of the entries that a node has changed, and the test has not; called by the test."""
         if self._start_state is None:
             return set()
-        start, not_of_nodes = self._start_state, (self._original_state, self._start_state, self._test_state)
+        start = self._start_state
+        non_node_states = (self._original_state, self._start_state, self._test_state)
         node_states = [
-            state for state in self._process_states if all(state is not other for other in not_of_nodes)
+            state for state in self._process_states if all(state is not other for other in non_node_states)
         ]
 
         def differs(entry: SwapEntry, old: Any, new: Any) -> bool:
@@ -375,12 +380,12 @@ class Memory:
 
     def _find_changes(self) -> None:
         """Find changes outside the swapped entries. The caller must restore a process's state afterwards."""
-        before, state = self._baseline, self._state
+        baseline, state = self._baseline, self._state
         self._restore(self._original_state)
         self._add_loggers()
-        if state.matches(before, is_quick=True):
+        if state.matches(baseline, is_quick=True):
             return
-        for change in before.without_garbage(state.changes(before)):
+        for change in baseline.without_garbage(state.changes(baseline)):
             if change.kind != "dicts" or change.owner is None:
                 self._start_swapping(change, self._entries_for(change))
             else:  # a module or class: skip replaced functions, which may be patches that end with the run
@@ -390,8 +395,8 @@ class Memory:
                     if not isinstance(change.before.get(entry.key[1]), _PATCHABLE)
                 )
                 self._start_swapping(change, entries)
-                before.dicts[change.position].update(self._ignorable(change))
-        before.reorder(state)
+                baseline.dicts[change.position].update(self._ignorable(change))
+        baseline.reorder(state)
 
     def _add_loggers(self) -> None:
         """Track the loggers that the run has created, as if they had existed unconfigured before it."""
@@ -401,7 +406,8 @@ class Memory:
         if since != state.count():
             snapshot = Snapshot(state, since)
             snapshot.sequences = [[] for _ in snapshot.sequences]
-            snapshot.slots = [  # the slots of filters are among them
+            # Give each attribute of a logger its default. Other slots, such as those of filters, keep their value.
+            snapshot.slots = [
                 after if (fresh := LOGGER_ATTRIBUTES.get(getattr(slot, "name", ""))) is None else fresh
                 for (_, slot), after in zip(state.slots[since.slots :], snapshot.slots, strict=True)
             ]
@@ -431,6 +437,7 @@ class Memory:
         for name, value in change.assigned().items():
             is_import = name not in change.before and self._is_import(change, value)
             is_automatic = change.owner is not None and (is_import or name in _IGNORED_NAMES)
+            # In a cache, immutable results are ignored; elsewhere, what an import or Python itself has set.
             if is_shareable(value) if is_cache else is_automatic:
                 yield name, value
 
@@ -456,36 +463,39 @@ class Memory:
                 )
         else:
             ignorable, assigned = dict(self._ignorable(change)), change.assigned()
-            names = [name for name in change.before if name in assigned or name not in change.after]
-            names = [name for name in dict.fromkeys((*names, *assigned)) if name not in ignorable]
+            old_names = [name for name in change.before if name in assigned or name not in change.after]
+            changed_names = [name for name in dict.fromkeys((*old_names, *assigned)) if name not in ignorable]
             is_cache = id(change.location) in self._state.caches
+            # A module or class is swapped variable by variable. Any other dictionary is swapped whole, and there a new
+            # order of the keys is a change too.
             if change.owner is not None:
-                yield from (swap.VariableEntry(change.location, change.owner, name) for name in names)
-            elif names or (not is_cache and [*change.before] != [*change.after]):
+                yield from (swap.VariableEntry(change.location, change.owner, name) for name in changed_names)
+            elif changed_names or (not is_cache and [*change.before] != [*change.after]):
                 yield ContainerEntry(change.location)
 
     def close(self) -> None:
         """Restore the state from before the run, and record the changes that were not swapped."""
         self._tripwire.close()
         sys.meta_path[:] = [finder for finder in sys.meta_path if finder is not self]
-        before, state = self._baseline, self._state
+        baseline, state = self._baseline, self._state
         self._restore(self._original_state)
         self._add_loggers()
-        if state.matches(before):
+        if state.matches(baseline):
             return
-        for change in before.without_garbage(state.changes(before)):
+        for change in baseline.without_garbage(state.changes(baseline)):
             entries = list(self._entries_for(change))
             self._start_swapping(change, entries)
             if change.kind == "dicts":
-                before.dicts[change.position].update(self._ignorable(change))
+                baseline.dicts[change.position].update(self._ignorable(change))
+            # Undo the change, as far as the kind of location allows.
             if change.kind != "opaque" or hasattr(change.location, "getstate"):
                 for entry in entries:
                     entry.restore(entry.part(change.before))
             elif isinstance(change.location, cpython.LruCache) and not change.before:
                 change.location.cache_clear()
             else:  # it cannot be restored, so this is the new baseline
-                before.opaque[change.position] = change.after
-        before.reorder(state)
+                baseline.opaque[change.position] = change.after
+        baseline.reorder(state)
 
     # -- packages that are loaded in the middle of a run ------------------------------------------------------
 
@@ -498,10 +508,11 @@ class Memory:
         spec = spec_from_other_finders(self, name, path, target)
         if spec is None:
             return None
-        is_user_code = is_user_module(
-            name, spec.origin or next(iter(spec.submodule_search_locations or ()), None)
-        )
-        # A user's package is private (loaded by each process) only while none but nodes have imported it.
+        # A namespace package has no file, so its first directory stands in.
+        location = spec.origin or next(iter(spec.submodule_search_locations or ()), None)
+        is_user_code = is_user_module(name, location)
+        # A user's package is private (each process loads its own copy) as long as only nodes import it. Once the test
+        # or a shared package imports it too, it is shared, and a run that has treated it as private is repeated.
         if is_user_code and name == package and package not in switch.isolated:
             if switch.is_in_test or self._at_import is not None or not self._is_simulated():
                 self.needs_rerun = self.needs_rerun or package in switch.private
@@ -517,12 +528,12 @@ class Memory:
     def _import(self, run: Callable[[Any], None], module: Any) -> None:
         """Execute a module that all processes share, and learn what its import has changed."""
         at_import = self._at_import = Snapshot(self._state)
-        name, before = module.__name__, set(sys.modules)
+        name, old_modules = module.__name__, set(sys.modules)
         try:
             run(module)
         finally:
             self._at_import = None
-            self._adopt_import(at_import, {name, *sys.modules.keys() - before})
+            self._adopt_import(at_import, {name, *sys.modules.keys() - old_modules})
 
     def _adopt_import(self, at_import: Snapshot, imported: set[str]) -> None:
         """Share the changes of an import with all processes, and track the imported packages."""
@@ -533,6 +544,7 @@ class Memory:
             if change.kind in ("slots", "opaque"):
                 saved[change.position] = change.after
                 continue
+            # A container: add the import's items to the baseline, and to what each process has saved of it.
             saved[change.position] = _with_added_items(saved[change.position], change)
             for index, entry in enumerate(self._entries):
                 if entry.key[0] == id(change.location):

@@ -43,14 +43,14 @@ class Bookmark:
         # The newest first. If no earlier module was removed, the last of these is the one just before the position.
         names = [*itertools.islice(reversed(sys.modules), max(0, len(sys.modules) - self.count) + 1)]
         is_intact = len(sys.modules) >= self.count and names[-1] == self._preceding_name
-        return names[-2::-1] if is_intact else None
+        return names[-2::-1] if is_intact else None  # without that last one, and the oldest first
 
 
 class Switch:
     """Swaps, in `sys.modules`, the modules of which each process loads its own copy.
 
     Attributes:
-        holds: the running process's own copies, by name.
+        current_modules: the running process's own copies, by name.
         isolated: the packages that the test has passed to `Sim.isolate`.
         private: the user's packages that a node has imported, and the test has not.
     """
@@ -81,6 +81,7 @@ class Switch:
         if modules is self.current_modules:
             return
         if self.private or self.isolated:
+            # Record what the outgoing process has imported, remove its copies, and add those of the incoming one.
             if len(sys.modules) != self._module_count:  # a module was imported
                 self.current_modules.update(
                     (name, sys.modules[name]) for name in [*sys.modules] if self.is_per_process(name)

@@ -67,7 +67,7 @@ def _targets_of(tool: Any) -> list[Any]:
     variables = vars(tool)
     # pytest's `MonkeyPatch` keeps lists of (object, name, old value); the patchers of `unittest.mock` have one target.
     undo_logs = (variables.get(name) for name in ("_setattr", "_setitem"))
-    monkeypatch_targets = [log[-1][0] for log in undo_logs if log]
+    monkeypatch_targets = [log[-1][0] for log in undo_logs if log]  # the object of each newest entry
     mock_targets = [variables[name] for name in ("target", "in_dict") if name in variables]
     return monkeypatch_targets + mock_targets
 

@@ -64,6 +64,7 @@ class Statement:
 
     def mentions(self, *names: str) -> bool:
         """Whether it evaluates a variable or an attribute with one of these names."""
+        # An `ast.Name` has its name in `id`, and an `ast.Attribute` in `attr`.
         return any(
             getattr(node, "id", getattr(node, "attr", None)) in names for node in self._evaluated_nodes
         )
@@ -106,6 +107,7 @@ class Statement:
             ):
                 variables.add((owner.__name__, node.attr))
             elif isinstance(node, ast.ImportFrom):
+                # `import *` may have bound any of this module's variables.
                 names = (
                     vars(self.module) if node.names[0].name == "*" else [alias.name for alias in node.names]
                 )
@@ -115,9 +117,9 @@ class Statement:
 
     def _source_of(self, node: ast.ImportFrom) -> str:
         """Return the absolute name of the module that a `from ... import` names."""
-        # `level` counts the leading dots of a relative import; each dot after the first goes up one package.
-        parents = (self.module.__package__ or "").rsplit(".", node.level - 1)[:1] if node.level else []
-        return ".".join([*parents, *filter(None, [node.module])])
+        # `level` counts the leading dots of a relative import. In the package a.b, one dot means a.b, and two mean a.
+        base_package = (self.module.__package__ or "").rsplit(".", node.level - 1)[:1] if node.level else []
+        return ".".join([*base_package, *filter(None, [node.module])])  # `from . import x` names no module
 
     def _value_of(self, node: ast.AST) -> Any:
         """Return the current value of a name, or of a dotted name in a module or class; None for other expressions."""

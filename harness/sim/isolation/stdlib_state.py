@@ -77,7 +77,7 @@ class Attribute:
         delattr(holder, self.name)
 
 
-#: Returns the one `Attribute` for a name. Descriptors are part of the keys of swap entries, and compare by identity.
+#: Returns the one `Attribute` for a name. `memory` identifies a variable by its descriptor, which compares by identity.
 attribute = functools.cache(Attribute)
 
 
@@ -176,7 +176,7 @@ class StdlibState:
     def loggers(self) -> list[tuple[Any, Attribute]]:
         """Return the attributes of newly created loggers."""
         by_name: dict[str, Any] = logging.Logger.manager.loggerDict
-        if self._has_root and len(by_name) == len(self._loggers):
+        if self._has_root and len(by_name) == len(self._loggers):  # no new name since the last call
             return []
         new = {name: logger for name, logger in by_name.items() if self._loggers.get(name) is not logger}
         self._loggers = dict(by_name)

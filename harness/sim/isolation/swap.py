@@ -24,6 +24,7 @@ from splitbrain.harness.sim.isolation.global_state import MISSING, GlobalState, 
 from splitbrain.harness.sim.isolation.stdlib_state import Accessors
 from splitbrain.harness.sim.kernel import cpython
 
+# For each built-in container: a function that copies its contents to a plain dictionary or list.
 _COPY: dict[Any, Callable[[Any], Any]] = {
     dict: dict.copy,
     collections.OrderedDict: lambda location: dict(collections.OrderedDict.items(location)),
@@ -123,19 +124,19 @@ class ContainerEntry(SwapEntry):
             keys = [key for key in {**old, **new} if old.get(key, MISSING) is not new.get(key, MISSING)]
             changed = {key: new.get(key, MISSING) for key in keys if names is None or key in names}
             return functools.partial(_updated, changed) if changed else None
-        if names is not None:
+        if names is not None:  # the items of a list, deque or set have no names
             return None
         old_ids, new_ids = set(map(id, old)), set(map(id, new))
         added = [item for item in new if id(item) not in old_ids]
         changed_ids = old_ids ^ new_ids
-        return (
-            (lambda other: [*(item for item in other if id(item) not in changed_ids), *added])
-            if changed_ids
-            else None
-        )
+        if not changed_ids:
+            return None
+        # Drop the removed items, and append the added ones. Those are dropped first too, so that none appears twice.
+        return lambda other: [*(item for item in other if id(item) not in changed_ids), *added]
 
 
 def _updated(changed: dict[Any, Any], contents: dict[Any, Any]) -> dict[Any, Any]:
+    """Return the contents with the changed items; a value of `MISSING` removes its key."""
     return {key: value for key, value in {**contents, **changed}.items() if value is not MISSING}
 
 
@@ -190,7 +191,7 @@ class SlotEntry(SwapEntry):
 
 
 class SettingEntry(SwapEntry):
-    """An object with `getstate` and `setstate`: a random number generator, or a `Accessors`."""
+    """An object with `getstate` and `setstate`: a random number generator, or a getter and setter (`Accessors`)."""
 
     def __init__(self, holder: Any) -> None:
         self.key = id(holder), None

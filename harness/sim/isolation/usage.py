@@ -9,7 +9,7 @@ Theory of operation
 
     Through a module object: an import, `sys.modules`, or an attribute of a module that was imported earlier. For the
     length of a run, `Tripwire` changes the class of every unused module to one that reports the first attribute access.
-    The report comes before the access, so the package is still unchanged.
+    The report comes before the access, so the package is still unchanged. Such a class, or module, is "guarded".
 
     Through a function, class or object that was taken from the package earlier, as by `from package import name`.
     `packages_reachable_from` follows such references from the scenario, and from each package that is in use.
@@ -80,11 +80,15 @@ class ModuleIndex:
             if is_module and _is_alias(name, module):
                 continue
             is_user_code = is_module and is_user_module(name, file_of(module))
-            (user_modules.add if is_user_code else user_modules.discard)(name)
+            if is_user_code:
+                user_modules.add(name)
+            else:
+                user_modules.discard(name)
             package = tracking_unit_of(name)
             self.modules.setdefault(package, {})[name] = module
             if is_user_code or (package not in self.tracked and is_installed_file(file_of(module))):
                 self.tracked.add(package)
+        # `self.modules[package][package]` is the package's top-level module.
         self.unguarded = {
             package
             for package in self.tracked
@@ -118,7 +122,7 @@ class ModuleIndex:
         """Run the lazy modules of a package now: what they define later would count as a change by one host."""
         for module in self.modules.get(package, {}).values():
             if type(module) is not types.ModuleType:
-                getattr(module, "__file__", None)
+                getattr(module, "__file__", None)  # reading an attribute makes a lazy module load
 
     @functools.cached_property
     def owners(self) -> dict[int, str]:
@@ -128,6 +132,7 @@ class ModuleIndex:
         """
         owners: dict[int, str] = {}
         for package in sorted(self.tracked):
+            # Search breadth first, starting from the package's variables. The first package to reach an object owns it.
             level = [
                 value
                 for module in self.modules[package].values()
@@ -136,8 +141,8 @@ class ModuleIndex:
                 if type(value) not in _WITHOUT_STATE and name[:2] != "__"
             ]
             for _ in range(_OWNER_DEPTH):
-                unseen = {id(obj): obj for obj in level if type(obj) not in _WITHOUT_STATE}
-                level = [obj for key, obj in unseen.items() if key not in owners]
+                candidates = {id(obj): obj for obj in level if type(obj) not in _WITHOUT_STATE}
+                level = [obj for key, obj in candidates.items() if key not in owners]
                 owners |= dict.fromkeys(map(id, level), package)
                 level = gc.get_referents(*level)
         return owners
@@ -168,9 +173,8 @@ class Tripwire:
         self._on_access: Callable[[str], None] | None = None
         self._has_released = False
         self._package_of: dict[int, str] = {}
-        self._ordinary_modules: list[
-            types.ModuleType
-        ] = []  # the watched modules whose class is exactly `ModuleType`
+        # The modules to guard whose class is exactly `ModuleType`.
+        self._ordinary_modules: list[types.ModuleType] = []
         self._subclassed_modules: list[types.ModuleType] = []  # those of a subclass, such as lazy modules
         for package, modules in loaded.modules.items():
             if package not in used:
@@ -193,7 +197,10 @@ class Tripwire:
             cpython.set_class(module, _guarded_class(type(module)) or type(module))
 
     def is_current(self, loaded: ModuleIndex, used: Collection[str], *, is_repeat: bool) -> bool:
-        """Whether it can be armed again; `is_repeat` says that only the simulator has run since the last time."""
+        """Whether it can be armed again: the packages are the same, and no other code has changed a module's class.
+
+        `is_repeat` says that only the simulator has run since the last time, so the classes need no check.
+        """
         is_alike = self.loaded is loaded and self.used == used
         return is_alike and (
             is_repeat
@@ -350,17 +357,21 @@ _WRAPPER_TYPES = (tuple, frozenset, types.CellType, types.MethodType, functools.
 
 
 def _references(obj: Any, defining_package: str, loaded: ModuleIndex) -> Iterable[Any]:
-    """Return the objects that code can reach from this one without a tripwire noticing."""
+    """Return the objects that code can reach from this one without a tripwire noticing.
+
+    Only untracked code, which is neither of a tracked package nor of the standard library or a tool, is followed into
+    its classes and globals. That of a tracked package is searched when the package is added.
+    """
     cls = type(obj)
-    is_user_code = defining_package not in loaded.tracked and not is_stdlib_or_tool(defining_package)
+    is_untracked = defining_package not in loaded.tracked and not is_stdlib_or_tool(defining_package)
     if cls is types.FunctionType:
-        return _used_by(obj, is_user_code=is_user_code)
+        return _used_by(obj, is_untracked=is_untracked)
     if issubclass(cls, type):
-        return [*obj.__mro__, cls, *_non_dunder_values(vars(obj), keep=CODE_TYPES)] if is_user_code else ()
+        return [*obj.__mro__, cls, *_non_dunder_values(vars(obj), keep=CODE_TYPES)] if is_untracked else ()
     if issubclass(cls, types.ModuleType):
         name = str(cpython.module_dict(obj).get("__name__"))
-        is_user_code = tracking_unit_of(name) not in loaded.tracked and not is_stdlib_or_tool(name)
-        return _non_dunder_values(cpython.module_dict(obj)) if is_user_code else ()
+        is_untracked = tracking_unit_of(name) not in loaded.tracked and not is_stdlib_or_tool(name)
+        return _non_dunder_values(cpython.module_dict(obj)) if is_untracked else ()
     if cls is functools.partial:
         return [obj.func, *obj.args, *obj.keywords.values()]
     is_tool = (
@@ -372,7 +383,7 @@ def _references(obj: Any, defining_package: str, loaded: ModuleIndex) -> Iterabl
         is_tool
         or defining_package == "logging"
         or cls is types.FrameType
-        or (cls is dict and "__spec__" in obj)
+        or (cls is dict and "__spec__" in obj)  # the globals of a module
     ):
         return ()
     return gc.get_referents(obj)
@@ -385,13 +396,13 @@ def _non_dunder_values(variables: Any, keep: tuple[type, ...] = ()) -> list[Any]
     ]
 
 
-def _used_by(function: types.FunctionType, *, is_user_code: bool) -> Iterator[Any]:
-    """Yield a function's closure, defaults and attributes; for a user's function, also the globals that it names."""
+def _used_by(function: types.FunctionType, *, is_untracked: bool) -> Iterator[Any]:
+    """Yield a function's closure, defaults and attributes; for an untracked one, also the globals that it names."""
     yield from function.__closure__ or ()
     yield from function.__defaults__ or ()
     yield from (function.__kwdefaults__ or {}).values()
     yield from vars(function).values()
-    if is_user_code:
+    if is_untracked:
         names = _mentioned_names(function.__code__)
         if names.isdisjoint(("globals", "eval", "exec")):
             yield from map(function.__globals__.get, names)

@@ -120,7 +120,7 @@ class SubprocessTransport(base_subprocess.BaseSubprocessTransport):
         child.add_done_callback(lambda: self._loop.call_soon(exited, child.returncode, context=context))
 
     def __del__(self) -> None:
-        """Do nothing: the world ends its processes."""
+        """Do nothing: the simulation ends its processes itself."""
 
 
 # -- threads and the process -----------------------------------------------------------------------------------
@@ -179,7 +179,7 @@ def clear_log_level_cache() -> None:
 
 
 def is_numpy_probe() -> bool:
-    """Whether the caller was called by NumPy, to test if C code can read a file by its descriptor."""
+    """Whether NumPy is the caller's caller. It calls `fileno` to test if C code can read a file by its descriptor."""
     return get_frame(2).f_code.co_name == "isfileobj"
 
 
@@ -263,7 +263,10 @@ class _MethodDef(ctypes.Structure):
 
 
 def _c_fields(obj: object, count: int) -> Any:
-    """Return the first `count` pointer-sized C fields of an object, after its header, as a writable array."""
+    """Return the first `count` pointer-sized C fields of an object, after its header, as a writable array.
+
+    The first field of a built-in function is the address of its `PyMethodDef`, and the second is its `__self__`.
+    """
     return (ctypes.c_void_p * count).from_address(id(obj) + object.__basicsize__)
 
 
@@ -358,7 +361,7 @@ class ClassMethodRedirection:
 
 def _check_handles() -> bool:
     calls: list[int] = []
-    loop: Any = types.SimpleNamespace(get_debug=bool)
+    loop: Any = types.SimpleNamespace(get_debug=bool)  # a stub loop; `bool()` is False
     context = contextvars.Context()
     handle = asyncio.Handle(calls.append, (1,), loop, context)
     run_handle(handle)
@@ -431,8 +434,9 @@ def _check_redirections() -> bool:
         and _c_fields(method, 2)[:] == [id(method.__func__), id(method.__self__)]  # type: ignore[attr-defined]
         and _MethodDef.from_address(_c_fields(now, 1)[0]).flags == _METH_FASTCALL_KEYWORDS | _METH_CLASS
     )
-    if not has_layout:
+    if not has_layout:  # overwriting the fields could then crash the interpreter
         return False
+    # Redirect one function of each kind to a target whose result is recognizable, call all three, and restore them.
     redirections = (
         Redirection(builtin, str),
         Redirection(method, str),

@@ -47,7 +47,7 @@ def collector_paused() -> Iterator[None]:
         return
     gc.disable()
     try:
-        gc.collect(1)
+        gc.collect(1)  # the young generations
         gc.freeze()
         if _Stats.runs % RUNS_BETWEEN_COUNTS == 0:
             _collect_if_grown()
@@ -59,7 +59,7 @@ def collector_paused() -> Iterator[None]:
 
 
 def _collect_if_grown() -> None:
-    if not _Stats.objects:
+    if not _Stats.objects:  # the first count, which is the baseline
         _Stats.objects = _object_count()
     elif _object_count() > _Stats.objects * GROWTH + GROWTH_MIN:
         gc.unfreeze()

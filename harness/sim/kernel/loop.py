@@ -104,8 +104,9 @@ class SimLoop(asyncio.AbstractEventLoop):
         self._interrupted = False
         self._failure: BaseException | None = None
         self._tasks: list[asyncio.Task[Any]] = []
-        self.pop: Callable[[list[Event]], Event] = heappop  # chooses the next event
-        self._trace = hashlib.sha256()
+        # Chooses the next timer; it can be replaced to explore other orders.
+        self.pop: Callable[[list[Event]], Event] = heappop
+        self._trace = hashlib.sha256()  # see `trace_sha256`
         self._traced: list[int] = []  # times and tie-breakers of fired timers, not yet added to `_trace`
 
     # -- the simulator's own interface ------------------------------------------------------------------------
@@ -307,8 +308,8 @@ class SimLoop(asyncio.AbstractEventLoop):
         """Run the callback in this instant, after those that are already ready.
 
         Only asyncio's own tasks and futures pass a context, and they never use the returned handle, so none is created
-        for them. The context is ignored: the message-level simulator uses no context variables, and entering a context
-        would cost as much as a callback.
+        for them. The context is ignored: the simulator that uses this class directly (`harness.sim.messages`) has no
+        context variables, and entering a context would cost as much as a callback.
         """
         if context is not None:
             self._ready.append((callback, args))
@@ -347,7 +348,7 @@ class SimLoop(asyncio.AbstractEventLoop):
         return task
 
     def _track(self, task: asyncio.Task[Any]) -> None:
-        """Remember a task for deadlock reports and for `close`; drop finished ones now and then."""
+        """Remember a task for deadlock reports and for `close`; drop the finished ones as the list grows."""
         self._tasks.append(task)
         if len(self._tasks) > 256 and len(self._tasks) % 256 == 0:
             self._tasks = [t for t in self._tasks if not t.done()]
@@ -385,7 +386,7 @@ def describe_task(task: asyncio.Task[Any]) -> str:
     coro: Any = task.get_coro()
     name = getattr(coro, "__qualname__", str(coro)).replace("<locals>.", "")
     location = "its start"
-    for frame in filter(None, (coro.cr_frame for coro in _await_chain(coro))):
+    for frame in filter(None, (awaited.cr_frame for awaited in _await_chain(coro))):
         code = frame.f_code
         if not code.co_filename.startswith(ASYNCIO_DIRECTORY):
             location = f"{code.co_filename.rsplit('/', 1)[-1]}:{frame.f_lineno} in {code.co_name}"

@@ -14,6 +14,9 @@ Theory of operation
     partition a link recovers over `slow_start_ms`, like a connection whose retransmissions have backed off.
 
     Clients reach nodes over links of their own, which no fault touches.
+
+    Apart from faults, a test can control links by hand (`LinkControl`): a link that it has "cut" is blocked, and one
+    that it "holds" keeps its traffic until the test releases it.
 """
 
 from __future__ import annotations
@@ -70,8 +73,9 @@ class _Link:
         rule: its current fault, if any.
         own_loss, own_duplicate, own_rate_kbit: its properties without a fault.
         loss, duplicate, rate_kbit: its properties with the current fault; a rate of 0 is unlimited.
-        has_fast_path: whether `send` and `launch` may draw all their random numbers in one call. That needs no fault,
-            no rate limit, and a chance of duplication, since `send`'s slow path draws one number less without it.
+        has_fast_path: whether `send` and `launch` may draw all their random numbers in one call. The link must have no
+            fault and no rate limit. It must also be able to duplicate: the fast path always draws a number for that,
+            and the slow path, which has to stay in step with it, draws one only if the probability is above 0.
         busy_until_us: when a rate-limited link has sent all that is queued.
         healed_us: when it was unblocked, while its slow start lasts.
         last_jitter, was_lost: the previous message's jitter and loss, for correlated faults.
@@ -111,6 +115,7 @@ class _Link:
             healthy = (1.0 - self.own_loss) * (1.0 - rule.loss) * (1.0 - rule.corrupt)
             self.loss = 1.0 if rule.blocked else 1.0 - healthy
             self.duplicate = 1.0 - (1.0 - self.own_duplicate) * (1.0 - rule.duplicate)
+            # The lower of the two limits, where 0 stands for no limit.
             self.rate_kbit = min(filter(None, (rule.rate_kbit, self.own_rate_kbit)), default=0.0)
 
 
@@ -212,6 +217,7 @@ class SimNetwork:
         link = self._links.get((src, dst))
         if link is None or not link.has_fast_path or link.healed_us is not None:
             return self.flight_us(src, dst, size_bytes), self.loses(src, dst)
+        # The same draws as above, in one call. `delay_us` is the part above the link's minimum.
         delay_us, is_lost = link.rng.flight(link.delay_mean_us, link.loss)
         self.sent += 1
         self.lost += is_lost
@@ -239,7 +245,8 @@ class SimNetwork:
             self.wire.sent(src, dst, message)
         link = self._links.get((src, dst)) or self._link(src, dst)
         if link.has_fast_path and link.healed_us is None and not (self.control.cut or self._adds_delays):
-            # None means that the message is lost or duplicated, which the slow path handles.
+            # Draw loss, delay and duplication in one call. The result is the delay above the link's minimum, or None if
+            # the message is lost or duplicated, which the slow path handles.
             delay_us = link.rng.passage(link.loss, link.delay_mean_us, link.duplicate)
             if delay_us is not None:
                 self._loop.post(int(link.delay_min_us + delay_us), self._arrive, link, message, link.resets)
@@ -365,13 +372,13 @@ class SimNetwork:
 
 def _jitter_ms(link: _Link, rule: LinkRule, rng: HasRandom) -> float:
     """Draw a jitter: uniform in [0, jitter], or else with mean jitter / 2 and standard deviation jitter / 4."""
-    uniform = rule.distribution == "uniform"
-    share = rng.random() if uniform else max(0.0, 0.5 + 0.25 * _standardized(rule.distribution, rng))
+    is_uniform = rule.distribution == "uniform"
+    fraction = rng.random() if is_uniform else max(0.0, 0.5 + 0.25 * _standardized(rule.distribution, rng))
     if rule.delay_correlation:
-        share = link.last_jitter = (
-            rule.delay_correlation * link.last_jitter + (1.0 - rule.delay_correlation) * share
+        fraction = link.last_jitter = (
+            rule.delay_correlation * link.last_jitter + (1.0 - rule.delay_correlation) * fraction
         )
-    return rule.jitter_ms * share
+    return rule.jitter_ms * fraction
 
 
 def _standardized(distribution: str, rng: HasRandom) -> float:

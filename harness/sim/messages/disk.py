@@ -10,7 +10,7 @@ keeps a random prefix of the unsynced records, because a kernel may write pages 
     after crash a b, or a b c, or a b c d, or a b c d e
 
 Faults are set by a `nemesis.target.DiskRule`. A failed write or sync raises `DiskError` in the process. A record that
-has rotted, or was hit by a misdirected write, reads as `Damaged`. `harness.sim.fs.disk` models bytes and files.
+was corrupted, or hit by a misdirected write, reads as `Damaged`. `harness.sim.fs.disk` models bytes and files.
 """
 
 from __future__ import annotations
@@ -141,6 +141,7 @@ class SimDisk:
         self._last_sync_us = 0
         unsynced = len(self._records) - self._durable_count
         if unsynced > 0:
+            # Half of all crashes keep nothing that is unsynced; the others keep a prefix of any length.
             surviving_count = 0
             if not self._rule.lose_unsynced and self._rng.random() < 0.5:
                 surviving_count = int(self._rng.random() * (unsynced + 1))
@@ -173,7 +174,7 @@ class SimDisk:
 
 
 def intact_prefix(records: Sequence[Any]) -> tuple[Sequence[Any], bool]:
-    """Return the records before the first damaged one, and whether no intact record follows it."""
+    """Return the records before the first damaged one, and whether all the rest are damaged, as in a torn tail."""
     intact = list(itertools.takewhile(lambda record: not isinstance(record, Damaged), records))
     return intact, all(isinstance(record, Damaged) for record in records[len(intact) :])
 

@@ -92,7 +92,7 @@ class HostTimer:
             host.on_uncaught_exception(error)
 
     def fail(self) -> None:
-        """Fire, but raise EIO in the process instead of making the call; for the timer of a failed sync."""
+        """Like `fire`, but raise EIO in the process instead of making the call. The disk calls it if a sync fails."""
         self.callback = _raise_eio
         self.fire()
 
@@ -241,7 +241,7 @@ class SimHost:
 
     def wipe(self) -> None:
         """Erase the disk while no process runs; the next one joins as a new member."""
-        self.disk.cut(0)
+        self.disk.cut(0)  # keeps no record
         self.joins = True
 
     def set_slowness(self, factor: float) -> None:
@@ -305,7 +305,7 @@ class SimHost:
     def _record_exit(
         self, cause: Cause, message: str, *faults: Exposure, error: str = "", function: str = ""
     ) -> None:
-        """Append to `exits`. `faults` are the injected faults that excuse this exit."""
+        """Append to `exits`. `faults` are the injected faults that explain this exit, so that it is not a bug."""
         start_count = (self.incarnation + 1) // 2  # `incarnation` counts both starts and kills
         self.exits.append(
             NodeExit(
@@ -322,7 +322,7 @@ class SimHost:
 
     @property
     def panics(self) -> list[str]:
-        """The messages of the exits that no fault excuses."""
+        """The messages of the exits that no injected fault explains."""
         return unexcused(self.exits)
 
     def _on_message(self, src: str, message: Any) -> None:

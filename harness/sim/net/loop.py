@@ -4,6 +4,9 @@ A connection is opened by a handshake of one packet in each direction, each with
 is looked up when the first packet arrives. The result is two `Endpoint` objects, which are asyncio transports.
 
 Unix sockets use the same code: their "port" is the path, a string, and their address is empty.
+
+A refused or stalled attempt to connect sets `host.incarnation.broken_us`. If the host's process later dies of an
+exception, `harness.scenario.crashes` uses that time to tell whether the network was the cause.
 """
 
 from __future__ import annotations
@@ -54,7 +57,10 @@ class NetLoop(SimLoop):
 
     def set_debug(self, enabled: bool) -> None:  # noqa: FBT001 - asyncio's signature
         """Set asyncio's debug mode for the running process."""
-        (self._debug_processes.add if enabled else self._debug_processes.discard)(self._world.current())
+        if enabled:
+            self._debug_processes.add(self._world.current())
+        else:
+            self._debug_processes.discard(self._world.current())
 
     async def getaddrinfo(self, host: Any, port: Any, **options: Any) -> Any:
         return resolver.getaddrinfo(self._world, host, port, **options)
@@ -83,7 +89,11 @@ class NetLoop(SimLoop):
                 (resolver.bind_address(self._world, name, port_number), port_number)
                 for name in dict.fromkeys(names)
             ]
-            is_shared, only_ipv6 = bool(reuse_port), (ANY, port_number) in addresses
+            is_shared = bool(reuse_port)
+            only_ipv6 = (
+                ANY,
+                port_number,
+            ) in addresses  # IPv4 has its own binding, which IPv6 must not overlap
         return await self._serve(
             protocol_factory, addresses, ssl, start_serving=start_serving, is_shared=is_shared, only_ipv6=only_ipv6
         )  # fmt: skip
@@ -129,8 +139,9 @@ class NetLoop(SimLoop):
             raise ValueError("host and port was not specified and no sock specified")
         else:
             addresses = [resolver.address_of(self._world, host, family)]
+            # A host name, unlike an IP address, stands for both an IPv4 and an IPv6 address.
             if not family and not is_address(addresses[0] if host is None else resolver.as_text(host)):
-                addresses.append(resolver.address_of(self._world, host, socket.AF_INET6))  # a name has both
+                addresses.append(resolver.address_of(self._world, host, socket.AF_INET6))
             target = resolver.host_of(self._world, host)
             with grouped_errors(is_grouped=all_errors):
                 endpoint = await self._connect(target, int(port), addresses, local_addr)
@@ -163,12 +174,12 @@ class NetLoop(SimLoop):
         server_hostname: str | None = None, **_options: Any,
     ) -> Any:  # fmt: skip
         waiter = self.create_future()
-        encrypted, app_transport = cpython.tls_layer(
+        layer, app_transport = cpython.tls_layer(
             self, protocol, sslcontext, waiter, server_side=server_side, server_hostname=server_hostname,
             call_connection_made=False,
         )  # fmt: skip
-        transport.set_protocol(encrypted)
-        encrypted.connection_made(transport)
+        transport.set_protocol(layer)
+        layer.connection_made(transport)
         try:
             await waiter
         except BaseException:
@@ -277,8 +288,9 @@ class NetLoop(SimLoop):
         client_end, server_end = connected_endpoints(
             world, (local_host.name, client_local, client_remote), (target.name, server_local, server_remote)
         )
-        server_end.assign_to(binding.owner.process)
-        self.call_soon(binding.owner.on_connection, server_end, context=binding.owner.context.copy())
+        listener = binding.owner  # a `Server`, or the backlog of a listening socket
+        server_end.assign_to(listener.process)
+        self.call_soon(listener.on_connection, server_end, context=listener.context.copy())
         await self._send_handshake(target, local_host)
         return client_end
 
@@ -328,6 +340,7 @@ class NetLoop(SimLoop):
         reuse_port: bool | None = None, allow_broadcast: bool | None = None, sock: Any = None, **_options: Any,
     ) -> tuple[DatagramEndpoint, Any]:  # fmt: skip
         if sock is None:
+            # Without `family`, take that of the first address that is given, or else IPv4.
             names = (address[0] for address in (local_addr, remote_addr) if address and address[0])
             sock = SimSocket(family or family_of(resolver.as_text(next(names, ANY))), socket.SOCK_DGRAM)
             sock.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEPORT, int(bool(reuse_port)))

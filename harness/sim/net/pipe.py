@@ -30,7 +30,7 @@ _RESET = b""
 
 
 class Links(Protocol):
-    """The part of a simulated world that a pipe uses: its event loop, its network and its timeline."""
+    """The part of a simulation that a pipe uses: its event loop, its network and its timeline (a log for users)."""
 
     @property
     def loop(self) -> SimLoop:
@@ -120,7 +120,7 @@ class Pipe:
         if self._src != self.dst:
             if network.may_reset and network.resets(self._src, self.dst):
                 item = _RESET  # the data is lost, and only the receiver sees the reset
-            flight_us, is_lost = network.launch(self._src, self.dst, size_bytes)
+            flight_us, is_lost = network.launch(self._src, self.dst, size_bytes)  # draws both at random
             if is_lost:
                 flight_us += RETRANSMIT_US
                 retry_us = 2 * RETRANSMIT_US

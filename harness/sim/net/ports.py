@@ -45,7 +45,7 @@ def normalize_address(text: str) -> str:
 
 @functools.cache
 def address6(address: str) -> str:
-    """Return the IPv6 address of the host that has this IPv4 address."""
+    """Return the IPv6 address of the host that has this IPv4 address: that address, in the private range fd00::."""
     return str(ipaddress.IPv6Address(b"\xfd" + bytes(11) + ipaddress.IPv4Address(address).packed))
 
 
@@ -153,7 +153,8 @@ class Ports:
         if len(bindings) == 1:
             return bindings[0] if bindings[0].matches(address) else None
         matching = [bound for bound in bindings if bound.matches(address)]
-        candidates = [bound for bound in matching if bound.address == address] or matching
+        exact = [bound for bound in matching if bound.address == address]
+        candidates = exact or matching  # rule 1
         return candidates[zlib.crc32(repr(source).encode()) % len(candidates)] if candidates else None
 
     def find_all(self, port: Port, address: str) -> Iterator[Any]:
@@ -193,4 +194,6 @@ class Ports:
 
 
 def _format(address: str, port: Port) -> str:
-    return f"[{address}]:{port}" if ":" in address else f"{address}:{port}" if address else str(port)
+    if not address:  # a Unix socket
+        return str(port)
+    return f"[{address}]:{port}" if ":" in address else f"{address}:{port}"

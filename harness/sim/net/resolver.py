@@ -58,7 +58,8 @@ def getnameinfo(world: NetWorld, sockaddr: Any, flags: int = 0) -> tuple[str, st
     host = world.current().host.find_host(address)
     if flags & socket.NI_NUMERICHOST or host is None:
         return address, str(sockaddr[1])
-    return "localhost" if ports.is_loopback(address) else host.name, str(sockaddr[1])
+    name = "localhost" if ports.is_loopback(address) else host.name
+    return name, str(sockaddr[1])
 
 
 def host_of(world: NetWorld, name: Any) -> NetHost:

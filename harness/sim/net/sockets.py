@@ -7,6 +7,8 @@ connection (`harness.sim.net.transports`). A program uses a socket in one of two
 - It calls `recv` and `send` directly. Then a `ReceiveBuffer` is attached as the protocol, and plays the kernel's part.
   A non-blocking call raises `BlockingIOError` if it cannot proceed. A blocking call waits in virtual time if it is made
   in a thread, and raises `NotSimulated` if it would block the event loop.
+
+The world is the running simulation, with all its hosts; `world.current()` is the simulated process that is running.
 """
 
 from __future__ import annotations
@@ -127,7 +129,10 @@ class SimSocket:
         if is_join is not None:
             address_bytes = 4 if args[0] == socket.IPPROTO_IP else 16
             group = str(ipaddress.ip_address(bytes(value[:address_bytes])))
-            (self.groups.add if is_join else self.groups.discard)(group)
+            if is_join:
+                self.groups.add(group)
+            else:
+                self.groups.discard(group)
 
     @property
     def timeout_us(self) -> int:
@@ -213,7 +218,7 @@ class SimSocket:
         return cls(family_of(address), bound=to_sockaddr(address, port, family_of(address)))
 
     def address(self) -> tuple[str, Any]:
-        """Return the bound address and port in the form that `harness.sim.net.ports` uses."""
+        """Return the bound (address, port) as `harness.sim.net.ports` has them; for a Unix socket, ("", path)."""
         if self.bound is None:
             return (ANY6 if self.family == socket.AF_INET6 else ANY), 0
         return (
@@ -267,6 +272,7 @@ class SimSocket:
         return 0
 
     def _on_connect_done(self, task: asyncio.Task[Any]) -> None:
+        """Store the outcome of `connect` in SO_ERROR: 0 for success, and EIO for an error that has no number."""
         error = None if task.cancelled() else task.exception()
         self._error = getattr(error, "errno", None) or (errno.EIO if error is not None else 0)
         self.notify_readiness()
@@ -340,7 +346,8 @@ class SimSocket:
     def recvmsg_into(self, buffers: Any, ancbufsize: int = 0, flags: int = 0) -> tuple[Any, ...]:
         views = [memoryview(buffer).cast("B") for buffer in buffers]
         data, ancdata, message_flags, source = self.recvmsg(sum(map(len, views)), ancbufsize, flags)
-        return sum(map(io.BytesIO(data).readinto, views)), ancdata, message_flags, source
+        stream = io.BytesIO(data)  # each `readinto` fills one buffer, and continues where the last one ended
+        return sum(map(stream.readinto, views)), ancdata, message_flags, source
 
     def sendfile(self, file: Any, offset: int = 0, count: int | None = None) -> int:
         data = read_file_part(file, offset, count)
@@ -428,13 +435,14 @@ class SimSocket:
 
     # -- waiting ----------------------------------------------------------------------------------------------
 
-    def _wait(self, ready: Callable[[], bool], timeout: float | None = None) -> None:
+    def _wait(self, ready: Callable[[], bool], call_timeout: float | None = None) -> None:
         """Block the calling thread until `ready()`, within the socket's timeout.
 
-        Raise `BlockingIOError` instead if the socket is non-blocking, or if `timeout` is 0 (for ``MSG_DONTWAIT``).
+        Raise `BlockingIOError` instead if the socket is non-blocking. A `call_timeout` of 0 makes this one call
+        non-blocking (``MSG_DONTWAIT``).
         """
         while not ready():
-            if 0.0 in (self._timeout, timeout):
+            if 0.0 in (self._timeout, call_timeout):
                 raise os_error(errno.EAGAIN)
             if not threads.in_thread():
                 raise NotSimulated(
@@ -455,6 +463,7 @@ class SimSocket:
                 return call(*args)
             except BlockingIOError:
                 waiter = asyncio.get_running_loop().create_future()
+                # Resolve the waiter at the next change of the socket, unless it has been cancelled by then.
                 self.waiters.append(lambda waiter=waiter: waiter.done() or waiter.set_result(None))  # type: ignore[misc]
             finally:
                 self._timeout = timeout
@@ -640,7 +649,7 @@ class ReceiveBuffer(asyncio.Protocol, asyncio.DatagramProtocol):
         """If the peer is on the same host, receive its bytes in flight at once, as a real kernel would have."""
         peer = getattr(self.transport, "peer", None)
         if peer is not None:
-            peer.out.pull()
+            peer.out.pull()  # `out` is the pipe that carries the peer's data to this end
 
     @property
     def readable(self) -> bool:

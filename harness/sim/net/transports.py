@@ -9,6 +9,9 @@ Theory of operation
 
     An asyncio protocol is called in the `contextvars` context of its own process. So the event loop drops the call if
     that process is dead, and delays it if the process is paused.
+
+    Hang-ups and failures are timestamped in `host.incarnation`, the record of the host's current process. If that
+    process later dies of an exception, `harness.scenario.crashes` uses them to tell whether the network was the cause.
 """
 
 from __future__ import annotations
@@ -101,7 +104,7 @@ class Endpoint(asyncio.Transport):
             return
         self._process.endpoints[self] = None
         protocol.connection_made(self)
-        self.peer.out.resume()
+        self.peer.out.resume()  # deliver the data that has waited for a protocol
 
     @property
     def readable(self) -> bool:
@@ -114,7 +117,7 @@ class Endpoint(asyncio.Transport):
         return self._protocol is None
 
     def receive(self, item: bytes | None) -> None:
-        """Handle bytes, or the end of the stream."""
+        """Handle bytes, or `EOF` (which is None) for the end of the stream."""
         if item is EOF and self._open:
             self._world.hosts[self.host].incarnation.hung_up_us = self._world.loop.now_us
         if not self._open or not self._process.alive:
@@ -123,7 +126,10 @@ class Endpoint(asyncio.Transport):
         elif isinstance(self._protocol, ReceiveBuffer):
             # This protocol stands for the kernel's buffer, which fills even while the process is paused.
             self.peer_ended = self.peer_ended or item is EOF
-            self._eof_received() if item is EOF else self._data_received(item)
+            if item is EOF:
+                self._eof_received()
+            else:
+                self._data_received(item)
         elif item is EOF:
             self.peer_ended = True
             self._call_in_process(self._eof_received)
@@ -260,7 +266,7 @@ class Endpoint(asyncio.Transport):
 
     def _force_close(self, error: BaseException | None) -> None:
         if (self._open or self._flushing) and self._process.alive:
-            self.out.cut(KERNEL_BYTES)
+            self.out.cut(KERNEL_BYTES)  # keeps only this much of the data in flight
             # Reopen, so that `write_eof` sends the end of the stream again: `cut` may have removed an earlier one.
             self._eof_sent = False
             self._open = True
@@ -457,12 +463,11 @@ class DatagramEndpoint(asyncio.DatagramTransport):
             raise OSError(errno.EDESTADDRREQ, "Destination address required")
         if len(data) > DATAGRAM_BYTES_MAX:
             raise OSError(errno.EMSGSIZE, "Message too long")
-        local_host, address = (
-            self.process.host,
-            ports.normalize_address("255.255.255.255" if to[0] == "<broadcast>" else to[0]),
-        )
+        local_host = self.process.host
+        address = ports.normalize_address("255.255.255.255" if to[0] == "<broadcast>" else to[0])
         if ports.is_broadcast(address) and not self._sock.getsockopt(socket.SOL_SOCKET, socket.SO_BROADCAST):
             raise PermissionError(errno.EACCES, "Permission denied: broadcasts need allow_broadcast=True")
+        # Find the receiving hosts. A datagram to an IP address that no host has is silently lost.
         if ports.is_multicast(address) or ports.is_broadcast(address):
             targets = [
                 host for host in self._world.hosts.values() if host is not local_host or self._sock.loops_back
@@ -472,8 +477,9 @@ class DatagramEndpoint(asyncio.DatagramTransport):
             if target is None and not ports.is_address(address):
                 raise socket.gaierror(socket.EAI_NONAME, f"Name or service not known: {address!r}")
             targets = [target] if target is not None else []
-            if target is not None and not ports.is_address(address):
+            if target is not None and not ports.is_address(address):  # a host name: replace it by its address
                 address = ports.LOOPBACK if target is local_host else target.address
+        # Choose the source address that the receivers see.
         source_ip = self._local[0]
         if ports.is_loopback(source_ip) and targets != [local_host]:
             raise OSError(errno.EINVAL, f"Invalid argument: {source_ip} reaches its own host only")

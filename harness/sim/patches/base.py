@@ -83,7 +83,7 @@ class Active:
     """The world whose patches are installed, and the original values, with which they are undone."""
 
     world: PatchedWorld | None = None
-    originals: Sequence[list[Original]] = ()
+    originals: Sequence[list[Original]] = ()  # one list for attributes, and one for aliases in other modules
     on_call: Callable[[str], None] | None = None  # gets the name of each patched function that is called
 
 
@@ -159,7 +159,7 @@ def _class_like(real: type, construct: Callable[..., Any], simulated_class: type
     """
     accepted_classes = (real, simulated_class or real)
 
-    class Replacement(type):
+    class Replacement(type):  # the metaclass of the result
         def __subclasscheck__(cls, subclass: type) -> bool:
             return subclass is cls or issubclass(subclass, accepted_classes)
 

@@ -1,8 +1,8 @@
 """The lists of standard library names that need no simulation (harmless), or that raise `NotSimulated` (rejected).
 
 Only code written in C can reach the real machine. A function or class written in Python needs no entry, because it is
-simulated whenever the functions that it calls are. Constants, exceptions and records need none either. Every other name
-either has a patch in a sibling module, or is listed here.
+simulated whenever the functions that it calls are. Constants, exceptions and result types such as `os.stat_result` need
+none either. Every other name either has a patch in a sibling module, or is listed here.
 
 A built-in function of the modules in `GUARDED` that is not listed at all, as a new Python may bring, is rejected too.
 """

@@ -65,6 +65,7 @@ def functions() -> Iterator[Patch]:
     for owner in (builtins, io):
         yield function_patch(owner, "open", functools.partial(_open, _by_path(open_file, io.open)))
     yield function_patch(io, "open_code", lambda _world, path: open(path, "rb"))  # noqa: PTH123, SIM115 - patched
+    # The filters skip the functions that `os` lacks on this platform or in this version of Python.
     for name in filter(vars(os).__contains__, ("pipe", "pipe2")):
         yield function_patch(os, name, _pipe)
     for name in filter(vars(os).__contains__, PATH_FUNCTIONS):
@@ -188,8 +189,8 @@ class FileIO(_RealFileIO, metaclass=_FileIOType):
         files = current_files()
         if files is None or (isinstance(file, int) and not files.knows(file)):
             return super().__new__(cls, file, mode, *args, **options)  # type: ignore[call-arg]
-        names = dict(zip(("closefd", "opener"), args, strict=False))
-        return open_file(files, file, mode.replace("b", "") + "b", 0, **names, **options)
+        positional_options = dict(zip(("closefd", "opener"), args, strict=False))
+        return open_file(files, file, mode.replace("b", "") + "b", 0, **positional_options, **options)
 
 
 @functools.cache
@@ -241,7 +242,7 @@ def _lock(
     if opened is None:
         real(fd, operation, *span)
         return
-    if any(span):
+    if any(span):  # the length, start and whence of `lockf`
         raise NotSimulated("parts of a simulated file cannot be locked; lock the whole file")
     # `copy_up` returns the file's inode on the simulated disk, after copying the file there if it was a real one.
     process, locks, inode = opened.files.process, opened.files.tree.locks, opened.copy_up()

@@ -91,7 +91,11 @@ def clocks_and_randomness(world: PatchedWorld) -> Iterator[None]:
 def _active(
     world: PatchedWorld, redirections: Sequence[cpython.Redirection], aliases: list[Original]
 ) -> Iterator[list[Original]]:
-    """Make the world the active one; yield a list for the original values of attributes, which are restored."""
+    """Make the world the active one, and switch the redirections on.
+
+    Yield a list to which the block adds the original values of attributes; they are restored when it ends. `aliases`
+    is only made visible to `patched`: the caller fills it, and restores those variables itself.
+    """
     originals: list[Original] = []
     previous_world, previous_originals, previous_listener = (
         Active.world,
@@ -106,9 +110,9 @@ def _active(
         with time_patches.dates():
             yield originals
     finally:
-        is_outermost = previous_world is None
-        for redirection in redirections if is_outermost else ():
-            redirection.switch(is_on=False)
+        if previous_world is None:  # otherwise an enclosing block still needs the redirections
+            for redirection in redirections:
+                redirection.switch(is_on=False)
         _undo(originals)
         Active.world, Active.originals, NotSimulated.listener = (
             previous_world,
@@ -151,7 +155,10 @@ def _functions() -> tuple[Patch, ...]:
 
 @functools.cache
 def _assigned_functions() -> tuple[Patch, ...]:
-    """Return the patches of functions that are assigned; each value is of the same kind as the original."""
+    """Return the patches of functions that are installed by assignment, each built in if its original is.
+
+    Bound methods, such as `random.choice`, are left out: they are only redirected.
+    """
     return tuple(
         same_kind(patch) for patch in _functions() if not isinstance(original_of(patch), types.MethodType)
     )
@@ -164,7 +171,7 @@ def _redirections() -> tuple[cpython.Redirection, ...]:
 
 @functools.cache
 def _preparing_redirections() -> tuple[cpython.Redirection, ...]:
-    """Return the redirections of time and randomness. Real locks, queues and loops keep real time for timeouts."""
+    """Return the redirections for `clocks_and_randomness`. Real locks, queues and loops keep the real clock."""
     callers = (*_REAL_CALLERS, "asyncio.", "concurrent.", "queue", "subprocess", "threading", "_pytest.")
     return _redirect_all((*time_patches.preparing_functions(), *random_patches.functions()), callers)
 
@@ -202,7 +209,9 @@ def _apply(patches: Iterable[Patch], originals: list[Original]) -> None:
     """Assign the patches and add the old values to `originals`. Skip functions that the test has replaced itself."""
     for patch in patches:
         current, expected = getattr(patch.owner, patch.name), original_of(patch)
-        if expected is None or current is expected:
+        if (
+            expected is None or current is expected
+        ):  # None: not the patch of a function, so it is always assigned
             originals.append((patch.owner, patch.name, vars(patch.owner).get(patch.name, current)))
             setattr(patch.owner, patch.name, patch.value)
 
@@ -253,7 +262,7 @@ class _AliasIndex:
         self._before_mark: list[_Alias] = []
 
     def update(self, patch_of: Mapping[int, Patch], mark: Bookmark | None) -> list[_Alias]:
-        """Return all aliases; those before the mark are reused if the last call had the same mark."""
+        """Return all aliases. `mark` is the position `unchanged` of `installed`: aliases before it may be reused."""
         names_after_mark = mark.after() if mark is not None else None
         if mark is None or names_after_mark is None:
             return self._search([*sys.modules], patch_of)
@@ -291,6 +300,7 @@ def _alias_names(variables: Mapping[str, Any], patch_of: Mapping[int, Patch]) ->
     is_standard = package in sys.stdlib_module_names
     for alias, value in list(variables.items()):
         patch = patch_of.get(id(value))
+        # In the standard library, a renamed alias such as `threading._time` is left alone, unless it is one of `open`.
         if patch is not None and (not is_standard or patch.name in (alias, "open")):
             yield alias
 

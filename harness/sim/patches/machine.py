@@ -91,6 +91,7 @@ def _uptime_s(world: PatchedWorld) -> float:
 
 
 def _getrusage(world: PatchedWorld, _who: int) -> Any:
+    """Report the uptime as user CPU time, and 0 for the system time and all 14 counters."""
     return resource.struct_rusage((_uptime_s(world), 0.0, *(0,) * 14))
 
 

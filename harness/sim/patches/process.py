@@ -4,7 +4,7 @@ Calls that would create a real process, or end or interrupt the simulator itself
 
 During a run, each replacement is called with the world (the running simulation) followed by the original arguments.
 `world.current()` is the calling simulated process. The test is such a process too; it is the one without simulated
-files, and it keeps the real PID and the real `atexit`.
+files (`current_files()` is None), and it keeps the real PID and the real `atexit`.
 """
 
 from __future__ import annotations
@@ -45,6 +45,7 @@ def functions() -> Iterator[Patch]:
         yield simulated_only(_thread, name, _start_new_thread)
     for name in filter(vars(_thread).__contains__, ("allocate_lock", "allocate")):
         yield function_patch(_thread, name, lambda _world: threads.make_lock())
+    # `makes` is the class of the simulated locks, for `isinstance`. `_self` is passed if a class stores the function.
     yield function_patch(_thread, "RLock", lambda _world: threads.make_rlock(), makes=cpython.PyRLock)
     for name in ("Lock", "_allocate_lock"):
         yield function_patch(
@@ -101,6 +102,7 @@ def sanic_patches(module: Any) -> Iterator[Patch]:
     real = vars(module.StartupMixin)["serve"].__func__
 
     def serve(cls: Any, /, primary: Any = None, **options: Any) -> None:
+        # `primary` is the main application. Its listeners for "main_process" events need Sanic's process manager.
         listeners = primary.listeners if primary is not None else {}
         needs_manager = any(listeners[event] for event in listeners if event.startswith("main_process"))
         if primary is None or primary.state.workers != 1 or needs_manager:

@@ -25,6 +25,7 @@ _real_seed = random.Random.seed
 
 def functions() -> Iterator[Patch]:
     """Yield the patches of functions."""
+    # Functions such as `random.choice` are bound methods of one hidden generator.
     for name, value in vars(random).items():
         if isinstance(getattr(value, "__self__", None), random.Random):
             yield function_patch(random, name, _from_process(name))
@@ -84,12 +85,12 @@ def _with_process_state(real: Callable[..., uuid.UUID]) -> Callable[..., uuid.UU
 
     def call(world: PatchedWorld, *args: Any, **kwargs: Any) -> uuid.UUID:
         process_state, variables = world.current().uuid_state, vars(uuid)
-        shared = {name: variables[name] for name in UUID_STATE}
+        previous = {name: variables[name] for name in UUID_STATE}
         variables.update(process_state or UUID_STATE)
         try:
             return real(*args, **kwargs)
         finally:
             process_state.update((name, variables[name]) for name in UUID_STATE)
-            variables.update(shared)
+            variables.update(previous)
 
     return call

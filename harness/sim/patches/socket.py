@@ -105,6 +105,7 @@ def _create_connection(
     all_errors: bool = False,
 ) -> SimSocket:
     sock = SimSocket()
+    # Callers may pass the standard library's sentinel object for "no timeout given".
     sock.settimeout(timeout if isinstance(timeout, int | float) else None)
     if source_address is not None:
         sock.bind(source_address)

@@ -66,6 +66,7 @@ def preparing_functions() -> Iterator[Patch]:
 @contextlib.contextmanager
 def dates() -> Iterator[None]:
     """Patch the time zone and the methods of `datetime` that read the clock in C."""
+    # The classes get new methods, and the old ones are redirected, since a program may have kept a reference to them.
     redirections = _date_redirections()
     originals = [
         (cls, cpython.patch_builtin_type(cls, {name: classmethod(method)}))

@@ -158,6 +158,7 @@ class Child(subprocess.Popen):  # type: ignore[type-arg]
             for fd, sock in enumerate(parent_ends)
         )
         self._child_created = True
+        # A thread belongs to the process that starts it, so start the main thread in the child's context.
         process.context().run(world_threads.start, lambda: self._main(command))
 
     def _create_streams(self, streams: tuple[Any, ...]) -> tuple[list[Any], list[Any]]:
@@ -177,14 +178,12 @@ class Child(subprocess.Popen):  # type: ignore[type-arg]
                     self.process.standard_fds[2] = self.process.standard_fds[1]
             elif stream == subprocess.DEVNULL:
                 child_end = open(os.devnull, "r" if fd == 0 else "w", encoding="utf-8")  # noqa: PTH123, SIM115 - it stays open
-            elif stream is None:
+            elif stream is None:  # inherited from the parent
                 child_end = (sys.stdin, sys.stdout, sys.stderr)[fd]
-            else:
-                child_end = (
-                    stream
-                    if hasattr(stream, "write") or hasattr(stream, "read")
-                    else os.fdopen(os.dup(stream), "r" if fd == 0 else "w")
-                )
+            elif hasattr(stream, "write") or hasattr(stream, "read"):  # a file object
+                child_end = stream
+            else:  # a descriptor
+                child_end = os.fdopen(os.dup(stream), "r" if fd == 0 else "w")
             parent_ends.append(parent_end)
             child_ends.append(child_end)
         return parent_ends, child_ends
@@ -275,7 +274,7 @@ class Child(subprocess.Popen):  # type: ignore[type-arg]
         self.wait()
 
     def __del__(self, *_args: Any) -> None:
-        """Do nothing: the world ends its processes."""
+        """Do nothing: the simulation ends its processes itself."""
 
 
 def _pipe_file(sock: Any, mode: str, bufsize: int, text: tuple[str | None, str | None] | None) -> Any:

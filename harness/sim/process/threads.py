@@ -11,7 +11,8 @@ Theory of operation
     If code in the event loop blocks on a lock, the loop runs the threads of that code's process until the lock is free.
     Virtual time cannot pass meanwhile. If none of those threads frees the lock, `NotSimulated` is raised.
 
-    A world is one simulated run, with all its hosts and processes.
+    A world is one simulated run, with all its hosts and processes. A `threading.Thread` that was started in one has
+    its `SimThread` in the attribute `splitbrain_thread`.
 
 Rules of this module
     1. A `SimLock` also works for threads outside the simulation, so a lock that outlives its run still works.
@@ -99,7 +100,7 @@ class SimThread:
             threads.loop_turn.release()
 
     def _in_context(self) -> None:
-        self.process.enter()
+        self.process.enter()  # makes it the running process in this thread's context
         if (trace := threading.gettrace()) is not None:
             sys.settrace(trace)  # as `Thread` does: for debuggers, coverage and recorders
         self._body()
@@ -120,7 +121,7 @@ class SimThread:
         if not self.unwind_count:
             self._threads.loop_turn.release()
             self._thread_turn.acquire()
-        if self.unwind_count:
+        if self.unwind_count:  # the world has ended, before the call or while the thread was blocked
             self.unwind_count += 1
             if self.unwind_count > UNWINDS_MAX:  # it keeps catching `Ended`, so leave it blocked forever
                 self._threads.loop_turn.release()
@@ -158,8 +159,10 @@ class Threads:
     def wake(self, thread: SimThread, delay_us: int | None = None) -> None:
         """Schedule the thread to resume after `delay_us`, by default after a short random delay."""
         if thread.wakeup is None and thread.alive:
-            turn_us = 1 + int(self._rng.random() * WAKE_DELAY_MAX_US) if delay_us is None else delay_us
-            thread.wakeup = self.world.call_for(thread.process, turn_us, thread.resume)
+            if delay_us is None:
+                delay_us = 1 + int(self._rng.random() * WAKE_DELAY_MAX_US)
+            # The timer belongs to the thread's process, so it does not fire while that is paused or dead.
+            thread.wakeup = self.world.call_for(thread.process, delay_us, thread.resume)
 
     def current(self) -> SimThread | None:
         """Return the running thread, or None in the event loop."""
@@ -176,11 +179,13 @@ class Threads:
     def sleep(self, seconds: float) -> bool:
         """Sleep on the host's clock. Return False, without sleeping, if that would block the event loop."""
         thread = self.current()
-        if thread is not None:
-            delay_us = thread.process.host.clock.true_delay_us(round(min(seconds, 1e9) * 1e6))
-            self.wake(thread, max(1, delay_us))
-            thread.wait()
-        return thread is not None or seconds == 0
+        if thread is None:  # the event loop can only sleep for no time
+            return seconds == 0
+        finite_s = min(seconds, 1e9)  # infinity cannot be rounded
+        delay_us = thread.process.host.clock.true_delay_us(round(finite_s * 1e6))
+        self.wake(thread, max(1, delay_us))
+        thread.wait()
+        return True
 
     def run_one(self) -> bool:
         """Run one runnable thread of the process whose event loop is blocked; return False if there is none."""
