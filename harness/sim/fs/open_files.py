@@ -592,7 +592,8 @@ class Files:
     def chdir(self, path: Any) -> None:
         name = self.lookup(path).path if isinstance(path, int) else self._name(path)
         if not self.tree.is_directory(name):
-            raise os_error(errno.ENOENT, os.fspath(path))
+            error = errno.ENOTDIR if self.tree.exists(name) else self.tree.not_found_error(name).errno
+            raise os_error(error or errno.ENOENT, name if isinstance(path, int) else os.fspath(path))
         self.cwd = self.tree.absolute_path(name) if name else self.tree.home  # the name of `home` is empty
 
     fchdir = chdir

@@ -143,6 +143,7 @@ def wrong(here):
             os.path.exists(""), told(open, ""), os.path.exists("plain/"), told(os.stat, "plain/x"), told(open, "none"),
             told(os.rename, "none", "x"), told(os.mkdir, "none/x"), told(os.listdir, "none"),
             told(open, "x" * 256, "w"), told(open, "plain", "wb", newline=""), told(open, "plain", closefd=False),
+            told(os.chdir, "plain"), told(os.chdir, "plain/x"), told(os.chdir, "none"),
         ]  # fmt: skip
 
 
