@@ -3,7 +3,7 @@
 A `Driver` is the harness's view of one system. Its `Service` runs a node as a real process, and its `SimDriver` runs
 one in the simulator, either at *message level* or as the *full stack*: the real program on simulated sockets and
 files. An *adapter* is a subclass of `System` that describes an external database; its clients run in a separate
-*clients' process*. A *contract* translates a workload's operations into requests of one system.
+*clients' process*. A *contract* is a table that translates each operation of a workload into requests of one system.
 
 The outcome rule, on which every verdict depends
     ``ok``    the system confirmed the operation
@@ -172,9 +172,10 @@ class Service(OldAttributeNames, ABC):
         ready_timeout_s, status_timeout_s: the time limits for a new cluster, and for a node to report its status.
         roles: of the nodes, in their order.
         is_application, client_roles, supervised_roles: as in `System`.
-        may_be_database: whether the adapter defines `leads`, and sets none of the three attributes above. Such a system
-            may be a database with several roles. Its faults may be scheduled like an application's, but it keeps a
-            database's defaults for the load, the kinds of fault, the client nodes and the readiness check.
+        may_be_database: whether the adapter defines `leads`, and sets none of `is_application`, `client_roles` and
+            `supervised_roles`. Such a system may be a database with several roles. Its faults may be scheduled like an
+            application's, but it keeps a database's defaults for the load, the kinds of fault, the client nodes and
+            the readiness check.
         has_leader: whether a node can report that it leads.
         keep: the files of a node's directory that are stored with the run; None leaves the directory as it is.
         remove_if_empty: see `System.remove_if_empty`.
@@ -224,7 +225,10 @@ class Service(OldAttributeNames, ABC):
 
     @abstractmethod
     def leader_term(self, status: Any) -> int | None:
-        """Return the term that the node with this status claims to lead; True if it has none, None for a follower."""
+        """Return the term that the node with this status claims to lead.
+
+        The result is True for a leader that reports no term, and None for a follower.
+        """
 
     def event(self, line: str) -> tuple[int, str, dict[str, Any]] | None:
         """Parse a line of a node's log into its monotonic clock in nanoseconds, the event, and its fields."""
@@ -282,7 +286,10 @@ class Watch(Protocol):
         """Check the final state of the nodes, after the run."""
 
     def committed(self, leader: Any) -> CommittedRequests | str:
-        """Return the committed log of this leader's program, with times in microseconds; or why it is unknown."""
+        """Return the requests that this leader has committed, with times in microseconds.
+
+        If they cannot be known, return a string with the reason instead.
+        """
 
 
 class Machine(Protocol):
@@ -350,6 +357,7 @@ class Driver(OldAttributeNames, ABC):
     contracts: Mapping[str, Any] = {}
     tunables: Mapping[str, Sequence[Any]] = {}
     features: tuple[str, ...] = ()
+    # By default, the faults that need an adapter: upgrades and user-defined faults.
     unsupported: Mapping[str, str] = dict.fromkeys(
         OF_ADAPTERS, "it needs a system with an adapter; remove the fault, or give --system"
     )
@@ -374,7 +382,10 @@ class Driver(OldAttributeNames, ABC):
         raise ConfigError(f"the system {self.name} is part of splitbrain; remove --{name}", setting=name)
 
     def numbers(self, contract: str) -> Literal["store", "key"] | None:
-        """Return whether a read by this contract reports the revision of the store or of its key; None for neither."""
+        """Return which revision number the reads of this contract report.
+
+        "store" is the revision of the whole store, and "key" that of the key's last change. None means neither.
+        """
         del contract
         return None
 

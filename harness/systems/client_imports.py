@@ -59,6 +59,7 @@ def find(place: str) -> Imports:
     if (adapter := Path(place.rpartition(":")[0])).suffix == ".py" and adapter.is_file():
         files.add(adapter.absolute())
         string_constants |= _examine(adapter, None)
+    # `_examine` imports further modules, so repeat until no new ones appear.
     while added := sorted(sys.modules.keys() - known_modules):
         known_modules.update(added)
         for name in added:
@@ -68,9 +69,11 @@ def find(place: str) -> Imports:
             if INSTALL_DIRECTORIES & set(Path(file).parts):
                 packages.add(top_level)
             elif Path(file).is_file() and not Path(file).is_relative_to(Path(os.__file__).parent):
+                # It is neither installed nor in the standard library's directory, so it is the user's own.
                 files.add(Path(file).absolute())
                 string_constants |= _examine(Path(file), getattr(module, "__package__", None))
-                package_depth = name.count(".") + (Path(file).stem == "__init__")
+                # The number of directories below the import root: 1 for a/b.py, and 2 for a/b/__init__.py.
+                package_depth = name.count(".") + (1 if Path(file).stem == "__init__" else 0)
                 import_roots.add(Path(file).absolute().parents[package_depth])
     distributions_by_package = importlib.metadata.packages_distributions() if packages else {}
     return Imports(
@@ -109,6 +112,7 @@ def _imported_by(node: ast.AST) -> Iterator[str]:
 
 
 def _with_dependencies(names: Iterable[str]) -> list[str]:
+    """Return `name==version` for these installed distributions and all that they require, except for extras."""
     versions: dict[str, str] = {}
     pending = list(names)
     while pending:
@@ -117,7 +121,7 @@ def _with_dependencies(names: Iterable[str]) -> list[str]:
             if distribution.name not in versions and distribution.name not in ("splitbrain", "msgspec"):
                 versions[distribution.name] = distribution.version
                 pending += [
-                    re.split(r"[^\w.-]", line)[0]
+                    re.split(r"[^\w.-]", line)[0]  # the name in a line such as "idna>=2.5"
                     for line in distribution.requires or ()
                     if "extra ==" not in line
                 ]

@@ -70,7 +70,9 @@ class ClientProcess:
         os.set_blocking(self._input.fileno(), False)
         self._unsent, self._unread = bytearray(), bytearray()
         self._id = 0
-        self.pending_since_s: float | None = None
+        self.pending_since_s: float | None = (
+            None  # when the unanswered request was sent; None if there is none
+        )
 
     def send(self, f: str, timeout_s: float, **fields: Any) -> None:
         """Queue a request; `receive` writes it."""
@@ -139,7 +141,10 @@ class ClientProcess:
 
 
 def _parse(line: bytes) -> Response | None:
-    """Return the response on a line; log any line that is not an object with an id, since libraries print too."""
+    """Return the response on a line, or log the line and return None if it is other output, such as a library's.
+
+    A line counts as a response if it is a JSON object that has an `id` or the `type` of an outcome.
+    """
     try:
         fields = json.loads(line)
     except (ValueError, RecursionError):
@@ -156,7 +161,9 @@ def _parse(line: bytes) -> Response | None:
 
 
 class ProgramAdapter(System):
-    """The client side of a system that has a `client_command`. Any other public method is an operation.
+    """The client side of a system that has a `client_command`.
+
+    A call of a method that is not defined here, such as `read`, is sent to the program as an operation.
 
     Args:
         system: the user's adapter.
@@ -189,7 +196,10 @@ class ProgramAdapter(System):
     def _handshake(
         self, node: Node, timeout_s: float, wait_s: float
     ) -> tuple[ClientProcess, Response | None]:
-        """Start or reuse a process; return it with its response to `connect`, or None after `wait_s` without one."""
+        """Start or reuse a process, and return it with its response to `connect`; the response is None if it is late.
+
+        `timeout_s` is the timeout that the program is told to use, and `wait_s` is how long this call waits for it.
+        """
         with self._lock:
             waiting = self._unconnected.setdefault(node.address, [])
             process = waiting.pop() if waiting else ClientProcess(self._command)
@@ -202,6 +212,7 @@ class ProgramAdapter(System):
         try:
             with contextlib.suppress(TimeoutError):
                 return process, process.receive(wait_s)
+            # There is no response yet. The process may still be starting, so keep it until `START_TIMEOUT_S`.
             if time.monotonic() - (process.pending_since_s or 0) < START_TIMEOUT_S:
                 return process, None
         except ClientProgramError:

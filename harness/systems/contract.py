@@ -80,7 +80,7 @@ class Aborted(Exception):
 
 
 class ClientContext:
-    """The context of one client process of the history, whichever connection it uses.
+    """The context of one logical client (a "process" in Jepsen's sense), whichever connection it uses.
 
     Attributes:
         state: for the adapter's own use, such as the position in a log.
@@ -158,6 +158,8 @@ class System(OldAttributeNames):
     A subclass needs only `port`, `start`, `connect` and the operations of a workload, such as `read`, `write`
     and `cas`; see docs/own-system.md. `--system-option NAME=VALUE` sets any string, number or boolean attribute of it.
 
+    Besides a database, the system may be an *application*: several services that depend on each other.
+
     Attributes:
         name: the name in reports; by default the class name in lowercase.
         port: the client port of each node. Probes connect to it to verify that network faults took effect.
@@ -195,9 +197,9 @@ class System(OldAttributeNames):
         client_operations: the operation methods which that program implements.
         client_files: files and directories that clients need if they run in a container, such as certificates.
         retries_safely: whether the client may repeat a write, because the server recognizes duplicates.
-        is_application: whether the roles depend on each other, as an API, a database and workers do. By default this is
-            true if there are several roles, and either no failover or one of the next two attributes; see
-            docs/applications.md.
+        is_application: whether the roles depend on each other, as an API, a database and workers do. By default, a
+            system with several roles is an application if it has no failover, or if it sets `client_roles` or
+            `supervised_roles`; see docs/applications.md.
         client_roles: the roles that serve clients. In an application, by default those that listen on `port`.
         supervised_roles: the roles that are restarted whenever they exit. A Compose file has its own restart policies.
         settle_s: how long an acknowledged operation may take to have its effect. An adapter may also define
@@ -255,7 +257,11 @@ class System(OldAttributeNames):
 
     def addresses_of(self, role: str, node: Node) -> list[str]:
         """Return the addresses of all nodes with this role, in the cluster of `node`."""
-        return [node.nodes[name] for name, own in roles_of(node.nodes, self.roles).items() if own == role]
+        return [
+            node.nodes[name]
+            for name, node_role in roles_of(node.nodes, self.roles).items()
+            if node_role == role
+        ]
 
     def files(self, node: Node) -> Mapping[str, str]:
         """Return the files to write in the node's directory before its first start, as a mapping from path to text."""
@@ -330,9 +336,9 @@ class Operation(NamedTuple):
 
     Attributes:
         method: the method's name; it is called with the connection, the key, and further arguments.
-        arguments: computes those arguments from the operation's value and the workload's options.
-        told: computes the value for the completion in the history, from the method's result and the invocation's value.
-            If it returns None, the invocation's value is recorded again.
+        arguments: computes those arguments from the operation's value and the workload's settings (its options).
+        recorded_value: computes the value for the completion in the history, from the method's result and the
+            invocation's value. If it returns None, the invocation's value is recorded again.
         reads: whether the operation changes nothing, so that an indeterminate outcome counts as a failure.
         holds: True if the connection holds a lock or a lease after a success, False if it has released one, and None
             if the operation does neither. A client does not switch nodes voluntarily while it holds one.
@@ -420,7 +426,7 @@ OPERATIONS: Mapping[str, Mapping[str, Operation]] = {
         "write": Operation("write_watched", recorded_value=lambda revision, value: [value, revision]),
         "watch": Operation(
             "changes",
-            lambda value, options: (value == 0, options["wait_ms"]),
+            lambda value, options: (value == 0, options["wait_ms"]),  # the value 0 means "from the beginning"
             _as_returned,
             reads=True,
         ),

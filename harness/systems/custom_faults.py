@@ -1,5 +1,7 @@
 """Faults that the user writes as methods of a `System`.
 
+A fault has up to three *steps*: "inject" starts it, "probe" tells whether it has taken effect, and "undo" ends it.
+
 >>> from splitbrain import System
 >>> class Db(System):
 ...     @fault(aim="leader", choices={"seconds": (1, 10)})
@@ -30,7 +32,7 @@ Method = TypeVar("Method", bound=Callable[..., Any])
 AIMS = ("one", "leader", "minority", "majority", "all")  # the ways to choose a fault's target nodes
 TIMEOUT_S = 10.0
 _NAME = re.compile(r"[A-Za-z][A-Za-z0-9-]*")
-_RESERVED = ("any", "mix", "phases", "none", "custom")
+_RESERVED = ("any", "mix", "phases", "none", "custom")  # words that have a meaning of their own
 
 
 class FaultMethod:
@@ -71,7 +73,10 @@ class FaultMethod:
         return method
 
     def bound(self, system: object, step: CustomStep) -> Callable[..., Any]:
-        """Return the method for a step. A subclass overrides an undo or a probe by its name."""
+        """Return the function of a step, bound to `system`.
+
+        If a subclass has overridden the method that was marked as the undo or the probe, return the override.
+        """
         method = self.steps[step]
         attribute = getattr(system, method.__name__, None) if step != "inject" else None
         # A step that is named `_`, or like the fault itself, has no name of its own by which to override it.
@@ -83,6 +88,7 @@ class FaultMethod:
 
     def kind(self, name: str) -> FaultKind:
         """Return the kind of fault that `--fault NAME` schedules."""
+        # A destructive fault ignores its aims: the plan names its node, so that it can confine the damage.
         aims = cast("Sequence[Aim]", ("named",) if self.is_destructive else self.aims)
         return FaultKind(
             name, self.summary, draw_custom(name, aims, self.choices), nodes_min=self.nodes_min, category="process",

@@ -51,7 +51,7 @@ from splitbrain.nemesis.linux.programs import ENTRY_POINT, Order
 #: On another machine, the programs are copied to this directory, which is beside the node's data directory.
 PROGRAMS = "programs"
 SCRIPT_SUFFIXES = (".py", ".sh", ".js", ".rb", ".jar")
-GRACE_S = 0.05  # beyond an operation's timeout, so that the driver's own error usually arrives first
+GRACE_S = 0.05  # beyond an operation's timeout, so that the client library's own error usually arrives first
 #: The parts of an application start, and notice a change, one after another. Docker checks their health every 30 s.
 APPLICATION_READY_S = 180.0
 
@@ -68,13 +68,14 @@ class ExternalService(Service):
         self.place = place
         self.name = system.name
         self.binaries, self.image = binaries, image
+        # A user who supplies the programs, in a directory or an image, needs nothing installed.
         install_steps = () if binaries or image else (_apt_command(system.packages), system.install)
         self.install = " && ".join(filter(None, install_steps))
         self.client_port, self.user = system.port, system.user
         self.keep, self.remove_if_empty = tuple(system.keep), tuple(system.remove_if_empty)
         self.programs = tuple(_located(Path(program), binaries) for program in system.programs if not image)
         self.status_timeout_s = system.status_timeout_s
-        self.tells_digests = type(system).digests is not System.digests
+        self.tells_digests = type(system).digests is not System.digests  # whether the adapter overrides it
         self.roles = tuple(system.roles)
         settle_s: Any = system.settle_s
         if settle_s is not None and not (
@@ -83,8 +84,11 @@ class ExternalService(Service):
             raise ConfigError(
                 f"the system {system.name} has the settle_s {settle_s!r:.60}; give {SETTINGS['settle_s'].allowed}"
             )
+
+        # Decide whether the system is a database or an application.
         self.client_roles = _role_names(system, "client_roles")
         self.supervised_roles = _role_names(system, "supervised_roles")
+        # A client program answers `leads` in place of the adapter, unless the adapter has `client_roles`.
         self.has_leader = type(system).leads is not System.leads or bool(
             system.client_command and not self.client_roles
         )
@@ -95,6 +99,7 @@ class ExternalService(Service):
             and system.is_application is None
             and not (self.client_roles or self.supervised_roles)
         )
+        # None leaves the decision to the plan, which takes a cluster with several roles for an application.
         self.is_application = (
             False if self.may_be_database and system.failover_s != 0 else system.is_application
         )
@@ -102,6 +107,7 @@ class ExternalService(Service):
             self.may_be_database or self.is_application is False or _sets_attribute(system, "ready_timeout_s")
         )
         self.ready_timeout_s = APPLICATION_READY_S if uses_application_timeout else system.ready_timeout_s
+
         self.bypasses_libc = system.bypasses_libc
         self.has_unique_terms = system.has_unique_terms
         self.may_have_shards = not _sets_attribute(system, "has_unique_terms")
@@ -244,7 +250,8 @@ def _apt_command(packages: Sequence[str]) -> str:
 def _command_lines(commands: Any, required_by: str = "") -> list[list[str]]:
     """Normalize one command line, or several, to a list of command lines; raise `ValueError` for an empty one.
 
-    `required_by` names the adapter's method if that must return at least one.
+    For the result of `start`, pass `required_by="start"`: it must have at least one command line. The result of
+    `prepare` may have none.
     """
     given = list(commands)
     if given and isinstance(given[0], str):
@@ -337,6 +344,7 @@ class ExternalDriver(Driver):
     def code_files(self, nodes: Sequence[str]) -> list[Path]:
         """Return the programs, the scripts and archives that their command lines name, and the adapter's file."""
         words = [word for order in self._orders(nodes) for line in order.commands for word in line[1:]]
+        # A word may list several paths, as Java's class path does.
         named = [Path(part) for word in words for part in word.split(":") if part.startswith("/")]
         named = [path for path in named if path.suffix in SCRIPT_SUFFIXES]
         files = dict.fromkeys((*self.installed_programs(nodes), *self.service.programs, *named))
@@ -345,9 +353,8 @@ class ExternalDriver(Driver):
     def client_code_files(self) -> list[Path]:
         """Return the adapter's file, and those of a client program."""
         code = getattr(self.system.connect, "__code__", None)
-        return list(
-            filter(_is_readable, (*([Path(code.co_filename)] if code else []), *self.service.client_files()))
-        )
+        adapter_files = [Path(code.co_filename)] if code else []
+        return list(filter(_is_readable, (*adapter_files, *self.service.client_files())))
 
     def _orders(self, nodes: Sequence[str]) -> list[Order]:
         """Return the nodes' orders for inspection only, with made-up addresses and directories."""

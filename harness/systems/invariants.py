@@ -18,7 +18,8 @@ class Invariant(NamedTuple):
     rationale: str
 
 
-#: By name, which is part of failure signatures. The first five are figure 3 of the Raft paper.
+#: By name. The name is part of a failure's signature, by which equal failures are recognized. The first five are
+#: figure 3 of the Raft paper.
 INVARIANTS: Mapping[str, Invariant] = {
     "Election Safety": Invariant(
         "a term has at most one leader",

@@ -32,7 +32,7 @@ class MaelstromDriver(Driver):
             raise ConfigError(f"system {name}: {error}; quote the command line as in a shell") from None
         if not self.command:
             raise ConfigError(f"system {name}: it names no program; give {MAELSTROM}PATH, or --bin PATH")
-        self.name = concealed_system(name)
+        self.name = concealed_system(name)  # without any secrets in the command line
         program = self.command[0]
         if "/" not in program and not Path(program).exists():
             program = shutil.which(program) or program
@@ -99,7 +99,7 @@ class MaelstromClient:
         except TimeoutError:
             return Outcome("fail" if is_read else "info", error="timeout", node=self.node)
         except MistakeError as error:
-            # The node broke the protocol, which ends the whole run.
+            # The node broke the protocol. `give_up` ends the whole run with this error.
             self._transport.give_up(CutShort(f"{self.node} {error}"))
             return Outcome("info", error="malformed-answer", node=self.node)
         return Outcome("ok", result, node=self.node)

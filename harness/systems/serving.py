@@ -4,7 +4,7 @@ An *adapter* is a subclass of `System` that describes a database; a *driver* her
 This process runs in the nodes' network, so that any driver reaches them, and performs all of the adapter's requests.
 SYSTEM is the system's name, or a JSON list of that name, its options, and the names of the secret options. KEYS is a
 prefix for every key, which hides what earlier runs have left in the database. The harness's end of the protocol is
-`harness.clusters.real.clients`.
+`harness.clusters.real.clients`; "the harness" is the main splitbrain process, which starts this one.
 
 Protocol: one line of JSON for each request on standard input, `[number, kind, ...]`, and one for each response on
 standard output, `[number, response]`, in any order.
@@ -122,7 +122,10 @@ _thread = _ThreadState()
 
 
 async def call(threads: ThreadPoolExecutor, function: Callable[..., Any], *arguments: Any) -> Any:
-    """Call a plain function on one of these threads, or a coroutine function on the event loop."""
+    """Call a plain function on one of these threads, or a coroutine function on the event loop.
+
+    Inside `run_blocking` the caller is already on such a thread, so the call blocks instead of suspending.
+    """
     if _thread.loop is not None:
         returned = function(*arguments)
         if inspect.isawaitable(returned):
@@ -255,15 +258,18 @@ class Client:
             return {"type": "fail" if operation.reads else "info", "error": summary}
         if returned is False and not operation.reads:
             return {"type": "fail", "error": "mismatch"}
-        if operation.holds is not None:
-            (self._held.add if operation.holds else self._held.discard)(str(key))
+        if operation.holds:  # it took a lock or a lease
+            self._held.add(str(key))
+        elif operation.holds is not None:  # it released one
+            self._held.discard(str(key))
         recorded = operation.recorded_value(returned, value)
-        if self._key_prefix and key is None and _is_txn(recorded):  # restore the keys without their prefix
+        if self._key_prefix and key is None and _is_txn(recorded):
+            # The history has no prefixes, so take each key from the invocation's step `[f, key, argument]`.
             recorded = [[f, step[1], result] for step, (f, _, result) in zip(value, recorded, strict=True)]
         return {"type": "ok", "value": recorded}
 
     def _with_prefixed_keys(self, key: Any, value: Any) -> Any:
-        """Add the key prefix to the steps of a transaction, which has its keys in its value."""
+        """Add the key prefix to the steps of a transaction, whose value is a list of `[f, key, argument]` steps."""
         if self._key_prefix and key is None and _is_txn(value):
             return [[f, f"{self._key_prefix}{name}", argument] for f, name, argument in value]
         return value
@@ -287,7 +293,7 @@ class Client:
 
 def _accepts_arguments(method: Callable[..., Any], connection: Any, key: Any, *arguments: Any) -> bool:
     """Whether to pass the arguments. A user-defined operation without a value need not have a parameter for it."""
-    if arguments != (None,):
+    if arguments != (None,):  # only a single None, which stands for "no value", may be left out
         return True
     try:
         inspect.signature(method).bind(connection, key, None)
@@ -314,7 +320,9 @@ class Server:
         self, system: System, answers: TextIO, keys: str = "", program: ProgramAdapter | None = None
     ) -> None:
         self._key_prefix = keys
-        self._program = self._unchecked_program = program
+        self._program = program
+        self._unchecked_program = program  # None once `_check_program` has started to check it
+        # The client program finds the leader, unless the adapter overrides `leads`.
         self._leads = program.leads if program and type(system).leads is System.leads else system.leads
         self._system = system
         self._loop, self._receiving = asyncio.get_running_loop(), threading.Lock()
@@ -326,7 +334,7 @@ class Server:
         self._clients: dict[str, Client] = {}
         self._poll_threads = ThreadPoolExecutor(32)
         self._fault_threads = ThreadPoolExecutor(32)
-        # The faults and nodes with a call in flight.
+        # Each as (fault name, node name).
         self._fault_calls_in_flight: set[tuple[str, str]] = set()
         self._forming = asyncio.Lock()
         self._is_formed = False  # whether the adapter's one-time setup, `System.form`, has succeeded
@@ -336,7 +344,7 @@ class Server:
         self._statuses: dict[str, dict[str, Any]] = {}  # the last status of each node
 
     def receive(self, *lines: str | bytes) -> None:
-        """Start to handle requests that were read together. Any one thread may call it."""
+        """Start to handle requests that were read together. It may be called from any thread, by one at a time."""
         with self._receiving:
             for line in lines:
                 try:
@@ -443,7 +451,7 @@ class Server:
             return {"error": self._errors.short(error)}
         if leads is False or leads is None:
             return {"term": None}
-        return {"term": leads is True or int(leads)}
+        return {"term": True if leads is True else int(leads)}  # True: a leader that reports no term
 
     async def _check_program(self, node: Node) -> None:
         """End the run before it starts if the client program does not follow the protocol."""
@@ -475,16 +483,20 @@ class Server:
 
         Steps of one fault on one node never overlap: an injection that timed out must not take effect after its undo.
         """
-        if (name, node[0]) in self._fault_calls_in_flight:
+        fault_and_node = (
+            name,
+            node[0],
+        )  # `node` lists the fields of a `Node`, of which the first is its name
+        if fault_and_node in self._fault_calls_in_flight:
             return {"error": "TimeoutError: an earlier call has not returned"}
-        self._fault_calls_in_flight.add((name, node[0]))
+        self._fault_calls_in_flight.add(fault_and_node)
         try:
             method = functools.partial(faults_of(self._system)[name].bound(self._system, step), **arguments)
             return {"result": bool(await call(self._fault_threads, method, Node(*node)))}
         except (Exception, SystemExit) as error:  # noqa: BLE001 - the nemesis decides what that means
             return {"error": self._errors.short(error)}
         finally:
-            self._fault_calls_in_flight.discard((name, node[0]))
+            self._fault_calls_in_flight.discard(fault_and_node)
 
     # -- for `splitbrain verify` ----------------------------------------------------------------------------------
 
@@ -644,18 +656,22 @@ def main() -> None:
     asyncio.run(_main(sys.argv[1], answers, *sys.argv[2:3]))
 
 
-async def _main(place: str, answers: TextIO, keys: str = "") -> None:
+async def _main(system_argument: str, answers: TextIO, keys: str = "") -> None:
+    """Load the adapter and serve it. `system_argument` and `keys` are SYSTEM and KEYS of the command line."""
     try:
-        spec: list[Any] = json.loads(place) if place.startswith("[") else [place, {}]
+        spec: list[Any] = (
+            json.loads(system_argument) if system_argument.startswith("[") else [system_argument, {}]
+        )
         name, options, *secret_names = spec
         for option in secret_names:
             register(options[option])
         system = with_options(system_at(name), options)
         register_secrets_of(system)
-        # On a virtual cluster, the times of later collections must not depend on which imports were cached.
+        # A virtual cluster runs real processes deterministically. There, the times of later garbage collections must
+        # not depend on which imports were cached.
         gc.freeze()
         gc.collect()
-        command = client_command_of(system, place)
+        command = client_command_of(system, system_argument)
         await serve(system, answers, keys, ProgramAdapter(system, command) if command else None)
     except SplitbrainError as error:
         _exit_with(str(error))

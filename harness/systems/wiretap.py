@@ -53,6 +53,8 @@ class Wiretap:
         self._redirect_connections(address, port)
 
     def _redirect_connections(self, address: str, port: int) -> None:
+        """Patch `socket.socket`, which inherits the real methods from a C class; `super()` still reaches those."""
+
         def redirected(target: Any) -> Any:
             is_node = isinstance(target, tuple) and target[:2] == (address, port)
             return (ADDRESS, port) if is_node else target
@@ -105,15 +107,16 @@ class Wiretap:
         is_stalled = False
         with contextlib.suppress(OSError):
             while chunk := await reader.read(CHUNK_BYTES):
-                if is_response and self._armed and ends in self._requested:
+                if is_response and self._armed and ends in self._requested:  # this is the response to drop
                     self._armed = False
                     self.cut += 1
                     if self._stalls:
                         self._requested.discard(ends)
                         is_stalled = True
                         continue
-                    break
-                if is_stalled and ends not in self._requested:  # drop the rest of the response too
+                    break  # cuts the connection
+                # Drop the rest of a stalled response too, until the driver's next request adds `ends` again.
+                if is_stalled and ends not in self._requested:
                     continue
                 if not is_response:
                     self.passed += len(chunk)
@@ -126,6 +129,6 @@ class Wiretap:
     def close(self) -> None:
         """Stop listening, and restore `socket.connect`."""
         if self._server is not None:
-            del socket.socket.connect, socket.socket.connect_ex
+            del socket.socket.connect, socket.socket.connect_ex  # uncovers the inherited methods
             self._server.close()
             self._server = None

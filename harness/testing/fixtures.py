@@ -46,19 +46,20 @@ class PytestFixtures(Fixtures):
     Attributes:
         functions: the functions of all its fixtures, so that the simulator finds the packages that they use.
         is_setting_up: whether pytest is now running fixtures for a run.
+        shared: the values of fixtures of wider scopes, which the simulator does not isolate between processes.
     """
 
     def __init__(self, item: Any) -> None:
         self._item = item
         self._definitions = {
-            name: definitions[-1]
+            name: definitions[-1]  # the last definition overrides the others
             for name, definitions in item._fixtureinfo.name2fixturedefs.items()
             if definitions
         }
         self.functions = [definition.func for definition in self._definitions.values()]
         self.is_setting_up = False
         self._pending: list[_Pending] = []
-        self._stash: dict[Any, Any] = {}
+        self._stash: dict[Any, Any] = {}  # a copy of the item's stash from before the run; see `tear_down`
         self._function_scoped = {name for name in item.fixturenames if self._scope_of(name) == "function"}
 
     def _scope_of(self, name: str) -> str:
@@ -80,7 +81,7 @@ class PytestFixtures(Fixtures):
         """Have pytest set up the item again, with a new request."""
         item = self._item
         self._stash = dict(item.stash._storage)
-        item.session._setupstate.teardown_exact(item.parent)
+        item.session._setupstate.teardown_exact(item.parent)  # tears down the item, but not its parents
         if item.instance is not None:  # a method gets a new `self`
             vars(item).pop("_instance", None)
             item._obj = None
@@ -125,11 +126,14 @@ class PytestFixtures(Fixtures):
             function = inspect.unwrap(function)  # pytest-asyncio has wrapped it for a real event loop
         if not _is_async(function) and not any(isinstance(value, _Pending) for value in arguments.values()):
             return None
+        # A fixture that is a method of the test's class must get this run's `self`.
         if inspect.ismethod(function) and isinstance(request.instance, type(function.__self__)):
             function = function.__func__.__get__(request.instance)
-        self._pending.append(_Pending(definition.argname, function, arguments))
-        definition.cached_result = (self._pending[-1], definition.cache_key(request), None)
-        return self._pending[-1]
+        placeholder = _Pending(definition.argname, function, arguments)
+        self._pending.append(placeholder)
+        # pytest caches a fixture as (value, cache key, exception).
+        definition.cached_result = (placeholder, definition.cache_key(request), None)
+        return placeholder
 
     @contextlib.asynccontextmanager
     async def around_test(self) -> AsyncIterator[None]:

@@ -62,10 +62,12 @@ def pytest_configure(config: Any) -> None:
 def pytest_runtest_setup(item: Any) -> None:
     """Defer the function-scoped fixtures of a simulated test, so that each run sets them up again."""
     declaration: Any = getattr(getattr(item, "function", None), "declaration", None)
+    # Recognize the decorator's `Declaration` by its module, without importing it (rule 1).
     # A test with a `system` runs against a cluster, and keeps pytest's normal fixtures.
     is_simulated = (
         type(declaration).__module__.startswith("splitbrain.") and "system" not in declaration.settings
     )
+    # Leave alone the items that have a `setup` of their own, such as the tests of a `unittest.TestCase`.
     if is_simulated and type(item).setup is pytest.Function.setup:
         from splitbrain.harness.testing.fixtures import PytestFixtures  # noqa: PLC0415 - see rule 1
 
@@ -96,6 +98,7 @@ def pytest_runtest_call(item: Any) -> Iterator[None]:
         store=Path(str(item.config.rootdir)) / "store",
         on_progress=_Progress(item).show,
         make_error=lambda message: pytest.fail.Exception(message, pytrace=False),
+        # Only the last part of a dotted name counts: `self.term` watches `term`.
         watch=tuple(name.rpartition(".")[2] for name in item.config.getoption("--splitbrain-watch")),
     )
     token = session.set(test_session)
@@ -171,6 +174,7 @@ def _save_seed(item: Any, seed: int) -> None:
     path = _seeds_path(item)
     try:
         with path.open("a", encoding="utf-8") as file:  # appending whole lines is safe for xdist workers
-            file.write(("" if file.tell() else HEADER) + f"{seed} {item.nodeid}\n")
+            is_empty = not file.tell()
+            file.write((HEADER if is_empty else "") + f"{seed} {item.nodeid}\n")
     except OSError as error:
         warnings.warn(f"{path}: cannot be written ({error}); seed {seed} is not saved", stacklevel=1)

@@ -116,6 +116,7 @@ def simulate(
             cluster of this system with `sim.ask(f, key, value)`; see docs/own-system.md.
         settings: `Config` fields for a test with a `system`, such as ``cluster="docker"`` or ``nodes=5``.
     """
+    # `require_effect` is the only `Config` field that a test without a `system` may set here.
     if system is None and (unknown := [name for name in settings if name != "require_effect"]):
         raise ConfigError(
             f"splitbrain.simulate: {', '.join(unknown)}: only a test with a `system` has such settings"
@@ -161,10 +162,11 @@ def _decorate(test: AsyncTest, *, seeds: int, settings: Mapping[str, Any]) -> Ca
                 f"{test.__name__} runs its own event loop, but was called inside a running one; call it from a "
                 "plain function"
             )
-        scenario = _TestCall(test, args, kwargs, (session.get() or Session()).fixtures)
+        test_call = _TestCall(test, args, kwargs, (session.get() or Session()).fixtures)
         try:
             config = _configure(test, settings, has_arguments=bool(other_parameters))
-            error = (_run_scenario if config.is_scenario else _run_on_cluster)(scenario, config, seeds)
+            run_seeds = _run_scenario if config.is_scenario else _run_on_cluster
+            error = run_seeds(test_call, config, seeds)
         except Interrupted as interrupted:
             raise KeyboardInterrupt(str(interrupted)) from None
         except SplitbrainError as rejected:  # its message needs no traceback
@@ -183,14 +185,14 @@ def _decorate(test: AsyncTest, *, seeds: int, settings: Mapping[str, Any]) -> Ca
 
 def _configure(test: AsyncTest, settings: Mapping[str, Any], *, has_arguments: bool) -> Config:
     """Build the test's configuration; for a test with a `system`, fit it to that system."""
-    config, explicit = configure(
+    config, explicit_settings = configure(
         f"{Path(inspect.unwrap(test).__code__.co_filename).absolute()}:{test.__qualname__}", settings
     )
     if config.is_scenario:
         return config
     from splitbrain.harness.subjects.fitting import fitted  # noqa: PLC0415 - slow to load
 
-    config = fitted(config, explicit)
+    config = fitted(config, explicit_settings)
     # Only pytest can call a test that has fixtures, or is in a class or a package. A replay of such a test cannot run
     # its function, and repeats the recorded operations instead.
     needs_pytest = has_arguments or "." in test.__qualname__ or "." in test.__module__
@@ -201,7 +203,10 @@ def _configure(test: AsyncTest, settings: Mapping[str, Any], *, has_arguments: b
 
 @dataclass(frozen=True, slots=True, eq=False)
 class _TestCall:
-    """A test with the arguments of its call, as a scenario."""
+    """A test with the arguments of its call.
+
+    Calling it with a `Sim` returns a function without parameters, and calling that one returns the test's coroutine.
+    """
 
     test: AsyncTest
     args: tuple[Any, ...]
@@ -232,8 +237,8 @@ def _run_campaign(config: Config, seeds: int, work: Work) -> Campaign:
         else [*dict.fromkeys([*test_session.saved_seeds, *range(test_session.seeds or seeds)])]
     )
     campaign = Campaign(
-        Task(config, 0, keep=False),
-        ("faults",),
+        Task(config, 0, keep=False),  # the template for each seed's task
+        stated=("faults",),  # the settings that count as chosen by the user
         is_single_run=test_session.seed is not None,
         stops_at_failure=True,
     )
@@ -243,10 +248,10 @@ def _run_campaign(config: Config, seeds: int, work: Work) -> Campaign:
 
 
 @Tripwire.sweeping()  # for speed, keep watching the unused modules between seeds
-def _run_scenario(scenario: Any, config: Config, seeds: int) -> BaseException | None:
+def _run_scenario(test_call: Any, config: Config, seeds: int) -> BaseException | None:
     """Run the seeds in the simulator, and shrink and store the first failure. Return the exception to raise, if any."""
     test_session = session.get() or Session()
-    subject = ScenarioSubject(scenario)
+    subject = ScenarioSubject(test_call)
     subject.watch = test_session.watch
     subject.shows_output = subject.is_debugged = test_session.seed is not None
     campaign = _run_campaign(config, seeds, subject.run)
@@ -257,37 +262,38 @@ def _run_scenario(scenario: Any, config: Config, seeds: int) -> BaseException | 
             if note.endswith(blind_assertions.REMEDY):
                 warnings.warn(note, stacklevel=1)
         return _error_if_inconclusive(campaign)
-    if is_pytest_outcome(result.error):
+    if is_pytest_outcome(result.error):  # such as `pytest.skip`
         return result.error
     config = campaign.task.config
     failure = subject.explain(config, result, shrink_s=SHRINK_S)
     shrunk = failure.ran  # the result of the shrunk run; `failure.story` is its timeline
-    lines = [*failure.story, *filter(None, [failure.note]), *shrunk.notes]
+    report_lines = [*failure.story, *filter(None, [failure.note]), *shrunk.notes]
     has_node_crashed = shrunk.crashed_at_us is not None
-    if has_node_crashed:  # add the verdict's reasons, because the traceback does not name the node
-        lines = [*shrunk.lines, *lines]
+    # The traceback of a crash does not name the node, so add the verdict's reasons, `shrunk.lines`.
+    if has_node_crashed:
+        report_lines = [*shrunk.lines, *report_lines]
     if test_session.store is not None:
         try:
-            lines.append(
+            report_lines.append(
                 f"stored in {subject.store(replace(config, store=str(test_session.store)), failure)}"
             )
         except SetupError as error:
-            lines.append(f"the run is not stored: {error}")
+            report_lines.append(f"the run is not stored: {error}")
     test_error = shrunk.error
     # A node's `SystemExit` or the like must not be raised in pytest itself.
     if test_error is None or (has_node_crashed and not isinstance(test_error, Exception)):
         test_error = _make_error("\n".join([*shrunk.lines, *failure.source_lines]))
-    return _attach_report(test_error, result.seed, lines)
+    return _attach_report(test_error, result.seed, report_lines)
 
 
-def _run_on_cluster(scenario: Any, config: Config, seeds: int) -> BaseException | None:
+def _run_on_cluster(test_call: Any, config: Config, seeds: int) -> BaseException | None:
     """Run and store the seeds of a test with a `system`. Return the exception to raise, if any."""
     from splitbrain.harness.record import store  # noqa: PLC0415 - slow to load
     from splitbrain.harness.run.progress import QuietProgress  # noqa: PLC0415
     from splitbrain.harness.subjects.cluster import summarize  # noqa: PLC0415
     from splitbrain.harness.subjects.cluster_test import ClusterTestSubject  # noqa: PLC0415
 
-    subject = ClusterTestSubject(lambda sim: scenario(sim)())
+    subject = ClusterTestSubject(lambda sim: test_call(sim)())
     report: list[str] = []
 
     def run_stored(task: Task) -> Result:

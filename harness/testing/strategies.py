@@ -25,7 +25,8 @@ Hypothesis runs it, shrinks a failing plan, and stores it in its database, from 
 
 Theory of operation
     Values are drawn piece by piece instead of from one seed, because Hypothesis can only shrink the choices that it has
-    made. The simplest choices give no fault, no operation, the first variant of a fault, and time 0.
+    made. The simplest choices give no fault, no operation, the first variant of a fault, and time 0. A bare `draw` is
+    Hypothesis's; `plan_module.draw` and the `draw` of a kind of fault are splitbrain's own seeded generators.
 
     A valid history is drawn as an execution of an atomic register. Each step picks one process, whose operation is
     invoked, takes effect or returns. So every operation takes effect once between its invocation and its response,
@@ -128,6 +129,7 @@ def fault_plans(
 
 def _trigger(fault: Fault, possible: Sequence[str], number: int) -> Trigger | None:
     """Return a trigger if the fault is reactive, that is, aimed at the node that triggers it; else None."""
+    # A reactive fault has the word "trigger" in whichever of these two fields selects its nodes.
     if "trigger" not in (getattr(fault, "aim", None), getattr(fault, "topology", None)):
         return None
     reactive = [name for name in possible if kind(name).draw_trigger is not None]
@@ -151,6 +153,7 @@ def plans(draw: st.DrawFn, /, **settings: Any) -> Plan:
         config = msgspec.structs.replace(config, concurrency=draw(st.integers(1, 6)))
     # Resolve the paths of the user's files, and fit the settings that were not given to the system; discard the notes.
     config = adapted(located(config), settings, lambda _note: None)
+    # Start from an ordinary seeded plan, and replace its faults and operations by shrinkable ones.
     base = plan_module.draw(config, settings.get("seed", draw(st.integers(0, SEEDS_MAX))))
     kinds = [*base.config.faults]
     events = draw(fault_plans(base.nodes, kinds=kinds, duration_ms=round(config.time_limit_s * 1000)))
@@ -171,7 +174,7 @@ def _operations(draw: st.DrawFn, base: Plan) -> tuple[PlannedOp, ...]:
     # and all later choices keep their meaning.
     choices = st.tuples(
         st.booleans(),
-        st.integers(0, max(1, 4 * limit_ms // OPS_MAX)),
+        st.integers(0, max(1, 4 * limit_ms // OPS_MAX)),  # the gap; if half are kept, `OPS_MAX` fill the run
         st.integers(0, base.config.concurrency - 1),
     )
     chosen = []
@@ -215,7 +218,10 @@ def _is_read(op: Op) -> bool:
 
 
 class _AtomicRun:
-    """An execution of atomic registers by concurrent processes, which records its history in `events`."""
+    """An execution of atomic registers by concurrent processes, which records its history in `events`.
+
+    A slot is like a worker thread in Jepsen: it runs one process, and gets a new one after an unknown outcome.
+    """
 
     def __init__(self) -> None:
         self.events: list[Op] = []

@@ -96,6 +96,7 @@ def by_name(name: str) -> Workload:
 @cache
 def _load_user_workload(spec: str) -> Workload:
     """Load and validate the user-defined workload at an import spec (``FILE.py:CLASS``)."""
+    # `made` imports the class and creates an instance. Its errors name the option and the manual.
     return ValidatedWorkload(spec, made("--workload", spec, MANUAL))
 
 
@@ -110,11 +111,14 @@ def has_interchangeable_clients(config: Config) -> bool:
     workload = WORKLOADS.get(config.workload)
     if workload is None or isinstance(workload, _STATEFUL):
         return False
-    return not settings_of(config).get("readers")
+    return not settings_of(config).get("readers")  # this option reserves some clients for reading
 
 
 def has_leases(config: Config) -> bool:
-    """Whether the workload takes leases, so that a key must stay in use until a fault has let a lease on it expire."""
+    """Whether the workload takes leases.
+
+    Its keys must then stay in use long enough for a fault to make a lease on one expire.
+    """
     return "ttl_ms" in by_name(config.workload).options
 
 

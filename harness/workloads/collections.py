@@ -6,7 +6,9 @@
     total-queue  enqueues and dequeues, then a drain: every enqueued element must be dequeued exactly once
 
 Elements are unique across the run. Each key is one set or queue, and is retired after `ops_per_key` operations, which
-keeps reads and checks short.
+keeps reads and checks short. `Keys` hands out the keys in that way.
+
+`ask(f, key, value)` describes one operation, and `planned` assigns times and workers to an endless sequence of them.
 """
 
 from __future__ import annotations
@@ -35,7 +37,7 @@ class _Collection:
     at the end of the run; "" for none.
     """
 
-    model = ""
+    model = ""  # no check of linearizability
     faults: tuple[str, ...] = ()
 
     def __init__(
@@ -67,7 +69,8 @@ class _Collection:
             return ask(self._take, keys.next())
 
         ops = planned(forever(operation), config, streams)
-        return ops, finals(keys.used, config, self._final) if self._final else []
+        final_ops = finals(keys.used, config, self._final) if self._final else []
+        return ops, final_ops
 
 
 SET = _Collection(

@@ -3,6 +3,11 @@
 Each class implements `base.Workload`. Its `plan` returns the timed operations, and the final operations that run after
 all faults are healed, each as (time in microseconds, worker, f, key, value). `ask(f, key, value)` describes one
 operation, and `planned` assigns times and workers to an endless sequence of them.
+
+`Keys` hands out keys from a small active set, and replaces each after some operations; `keys.used` has all that it has
+handed out. `finals` plans one final read of each. `below(rng, n)` is a random integer from 0 to n - 1.
+
+A workload's `model` is the data type against which linearizability is checked. If it is "", only `checkers` apply.
 """
 
 from __future__ import annotations
@@ -95,6 +100,7 @@ class LockWorkload:
     ) -> tuple[Sequence[OpTuple], Sequence[OpTuple]]:
         """Plan pairs of acquire and release for each thread. All threads draw from one set of locks."""
         del settings
+        # A lock is replaced after a quarter as many draws as other keys; each draw here gives two operations.
         keys = Keys(config.keys, max(1, config.ops_per_key // 4), streams, "lock")
 
         def pair() -> list[Any]:
@@ -226,6 +232,7 @@ class WatchWorkload:
             return ask("watch")
 
         ops = planned(forever(operation), config, streams)
+        # The value 0 makes a watch start from the beginning.
         return ops, [(0, worker, "watch", None, 0) for worker in range(min(config.concurrency, config.nodes))]
 
 

@@ -7,6 +7,9 @@ A host is `held` while it is paused, slow, or blocked on its disk. The event loo
 a callback of that host. Callbacks that cannot run yet are queued in the host's `inbox`, and later run in order. On a
 host that is slowed by some factor, each callback takes `EVENT_US` * (factor - 1) of virtual time.
 
+An exception that ends a program is a crash. It normally fails the test, but a fault to which the program was exposed
+may *excuse* it. So a host records which kinds of fault have reached it.
+
 A crash point is a named moment, such as "before-sync", at which the nemesis can arrange for the program to die. The
 disk first completes its requests, so a sync can have happened although the process never learned of it.
 """
@@ -137,6 +140,7 @@ class SimProcess(PatchedProcess):
         self.modules: Modules = {}  # its copies of the program's modules
         self.handlers: dict[int, Any] = {}  # by signal number, from `signal.signal`
         self.loop_handlers: dict[int, asyncio.Handle] = {}  # from `add_signal_handler`; these take precedence
+        # Its open files and its working directory; None on the test's host, which uses the real disk.
         self.files = None if host.tree is None else Files(self, host.tree, host.world.next_fd)
         self.at_exit: list[Callable[[], object]] = []
         self.socket_timeout: float | None = None  # the default timeout of new sockets
@@ -162,6 +166,7 @@ class SimProcess(PatchedProcess):
             self.host.defer(self, asyncio.Handle(callback, args, self.host.world.loop))
 
     def spawn(self, child: Child, cwd: str | None) -> SimProcess:
+        # Only a node can start processes, and only in a world that gives each process its own modules (`switch`).
         if self.files is None or self.host.world.switch is None:
             raise NotSimulated(
                 "the test cannot start processes; add a node whose program is that of the process"
@@ -196,6 +201,7 @@ class SimProcess(PatchedProcess):
         target = self if pid == self.pid else self.host.process_of(pid)
         if target is None:
             raise os_error(errno.ESRCH)
+        # A node that sends itself a fatal signal dies at once: the call must not return.
         if number and target is self and self.files is not None and self.is_fatal(number):
             self.host.deliver_signal(self, number)
             raise Crashed("it has ended itself")
@@ -203,7 +209,8 @@ class SimProcess(PatchedProcess):
             target.send_signal(number)
 
     def send_signal(self, number: int) -> None:
-        self.host.world.call_for(self, 1, functools.partial(self.host.deliver_signal, self, number))
+        delay_us = 1
+        self.host.world.call_for(self, delay_us, functools.partial(self.host.deliver_signal, self, number))
 
     def is_fatal(self, number: int) -> bool:
         """Whether that signal would end the process."""
@@ -312,7 +319,8 @@ class Host(NetHost):
     @property
     def _disk_error_count(self) -> int:
         """The number of syncs and writes that faults have made fail, over all incarnations."""
-        return self.files.troubles["sync_error"] + self.files.troubles["write_error"]
+        fault_counts = self.files.troubles  # how often each disk fault took effect
+        return fault_counts["sync_error"] + fault_counts["write_error"]
 
     def faults(self) -> tuple[Exposure, ...]:
         """Return the kinds of faults to which the latest incarnation was exposed, and which may excuse its crash."""
@@ -425,7 +433,7 @@ class Host(NetHost):
             self.crash_point = None
             self.crash_points_reached += 1
             self.world.note_fault(spared=self)
-            self._end(f"crashed {point}", self.files.end_us)
+            self._end(f"crashed {point}", self.files.end_us)  # cut the power once the disk is idle
             raise Crashed(point)
 
     def _end(self, how: str, at_us: int | None = None) -> None:
@@ -440,7 +448,9 @@ class Host(NetHost):
         self.world.emit(self.name, f"is {how}" if how == "killed" else how)
         self.inbox.clear()
         self._busy_until_us = self.disk_busy_until_us = 0
-        self.held = self._event_us > 0
+        self.held = (
+            self._event_us > 0
+        )  # slowness outlasts the process; a pause and a wait for the disk do not
         self.ports.clear()
         self.datagram_ports.clear()
         for dying in (process, *self.children):
@@ -504,7 +514,7 @@ class Host(NetHost):
     def set_slowness(self, factor: float) -> None:
         """Make each callback take `factor` times as long; 1 is normal speed."""
         self._event_us = round(EVENT_US * (factor - 1.0)) if factor > 1.0 else 0
-        self.held = True
+        self.held = True  # even at normal speed: `_drain` clears it once the inbox is empty
         if factor > 1.0:
             self.world.note_fault()
         self._drain_in(0)
@@ -519,8 +529,8 @@ class Host(NetHost):
         if len(self.inbox) > INBOX_MAX:  # dropping callbacks would silently lose bytes of a connection
             message = f"more than {INBOX_MAX} callbacks wait for {self.name}, which is paused or slow"
             self.world.loop.fail(InternalError(message))
-        self.waited += not self.paused
         if not self.paused:
+            self.waited += 1
             self._drain_in(self._busy_until_us - now_us)
         return False
 
@@ -555,7 +565,10 @@ class Host(NetHost):
                     run_callback(handle)
 
     def _wait_for_disk(self) -> None:
-        """Block the calling thread, or else the whole host, until the disk has completed its requests."""
+        """Block the calling thread, or else the whole host, until the disk has completed its requests.
+
+        `files.end_us` is the time of that completion, or None while a fault stalls the disk.
+        """
         thread = self.world.threads.current()
         if thread is not None:
             while (end_us := self.files.end_us) is None or end_us > self.world.loop.now_us:
@@ -586,7 +599,7 @@ class Host(NetHost):
         binding = self.datagram_ports.find(port, address, source)
         if binding is not None:
             binding.owner.receive(source, data, address)
-        elif not blocked(self.world, self.name, src):
+        elif not blocked(self.world, self.name, src):  # a partition may block the answer
             source_address, source_port = source
             sender = self.world.hosts[src].datagram_ports.find(source_port, source_address)
             if sender is not None:

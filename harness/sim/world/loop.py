@@ -122,7 +122,11 @@ class WorldLoop(NetLoop):
         self.pop = schedule.pop
 
     def _host_of_event(self, event: Event) -> str | None:
-        """Return the host that an event affects; None if it is unknown, and "" if the event must not be delayed."""
+        """Tell the `DelaySchedule` which host an event affects.
+
+        Returns:
+            The host's name; None if the event may be delayed but its host is unknown; "" if it must not be delayed.
+        """
         _when_us, _tie_breaker, callback, args = event
         if callback == self.dispatch:  # a callback of a program
             handle = args[0]
@@ -159,7 +163,7 @@ class WorldLoop(NetLoop):
         self, callback: Callable[..., Any], *args: Any, context: Context | None = None
     ) -> asyncio.Handle:
         if context is not None and current_process not in context:
-            self._context_for(context)
+            self._context_for(context)  # changes the context in place
         handle = asyncio.Handle(callback, args, self, context)
         self._ready.append((self.dispatch, (handle,)))
         return handle
@@ -178,7 +182,10 @@ class WorldLoop(NetLoop):
         return self.call_soon(callback, *args, context=context)
 
     def _context_for(self, context: Context | None) -> Context | None:
-        """Assign a context that a program has supplied to the running process, unless it already has a process."""
+        """Assign a context that a program has supplied to the running process, unless it already has a process.
+
+        None stays None, so asyncio copies the current context. `ProgramLoop` overrides this to make that copy itself.
+        """
         if context is not None and current_process not in context:
             context.run(self._world.current().enter)
         return context
@@ -260,7 +267,9 @@ class WorldLoop(NetLoop):
         self._world.log(f"{context.get('message')}: {error!r}", self._process_of_error(context).host.name)
         logger = logging.getLogger("asyncio")
         if logger.hasHandlers():
-            logger.error(context.get("message"), exc_info=error or False)
+            logger.error(
+                context.get("message"), exc_info=error or False
+            )  # with a traceback if there is an error
 
     def _process_of_error(self, context: dict[str, Any]) -> SimProcess:
         """Return the process of the task or callback that an error report is about, or else the running one."""
@@ -297,7 +306,7 @@ class WorldLoop(NetLoop):
     def stop(self) -> None:
         """End the program of a node, as `asyncio.run` would; called by the test, end the run."""
         process = self._world.current()
-        if process.files is None:
+        if process.files is None:  # the test's process
             self.fail(RuntimeError("Event loop stopped before Future completed."))
         else:
             self.call_soon(sys.exit)
@@ -313,10 +322,11 @@ class WorldLoop(NetLoop):
 
     def _on_time_limit(self, seconds: float) -> None:
         """End the run at its time limit; report a deadlock if nothing else is scheduled."""
+        waiting_tasks = self._waiting()  # a description of the unfinished tasks
         if self._heap:
-            self.fail(SimDeadlock(f"not over after {seconds:g} virtual seconds; {self._waiting()}"))
+            self.fail(SimDeadlock(f"not over after {seconds:g} virtual seconds; {waiting_tasks}"))
         else:
-            self.fail(SimDeadlock(f"deadlock: nothing is scheduled any more; {self._waiting()}"))
+            self.fail(SimDeadlock(f"deadlock: nothing is scheduled any more; {waiting_tasks}"))
 
     def create_task(
         self, coro: Any, *, name: str | None = None, context: Any = None, **options: Any
@@ -332,7 +342,7 @@ class WorldLoop(NetLoop):
         else:
             task = factory(loop, coro, **options)
             task.set_name(name)
-        self._track(task)
+        self._track(task)  # adds it to `_tasks`, for deadlock reports and for `close`
         self._process_of[task] = self._world.current()
         if isinstance(task, SimTask):
             task.splitbrain_process = self._world.current()
@@ -372,15 +382,17 @@ class WorldLoop(NetLoop):
                 process.executor = ThreadPoolExecutor(POOL_THREADS, thread_name_prefix="asyncio")
             job = (executor or process.executor).submit(self._world.threads.run_job, func, *args)
             return asyncio.wrap_future(job, loop=self)
+        # Inline: call the function now, and settle the future when the disk has completed the function's requests.
         future = self.create_future()
         files = process.host.files
-        # Tell the disk not to block the host during the call: the future does the waiting.
+        # Tell the disk not to block the host during the call: the future does the waiting. The disk sets `took_time`
+        # if one of the function's requests takes time.
         files.in_executor, files.took_time = True, False
         try:
             settle = functools.partial(_resolve, future, func(*args))
         except Crashed:
             return future  # its process is dead
-        except StopIteration as error:
+        except StopIteration as error:  # a future cannot hold this exception
             settle = functools.partial(_reject, future, RuntimeError(repr(error)))
         except Exception as error:  # noqa: BLE001 - the future passes it on
             settle = functools.partial(_reject, future, error)
@@ -392,7 +404,7 @@ class WorldLoop(NetLoop):
     def _when_disk_is_done(self, files: SimFiles, settle: Callable[[], None]) -> None:
         """Call `settle`, which resolves an executor's future, once the disk has finished the job's requests."""
         end_us = files.end_us
-        if end_us is None:
+        if end_us is None:  # a fault stalls the disk
             files.when_unstalled(functools.partial(self._when_disk_is_done, files, settle))
         elif files.took_time and end_us > self.now_us:
             self.post(end_us - self.now_us, settle)

@@ -140,14 +140,17 @@ class World(HostWorld):
         self._clock_read_at_us = self._clock_reads = 0
         self._environment: Environment | None = None  # that of the process whose state is swapped in
         self._test = self._add_host(TEST, None)
-        self._outside = SimProcess(self._test)  # the process of code that runs before and after `run`
+        # The process of code that runs before and after `run`. The test's process takes over its state.
+        self._outside = SimProcess(self._test)
 
     def host(self, name: str, program: Program) -> Host:
         """Add a host that runs the program; it starts with the world, or at once if that is running."""
         if name in self.hosts:
             raise ValueError(f"there are two hosts named {name!r}; give each its own name")
         host = self._add_host(name, program)
-        host.is_disturbed = self._test.is_disturbed
+        host.is_disturbed = (
+            self._test.is_disturbed
+        )  # earlier faults may affect the new host's connections too
         if self._is_running:
             host.start()
         return host
@@ -169,6 +172,7 @@ class World(HostWorld):
         process = self._test.process = SimProcess(self._test)
         process.modules, process.environment = self._outside.modules, self._outside.environment
         process.rng = self._outside.rng
+        # Undo the programs' changes to the logging configuration, unless `isolated` takes care of that.
         loggers = restoring_loggers() if self.memory is None else contextlib.nullcontext()
         with collector_paused(), loggers, self.patched():
             try:
@@ -190,7 +194,9 @@ class World(HostWorld):
 
     def patched(self) -> contextlib.AbstractContextManager[None]:
         """Patch the standard library for this world, for code that runs before `run`."""
-        return install.installed(self, self.memory.unchanged if self.memory is not None else None)
+        # For speed: a position in `sys.modules`, before which the modules need not be searched again for what to patch.
+        unchanged = self.memory.unchanged if self.memory is not None else None
+        return install.installed(self, unchanged)
 
     def preparing(self) -> contextlib.AbstractContextManager[None]:
         """Like `patched`, but only for clocks and randomness."""
@@ -336,7 +342,11 @@ class World(HostWorld):
         """
         self.switch = Switch(self._outside.modules)
         self.memory = Memory(
-            self.switch, scenario, lambda: simulated() is self.threads, install.patched, shared
+            self.switch,
+            scenario,
+            lambda: simulated() is self.threads,  # whether the calling thread belongs to this world
+            install.patched,  # lists the simulator's current patches
+            shared,
         )
         self._outside.environment = self._environment = Environment.outside(self.memory)
         argv, sys.argv = sys.argv, [*sys.argv]

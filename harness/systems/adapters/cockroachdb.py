@@ -5,7 +5,8 @@ from __future__ import annotations
 from splitbrain.harness.systems.adapters.sql import CREATE_TABLE, Db, Sql, open_connection
 from splitbrain.harness.systems.contract import Node, System
 
-#: Runs beside the first node until the cluster is initialized; a file records that for later starts.
+#: Runs beside the first node, whose address is `$0`, until the cluster is initialized; a file records that for later
+#: starts.
 INIT = """
 for try in $(seq 60); do
   [ ! -e initialized ] || break

@@ -69,6 +69,7 @@ class Consul(OverHttp, Leases, OneKey, System):
 
     def find(self, consul: Http, key: str) -> tuple[Any, int]:
         """Return the key's value and version; None and 0 if it is absent."""
+        # None for a 404 with an empty body, which is how Consul reports an absent key.
         entries = consul.find(f"/v1/kv/{key}?{self.reads}", absent=b"")
         return (
             (json.loads(b64decode(entries[0]["Value"])), entries[0]["ModifyIndex"]) if entries else (None, 0)

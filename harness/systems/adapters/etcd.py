@@ -24,9 +24,11 @@ from splitbrain.harness.systems.custom_faults import fault
 #: number, where they can be compared.
 CHECKPOINT_REVISIONS = 50
 ADMIN_TIMEOUT_S = 3.0
-#: A new member exits if it cannot reach the others. This script restarts it until it has a write-ahead log.
+#: A new member exits if it cannot reach the others. This script runs its arguments, the member's command line, again
+#: and again until the member has a write-ahead log.
 _JOINING = 'while :; do "$@"; code=$?; test -d etcd/member/wal && exit $code; sleep 0.5; done'
 
+#: The connections for status polls, which are reused from one poll to the next.
 _POLLS = PollConnections(lambda address, timeout_s: Gateway(address, 2379, timeout_s))
 
 
@@ -83,23 +85,23 @@ class Etcd(Coordination, Guarded, System):
         digests = {revision: keys}
         if checkpoint := revision - revision % CHECKPOINT_REVISIONS:
             with contextlib.suppress(BadStatus):  # it may be compacted
-                digests[checkpoint] = all_keys(etcd, checkpoint)[1]
+                _, digests[checkpoint] = all_keys(etcd, checkpoint)
         return digests
 
     def connect(self, node: Node, timeout_s: float) -> Gateway:
         return Gateway(node.address, 2379, timeout_s)
 
     def read(self, etcd: Gateway, key: str) -> Any:
-        return value_and_revision(
-            etcd.call("kv/range", key=json_base64(key), serializable=self.serializable)
-        )[0]
+        response = etcd.call("kv/range", key=json_base64(key), serializable=self.serializable)
+        value, _revision = value_and_revision(response)
+        return value
 
     def write(self, etcd: Gateway, key: str, value: Any) -> None:
         etcd.call("kv/put", key=json_base64(key), value=json_base64(value))
 
     def look(self, etcd: Gateway, keys: Sequence[str]) -> dict[str, tuple[Any, int]]:
         """Read the keys atomically, and return the value and the modification revision of each."""
-        responses = etcd.txn({}, [{"request_range": {"key": json_base64(key)}} for key in keys])[1]
+        _, responses = etcd.txn({}, [{"request_range": {"key": json_base64(key)}} for key in keys])
         return {
             key: value_and_revision(response["response_range"])
             for key, response in zip(keys, responses, strict=True)
@@ -107,12 +109,14 @@ class Etcd(Coordination, Guarded, System):
 
     def put_if(self, etcd: Gateway, writes: Mapping[str, Any], versions: Mapping[str, int]) -> bool:
         """Apply the writes atomically if each key still has its modification revision; return whether all did."""
-        return etcd.txn(versions, [put(key, value) for key, value in writes.items()])[0]
+        succeeded, _ = etcd.txn(versions, [put(key, value) for key, value in writes.items()])
+        return succeeded
 
     @fault(choices={"keep": (0, 10, 100)})
     def compact(self, node: Node, keep: int) -> None:
         """All but the last 0 to 100 revisions are discarded."""
         etcd = _admin(node.address)
+        # Any read reports the current revision. Compact at least up to 2, because the probe asks for revision 1.
         revision = int(etcd.call("kv/range", key=json_base64(""))["header"]["revision"])
         etcd.call("kv/compaction", revision=max(2, revision - keep), physical=True)
 
@@ -164,6 +168,7 @@ def _other_member(node: Node) -> Gateway:
     for address in node.nodes.values():
         if address != node.address:
             with contextlib.suppress(OSError, BadStatus, NotConnected):
+                # A linearizable read, of any key, succeeds only on such a member.
                 Gateway(address, 2379, 0.5).call("kv/range", key=json_base64(""))
                 return _admin(address)
     raise ConnectionError(f"no member other than {node.name} has a quorum")

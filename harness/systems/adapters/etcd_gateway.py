@@ -30,7 +30,7 @@ def value_and_revision(response: Any) -> tuple[Any, int]:
 
 
 def put(key: str, value: Any, lease: str = "0") -> dict[str, Any]:
-    """Return a write as a step of a transaction; the value None deletes the key."""
+    """Return a write as a step of a transaction. The value None deletes the key, and the lease "0" is no lease."""
     deletion = {"request_delete_range": {"key": json_base64(key)}}
     return (
         deletion
@@ -60,7 +60,7 @@ def all_keys(etcd: Gateway, revision: int = 0) -> tuple[int, dict[str, Any]]:
 
     HashKV would be cheaper, but the gateway of etcd 3.4 has only Hash, which must not be used during writes.
     """
-    all_keys_bound = b64encode(b"\0").decode()
+    all_keys_bound = b64encode(b"\0").decode()  # a range from "\0" to "\0" selects all keys
     response = etcd.call(
         "kv/range",
         key=all_keys_bound,
@@ -85,6 +85,7 @@ class Coordination(Leases):
         etcd.txn({}, [put(key, value, lease)])
 
     def keep_alive(self, etcd: Gateway, lease: Any) -> bool:
+        # The response has no TTL if the lease has expired.
         return "TTL" in etcd.call("lease/keepalive", ID=lease)["result"]
 
     def revoke(self, etcd: Gateway, lease: Any) -> None:
@@ -108,6 +109,7 @@ class Coordination(Leases):
             raise Refused(f"not locked: {type(error).__name__}: {error}") from error
         if not is_locked:
             raise Aborted("another client has the lock")
+        # The first answer is that of the write; the others are those of `reads`.
         (_, lock_revision), (elements, _) = (
             value_and_revision(answer["response_range"]) for answer in answers[1:]
         )
@@ -115,9 +117,9 @@ class Coordination(Leases):
         # Wait long for the write, as a real application would. Closing the connection would cancel a write that a
         # paused member has not read yet, and such a late write is what this workload tests.
         with etcd.waiting(LOCKED_WRITE_TIMEOUT_S):
-            if not etcd.txn(
-                {lock: lock_revision} if fencing else {}, [put(key, [*(elements or ()), element])]
-            )[0]:
+            conditions = {lock: lock_revision} if fencing else {}
+            is_written, _ = etcd.txn(conditions, [put(key, [*(elements or ()), element])])
+            if not is_written:
                 raise Aborted("the lease ended before the write")
         with contextlib.suppress(OSError, BadStatus):  # the element is added, and the lease ends by itself
             self.revoke(etcd, lease)
@@ -134,11 +136,11 @@ class Coordination(Leases):
         prefix = f'"{own or ""}watched/'
         # The range of all keys with that prefix ends where its last character, "/", is incremented.
         key_range = {"key": _base64(prefix), "range_end": _base64(prefix[:-1] + chr(ord("/") + 1))}
+        # A watch never ends by itself, so first find the last change, at which to stop reading.
         last_changed = etcd.call("kv/range", **key_range, sort_order="DESCEND", sort_target="MOD", limit=1)
-        store_revision, last_change_revision = (
-            int(last_changed["header"]["revision"]),
-            value_and_revision(last_changed)[1],
-        )
+        store_revision = int(last_changed["header"]["revision"])
+        _, last_change_revision = value_and_revision(last_changed)
+        # Continue where the client's previous call ended; its first call starts at the current revision.
         after = 0 if from_start else client_state().get("upto", store_revision)
         events: list[list[Any]] = []
         if last_change_revision > after:

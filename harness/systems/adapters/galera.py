@@ -32,11 +32,12 @@ class Galera(MariaDB):
     So an anomaly that appears only with several nodes is Galera's, not InnoDB's.
 
     Attributes:
-        snapshot_isolation: that setting. It is off by default before MariaDB 11.6, which allows lost updates.
+        snapshot_isolation: the value of `innodb_snapshot_isolation`. It is off by default before MariaDB 11.6, which
+            allows lost updates.
     """
 
     packages = ("mariadb-server", "galera-4", "rsync", "lsof")
-    node_count = 0
+    node_count = 0  # any number
     isolation = "repeatable read"
     snapshot_isolation = True
     provider = "/usr/lib/galera/libgalera_smm.so"
@@ -89,6 +90,7 @@ class Galera(MariaDB):
         return True
 
     def is_refusal(self, error: BaseException) -> bool:
+        # A node without a quorum rejects statements with this code, which is the error's first argument.
         is_without_quorum = isinstance(error, pymysql.MySQLError) and error.args[:1] == (
             ER.UNKNOWN_COM_ERROR,
         )

@@ -13,8 +13,10 @@ With atomic multi-key requests, they also provide transactions and bank transfer
         def look(self, db, keys): ...                      # {key: (value or None, version)}
         def put_if(self, db, writes, versions): ...        # whether all keys still had these versions
 
-An update is an optimistic read-modify-write. If its read fails, or it loses the race `TRIES` times, it has certainly
-had no effect, so it raises `Refused`. A key is deleted by writing None, which reads as absent.
+An update is an optimistic read-modify-write, done by `change`. Each operation gives it a function, `make`, from the
+current values to a pair: the writes (None for none), and the operation's result. If the read fails, or the update loses
+the race `TRIES` times, it has certainly had no effect, so it raises `Refused`. A key is deleted by writing None, which
+reads as absent.
 """
 
 from __future__ import annotations
@@ -37,6 +39,7 @@ class OneKey:
     race is tried up to 30 times, and then raises `Refused`. Writing None must make a key read as absent.
     """
 
+    # For each connection, the name under which it holds locks.
     _owners: ClassVar[weakref.WeakKeyDictionary[Any, str]] = weakref.WeakKeyDictionary()
 
     def find(self, db: Any, key: str) -> tuple[Any, Any]:
@@ -86,7 +89,7 @@ class OneKey:
     # -- registers --------------------------------------------------------------------------------------------------
 
     def read(self, db: Any, key: str) -> Any:
-        return self.look(db, [key])[key][0]
+        return self.look(db, [key])[key][0]  # the value, without its version
 
     def cas(self, db: Any, key: str, old: Any, new: Any) -> bool:
         return bool(

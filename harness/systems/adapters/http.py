@@ -18,7 +18,7 @@ NOT_FOUND, CONFLICT = 404, 409
 
 
 class NotConnected(OSError):
-    """No connection was made, so nothing was sent: a refusal."""
+    """No connection was made, so nothing was sent, and the operation has certainly had no effect."""
 
 
 class BadStatus(Exception):
@@ -80,7 +80,8 @@ class Http:
         try:
             return self.ask("GET", path, None, headers)
         except BadStatus as error:
-            if error.status != NOT_FOUND or absent not in (None, error.body.strip()):
+            has_expected_body = absent is None or absent == error.body.strip()
+            if error.status != NOT_FOUND or not has_expected_body:
                 raise
             return None
 
@@ -92,7 +93,8 @@ class Http:
         try:
             self.ask(*ask_arguments)
         except BadStatus as error:
-            if error.status != CONFLICT and not (no and no in error.body):
+            is_condition_false = error.status == CONFLICT or (no and no in error.body)
+            if not is_condition_false:
                 raise
             return False
         return True

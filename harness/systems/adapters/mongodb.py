@@ -1,4 +1,7 @@
-"""MongoDB: registers, sets and transactions in a replica set, with majority writes and linearizable reads."""
+"""MongoDB: registers, sets and transactions in a replica set, with majority writes and linearizable reads.
+
+Each key is a document `{"_id": key, "v": value}` in the collection `keys` of the database `splitbrain`.
+"""
 
 from __future__ import annotations
 
@@ -20,7 +23,9 @@ Client = MongoClient[Any]
 CONFIG_PORT = 27019
 SHARD_PORTS = {"shard1": 27018, "shard2": 27020}
 SETUP_TIMEOUT_S = 10.0
-COMMIT_RETRY_S, COMMIT_ATTEMPT_S, COMMIT_PAUSE_S = 20.0, 1.0, 0.1
+COMMIT_RETRY_S = 20.0  # how long a commit with an unknown outcome is retried
+COMMIT_ATTEMPT_S = 1.0  # the timeout of one attempt
+COMMIT_PAUSE_S = 0.1  # between two attempts
 TRANSACTION_ATTEMPTS = 3
 PRIMARY, SECONDARY = 1, 2  # values of `myState` in a member's status
 
@@ -47,7 +52,7 @@ class MongoDB(System):
     election_timeout_ms = 1000
 
     def files(self, _node: Node) -> dict[str, str]:
-        return {"rs/.keep": ""}
+        return {"rs/.keep": ""}  # creates the data directory, which `mongod` needs to exist
 
     def start(self, node: Node) -> Sequence[str] | Sequence[Sequence[str]]:
         return self._mongod(node, "rs", self.port)
@@ -158,7 +163,7 @@ class MongoDB(System):
     def txn(self, db: Client, _key: None, operations: Sequence[tuple[str, str, Any]]) -> list[Any]:
         """Run a transaction with read concern "snapshot", which promises snapshot isolation.
 
-        As MongoDB's manual tells applications to, it is run again if its commit fails with a transient error.
+        If the commit fails with a transient error, the whole transaction is run again, as MongoDB's manual advises.
         """
         with db.start_session() as session:
             for _ in range(TRANSACTION_ATTEMPTS):

@@ -13,6 +13,7 @@ from pymysql.constants import CLIENT, ER
 from splitbrain.harness.systems.adapters.transactions import Transactions
 from splitbrain.harness.systems.contract import PANICS, Aborted, Node, System
 
+#: To be completed with an expression for the new value, in which `v` is the stored value and `values(v)` the given one.
 UPSERT = "insert into kv.kv values (%s, %s) on duplicate key update v = "
 SETUP_TIMEOUT_S = 10.0
 #: After these errors InnoDB has rolled back the transaction, or just the statement; `transaction` rolls back the rest.
@@ -20,7 +21,9 @@ ROLLED_BACK = (ER.LOCK_DEADLOCK, ER.LOCK_WAIT_TIMEOUT, ER.CHECKREAD)
 
 
 class MySQL(Transactions, System):
-    """Commits are durable: the redo log is synced for each, as it is by default.
+    """One server whose commits are durable: the redo log is synced for each, as it is by default.
+
+    The mixin `Transactions` builds multi-key operations from `transaction` and the single-key operations.
 
     Attributes:
         isolation: the isolation level, as SQL names it.

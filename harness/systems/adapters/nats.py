@@ -56,8 +56,11 @@ class Nats(System):
     is_encrypted = False
 
     def files(self, _node: Node) -> dict[str, str]:
-        settings = [f"sync_interval: {json.dumps(self.sync_interval)}"] * bool(self.sync_interval)
-        settings += ['key: "splitbrain"'] * self.is_encrypted
+        settings = []
+        if self.sync_interval:
+            settings.append(f"sync_interval: {json.dumps(self.sync_interval)}")
+        if self.is_encrypted:
+            settings.append('key: "splitbrain"')
         return {"nats.conf": f"jetstream {{ {', '.join(settings)} }}\n"} if settings else {}
 
     def start(self, node: Node) -> list[str]:
@@ -104,8 +107,8 @@ class Nats(System):
         """
         accounts = self._monitoring(node, "/jsz?accounts=1&streams=1").get("account_details") or ()
         streams = [stream for account in accounts for stream in account.get("stream_detail") or ()]
-        used = [stream for stream in streams if stream["name"] == STREAM and stream["state"]["messages"]]
-        used = used or [stream for stream in streams if stream["name"] != STREAM]
+        logs = [stream for stream in streams if stream["name"] == STREAM and stream["state"]["messages"]]
+        used = logs or [stream for stream in streams if stream["name"] != STREAM]
         return len(node.nodes) == 1 or any(stream["cluster"].get("leader") == node.name for stream in used)
 
     def _monitoring(self, node: Node, path: str) -> Any:
@@ -132,7 +135,8 @@ class Nats(System):
         await db.client.close()
 
     async def read(self, db: Connection, key: str) -> Any:
-        return (await _entry(db, key))[0]
+        value, _revision = await _entry(db, key)
+        return value
 
     async def write(self, db: Connection, key: str, value: Any) -> None:
         await db.bucket.put(key, json.dumps(value).encode())
@@ -142,6 +146,7 @@ class Nats(System):
             value, revision = await _entry(db, key)
         except nats.errors.Error as error:
             raise Refused(f"the read before the update failed: {error}") from error
+        # `update` returns the new revision, or raises one of `refusals` if the key has changed since the read.
         return value == old and bool(await db.bucket.update(key, json.dumps(new).encode(), revision))
 
     async def send(self, db: Connection, key: str, value: Any) -> int:
@@ -158,6 +163,7 @@ class Nats(System):
     async def poll(self, db: Connection, _key: None, keys: Sequence[str]) -> dict[str, list[list[Any]]]:
         """Return the next messages of each assigned key as `[offset, value]`; without an assignment, assign `keys`."""
         state = client_state()
+        # For each key, the next sequence number to read; a stream counts from 1.
         positions = state.setdefault("positions", {})
         polled = {}
         for key in state.setdefault("assigned", keys):

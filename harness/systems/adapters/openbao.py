@@ -97,6 +97,7 @@ class OpenBao(OverHttp, OneKey, System):
     def put_at(self, bao: Http, key: str, value: Any, version: int) -> bool:
         """Write the value if the key still has this version, and return whether it did."""
         request = {"data": {"v": value}, "options": {"cas": version}}
+        # `done` returns False for an error whose body contains the text `no`.
         return bao.done("POST", f"/v1/kv/data/{key}", request, self._headers, no=b"check-and-set")
 
 

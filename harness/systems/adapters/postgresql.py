@@ -39,7 +39,8 @@ class PostgreSQL(Sql, System):
         standbys = ",".join(name for name, address in node.nodes.items() if address != node.first)
         # By default a standby waits 5 s before it reconnects, and no commit succeeds in that time.
         flags = ["--hba_file=hba.conf", "--unix_socket_directories=", "--wal_retrieve_retry_interval=500"]
-        synchronous_standbys = f"--synchronous_standby_names={standbys and f'ANY 1 ({standbys})'}"
+        commit_quorum = f"ANY 1 ({standbys})" if standbys else ""
+        synchronous_standbys = f"--synchronous_standby_names={commit_quorum}"
         return ["postgres", "-D", "db", *flags, f"--listen_addresses={node.address}", synchronous_standbys]
 
     def form(self, node: Node) -> None:

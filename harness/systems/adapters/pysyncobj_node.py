@@ -27,7 +27,7 @@ class Registers(SyncObjConsumer):  # type: ignore[misc]
 
     @replicated  # type: ignore[untyped-decorator]
     def apply(self, f: str, key: str, *arguments: Any) -> Any:
-        """Perform a read, write or cas, and return the value before it."""
+        """Perform a read, `write(new)` or `cas(old, new)`, and return the key's previous value."""
         previous = self.values.get(key)
         if f == "write" or (f == "cas" and previous == arguments[0]):
             self.values[key] = arguments[-1]

@@ -45,7 +45,7 @@ class RabbitMQ(System):
         return {"env.conf": ENVIRONMENT.format(node=node), "rabbitmq.conf": SETTINGS + peers}
 
     def start(self, _node: Node) -> list[list[str]]:
-        return [["epmd"], [SERVER]]
+        return [["epmd"], [SERVER]]  # epmd is Erlang's port mapper, by which the nodes find each other
 
     def leads(self, node: Node) -> bool:
         """Return True once the node accepts connections, and raise before that.

@@ -11,17 +11,19 @@ from splitbrain.harness.systems.adapters.polling import PollConnections
 from splitbrain.harness.systems.contract import PANICS, Node, Refused, System
 
 SENTINEL_PORT = 26379
+#: A Lua script: if the key has the value ARGV[1], set it to ARGV[2] and return 1; otherwise return 0.
 CAS = "return redis.call('get', KEYS[1]) == ARGV[1] and redis.call('set', KEYS[1], ARGV[2]) and 1 or 0"
 #: Clients reconnect often, and the driver's default handshake costs more than an operation.
 NO_HANDSHAKE: dict[str, Any] = {
     "protocol": 2,
     "socket_keepalive": False,
+    # With None for these, the driver does not send its name. Newer versions have one option in place of two.
     **dict.fromkeys(["driver_info"] if hasattr(redis, "DriverInfo") else ["lib_name", "lib_version"]),
 }
 
 
 class Redis(System):
-    """Clients ask the sentinel of their node for the primary, as its documentation says."""
+    """A primary that the sentinels know as "main". Clients ask their node's sentinel for it, as documented."""
 
     port = 6379
     log_patterns = (*PANICS, r"=== ASSERTION FAILED", r"crashed by signal", r"Guru Meditation")
@@ -55,7 +57,8 @@ class Redis(System):
                 primary_info: Any = sentinel.sentinel_master("main")
                 replicas: Any = sentinel.sentinel_slaves("main")
             linked_count = sum(replica.get("master-link-status") == "ok" for replica in replicas)
-            if min(primary_info["num-other-sentinels"], linked_count) < len(node.nodes) - 1:
+            other_count = len(node.nodes) - 1
+            if primary_info["num-other-sentinels"] < other_count or linked_count < other_count:
                 raise Refused(f"the sentinel at {address} has not discovered all nodes yet")
 
     def leads(self, node: Node) -> bool:

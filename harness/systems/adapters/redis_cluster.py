@@ -25,6 +25,7 @@ class _Router(redis.Redis):
     """
 
     def __init__(self, address: str, timeout_s: float) -> None:
+        # `Redis.__init__` is not called: only the command methods are inherited, which call `execute_command`.
         self._connections: dict[str, redis.Redis] = {}
         self._home, self._timeout_s = address, timeout_s
 
@@ -89,20 +90,24 @@ class RedisCluster(Redis):
         The harness calls this again while it raises, so each step first checks whether it is already done.
         """
         addresses = list(node.nodes.values())
+        # The first nodes become primaries, each with an equal share of the hash slots.
         for shard, primary in enumerate(addresses[:SHARDS]):
             if b"cluster_slots_assigned:0" in self._cluster_command(primary, "INFO"):
                 self._cluster_command(primary, "SET-CONFIG-EPOCH", shard + 1)
                 self._cluster_command(
                     primary, "ADDSLOTS", *range(shard * SLOTS // SHARDS, (shard + 1) * SLOTS // SHARDS)
                 )
+        # Introduce each node to all earlier ones.
         for number, address in enumerate(addresses):
             known_nodes = self._cluster_command(address, "NODES").decode()
             for other in addresses[:number]:
                 if f" {other}:" not in known_nodes:
                     self._cluster_command(address, "MEET", other, self.port)
+        # The remaining nodes become replicas.
         for primary, replica in zip(addresses[:SHARDS], addresses[SHARDS:], strict=True):
             if b"myself,master" in self._cluster_command(replica, "NODES"):
                 self._cluster_command(replica, "REPLICATE", self._cluster_command(primary, "MYID"))
+        # Every node must know the whole layout.
         for address in addresses:
             knows_replicas = self._cluster_command(address, "NODES").count(b"slave") == SHARDS
             if not knows_replicas or b"cluster_state:ok" not in self._cluster_command(address, "INFO"):

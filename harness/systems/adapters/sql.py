@@ -53,11 +53,12 @@ class Sql(Transactions):
         errors.DeadlockDetected,
         errors.ReadOnlySqlTransaction,
     )
+    #: After these two the client stays with its node; `aborts` takes precedence over `refusals`.
     aborts: tuple[type[BaseException], ...] = (errors.SerializationFailure, errors.DeadlockDetected)
 
     def read(self, db: Db, key: str) -> Any:
         row = db.execute("select value from kv where key = %s", [key]).fetchone()
-        return row and row[0]
+        return row[0] if row else None
 
     def write(self, db: Db, key: str, value: Any) -> None:
         db.execute(INSERT + "(key) do update set value = excluded.value", [key, Jsonb(value)])

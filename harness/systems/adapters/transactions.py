@@ -48,7 +48,10 @@ class Transactions:
     def _perform_step(self, db: Any, f: str, key: str, value: Any) -> Any:
         if f == "r":
             return self.read(db, key)
-        (self.add if f == "append" else self.write)(db, key, value)
+        if f == "append":
+            self.add(db, key, value)
+        else:
+            self.write(db, key, value)
         return value
 
     def transfer(self, db: Any, key: str, payer: int, payee: int, amount: int, first: int) -> bool:

@@ -29,6 +29,7 @@ class LineConnection:
     def ask(self, *words: str) -> list[str]:
         """Send a request, and return the words of the response; raise `Refused` or `OSError` for a failure."""
         self._socket.sendall(" ".join(words).encode() + b"\n")
+        # If the server has closed the connection, there are no words, and the outcome is unknown.
         status, *rest = self._responses.readline().split() or ["unknown", "no answer"]
         if status == "refused":
             raise Refused(" ".join(rest))
@@ -55,7 +56,7 @@ class Registers:
         return LineConnection(node.address, self.port, timeout_s)
 
     def read(self, db: LineConnection, key: str) -> Any:
-        return json.loads(db.ask("read", key)[1])
+        return json.loads(db.ask("read", key)[1])  # the VALUE of "ok VALUE"
 
     def write(self, db: LineConnection, key: str, value: Any) -> None:
         db.ask("write", key, _compact_json(value))

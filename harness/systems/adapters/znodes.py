@@ -37,6 +37,9 @@ class Session:
 class Znodes(Leases, OneKey):
     """A mixin with the requests from which `OneKey` and `Leases` derive the workloads' operations.
 
+    `OneKey` builds on `find`, `put_at` and `write`. `Leases` builds on `grant`, `put_with` (a write with a lease),
+    `keep_alive` and `revoke`, and keeps each connection's current lease in `_held`, as (name, session).
+
     A member answers reads from its own state, which may be stale. So each read is preceded by a dummy write in the same
     session. ZooKeeper's `sync` is not enough: it needs no quorum, so a deposed leader completes it, as documented.
 
@@ -87,14 +90,16 @@ class Znodes(Leases, OneKey):
 
     def hold(self, zk: KazooClient, key: str, ttl_ms: int) -> str:
         """Take a new lease, and let the connection's previous lease expire."""
-        earlier = self._held.get(zk)  # (name, session)
+        earlier = self._held.get(zk)
         name = super().hold(zk, key, ttl_ms)
         if earlier is not None:
-            _end_later(earlier[1])
+            _, earlier_session = earlier
+            _end_later(earlier_session)
         return name
 
     def grant(self, zk: KazooClient, ttl_ms: int) -> Session:
         timeout_s = SESSION_TTLS * ttl_ms / 1000
+        # A second connection to the same server. `hosts` has (host, port) pairs; `client_id` is (session id, password).
         client = _start_client(f"{zk.hosts[0][0]}:{zk.hosts[0][1]}", timeout_s)
         return Session(client, client.client_id[0], timeout_s)
 
@@ -112,7 +117,7 @@ class Znodes(Leases, OneKey):
         except Exception:
             _end_later(lease)
             raise
-        lease.id = lease.client.client_id[0]
+        lease.id = lease.client.client_id[0]  # the driver may have replaced the session since `grant`
 
     def keep_alive(self, _zk: KazooClient, lease: Session) -> bool:
         """Renew the session, and return whether it still owns its znode: the driver replaces an expired session."""
@@ -133,7 +138,8 @@ class Znodes(Leases, OneKey):
 
     def _let_lease_expire(self, zk: KazooClient) -> None:
         if zk in self._held:
-            _end_later(self._held.pop(zk)[1])
+            _, session = self._held.pop(zk)
+            _end_later(session)
 
 
 def _reach_quorum(zk: KazooClient, timeout_s: float | None = None) -> None:

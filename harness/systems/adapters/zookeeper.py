@@ -50,6 +50,7 @@ class ZooKeeper(Znodes, System):
         ]
 
     def leads(self, node: Node) -> bool:
+        """Return whether the server leads or stands alone; raise `KeyError` for an unexpected mode."""
         return {"leader": True, "standalone": True, "follower": False}[self._status(node, "Mode")]
 
     def server_version(self, node: Node) -> str:

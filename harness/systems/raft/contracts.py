@@ -12,6 +12,9 @@ Rules of this module
 
 `api.Txn(steps, guards)` runs its `(f, key, value)` steps atomically if each `(key, value)` guard holds, and otherwise
 fails with the error "mismatch". `with_value(outcome, None)` makes the history repeat the invocation's value.
+`read_modify_write` takes a function from the key's current value to a pair: the new value, and the operation's result.
+
+A *group* is a set of keys under one prefix, `KEY/`, where KEY is the key of the operation.
 """
 
 from __future__ import annotations
@@ -41,7 +44,10 @@ REGISTER: Contract = {
 
 
 async def transact(session: Session, _key: Any, ops: Any) -> Outcome:
-    """Run a transaction through the log. A single read is sent as a `Get`, so that it exercises the read path."""
+    """Run a transaction of `[f, key, value]` steps through the log.
+
+    A single read is sent as a `Get` instead, so that it exercises the read path.
+    """
     if len(ops) == 1 and ops[0][0] == "r":
         outcome = await session.ask(api.Get(ops[0][1]))
         return with_value(outcome, [["r", ops[0][1], outcome.value]]) if outcome.type == "ok" else outcome

@@ -4,6 +4,9 @@ Each function performs one operation of a workload with commands of the store; s
 `api.Txn(steps, guards)` runs its steps atomically if each `(key, value)` guard holds, and otherwise fails with the
 error "mismatch". `api.If(conditions, commands)` is like etcd's transaction, and reports whether it "succeeded".
 
+`with_value` replaces the value of an outcome. `as_failure` turns an outcome into `fail`, even an unknown one; it is for
+commands that cannot have performed the operation, such as a preparatory read.
+
 A Kafka-style log with the name K is stored as one key `log/K/mOFFSET` for each message, and a counter `log/K/next`.
 """
 
@@ -63,12 +66,13 @@ async def locked_add(session: Session, key: Any, value: Any) -> Outcome:
 async def _acquire_leased_lock(session: Session, lock: str) -> tuple[str, Outcome]:
     """Take a lock with a new lease. Return the lease's name, or "" on failure, and the last outcome."""
     while True:
-        number = session.state["leases"] = session.state.get("leases", 0) + 1
+        number = session.state["leases"] = session.state.get("leases", 0) + 1  # counts the client's leases
         name = f"{session.client_id}-{number}"
         outcome = await session.ask(api.Grant(session.settings["ttl_ms"], name))
         if outcome.type != "ok":
             return "", outcome
         free = api.Compare(lock, "create", "=", 0)  # an absent key has the creation revision 0
+        # The lock's value is the lease's name, and the lock is attached to that lease.
         outcome = await session.ask(api.If((free,), (api.Put(lock, name, name),)))
         if outcome.type == "ok" and outcome.value["succeeded"]:
             return name, outcome
@@ -88,14 +92,14 @@ async def read_set(session: Session, key: Any, _value: Any) -> Outcome:
 
 async def hold(session: Session, key: Any, _value: Any) -> Outcome:
     """Grant a new lease, and write its name to the key, attached to that lease."""
-    number = session.state["leases"] = session.state.get("leases", 0) + 1
+    number = session.state["leases"] = session.state.get("leases", 0) + 1  # counts the client's leases
     name = f"{session.client_id}-{number}"
     granted = await session.ask(api.Grant(session.settings["ttl_ms"], name))
     if granted.type != "ok":
         return as_failure(granted)
     outcome = await session.ask(api.Put(key, name, name))
     if outcome.type == "ok":
-        session.state["lease"] = name
+        session.state["lease"] = name  # the current one, for `renew` and `drop`
     return with_value(outcome, name)
 
 
@@ -128,15 +132,17 @@ async def write_watched(session: Session, key: Any, value: Any) -> Outcome:
     outcome = await session.ask(api.If((), (api.Put(key, value), api.Get(key, detail=True))))
     if outcome.type != "ok":
         return with_value(outcome, None)
-    return with_value(outcome, [value, outcome.value["results"][1]["mod_revision"]])
+    record = outcome.value["results"][1]  # the result of the `Get`
+    return with_value(outcome, [value, record["mod_revision"]])
 
 
 async def watch(session: Session, _key: Any, value: Any) -> Outcome:
     """Return the changes since this process's previous watch; if `value` is 0, all that the store still has."""
+    # The revision after which to report changes. At a process's first watch it is None, which means "from now on".
     after = 0 if value == 0 else session.state.get("after")
     outcome = await _watch(session, after)
     if outcome.error == "compacted":
-        after = outcome.value
+        after = outcome.value  # the store still has all events after this revision
         if value != 0:  # events were missed: report that, and resume after them next time
             session.state["after"] = after
             return Outcome("fail", error="compacted", node=outcome.node)
@@ -237,6 +243,7 @@ async def _poll(session: Session, positions: dict[str, int]) -> Outcome:
 async def _send_all(session: Session, sends: list[tuple[Any, Any]]) -> Outcome:
     """Append messages to their logs atomically. The outcome's value is the list of their offsets."""
     counter_keys = {key: f"log/{key}/next" for key, _ in sends}
+    # Optimistic concurrency: read the counters, and write only if they are unchanged. Otherwise start again.
     while True:
         read = await session.ask(api.Txn(tuple(("r", name, None) for name in counter_keys.values())))
         if read.type != "ok":

@@ -7,7 +7,8 @@ Theory of operation
     is the life of a node from one start to the next crash.
 
     This costs as much as a restart. So it is done only after the first few changes of term or snapshot, then
-    periodically (`is_due`), and whenever the log has doubled in length. The membership of every snapshot is checked.
+    periodically (`is_due`), and whenever the log has doubled in length. A cheaper check runs for every snapshot: that
+    it records the right cluster membership.
 
 Rules of this module
     1. Unsynced writes count too: this monitor checks what a node writes, and `promises` checks when that is durable.
@@ -37,7 +38,7 @@ class DiskMonitor:
         self._next_check_index = FIRST_CHECK_INDEX
 
     def check(self) -> InvariantViolation | None:
-        """Run the checks that are due after a turn of the node, and return a violation or None."""
+        """Run the checks that are due after the node has handled an event, and return a violation or None."""
         core = self._node.core
         if core.log.last_index >= self._next_check_index:
             self._next_check_index = 2 * core.log.last_index
@@ -63,6 +64,7 @@ def lost_in_restart(node: Node) -> InvariantViolation | None:
         return InvariantViolation(
             "Acknowledgement", f"{core.name} could not be restarted from its disk: {error}"
         )
+    # The second core never runs, so its random election timeout does not matter.
     recovered = node.core_class(
         core.name, node.members, saved, random=lambda: 0.5, now_us=core.now_us, options=core.options
     )
@@ -71,6 +73,7 @@ def lost_in_restart(node: Node) -> InvariantViolation | None:
 
 def _difference(core: Core, recovered: Core) -> InvariantViolation | None:
     """Compare a running core with one recovered from its disk, and return the first violation or None."""
+    # A log's `offset` is the index up to which it is compacted; the term of that entry is still known.
     first_common_index = max(core.log.offset, recovered.log.offset)
     for invariant, phrase, current, after_restart in (
         ("Monotonic Term", "be in term", core.term, recovered.term),

@@ -53,9 +53,10 @@ class RaftDriver(Driver):
 
     def __init__(self, options: Mapping[str, Any] | None = None) -> None:
         self._user_options = dict(options or {})
+        # The options of a node in the message-level simulation.
         self._options = options_with(simulated.SIM_OPTIONS, self._user_options)
         self.service = RaftService(self._user_options)
-        self.simulation = self.random_commands = self
+        self.simulation = self.random_commands = self  # it is its own `SimDriver` and `RandomCommandDriver`
 
     def with_options(self, options: Mapping[str, Any]) -> RaftDriver:
         """Return a driver whose nodes have these options; they are those of `python -m splitbrain.raft`."""
@@ -156,7 +157,9 @@ class RaftClient:
             )
             if open_outcome.type != "ok":
                 self._in_request = False
-                return as_failure(open_outcome)
+                return as_failure(
+                    open_outcome
+                )  # `fail` even after a timeout: the command itself was not sent
             self._session = open_outcome.value["session"]
         outcome = await self._send_with_retries(self._session or self.client_id, command)
         if outcome.error == "expired" and self._options.session_ttl_ms:
@@ -228,7 +231,7 @@ class RaftClient:
 def _final_outcome(response: api.Response, node: str, *, has_indeterminate_attempt: bool) -> Outcome | None:
     """Return the outcome for a final response, or None if the command must be retried."""
     if isinstance(response, api.Done):
-        return Outcome("ok", response.value, None, node, response.mod_revision or None)
+        return Outcome("ok", value=response.value, node=node, revision=response.mod_revision or None)
     if isinstance(response, api.Mismatch):
         return Outcome("fail", error="mismatch", node=node, revision=response.mod_revision or None)
     if isinstance(response, api.Compacted):
@@ -248,7 +251,7 @@ class _Attempts:
     def __init__(self, nodes: tuple[str, ...], home: int) -> None:
         self._nodes = nodes
         self._home = home
-        self._next = home
+        self._next = home  # the position in the round-robin order, which a redirect does not change
         self._tried: list[str] = []
         self.node = nodes[home]
         self.is_indeterminate = False

@@ -47,21 +47,21 @@ class Leadership:
             nodes: the current incarnations of all nodes.
         """
         role = core.role
-        previous_role, term = self._previous.get(core.name, (None, 0))
-        if role is previous_role and core.term == term:
+        previous_role, previous_term = self._previous.get(core.name, (None, 0))
+        if role is previous_role and core.term == previous_term:
             return None
         self._previous[core.name] = (role, core.term)
         if isinstance(role, Candidate):
             return _check_candidacy(core, role, previous_role) or (
                 _check_takeover(core, nodes) if role.transfer else None
             )
-        if isinstance(previous_role, Leader) and core.term == term:
+        if isinstance(previous_role, Leader) and core.term == previous_term:
             return _check_step_down(core, previous_role)
         return None
 
 
 def _check_candidacy(core: Core, role: Candidate, previous_role: Role | None) -> InvariantViolation | None:
-    if isinstance(previous_role, Candidate):
+    if isinstance(previous_role, Candidate):  # it continues an election that was already checked
         return None
     if not _is_voter(core):
         return InvariantViolation("Elections", f"{core.name} requests votes, but is not a voter")
@@ -76,6 +76,7 @@ def _check_candidacy(core: Core, role: Candidate, previous_role: Role | None) ->
 
 
 def _check_takeover(core: Core, nodes: Iterable[Node]) -> InvariantViolation | None:
+    """Check that the previous term's leader, if it still leads, has requested the transfer that `core` acts on."""
     for node in nodes:
         role = node.core.role
         if isinstance(role, Leader) and node.core.term == core.term - 1 and not role.has_asked:
@@ -89,7 +90,7 @@ def _check_takeover(core: Core, nodes: Iterable[Node]) -> InvariantViolation | N
 
 def _check_step_down(core: Core, previous_role: Leader) -> InvariantViolation | None:
     config, timeout_us = core.config, core.options.election_timeout_us_max
-    if not _is_voter(core):
+    if not _is_voter(core):  # a leader that was removed must step down
         return None
     since_us = core.now_us - timeout_us
     responsive = [
@@ -98,7 +99,7 @@ def _check_step_down(core: Core, previous_role: Leader) -> InvariantViolation | 
         if name == core.name or progress.heard_us >= since_us
     ]
     if not all(_has_majority(responsive, voters) for voters in (config.voters, config.outgoing) if voters):
-        return None
+        return None  # it has lost contact with a majority
     others = [name for name in responsive if name != core.name]
     return InvariantViolation(
         "Elections",

@@ -8,6 +8,8 @@ The API follows etcd's. Each command that changes keys gets the next *revision* 
 with "@" has an *explicit* session, which it opened and which can expire. Any other client has an *implicit* session,
 which only remembers its last reply. A `Clock` entry carries no command, and only advances the time.
 
+The messages of replies such as `api.Unknown` and `api.Refused` are not modelled, and are "" here.
+
 The fixed limits of `raft.limits`, `raft.keys` and `raft.sessions` are not modelled: a run needs megabytes to reach one.
 """
 
@@ -89,7 +91,7 @@ class StoreModel:
         self._sessions: dict[str, _Lifetime] = {}
         # Each client's last sequence number and reply, to recognize retries; the least recent writer comes first.
         self._replies: dict[str, tuple[int, Response]] = {}
-        self._name_count = 0
+        self._name_count = 0  # the number in the latest generated name of a lease or a session
 
     @property
     def next_end_us(self) -> int | None:
@@ -117,18 +119,23 @@ class StoreModel:
             return Done()
         if client.startswith("@") and client not in self._sessions:
             return Expired("session", client)
-        if client in self._replies and entry.seq <= self._replies[client][0]:
+        if (
+            client in self._replies and entry.seq <= self._replies[client][0]
+        ):  # a retry, which is not applied again
             seq, reply = self._replies[client]
-            return reply if seq == entry.seq else api.Unknown("")
+            return reply if seq == entry.seq else api.Unknown("")  # older replies are forgotten
         if client in self._sessions:
             self._sessions[client] = self._lifetime(self._sessions[client].ttl_ms)
         # A command that exceeds the quota is rolled back. A store that is already over it may still shrink.
         records_before = dict(self._records)
-        bytes_max = entry.quota_bytes and max(entry.quota_bytes, self.used_bytes)
+        bytes_max = (
+            max(entry.quota_bytes, self.used_bytes) if entry.quota_bytes else 0
+        )  # a quota of 0 is none
         reply = self._execute(entry.command, client)
         if entry.quota_bytes and self.used_bytes > bytes_max:
             self._records, self._changed, reply = records_before, {}, api.OverLimit("")
         self._commit()
+        # Make the client the most recent writer, and evict the least recent implicit session if there are too many.
         self._replies.pop(client, None)
         self._replies[client] = (entry.seq, reply)
         implicit = [name for name in self._replies if not name.startswith("@")]
@@ -165,7 +172,9 @@ class StoreModel:
                 return self._transact(command)
             case api.If():
                 return self._branch(command)
-            case api.OpenSession() | api.CloseSession() | api.KeepAlive(""):
+            case (
+                api.OpenSession() | api.CloseSession() | api.KeepAlive("")
+            ):  # without a lease, it renews the session
                 return self._on_session(command, client)
             case _:
                 return self._on_lease(command)
@@ -173,11 +182,12 @@ class StoreModel:
 
     def _done(self, value: Json, mod_revision: int = 0) -> Done:
         """Return a successful reply, with the revision that the store has once the pending changes are committed."""
-        return Done(value, mod_revision, self._revision + bool(self._changed))
+        return Done(value, mod_revision, self._revision + 1 if self._changed else self._revision)
 
     def _commit(self) -> None:
         """Make the changes one revision, and discard the oldest events beyond the limits."""
-        self._revision += bool(self._changed)
+        if self._changed:
+            self._revision += 1
         for key in self._changed:
             if key in self._records:
                 self._events.append(
@@ -190,7 +200,8 @@ class StoreModel:
             len(self._events) > self._options.watch_events_max
             or sum(size for _, size in self._events) > self._options.watch_events_bytes_max
         ):
-            self._compacted = self._events.pop(0)[0]["mod_revision"]
+            oldest_event, _size = self._events.pop(0)
+            self._compacted = oldest_event["mod_revision"]
 
     # -- keys --------------------------------------------------------------------------------------
 
@@ -288,7 +299,7 @@ class StoreModel:
             client = self._new_name("@")
             self._sessions[client] = self._lifetime(command.ttl_ms)
         lifetime = self._sessions.get(client)
-        return self._done(lifetime and {"session": client, "ttl_ms": lifetime.ttl_ms})
+        return self._done(None if lifetime is None else {"session": client, "ttl_ms": lifetime.ttl_ms})
 
     def _on_lease(self, command: Any) -> Response:
         name = command.lease
@@ -302,7 +313,7 @@ class StoreModel:
             return Expired("lease", name)
         elif isinstance(command, api.Revoke):
             return self._done(self._revoke(name))
-        else:
+        else:  # `KeepAlive`
             ttl_ms = self._leases[name].ttl_ms
         self._leases[name] = self._lifetime(ttl_ms)
         return self._done({"lease": name, "ttl_ms": ttl_ms})
@@ -346,8 +357,12 @@ class StoreModel:
             if event["mod_revision"] > after and _selects(watch.key, watch.end, event["key"])
         ]
         limit = max(1, min(watch.limit, RANGE_MAX))
-        last = events[limit - 1]["mod_revision"] if len(events) > limit else max(self._revision, after)
-        return self._done({"revision": last, "events": [e for e in events if e["mod_revision"] <= last]})
+        last_revision = (
+            events[limit - 1]["mod_revision"] if len(events) > limit else max(self._revision, after)
+        )
+        return self._done(
+            {"revision": last_revision, "events": [e for e in events if e["mod_revision"] <= last_revision]}
+        )
 
 
 def _selects(start: str, end: str | None, key: str) -> bool:

@@ -131,9 +131,10 @@ class Promises:
         last_term, last_commit, last_config, last_config_index = self._previous.get(name, (0, 0, config, 0))
         self._previous[name] = (term, commit_index, config, core.config_index)
         violation = None
-        if last_term != term:
+        if last_term != term:  # it has just been elected
             violation = self._check_votes(name, term, config)
         elif commit_index < last_config_index < core.config_index:
+            # It has a newer configuration than at the previous check, whose configuration is still uncommitted.
             kind = "joint configuration" if last_config.outgoing else "configuration"
             violation = InvariantViolation(
                 "Membership",
@@ -161,7 +162,10 @@ class Promises:
         return None
 
     def _check_followers(self, core: Core, role: Leader) -> InvariantViolation | None:
-        """Check the leader's record of each follower: its read round, and its `match_index` unless compacted."""
+        """Check that the leader's record of each follower claims no more than the follower has done.
+
+        A read round is a numbered exchange by which the leader confirms its leadership before it answers reads.
+        """
         for name, progress in role.progress.items():
             if progress.read_seq > role.read_seq:
                 return InvariantViolation(
@@ -171,6 +175,7 @@ class Promises:
                     f"is {role.read_seq}",
                 )
             index = progress.match_index
+            # Entries up to `log.offset` are compacted, and are not checked.
             if index > core.log.offset and not self._has(name, index, core.log.term(index)):
                 return InvariantViolation(
                     "Acknowledgement",
@@ -201,7 +206,7 @@ class Promises:
                         )
                     )
                     break
-            else:
+            else:  # this configuration has all its majorities
                 return None
         return violation
 
@@ -210,8 +215,8 @@ def _check_membership_change(core: Core) -> InvariantViolation | None:
     """Check that a leader finishes a membership change as soon as it can, even one that another leader began."""
     index, config_index, config = core.commit_index, core.config_index, core.config
     if config_index > index or core.log.term(index) != core.term:
-        return None
-    if not config.outgoing:
+        return None  # it must first commit the configuration, and an entry of its own term
+    if not config.outgoing:  # the change is complete, and a leader that it removed must step down
         return None if core.name in config.voters else _removed_leader_stays(core)
     return InvariantViolation(
         "Membership",

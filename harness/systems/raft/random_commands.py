@@ -3,6 +3,8 @@
 Workloads use a small part of the API: none deletes a range, nests transactions, or fills the quota. These clients do.
 Their requests are not in the history; `harness.systems.raft.replies` checks the replies instead.
 
+`pick(rng, values)` chooses one of the values, so a repeated one is more likely. `below(rng, n)` is from 0 to n - 1.
+
 Rules of this module
     1. They change only keys from `PREFIX` on, which sort after the keys of every workload.
     2. Keys, values and leases come from small sets, so that commands interact.
@@ -51,7 +53,7 @@ class RandomClient:
         """Send commands for `duration_s`. Some requests are resent, at once or after their successor."""
         now_s = asyncio.get_running_loop().time
         end_s = now_s() + duration_s
-        recent: list[api.Request] = []
+        recent: list[api.Request] = []  # the last two requests, either of which may be resent
         while now_s() < end_s:
             if not self._seq % PHASE_COMMANDS:
                 kinds = [
@@ -59,8 +61,9 @@ class RandomClient:
                     *(kind for kind in self._kinds() if self._rng.random() < KIND_PROBABILITY),
                 ]
             self._seq += 1
-            recent = [*recent[-1:], api.Request(self._session, self._seq, pick(self._rng, kinds)())]
-            self._learn(recent[-1].command, await self._send(recent[-1]))
+            request = api.Request(self._session, self._seq, pick(self._rng, kinds)())
+            recent = [*recent[-1:], request]
+            self._learn(request.command, await self._send(request))
             if self._rng.random() < RESEND_PROBABILITY:
                 await self._send(pick(self._rng, recent))
             await asyncio.sleep(pick(self._rng, PAUSES_S))
@@ -86,7 +89,7 @@ class RandomClient:
             self._session = self._name
 
     def _kinds(self) -> Sequence[Callable[[], api.Command]]:
-        """Return a generator for each kind of command; repetitions are weights."""
+        """Return a function for each kind of command, which draws one; repetitions are weights."""
         rng = self._rng
         return (
             self._put, self._put, self._delete, self._read, self._read, self._read,
@@ -104,6 +107,7 @@ class RandomClient:
         return bool(below(self._rng, 2))
 
     def _recent_revision(self) -> int:
+        """Return the last known revision, one shortly before it, or occasionally the next one."""
         return max(0, self._revision - pick(self._rng, (-1, 0, 0, 1, 1, 2, 3, 5, 8, 13, 40)))
 
     def _put(self) -> api.Put:
@@ -148,7 +152,7 @@ class RandomClient:
         rng = self._rng
 
         def operation() -> api.Branch:
-            if nesting < NESTING_MAX and not below(rng, 6):
+            if nesting < NESTING_MAX and not below(rng, 6):  # one time in six
                 return self._if(nesting + 1)
             kinds: Sequence[Callable[[], api.Branch]] = (self._put, self._put, self._delete, self._read)
             return pick(rng, kinds)()

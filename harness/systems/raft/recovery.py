@@ -42,10 +42,10 @@ class WriteHistory:
 
     def recover(self, saved: Saved) -> str:
         """Continue from a recovered state; return how it contradicts the writes, or ""."""
-        start, written, synced_count = self._recovered, self._written, self._synced_count
+        previously_recovered, written, synced_count = self._recovered, self._written, self._synced_count
         self._recovered, self._written, self._synced_count = saved, [], 0
         try:
-            synced = replay(written[:synced_count], start)
+            synced = replay(written[:synced_count], previously_recovered)
             # A crash may have kept any prefix of the records that were written but not synced.
             if any(
                 saved == replay(written[synced_count:end], synced)
@@ -66,7 +66,10 @@ def _describe(saved: Saved) -> str:
 
 
 class MonitoredWal(Wal):
-    """A log that reports a wrong recovery. The caller confirms a commit once the simulated disk has finished it."""
+    """A log that reports a wrong recovery.
+
+    Its owner must call `history.confirm` when the simulated disk has finished a commit.
+    """
 
     def __init__(
         self, disk: Disk, history: WriteHistory, report: Callable[[str], None], *, segment_bytes: int
@@ -96,7 +99,8 @@ class MonitoredWal(Wal):
             self._recover_copy()
 
     def _recover_copy(self) -> None:
-        copy = SimFiles(SimpleNamespace(now_us=0), Random(0))  # draws only the durations of its syncs
+        # A scratch disk. Its clock and random numbers decide only the durations of its syncs, which do not matter.
+        copy = SimFiles(SimpleNamespace(now_us=0), Random(0))
         for name in self.disk.names():
             copy.add_durable_file(name, self.disk.read(name))
         try:

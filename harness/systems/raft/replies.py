@@ -36,8 +36,10 @@ def with_model_checks(
             nonlocal model, model_index
             reply = super().apply(data)
             index = self.node.applied_index + 1  # the node advances it afterwards
-            if index > model_index:
-                model, model_index = model or StoreModel(self.node.options), index
+            if index > model_index:  # this node is the first to apply the entry
+                if model is None:
+                    model = StoreModel(self.node.options)
+                model_index = index
                 entry = decode_entry(data)
                 self._compare("the reply to {}", entry.command, reply, model.apply(entry))
                 self._compare(
@@ -59,6 +61,7 @@ def with_model_checks(
             return reply
 
         def _compare(self, subject: str, command: object, actual: object, expected: object) -> None:
+            """Report a difference. `subject` says what is compared, with `{}` in place of the command."""
             if (actual_text := _text(actual)) != (expected_text := _text(expected)):
                 report(
                     InvariantViolation(

@@ -31,20 +31,21 @@ class Watch(Protocol):
 
 def with_request_checks(node_class: type[Node], watch: Watch) -> type[Node]:
     """Return a subclass of the node that reports stale reads and repeated writes to `watch`."""
-    read, answer_read = node_class._read, node_class._answer_read  # noqa: SLF001 - faster than `super()` in each call
-    execute = node_class.machine_class._execute  # noqa: SLF001
+    # The overridden methods; calling them directly is faster than `super()`.
+    base_read, base_answer_read = node_class._read, node_class._answer_read  # noqa: SLF001
+    base_execute = node_class.machine_class._execute  # noqa: SLF001
     executed_at: dict[tuple[str, int], int] = {}  # (client, seq) -> the index of its first execution
 
     class Machine(node_class.machine_class):  # type: ignore[name-defined, misc]
         __slots__ = ()
 
         def _execute(self, request: Request) -> Response:
-            index = self.node.applied_index + 1
-            if request.client:
+            index = self.node.applied_index + 1  # the node advances it afterwards
+            if request.client:  # without a client, a retry cannot be recognized
                 first = executed_at.setdefault((request.client, request.seq), index)
                 if first != index:
                     watch.broken(_repeated_write(self.node.name, request, first, index))
-            return execute(self, request)
+            return base_execute(self, request)
 
     class RequestChecked(node_class):  # type: ignore[valid-type, misc]
         machine_class = Machine
@@ -54,16 +55,15 @@ def with_request_checks(node_class: type[Node], watch: Watch) -> type[Node]:
             super().start()
 
         def _read(self, command: Query, reply: Reply) -> None:
-            self._committed_before[self._last_read_id + 1] = (
-                watch.last_committed
-            )  # the node's next read number
-            read(self, command, reply)
+            # `base_read` will give this read the next number.
+            self._committed_before[self._last_read_id + 1] = watch.last_committed
+            base_read(self, command, reply)
 
         def _answer_read(self, context: int) -> None:  # `context` is the read's number
             committed = self._committed_before.pop(context, 0)
             if self.applied_index < committed:
                 watch.broken(_stale_read(self.name, self.applied_index, committed))
-            answer_read(self, context)
+            base_answer_read(self, context)
 
     return RequestChecked
 

@@ -44,7 +44,7 @@ class RaftService(Service):
 
     def __init__(self, options: Mapping[str, Any] = MappingProxyType({})) -> None:
         self._flags = flags(options)
-        self.membership = self
+        self.membership = self  # it is its own `MemberService`
 
     name = "raft"
     access = "http"
@@ -163,6 +163,7 @@ class RaftService(Service):
         {'entry 7': {'key x': 'a1'}, 'entry 3': {}}
         """
         response = msgspec.json.decode(body, type=_DigestResponse)
+        # False sorts first, so this moves the applied index to the front, and keeps the order of the others.
         order = sorted(response.digests, key=lambda index: index != response.applied_index)
         return {f"entry {index}": response.digests[index] for index in order}
 

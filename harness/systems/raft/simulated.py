@@ -43,7 +43,8 @@ def process(
 def _node_class(bug: str | None, watch: InvariantWatch) -> type[Node]:
     """Return the node class with the seeded bug, a deliberate defect, and with the monitor's checks if those are on."""
     if bug not in watch.node_classes:
-        node_class = assemble([bug] if bug is not None else [])
+        node_class = assemble([bug] if bug is not None else [])  # `Node`, with these bugs mixed in
+        # An idle monitor checks nothing.
         watch.node_classes[bug] = node_class if watch.is_idle else watched(node_class, watch)
     return watch.node_classes[bug]
 
@@ -68,8 +69,8 @@ class SimStorage:
         if disk.is_damaged:
             records, rest_is_torn = intact_prefix(disk.read())
             if not rest_is_torn:
-                raise eio(f"read record {len(records)} of the log")
-            disk.cut(len(records))
+                raise eio(f"read record {len(records)} of the log")  # a `DiskError`
+            disk.cut(len(records))  # truncate the torn end
         records = disk.read()
         replayed_count, saved = disk.folded or (0, Saved())
         saved = replay(records[replayed_count:], saved)
@@ -96,7 +97,10 @@ class OperatedNode:
     node: Node
 
     def members(self) -> Members | None:
-        """Return the membership if this node leads. It is settled once it and an entry of this term are committed."""
+        """Return the membership if this node leads, and otherwise None.
+
+        It `is_settled` once the latest configuration is committed, and is not a joint one.
+        """
         core = self.node.core
         if core.role.name != "leader":
             return None

@@ -31,7 +31,7 @@ def with_snapshot_checks(
 
     The attribute `node` of an instance must be set before it is used.
     """
-    snapshot, restore = machine_class.snapshot, machine_class.restore
+    unchecked_snapshot, unchecked_restore = machine_class.snapshot, machine_class.restore
     snapshot_numbers, restore_numbers = count(1), count(1)
 
     class SnapshotChecked(machine_class):  # type: ignore[valid-type, misc]
@@ -39,7 +39,7 @@ def with_snapshot_checks(
         node: Node
 
         def snapshot(self) -> bytes:
-            data = snapshot(self)
+            data = unchecked_snapshot(self)
             if is_due(next(snapshot_numbers)) and self._restore_fresh(data).digest() != self.digest():
                 report(
                     InvariantViolation(
@@ -52,7 +52,7 @@ def with_snapshot_checks(
             due = is_due(next(restore_numbers))
             if due:
                 _read_all(self)  # builds any index or cache of the old state
-            restore(self, data)
+            unchecked_restore(self, data)
             if not due:
                 return
             fresh = self._restore_fresh(data)
@@ -80,7 +80,7 @@ def with_snapshot_checks(
                 options.watch_events_max,
                 options.watch_events_bytes_max,
             )
-            restore(machine, data)
+            unchecked_restore(machine, data)
             return machine
 
     return SnapshotChecked

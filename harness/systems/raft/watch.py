@@ -2,7 +2,10 @@
 
 After each event of a node, `raft.invariants` compares its state with its own past and with all other nodes. The other
 monitors of this package (`promises`, `leadership`, `disks`, ...) run from here too. Only the first violation is
-recorded, because later ones follow from it; the run continues.
+recorded, because later ones follow from it; the run continues. Every monitor reports to `InvariantWatch.broken`.
+
+A node's `core` is its Raft state, and its `machine` is the replicated state machine. A *turn* is the node's handling of
+an event, which ends with `Node._finish_turn`.
 
 Nodes that have applied the same entries must hold the same state, whether or not a client reads it. So their digests
 are compared every `DIGEST_EVERY` entries, and at the end of the run between nodes with the same applied index.
@@ -141,7 +144,7 @@ class InvariantWatch:
             if node.applied_index != self._restored.get(node.name):
                 by_index.setdefault(node.applied_index, []).append(node)
         for index, group in by_index.items():
-            if index in self._digests or len(group) > 1:
+            if index in self._digests or len(group) > 1:  # otherwise there is nothing to compare with
                 for node in group:
                     self.applied(node.name, index, node.machine.digest())
         for node in nodes.values():
@@ -187,13 +190,13 @@ def watched(node_class: type[Node], watch: InvariantWatch) -> type[Node]:
     node_class = with_request_checks(node_class, watch)
     finish_turn = node_class._finish_turn  # noqa: SLF001 - faster than `super()` in each call
 
-    apply = node_class.machine_class.apply
+    unmonitored_apply = node_class.machine_class.apply
 
     class Digested(with_snapshot_checks(node_class.machine_class, watch.broken)):  # type: ignore[misc]
         __slots__ = ()
 
         def apply(self, data: bytes) -> Any:
-            answer = apply(self, data)
+            answer = unmonitored_apply(self, data)
             index = self.node.applied_index + 1  # the node advances it afterwards
             if not index % DIGEST_EVERY:
                 watch.applied(self.node.name, index, self.digest())
@@ -204,7 +207,7 @@ def watched(node_class: type[Node], watch: InvariantWatch) -> type[Node]:
         machine_class = with_model_checks(Digested, watch.broken) if watch.checks_replies else Digested
 
         def start(self) -> None:
-            self.machine.node = self
+            self.machine.node = self  # for `Digested.apply`
             self._disk_monitor = DiskMonitor(self)
             watch.started(self)
             super().start()

@@ -72,7 +72,9 @@ class WholeServer(OperatedNode):
         argv = RaftService().argv("python", machine.name, addresses, Path("/data"), bug)
         # If a flag is repeated, the last one counts.
         extra_flags = [*SNAPSHOT_FLAGS, *flags(options), *(["--join"] if machine.joins else [])]
-        server_settings = settings.load([*argv[argv.index("splitbrain.raft") + 1 :], *extra_flags], {})
+        server_flags = argv[argv.index("splitbrain.raft") + 1 :]  # without "python -m splitbrain.raft"
+        server_settings = settings.load([*server_flags, *extra_flags], {})
+        # The monitor's record of the node's writes. Each completed disk job confirms that they are durable.
         history = watch.write_histories[machine.name]
         segment_bytes = server_settings.options.snapshot_log_bytes // SEGMENTS_PER_SNAPSHOT
         self._server = Server(
@@ -100,7 +102,7 @@ class WholeServer(OperatedNode):
         try:
             await self._server.run()
         except CorruptLog as error:
-            raise eio(f"keep the log: {error}") from error
+            raise eio(f"keep the log: {error}") from error  # a `DiskError`
 
     def leader_term(self) -> int | None:
         """Return the term in which this server believes that it leads, or None, also while it is starting."""

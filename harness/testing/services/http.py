@@ -96,10 +96,10 @@ async def _serve_request(
 ) -> bool:
     """Read one request and write its response. Return whether the connection stays open."""
     try:
-        line = (await reader.readline()).decode("latin-1").split()
-        if not line:
+        request_line = (await reader.readline()).decode("latin-1").split()
+        if not request_line:
             return False
-        method, target, version = line
+        method, target, version = request_line
         headers = await _read_headers(reader)
         if version != "HTTP/1.0" and headers.get("expect", "").lower() == "100-continue":
             writer.write(b"HTTP/1.1 100 Continue\r\n\r\n")
@@ -113,16 +113,16 @@ async def _serve_request(
     # A HEAD request without a route of its own uses the route for GET.
     candidates = [f"{name} {path}" for name in ((method, "GET") if method == "HEAD" else (method,))]
     status: int = HTTPStatus.NOT_FOUND
-    answer: Answer = f"there is no route {method} {unquote(url.path)}"
-    for candidate, (pattern, handler) in itertools.product(candidates, compiled_routes):
+    content: Answer = f"there is no route {method} {unquote(url.path)}"
+    for candidate, (pattern, route_answer) in itertools.product(candidates, compiled_routes):
         if match := pattern.fullmatch(candidate):
             query = dict(parse_qsl(url.query, keep_blank_values=True))
             parts = {name: part.replace(ESCAPED_SLASH, "/") for name, part in match.groupdict().items()}
             request = Request(method, unquote(url.path), query, headers, body, parts)
-            status, answer = await _resolve_response(handler, request)
+            status, content = await _resolve_response(route_answer, request)
             break
     keep_alive = version != "HTTP/1.0" and "close" not in headers.get("connection", "").lower()
-    _write_response(writer, status, answer, keep_alive=keep_alive, has_body=method != "HEAD")
+    _write_response(writer, status, content, keep_alive=keep_alive, has_body=method != "HEAD")
     await writer.drain()
     return keep_alive
 
@@ -159,30 +159,31 @@ def _parse_size(text: str, base: int) -> int:
     return size
 
 
-async def _resolve_response(response: Answer, request: Request) -> tuple[int, Any]:
+async def _resolve_response(answer: Answer, request: Request) -> tuple[int, Any]:
     """Return the status and body of a route's response, calling it first if it is a function."""
-    if callable(response):
-        response = response(request)
-        response = await response if inspect.isawaitable(response) else response
-    if isinstance(response, tuple) and len(response) == 2 and isinstance(response[0], int):
-        return response
-    return HTTPStatus.OK, response
+    if callable(answer):
+        answer = answer(request)
+        answer = await answer if inspect.isawaitable(answer) else answer
+    if isinstance(answer, tuple) and len(answer) == 2 and isinstance(answer[0], int):
+        return answer
+    return HTTPStatus.OK, answer
 
 
 def _write_response(
-    writer: asyncio.StreamWriter, status: int, answer: Any, *, keep_alive: bool, has_body: bool = True
+    writer: asyncio.StreamWriter, status: int, content: Any, *, keep_alive: bool, has_body: bool = True
 ) -> None:
-    """Write a response, with a content type that fits `answer`. `has_body` is False for a HEAD request."""
+    """Write a response whose body is `content`, with a fitting content type. `has_body` is False for a HEAD request."""
     if status in BODILESS:  # the client expects no body, and would take one for the next response
         writer.write(f"HTTP/1.1 {int(status)} {HTTPStatus(status).phrase}\r\n\r\n".encode())
         return
-    if isinstance(answer, bytes):
-        content_type, body = "application/octet-stream", answer
-    elif isinstance(answer, str):
-        content_type, body = "text/plain; charset=utf-8", answer.encode()
+    if isinstance(content, bytes):
+        content_type, body = "application/octet-stream", content
+    elif isinstance(content, str):
+        content_type, body = "text/plain; charset=utf-8", content.encode()
     else:
-        content_type, body = "application/json", json.dumps(answer).encode()
-    phrase = HTTPStatus(status).phrase if status in HTTPStatus._value2member_map_ else "Other"
+        content_type, body = "application/json", json.dumps(content).encode()
+    is_standard_status = status in HTTPStatus._value2member_map_
+    phrase = HTTPStatus(status).phrase if is_standard_status else "Other"
     head = [
         f"HTTP/1.1 {int(status)} {phrase}",
         f"Content-Type: {content_type}",

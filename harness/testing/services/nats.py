@@ -87,7 +87,7 @@ class _Client:
         self._reader = reader
         self._writer = writer
         self._clients = clients
-        self._options: dict[str, Any] = {}
+        self._options: dict[str, Any] = {}  # from the client's CONNECT
 
     async def serve(self) -> None:
         """Handle commands until the client disconnects or violates the protocol."""
@@ -135,7 +135,7 @@ class _Client:
         if not 0 <= header_size <= size <= PAYLOAD_MAX:
             raise ValueError(size)
         data = (await self._reader.readexactly(size + 2))[:-2]  # without the final CRLF
-        required_arguments = 3 if header_size else 2
+        required_arguments = 3 if header_size else 2  # all but the optional reply-to
         subject = arguments[0]
         reply = arguments[1] if len(arguments) > required_arguments else None
         matching = [
@@ -144,18 +144,18 @@ class _Client:
             for subscription in client.subscriptions.values()
             if subscription.matches(subject)
         ]
-        if not self._options.get("echo", True):
+        if not self._options.get("echo", True):  # the publisher does not want its own messages
             matching = [subscription for subscription in matching if subscription.client is not self]
         groups: dict[bytes, list[_Subscription]] = {}
         for subscription in matching:
             if subscription.group is not None:
                 groups.setdefault(subscription.group, []).append(subscription)
-        chosen = [subscription for subscription in matching if subscription.group is None] + [
-            random.choice(group) for group in groups.values()
-        ]
-        for subscription in chosen:
+        receivers = [subscription for subscription in matching if subscription.group is None]
+        receivers += [random.choice(group) for group in groups.values()]
+        for subscription in receivers:
             subscription.client.deliver(subscription, subject, reply, data, header_size)
-        if not chosen and reply is not None and self._options.get("no_responders"):
+        # Answer a request that nobody receives with a status message, if the client has asked for that.
+        if not receivers and reply is not None and self._options.get("no_responders"):
             for subscription in list(self.subscriptions.values()):
                 if subscription.matches(reply):
                     self.deliver(subscription, reply, None, NO_RESPONDERS, len(NO_RESPONDERS))

@@ -64,6 +64,7 @@ def redis(*, port: int = PORT, durable: bool = False) -> Callable[[Host], Corout
         async def on_client(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
             try:
                 with contextlib.suppress(OSError):
+                    # fakeredis always speaks RESP2 here; `_Client` encodes its responses again for the client.
                     await _Client(reader, writer).serve(
                         fakeredis.FakeAsyncRedisConnection(server=server, protocol=2)
                     )
@@ -115,7 +116,7 @@ class _Client:
         parts = []
         for _ in range(_parse_length(line[1:], PARTS_MAX)):
             size = _parse_length((await self._reader.readline())[1:], BYTES_MAX)
-            parts.append((await self._reader.readexactly(size + 2))[:-2])
+            parts.append((await self._reader.readexactly(size + 2))[:-2])  # without the final CRLF
         return parts
 
     async def _forward_responses(self, connection: Any) -> None:
@@ -131,9 +132,11 @@ class _Client:
 
     def _encode_response(self, value: Any) -> bytes:
         """Encode a whole response, which may be a push message or a simple string."""
-        is_list = isinstance(value, list | tuple) and value and isinstance(value[0], bytes)
-        if is_list and value[0] in PUSH_KINDS and self._has_subscribed and self._protocol == 3:
-            return b">" + _array(map(self._encode_value, value), len(value))[1:]
+        # A pub/sub message is a list whose first element names its kind.
+        has_kind = isinstance(value, list | tuple) and value and isinstance(value[0], bytes)
+        if has_kind and value[0] in PUSH_KINDS and self._has_subscribed and self._protocol == 3:
+            array = _array(map(self._encode_value, value), len(value))
+            return b">" + array[1:]  # replace the type byte
         if isinstance(value, bytes) and value in (b"OK", b"PONG", b"QUEUED"):
             return b"+" + value + b"\r\n"
         return self._encode_value(value)
@@ -157,9 +160,8 @@ class _Client:
                 head = b"%%%d\r\n" % len(value) if is_resp3 else b"*%d\r\n" % len(items)
                 return head + b"".join(map(self._encode_value, items))
             case set() | frozenset():
-                return (b"~" if is_resp3 else b"*") + _array(
-                    map(self._encode_value, sorted(value)), len(value)
-                )[1:]
+                array = _array(map(self._encode_value, sorted(value)), len(value))
+                return (b"~" if is_resp3 else b"*") + array[1:]  # replace the type byte
             case list() | tuple():
                 return _array(map(self._encode_value, value), len(value))
         return _bulk(value if isinstance(value, bytes) else str(value).encode())
