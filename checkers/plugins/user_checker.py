@@ -18,6 +18,7 @@ from __future__ import annotations
 
 import inspect
 from collections.abc import Callable, Container
+from dataclasses import replace
 from pathlib import Path
 from traceback import extract_tb
 from typing import Any
@@ -153,11 +154,17 @@ def _index_of(operation: Operation | Op) -> int:
 def _verdict(result: Any, name: str, operations: int) -> Verdict:
     """Convert what a checker returned into a verdict."""
     if isinstance(result, Verdict):
-        return result
+        # Without evidence, the headline is the failure's signature, which must not change.
+        has_default_name = result.checker == "linearizable" and not result.model and result.evidence
+        return (
+            replace(result, checker=name, operations=result.operations or operations)
+            if has_default_name
+            else result
+        )
     if not isinstance(result, list | tuple) or not all(map(_is_violation, result)):
         cause = (
             f"the checker {name} returned {type(result).__name__}; return a splitbrain.Verdict, or a list of "
-            "messages, one for each violation"
+            "messages, one for each violation; a message may be paired with a list of the history's operations"
         )
         return Verdict(valid="unknown", checker=name, cause=cause)
     if result:

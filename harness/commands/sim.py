@@ -335,7 +335,7 @@ class _Command:
                         f"to inject the faults of the stored run again, use --fault-plan {run_dir / files.FAULTS}"
                     )
                 )
-        self._print(f"{'this' if report.signature else 'the last'} run used random seed {report.seed}")
+        self._print(f"{'this' if report.signature else 'the last'} run used seed {report.seed}")
 
     def _command_for(self, report: _Report) -> str:
         """Return the command that repeats a run."""

@@ -2,7 +2,7 @@
 
 import pytest
 
-from splitbrain import check
+from splitbrain import Verdict, check
 from splitbrain.checkers import History, Op
 from splitbrain.harness.verdict.linearizable import checker_failure
 
@@ -43,3 +43,13 @@ def test_the_proof_has_the_contradicting_operations_and_no_others(checker):
     assert [index // 2 for index in failure.operations] == expected
     assert (failure.start_ns, failure.time_ns) == (ops[2 * expected[0]].time_ns, ops[-1].time_ns)
     assert failure.reason
+
+
+def test_a_users_verdict_without_a_name_is_not_called_linearizable():
+    def balance(_history):
+        return Verdict(valid="invalid", evidence=("money is missing",))
+
+    history = History.of([Op(0, 1, 0, "invoke", "read"), Op(1, 2, 0, "ok", "read")])
+    assert (
+        check(history, checkers=[balance]).lines()[0] == "invalid: balance check failed, 1 operation checked"
+    )
