@@ -1,4 +1,7 @@
-"""Arrays of 64-bit integers: allocation, growth, sorting and numbering."""
+"""Arrays of 64-bit integers: allocation, growth, sorting and numbering.
+
+These are the building blocks of the *kernels*, the inner loops that are compiled with Cython (`checkers.compiled`).
+"""
 
 from __future__ import annotations
 
@@ -16,10 +19,10 @@ Bytes: TypeAlias = "bytes | bytearray"
 Buffer: TypeAlias = bytearray
 
 HASH_MASK = (1 << 62) - 1
-_MULTIPLIER = 0x1E3779B97F4A7C15
+_MULTIPLIER = 0x1E3779B97F4A7C15  # a large odd number, which spreads the bits of a hash
 _GROWTH_MAX = 1 << 14  # items; the array itself over-allocates, which keeps growth linear
-_RUN = 16  # `sort_order` sorts runs of this length by insertion before it merges
-_LOW = (1 << 32) - 1
+_RUN_LENGTH = 16  # `sort_order` sorts runs of this length by insertion before it merges
+_LOW_HALF = (1 << 32) - 1  # the mask of a word's low half
 
 
 def _handle_signals() -> None:
@@ -77,12 +80,12 @@ class Vector:
 
     def reserve(self, count: int) -> None:
         """Make room for `count` items; new ones are 0."""
-        room = len(self.items)
-        if count > room:
+        capacity = len(self.items)
+        if count > capacity:
             _handle_signals()
             self.items = full(0, 0)  # an array cannot grow while a view of it exists
             try:
-                self._array.frombytes(bytes(8 * (count - room + min(room + 16, _GROWTH_MAX))))
+                self._array.frombytes(bytes(8 * (count - capacity + min(capacity + 16, _GROWTH_MAX))))
             finally:
                 self.items = self._array
 
@@ -115,11 +118,12 @@ class Numbering:
         return (mix(first << 20, second >> 5) + ((second >> 2) & 7)) & ((1 << 30) - 1)
 
     def _slot(self, h: int, first: int, second: int) -> int:
+        """Return the slot that holds the pair with the hash `h`, or the free slot where the pair belongs."""
         mask = len(self._slots) - 1
         slot = h & mask
         while self._slots[slot] != 0:
             if self._slots[slot] >> 32 == h:
-                number = (self._slots[slot] & _LOW) - 1
+                number = (self._slots[slot] & _LOW_HALF) - 1
                 if self.first.items[number] == first and self.second.items[number] == second:
                     break
             slot = (slot + 9) & mask  # the step of 9 leaves a block of neighbours at once
@@ -127,14 +131,14 @@ class Numbering:
 
     def find(self, first: int, second: int) -> int:
         """Return the number of a pair, or -1."""
-        return (self._slots[self._slot(self._hash(first, second), first, second)] & _LOW) - 1
+        return (self._slots[self._slot(self._hash(first, second), first, second)] & _LOW_HALF) - 1
 
     def number(self, first: int, second: int) -> int:
         """Return the number of a pair, which is added if it is new."""
         h = self._hash(first, second)
         slot = self._slot(h, first, second)
         if self._slots[slot] != 0:
-            return (self._slots[slot] & _LOW) - 1
+            return (self._slots[slot] & _LOW_HALF) - 1
         self.first.append(first)
         self.second.append(second)
         self._slots[slot] = (h << 32) | self.first.size
@@ -168,43 +172,47 @@ def sort_order(keys: Ints) -> Column:
     order: Ints = full(count, 0)
     for n in range(count):
         at = n
-        while at & (_RUN - 1) != 0 and keys[order[at - 1]] > keys[n]:
+        while at & (_RUN_LENGTH - 1) != 0 and keys[order[at - 1]] > keys[n]:
             order[at] = order[at - 1]
             at -= 1
         order[at] = n
-    spare: Vector = Vector()
-    width = _RUN
+    # Each short run is now sorted. Merge neighbouring runs, doubling their width in each round.
+    scratch: Vector = Vector()
+    width = _RUN_LENGTH
     while width < count:
         middle = width
         while middle < count:
-            _merge(keys, order, spare, middle - width, middle, min(count, middle + width))
+            _merge(keys, order, scratch, middle - width, middle, min(count, middle + width))
             middle += 2 * width
         width *= 2
     return column_of(order)
 
 
-def _merge(keys: Ints, order: Ints, spare: Vector, low: int, middle: int, high: int) -> None:
-    """Merge two sorted runs; only the part in which they overlap is moved."""
+def _merge(keys: Ints, order: Ints, scratch: Vector, low: int, middle: int, high: int) -> None:
+    """Merge the sorted runs ``order[low:middle]`` and ``order[middle:high]``, moving only their overlap."""
     at = middle
     while at > low and keys[order[at - 1]] > keys[order[middle]]:
         at -= 1
     moved = middle - at
-    spare.reserve(moved)
+    scratch.reserve(moved)
     for n in range(moved):
-        spare.items[n] = order[at + n]
+        scratch.items[n] = order[at + n]
     left, right = 0, middle
     while left < moved:
-        if right < high and keys[order[right]] < keys[spare.items[left]]:
+        if right < high and keys[order[right]] < keys[scratch.items[left]]:
             order[at] = order[right]
             right += 1
         else:
-            order[at] = spare.items[left]
+            order[at] = scratch.items[left]
             left += 1
         at += 1
 
 
 def group_starts(groups: Ints, group_count: int) -> Column:
-    """Return where each group starts once the members are sorted by group, and their total at the end."""
+    """Return where each group starts once the members are sorted by group, followed by the number of members.
+
+    ``groups[n]`` is the group of member n.
+    """
     starts: Ints = full(group_count + 1, 0)
     for n in range(len(groups)):
         starts[groups[n] + 1] += 1
@@ -215,11 +223,11 @@ def group_starts(groups: Ints, group_count: int) -> Column:
 
 def group_order(groups: Ints, starts: Column) -> Column:
     """Return the indexes of the members, sorted stably by group; `starts` is from `group_starts`."""
-    at: Ints = starts[:]
+    next_position: Ints = starts[:]
     order: Ints = full(len(groups), 0)
     for n in range(len(groups)):
-        order[at[groups[n]]] = n
-        at[groups[n]] += 1
+        order[next_position[groups[n]]] = n
+        next_position[groups[n]] += 1
     return column_of(order)
 
 
@@ -261,6 +269,8 @@ def first_of_each(values: Ints) -> Column:
     distinct: Numbering = Numbering()
     out: Vector = Vector()
     for n in range(len(values)):
+        # `Numbering` needs a pair. It hashes without the two low bits of the second integer, so pass those as the
+        # first.
         if distinct.number(values[n] & 3, values[n]) == out.size:
             out.append(n)
     return out.column()

@@ -3,6 +3,8 @@
 The translation only adds types and inlines constants, by the rules in `checkers.compiled`. So the kernels need not
 import Cython, and pass the type checker unchanged. This file runs in a build environment, where splitbrain cannot be
 imported: ``python build.py DIRECTORY [COMPILER FLAG ...]`` writes the extension to the directory.
+
+A *kernel* is a plain Python module of inner loops in this package. All kernels become one Cython source file.
 """
 
 from __future__ import annotations
@@ -18,6 +20,7 @@ from pathlib import Path
 from typing import Any
 
 _PACKAGE = "splitbrain.checkers.compiled"
+#: The Cython type for each annotation in a kernel. Other annotations, except kernel classes, become `object`.
 _C_TYPES = {
     "int": "cython.longlong",
     "bool": "cython.bint",
@@ -51,9 +54,9 @@ _INLINED = {
         "_put",
     ),
 }
-_OPTIMIZED = () if os.name == "nt" else ("-O2", "-g0", "-fwrapv")
+_OPTIMIZATION_FLAGS = () if os.name == "nt" else ("-O2", "-g0", "-fwrapv")
 #: With link-time optimization, gcc generates the code of the one large source file on all cores.
-_PARALLEL = () if os.name == "nt" else ("-flto=auto",)
+_LINK_TIME_FLAGS = () if os.name == "nt" else ("-flto=auto",)
 #: One build serves this Python and all later ones, except those without the global interpreter lock.
 HAS_STABLE_ABI = sys.implementation.name == "cpython" and not sysconfig.get_config_var("Py_GIL_DISABLED")
 
@@ -62,7 +65,7 @@ def _expression(text: str) -> ast.expr:
     return ast.parse(text, mode="eval").body
 
 
-def _wide(value: int) -> ast.expr:
+def _int64_literal(value: int) -> ast.expr:
     """Return a 64-bit literal. Without the cast, Cython would turn a large number into a Python object."""
     return _expression(f"cython.cast(cython.longlong, {value})")
 
@@ -84,7 +87,7 @@ class _Translator(ast.NodeTransformer):
         if node.id not in self.constants:
             return node
         value = self.constants[node.id]
-        return _expression(str(value)) if abs(value) < 1 << 31 else _wide(value)
+        return _expression(str(value)) if abs(value) < 1 << 31 else _int64_literal(value)
 
     def visit_BinOp(self, node: ast.BinOp) -> ast.expr:
         self.generic_visit(node)
@@ -102,6 +105,7 @@ class _Translator(ast.NodeTransformer):
         for position, member in enumerate(node.body):
             if isinstance(member, ast.AnnAssign):
                 name, c_type = ast.unparse(member.target), ast.unparse(member.annotation)
+                # Make public attributes readable from Python, except buffer views, whose types contain brackets.
                 if not name.startswith("_") and "[" not in c_type:
                     node.body[position] = ast.parse(
                         f"{name} = cython.declare({c_type}, visibility='public')"
@@ -110,6 +114,7 @@ class _Translator(ast.NodeTransformer):
         return node
 
     def visit_FunctionDef(self, node: ast.FunctionDef) -> ast.stmt:
+        # Local variables without an annotation are declared as 64-bit integers.
         declared = {argument.arg for argument in node.args.args}
         declared |= {
             ast.unparse(child.target) for child in ast.walk(node) if isinstance(child, ast.AnnAssign)
@@ -134,6 +139,7 @@ class _Translator(ast.NodeTransformer):
             for child in ast.walk(node):
                 if isinstance(child, ast.Return):
                     child.value = ast.Constant(0)
+        # A private function is callable only from C (cfunc), and a public one also from Python (ccall).
         decorators = ["cython.cfunc" if node.name.startswith("_") else "cython.ccall"]
         if ast.unparse(node.returns) in {"cython.int", "cython.bint"}:
             decorators.append("cython.exceptval(-1, check=False)")
@@ -204,9 +210,9 @@ def build(target: Path, flags: Sequence[str] = ()) -> None:
         )
         (module,) = cythonize([extension], compiler_directives=_DIRECTIVES, quiet=True)  # type: ignore[no-untyped-call]
         try:
-            _compile(module, [*_OPTIMIZED, *_PARALLEL, *flags], target, scratch)
+            _compile(module, [*_OPTIMIZATION_FLAGS, *_LINK_TIME_FLAGS, *flags], target, scratch)
         except (CompileError, LinkError):  # not every toolchain has link-time optimization
-            _compile(module, [*_OPTIMIZED, *flags], target, scratch)
+            _compile(module, [*_OPTIMIZATION_FLAGS, *flags], target, scratch)
 
 
 def _compile(extension: Any, flags: list[str], target: Path, scratch: str) -> None:

@@ -7,6 +7,11 @@ a *row* of 64-bit words:
 
 A mask has 63 slots in each word. The counts are packed four to a word, so that one subtraction compares all four. The
 state and the masks are the row's *core*. The trail entry is ignored in comparisons.
+
+The terms in short: *level* j is the j-th return. A *kind* is a class of operations that the model cannot tell apart.
+Each pending operation holds a *slot*, one bit of a mask. An *optional* operation could have been linearized unobserved.
+A row *dominates* another if it has all of the other's moves, which makes the other redundant (R6). The *trail* is the
+search's log of choices, from which the order is rebuilt.
 """
 
 from __future__ import annotations
@@ -21,10 +26,11 @@ from splitbrain.checkers.compiled.quick_search import SLOTS
 #: The code of a kind whose transitions are in the table, and of one for which the model is called on demand.
 BY_TABLE, _BY_MODEL = -1, -2
 _STATES_MAX = 1 << 32
+#: The width of one packed count, including its guard bit (see `_GUARD_BITS`).
 COUNT_BITS = 15
 COUNT_MAX = (1 << (COUNT_BITS - 1)) - 1
 #: The top bit of each of the four counts in a word, which catches the borrow of a subtraction.
-_SIGNS = (COUNT_MAX + 1) * (1 + (1 << COUNT_BITS) + (1 << 2 * COUNT_BITS) + (1 << 3 * COUNT_BITS))
+_GUARD_BITS = (COUNT_MAX + 1) * (1 + (1 << COUNT_BITS) + (1 << 2 * COUNT_BITS) + (1 << 3 * COUNT_BITS))
 #: R6 compares a configuration with at most this many others of its level.
 _DOMINANCE_MAX = 256
 
@@ -38,8 +44,8 @@ class SearchTask:
     call: Ints
     ret: Ints
     kind: Ints
-    effect: Ints  # by kind
-    code: Ints  # by kind: a register's form and its two values, `BY_TABLE`, or `_BY_MODEL`
+    effect: Ints  # by kind: `PURE`, `OVERWRITE` or `GENERAL` of `checkers.compiled.quick_search`
+    code: Ints  # three entries by kind: a register's operation type (or `BY_TABLE`, `_BY_MODEL`), and its two values
     table: Ints  # the next state, at kind * states + state; -1 where the kind is illegal
     states: int  # the number of states; only an upper bound if the model is called
     calls_model: bool
@@ -70,22 +76,23 @@ class SearchTask:
         self._assign_slots()
 
     def _assign_slots(self) -> None:
+        """List each level's pending completed operations, and give each a slot that is reused after its return."""
         slot_of: Ints = full(len(self.ret), 0)
-        free: Vector = Vector()
+        free_slots: Vector = Vector()
         window: Vector = Vector()
-        slots = upcoming = 0
+        slot_count = next_called = 0
         for level in range(self.levels):
             returning = self.returning[level]
-            while upcoming < len(self.call) and self.call[upcoming] < self.ret[returning]:
-                if self.ret[upcoming] < NEVER:
-                    if free.size == 0:
-                        free.append(slots)
-                        slots += 1
-                    free.size -= 1
-                    slot = slot_of[upcoming] = free.items[free.size]
-                    self.word[upcoming], self.bit[upcoming] = slot // SLOTS, 1 << (slot % SLOTS)
-                    window.append(upcoming)
-                upcoming += 1
+            while next_called < len(self.call) and self.call[next_called] < self.ret[returning]:
+                if self.ret[next_called] < NEVER:
+                    if free_slots.size == 0:
+                        free_slots.append(slot_count)
+                        slot_count += 1
+                    free_slots.size -= 1
+                    slot = slot_of[next_called] = free_slots.items[free_slots.size]
+                    self.word[next_called], self.bit[next_called] = slot // SLOTS, 1 << (slot % SLOTS)
+                    window.append(next_called)
+                next_called += 1
             kept = 0
             for w in range(window.size):
                 self.pending.append(window.items[w])
@@ -94,8 +101,8 @@ class SearchTask:
                     kept += 1
             window.size = kept
             self.start[level + 1] = self.pending.size
-            free.append(slot_of[returning])
-        self.words = max(1, (slots + SLOTS - 1) // SLOTS)
+            free_slots.append(slot_of[returning])
+        self.words = max(1, (slot_count + SLOTS - 1) // SLOTS)
         self.core = 1 + 2 * self.words
 
     def set_transitions(self, code: Ints, table: Ints, states: int) -> None:
@@ -144,8 +151,8 @@ class ConfigurationSet:
     _core: int
     _next: Vector  # the next row with the same core, or -1
     _slots: Ints  # a hash table by core: the generation in the high half, the first row of a chain in the low
-    _generation: int
-    _chains: int
+    _generation: int  # incremented by `clear`; a hash slot of an older generation counts as free
+    _chain_count: int  # the number of distinct cores; the rows of each form a chain through `_next`
 
     def __init__(self, task: SearchTask) -> None:
         self.rows, self.is_dead, self.flags, self._next = Vector(), Vector(), Vector(), Vector()
@@ -156,7 +163,7 @@ class ConfigurationSet:
 
     def clear(self) -> None:
         """Remove all rows in constant time."""
-        self.size = self._chains = 0
+        self.size = self._chain_count = 0
         self._generation += 1
 
     def held_bytes(self) -> int:
@@ -176,13 +183,14 @@ class ConfigurationSet:
         self.is_dead.items[self.size] = 0
         return at
 
-    def _has_fewer_counts(self, one: int, other: int) -> bool:
+    def _has_no_higher_count(self, one: int, other: int) -> bool:
         """Whether no count of one row is above that of the other."""
         for w in range(self._core, self.stride - 1):
-            difference = (self.rows.items[other * self.stride + w] | _SIGNS) - self.rows.items[
+            # Subtract four counts at once. A guard bit survives iff the count of `other` is at least that of `one`.
+            difference = (self.rows.items[other * self.stride + w] | _GUARD_BITS) - self.rows.items[
                 one * self.stride + w
             ]
-            if difference & _SIGNS != _SIGNS:
+            if difference & _GUARD_BITS != _GUARD_BITS:
                 return False
         return True
 
@@ -209,18 +217,18 @@ class ConfigurationSet:
         if self._slots[slot] >> 32 != self._generation:
             self._slots[slot] = (self._generation << 32) | row
             self._next.items[row] = -1
-            self._chains += 1
-            if 2 * self._chains > len(self._slots):
+            self._chain_count += 1
+            if 2 * self._chain_count > len(self._slots):
                 self._rehash()
         else:
             first = other = self._slots[slot] & ((1 << 32) - 1)
             while other >= 0:
-                if self._has_fewer_counts(other, row):
+                if self._has_no_higher_count(other, row):
                     return False
                 other = self._next.items[other]
             other = first
             while other >= 0:
-                if self._has_fewer_counts(row, other):
+                if self._has_no_higher_count(row, other):
                     self.is_dead.items[other] = 1
                 other = self._next.items[other]
             self._next.items[row] = self._next.items[first]
@@ -245,7 +253,8 @@ class ConfigurationSet:
             other_at = other * self.stride
             if self.rows.items[other_at] != self.rows.items[at] or (marks and self.is_dead.items[other]):
                 continue
-            is_below = is_above = True
+            # A row dominates if, wherever the masks differ, its operation is optional, or is pure and linearized.
+            other_dominates = candidate_dominates = True
             for w in range(1, 1 + words):
                 used, optional = self.rows.items[at + w], self.rows.items[at + words + w]
                 other_used, other_optional = (
@@ -253,11 +262,15 @@ class ConfigurationSet:
                     self.rows.items[other_at + words + w],
                 )
                 differs = (used ^ other_used) | (optional ^ other_optional)
-                is_below = is_below and differs & ~(other_optional | (other_used & pure.items[w - 1])) == 0
-                is_above = is_above and differs & ~(optional | (used & pure.items[w - 1])) == 0
-            if is_below and self._has_fewer_counts(other, self.size):
+                other_dominates = (
+                    other_dominates and differs & ~(other_optional | (other_used & pure.items[w - 1])) == 0
+                )
+                candidate_dominates = (
+                    candidate_dominates and differs & ~(optional | (used & pure.items[w - 1])) == 0
+                )
+            if other_dominates and self._has_no_higher_count(other, self.size):
                 return True
-            if marks and is_above and self._has_fewer_counts(self.size, other):
+            if marks and candidate_dominates and self._has_no_higher_count(self.size, other):
                 self.is_dead.items[other] = 1
         return False
 

@@ -1,6 +1,9 @@
 """Tests on the order of a history's events, from which `checkers.interpret.order` infers how the file is sorted.
 
 The arguments are columns of a `checkers.compiled.events.EventTable`.
+
+`time`, `process` and `label` have one entry for each event, in the order of the file. A *label* packs the event's type
+(under `TYPE_MASK`) and flags; the flag `NOTE` marks an event that belongs to no client, such as a fault.
 """
 
 from __future__ import annotations
@@ -11,9 +14,9 @@ from splitbrain.checkers.compiled.events import INVOKE, NOTE, TYPE_MASK
 
 
 def alternates(order: Ints, process: Ints, label: Ints) -> bool:
-    """Whether in this order each client completes an operation before it invokes the next."""
+    """Whether each client alternates invocations and completions when the events are taken in this `order`."""
     clients: Numbering = Numbering()
-    is_pending: Vector = Vector()
+    is_pending: Vector = Vector()  # for each client, 1 while it has an operation in progress
     for n in range(len(order)):
         if label[order[n]] & NOTE != 0:
             continue
@@ -27,33 +30,36 @@ def alternates(order: Ints, process: Ints, label: Ints) -> bool:
 
 def split_processes(time: Ints, process: Ints, label: Ints, unused: int) -> Column:
     """Return the process column with a fresh number, from `unused` on, wherever a client's clock restarts."""
-    out: Ints = full(len(time), 0)
+    new_process: Ints = full(len(time), 0)
     clients: Numbering = Numbering()
-    latest: Vector = Vector()  # for each client, 1 + the position of its last event
+    last_event: Vector = Vector()  # for each client, 1 + the position of its last event
     for position in range(len(time)):
-        out[position] = process[position]
+        new_process[position] = process[position]
         if label[position] & NOTE != 0:
             continue
         client = clients.number(process[position], 0)
-        latest.reserve(client + 1)
-        before = latest.items[client] - 1
-        if before >= 0 and time[position] < time[before] and label[position] & TYPE_MASK == INVOKE:
-            out[position] = unused
+        last_event.reserve(client + 1)
+        previous = last_event.items[client] - 1
+        if previous >= 0 and time[position] < time[previous] and label[position] & TYPE_MASK == INVOKE:
+            new_process[position] = unused
             unused += 1
-        elif before >= 0:
-            out[position] = out[before]
-        latest.items[client] = position + 1
-    return column_of(out)
+        elif previous >= 0:
+            new_process[position] = new_process[previous]
+        last_event.items[client] = position + 1
+    return column_of(new_process)
 
 
 def is_grouped(time: Ints, values: Ints, mask: int) -> bool:
-    """Whether each value, under the mask, occurs within only one run of non-decreasing times."""
+    """Whether the file is grouped by ``values & mask``, for example by process.
+
+    A *run* is a stretch of events whose times do not decrease. Each masked value must occur in only one run.
+    """
     distinct: Numbering = Numbering()
-    earlier = 0  # the number of values in the runs before this one
+    earlier_value_count = 0  # the number of values in the runs before this one
     for position in range(len(time)):
         if position > 0 and time[position] < time[position - 1]:
-            earlier = distinct.first.size
-        if distinct.number(values[position] & mask & 3, values[position] & mask) < earlier:
+            earlier_value_count = distinct.first.size
+        if distinct.number(values[position] & mask & 3, values[position] & mask) < earlier_value_count:
             return False
     return True
 
@@ -68,15 +74,18 @@ def first_fall(values: Ints) -> int:
 
 def first_tie(time: Ints, process: Ints, label: Ints) -> int:
     """Return the first invocation that follows a completion by another client at the same time, or -1."""
-    completion, is_shared = -1, False
+    # The position of the latest completion, and whether another client completed an operation at that same time.
+    last_completion, has_tied_completions = -1, False
     for position in range(len(time)):
         if label[position] & NOTE != 0:
             continue
-        is_tied = completion >= 0 and time[completion] == time[position]
-        meets_another = is_tied and (is_shared or process[completion] != process[position])
+        is_tied = last_completion >= 0 and time[last_completion] == time[position]
+        ties_with_other_client = is_tied and (
+            has_tied_completions or process[last_completion] != process[position]
+        )
         if label[position] & TYPE_MASK != INVOKE:
-            completion, is_shared = position, meets_another
-        elif meets_another:
+            last_completion, has_tied_completions = position, ties_with_other_client
+        elif ties_with_other_client:
             return position
     return -1
 

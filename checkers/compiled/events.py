@@ -11,6 +11,10 @@ A value is one integer, its *code*. The two lowest bits are a tag for the rest:
 
 Scalars and maps are equal iff their codes are. An event's *label* packs its type, its flags, and the numbers of its f,
 error and node in `EventTable.words`. An event's *place* is its position in the table.
+
+A *scanner* is a kernel that parses a file directly into a table. A *micro-operation* or *step* is one element of a
+transaction, such as ``["append", key, value]``. The common idioms are ``code & 3`` for the tag, ``code >> 2`` for the
+rest, and ``4 * rest + tag`` to build a code.
 """
 
 from __future__ import annotations
@@ -34,14 +38,15 @@ from splitbrain.checkers.compiled.arrays import (
 NIL, FALSE, TRUE, OPAQUE, FIRST_MAP = 0, 4, 8, 12, 16
 INTEGER, TEXT, LIST = 1, 2, 3
 INTEGER_MAX = (1 << 61) - 1
-DEPTH_MAX = 8
+DEPTH_MAX = 8  # lists that are nested deeper have no code
 _MAP_ENTRIES_MAX = 64
-_SPARE_BYTES_MAX = 1 << 16
+_SPARE_BYTES_MAX = 1 << 16  # the most that a `TextTable` allocates in advance
 
 INVOKE, OK, FAIL, INFO = 0, 1, 2, 3
 TYPE_MASK = 3
 #: Flags of a label. A `NOTE` belongs to no client. An `ENCODED` event came from an `Op`, which the table's owner keeps.
 FINAL, HAS_REVISION, NOTE, ENCODED = 4, 8, 16, 32
+#: Where a label holds its three *words*: the numbers of the operation's name (f), its error and its node.
 F_SHIFT, ERROR_SHIFT, NODE_SHIFT = 6, 25, 44
 WORD_MASK = (1 << 19) - 1
 #: The words that every table starts with.
@@ -55,10 +60,10 @@ class TextTable:
 
     data: Buffer
     starts: Vector
-    _buffer: Any
-    _hashes: Vector
-    _slots: Ints
-    _decoded: Any
+    _buffer: Any  # the bytearray of which `data` is a view
+    _hashes: Vector  # the hash of each text
+    _slots: Ints  # a hash table: 0 if free, else 1 + the number of a text
+    _decoded: Any  # the cache of `text`: a dict from numbers to strings
 
     def __init__(self, first_texts: Any) -> None:
         self._buffer = bytearray()
@@ -146,11 +151,11 @@ class EventTable:
     cells: Vector
     texts: TextTable
     words: TextTable
-    _types: Any
-    _word_numbers: Any
-    _text_codes: Any
+    _types: Any  # the names of `INVOKE`, `OK`, `FAIL` and `INFO`
+    _word_numbers: Any  # a cache: a dict from the name of an operation to its number in `words`
+    _text_codes: Any  # a cache: a dict from a string to its code
     _numbers: Any  # the fractions and huge integers
-    _number_codes: Any
+    _number_codes: Any  # a dict from each of `_numbers` to its code
     _sequences: Numbering  # interns sequences as pairs of a prefix (-1 if empty) and one more code
     _map_entries: Vector  # by a map's number, the list of its keys and values as they were first read
     _maps_end: int  # the cells before this offset may belong to a map
@@ -288,18 +293,23 @@ class EventTable:
         length = self.length(entries)
         if length & 1 == 1 or length > 2 * _MAP_ENTRIES_MAX:
             return OPAQUE
-        sequence, previous = -1, 0
-        for turn in range(length >> 1):  # a selection sort, by the codes of the keys
-            least = -1
+        # Intern the entries in the order of their keys, so that equal maps get the same number.
+        sequence, previous_key = -1, 0
+        for entry_number in range(length >> 1):  # a selection sort, by the codes of the keys
+            least_key_at = -1
             for n in range(0, length, 2):
                 key = self.element(entries, n)
-                if (turn == 0 or key > previous) and (least < 0 or key < self.element(entries, least)):
-                    least = n
-            previous = OPAQUE if least < 0 else self.element(entries, least)
-            if previous & 3 not in (INTEGER, TEXT):
+                if (entry_number == 0 or key > previous_key) and (
+                    least_key_at < 0 or key < self.element(entries, least_key_at)
+                ):
+                    least_key_at = n
+            previous_key = OPAQUE if least_key_at < 0 else self.element(entries, least_key_at)
+            if previous_key & 3 not in (INTEGER, TEXT):
                 return OPAQUE
-            sequence = self._sequences.number(sequence, previous)
-            sequence = self._sequences.number(sequence, self.identity(self.element(entries, least + 1)))
+            sequence = self._sequences.number(sequence, previous_key)
+            sequence = self._sequences.number(
+                sequence, self.identity(self.element(entries, least_key_at + 1))
+            )
         number = sequence + 1
         self._map_entries.reserve(number + 1)
         if self._map_entries.items[number] == NIL:
@@ -375,6 +385,7 @@ class EventTable:
         """Return `STEP_READ`, `STEP_WRITE` or `STEP_APPEND` for the name of a micro-operation, else -1."""
         if code & 3 != TEXT or code >> 2 >= EMPTY_TEXT:
             return -1
+        # The texts come in pairs, without and with a colon. The pairs are r, w, append, read and write.
         name = code >> 3
         return name if name <= STEP_APPEND else name - 3
 
@@ -387,13 +398,17 @@ class EventTable:
             error = min((label >> ERROR_SHIFT) & WORD_MASK, OTHER_ERROR)
             kind = (label & ((1 << ERROR_SHIFT) - 1)) | (error << ERROR_SHIFT)
             shape = 2 * self._shape(self.value.items[place]) + (1 if self.key.items[place] == NIL else 0)
-            known = kinds.first.size
-            if label & ENCODED != 0 or kinds.number(kind, 4 * shape) == known:
+            known_kind_count = kinds.first.size
+            if label & ENCODED != 0 or kinds.number(kind, 4 * shape) == known_kind_count:
                 places.append(place)
         return places.column()
 
     def _shape(self, code: int) -> int:
-        """Classify a value for `sample_places`; for a list, by its length, second element and micro-operations."""
+        """Return a number that is equal for values of the same shape; it is only compared, never decoded.
+
+        A list's shape sums 64, its length up to 4, 8 or 16 if it is a pair that ends in null or in another pair, 32
+        if all its elements are micro-operations, and 128 if one of those appends.
+        """
         length = self.length(code)
         if code & 3 == 0:
             return code | -8 if code < 0 else min(code, FIRST_MAP + 4)
@@ -413,7 +428,10 @@ class EventTable:
         return shape + 32 + appends
 
     def split_keys(self) -> None:
-        """Move keys out of values, as `checkers.interpret.keyed_values` does."""
+        """Split each value ``[key, value]``, or ``[key, old, new]`` of a cas, into the key and value columns.
+
+        This is the fast counterpart of `checkers.interpret.keyed_values`.
+        """
         cas = self.words.number_of("cas")
         for place in range(self.label.size):
             code = self.value.items[place]
@@ -429,11 +447,16 @@ class EventTable:
                 self.value.items[place] = 4 * offset + LIST
 
     def late_null_read(self, is_filled_at_first: bool) -> int:
-        """Return 1 if a read of null began after its key was known to hold a value, else 0; -1 for unusual keys."""
+        """Return 1 if a read of null began after its key was known to hold a value, else 0.
+
+        Return -1 if the columns cannot tell, for example because a key is a list. `is_filled_at_first` says that
+        every key has an initial value.
+        """
         read, get = self.words.number_of("read"), self.words.number_of("get")
-        filled: Numbering = Numbering()
+        filled_keys: Numbering = Numbering()  # the keys that are known to hold a value
         clients: Numbering = Numbering()
-        is_late: Vector = Vector()
+        # For each client, whether its key held a value at its latest invocation.
+        began_after_fill: Vector = Vector()
         for place in range(self.label.size):
             label, key = self.label.items[place], self.key.items[place]
             if key & 3 == LIST or key == OPAQUE or (label & NOTE != 0 and label & TYPE_MASK == OK):
@@ -441,13 +464,13 @@ class EventTable:
             if label & NOTE != 0:
                 continue
             client = clients.number(0, self.process.items[place])
-            is_late.reserve(client + 1)
+            began_after_fill.reserve(client + 1)
             if label & TYPE_MASK == INVOKE:
-                is_late.items[client] = is_filled_at_first or filled.find(0, key) >= 0
+                began_after_fill.items[client] = is_filled_at_first or filled_keys.find(0, key) >= 0
             elif label & TYPE_MASK == OK:
                 if (label >> F_SHIFT) & WORD_MASK not in (read, get) or self.value.items[place] != NIL:
-                    filled.number(0, key)
-                elif is_late.items[client]:
+                    filled_keys.number(0, key)
+                elif began_after_fill.items[client]:
                     return 1
         return 0
 

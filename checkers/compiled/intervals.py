@@ -1,7 +1,10 @@
 """Finds register responses that no order can explain, in nearly linear time, even if values are written repeatedly.
 
 This check only refutes. The conflicting operations are a proof by themselves, and any other key is left to the search.
-The columns f, a, b, call, ret and key are those of `checkers.compiled.pairing.OperationColumns`.
+Each operation is a row of parallel columns (`checkers.compiled.pairing.OperationColumns`), in the order of the calls.
+`f` is its type, `a` the value read (-1 if unknown), written or expected, and `b` the new value of a compare-and-set.
+`DIFFERS` is the type of a failed compare-and-set. `call` and `ret` are its times; `ret` is `NEVER` if the outcome is
+indeterminate. `by_ret` lists the rows in the order of their returns.
 
 Theory of operation
     Let r be a read of v, or a compare-and-set that expected v. In a linearization, the last write w before r wrote v
@@ -26,20 +29,24 @@ from splitbrain.checkers.compiled.pairing import CAS, DIFFERS, NEVER, READ, WRIT
 from splitbrain.checkers.compiled.zones import FITS, VIOLATION
 
 #: Sentinel times for `unseen`: no write of the value yet, and no other value shown yet. An initial value has time -1.
-UNWRITTEN_SO_FAR, NOTHING = -3, -2
+UNWRITTEN_SO_FAR, NOTHING_SHOWN = -3, -2
 
 
 def shown_before(
     f: Ints, a: Ints, b: Ints, call: Ints, ret: Ints, key: Ints, by_ret: Ints,
-    values: Ints, calls: Ints, places: Ints, other: Ints,
+    shown_value: Ints, shown_call: Ints, shown_row: Ints, intervening: Ints,
 ) -> int:  # fmt: skip
-    """Set ``other[i]`` to the last called of the operations that returned before i's call and showed another value.
+    """For each read or compare-and-set i, set ``intervening[i]`` to the operation x of the module docstring.
 
-    ``other[i]`` stays -1 if there is none. `values`, `calls` and `places` are scratch space with two entries for each
-    key, initially -2. Returns 0.
+    That is the last called of the operations that returned before i's call and showed another value; the entry stays -1
+    if there is none. Always returns 0.
+
+    The `shown_` arrays are scratch space, initially -2. Their entry ``2 * key`` has the value, call time and row of the
+    last called operation that showed a value. The next entry has the same for the last one that showed another value.
     """
     at = 0
     for i in range(len(f)):
+        # Record the values shown by each operation j that returned before i was called.
         while at < len(by_ret) and ret[by_ret[at]] < call[i]:
             j = by_ret[at]
             at += 1
@@ -48,34 +55,38 @@ def shown_before(
             k = key[j]
             for part in range(2 if f[j] == CAS else 1):
                 value = a[j] if part == 0 else b[j]
-                first, second = 2 * k, 2 * k + 1
-                if call[j] > calls[first]:
-                    if values[first] != value:
-                        values[second] = values[first]
-                        calls[second] = calls[first]
-                        places[second] = places[first]
-                    values[first] = value
-                    calls[first] = call[j]
-                    places[first] = j
-                elif values[first] != value and call[j] > calls[second]:
-                    values[second] = value
-                    calls[second] = call[j]
-                    places[second] = j
+                newest, runner_up = 2 * k, 2 * k + 1
+                if call[j] > shown_call[newest]:
+                    if shown_value[newest] != value:
+                        shown_value[runner_up] = shown_value[newest]
+                        shown_call[runner_up] = shown_call[newest]
+                        shown_row[runner_up] = shown_row[newest]
+                    shown_value[newest] = value
+                    shown_call[newest] = call[j]
+                    shown_row[newest] = j
+                elif shown_value[newest] != value and call[j] > shown_call[runner_up]:
+                    shown_value[runner_up] = value
+                    shown_call[runner_up] = call[j]
+                    shown_row[runner_up] = j
         if (f[i] == READ or f[i] == CAS) and a[i] >= 0 and ret[i] < NEVER:
-            best = 2 * key[i] + (1 if values[2 * key[i]] == a[i] else 0)
-            if calls[best] >= 0:
-                other[i] = places[best]
+            # Take the key's latest entry, or its second entry if the latest shows i's own value.
+            best = 2 * key[i] + (1 if shown_value[2 * key[i]] == a[i] else 0)
+            if shown_call[best] >= 0:
+                intervening[i] = shown_row[best]
     return 0
 
 
 def unseen(
-    f: Ints, a: Ints, b: Ints, call: Ints, ret: Ints, key: Ints, by_ret: Ints, other: Ints,
-    latest: Ints, writer: Ints, status: Ints, found: Ints,
+    f: Ints, a: Ints, b: Ints, call: Ints, ret: Ints, key: Ints, by_ret: Ints, intervening: Ints,
+    write_ret: Ints, writer: Ints, status: Ints, evidence: Ints,
 ) -> int:  # fmt: skip
-    """Refute keys that the zones algorithm left undecided, and return their number.
+    """Find reads of a value that was not written again after the `intervening` operation; count the refuted keys.
 
-    Each gets the status `VIOLATION`, and ``found[3 * key:]`` gets the fields of a `checkers.linear.intervals.Stale`.
-    Initially ``latest[v]`` must be -1 for initial values and `UNWRITTEN_SO_FAR` for others, and `writer` all -1.
+    Only keys that the zones algorithm (`checkers.compiled.zones`) left undecided are examined. A refuted key gets the
+    status `VIOLATION`, and ``evidence[3 * key:]`` gets three rows: the read, the write, and the intervening operation.
+
+    For each value, `write_ret` tracks the latest return of a write, and `writer` that write's row. Initially
+    `write_ret` must be -1 for initial values and `UNWRITTEN_SO_FAR` for others, and `writer` all -1.
     """
     refuted = 0
     at = 0
@@ -83,22 +94,23 @@ def unseen(
         i = by_ret[n]
         if ret[i] >= NEVER:
             break
+        # Record the writes that were called before i returned.
         while at < len(f) and call[at] < ret[i]:
             if f[at] == WRITE or f[at] == CAS:
-                wrote = a[at] if f[at] == WRITE else b[at]
-                if ret[at] > latest[wrote]:
-                    latest[wrote] = ret[at]
-                    writer[wrote] = at
+                written_value = a[at] if f[at] == WRITE else b[at]
+                if ret[at] > write_ret[written_value]:
+                    write_ret[written_value] = ret[at]
+                    writer[written_value] = at
             at += 1
         k = key[i]
         if status[k] == FITS or status[k] == VIOLATION or (f[i] != READ and f[i] != CAS) or a[i] < 0:
             continue
-        since = call[other[i]] if other[i] >= 0 else NOTHING
-        if latest[a[i]] <= since:
+        intervening_call = call[intervening[i]] if intervening[i] >= 0 else NOTHING_SHOWN
+        if write_ret[a[i]] <= intervening_call:
             status[k] = VIOLATION
-            found[3 * k] = i
-            found[3 * k + 1] = writer[a[i]]
-            found[3 * k + 2] = other[i]
+            evidence[3 * k] = i
+            evidence[3 * k + 1] = writer[a[i]]
+            evidence[3 * k + 2] = intervening[i]
             refuted += 1
     return refuted
 

@@ -3,6 +3,9 @@
 It fills a `checkers.compiled.layouts.Layouts`, which defines *layout* and *token*; `checkers.interpret.layouts` then
 interprets each layout once. A *path* is the number of a field name, together with the field that encloses it. A *word*
 is a text that belongs to the layout, such as the name of an operation, as opposed to data.
+
+In short, a record's layout is its sequence of fields with a token for each: the value itself if it shapes the record's
+meaning, and only its type if it is data. A *code* is the integer that stands for a value (`checkers.compiled.events`).
 """
 
 from __future__ import annotations
@@ -24,7 +27,7 @@ from splitbrain.checkers.compiled.timestamps import TimeLexer
 IS_DATA, IS_SKIMMED, IS_GROUP, HAS_NAMES, HAS_WORDS, HAS_TIMES = 1, 2, 4, 8, 16, 32
 #: What is known of a text, as bits.
 _IS_TESTED, _IS_WORD, _WAS_DATA = 1, 2, 4
-_NAMES_MAX = 256
+_NAMES_MAX = 256  # the most paths in one file
 #: A record of a whole operation has three variants of events: an invocation, a completion, and one without a return.
 SPAN_ROWS = 3
 
@@ -52,12 +55,12 @@ class LayoutScanner:
     _traits_of: Any
     _is_word: Any
     _paths: Numbering  # pairs of the enclosing path and a name
-    _traits: Vector
-    _text_flags: Vector
-    _spellings: TextTable
-    _spelling: Vector  # for each path, the bytes from its name up to its value, as they were first read
-    _successor: Vector  # for each path, the one that followed it last
-    _previous: int
+    _traits: Vector  # by path
+    _text_flags: Vector  # by text: `_IS_TESTED`, `_IS_WORD` and `_WAS_DATA`
+    _spellings: TextTable  # the raw bytes from a field's name up to its value, such as `"op": `
+    _spelling: Vector  # for each path, its number in `_spellings`, as it was first read
+    _successor: Vector  # for each path, the path that followed it last time, which predicts the next field
+    _previous_path: int  # the path of the last field that was read
 
     def __init__(self, lexer: Lexer, is_array: bool, traits_of: Any, is_word: Any) -> None:
         self._lexer, self._is_array, self._traits_of, self._is_word = lexer, is_array, traits_of, is_word
@@ -70,39 +73,46 @@ class LayoutScanner:
             Vector(),
         )
         self._successor.reserve(_NAMES_MAX)
-        self._previous, self._times = 0, TimeLexer(lexer)
+        self._previous_path, self._times = 0, TimeLexer(lexer)
 
     def scan(self, data: Bytes, start: int) -> int:
         """Read records from `start` on, and return the offset of the first one that was not read."""
         self._lexer.start(data, start)
         while True:
             start = self._lexer.next_record()
-            if self.is_closed or not self._lexer.to_map() or not self._fields(-1) or not self._end_record():
+            if (
+                self.is_closed
+                or not self._lexer.to_map()
+                or not self._read_fields(-1)
+                or not self._end_record()
+            ):
                 self.layouts.drop_record()
                 return start
             self.layouts.end_record()
 
     def _end_record(self) -> bool:
+        """Check what follows a record: a newline in JSON lines, a comma or the closing bracket in an array."""
         byte = self._lexer.next_byte()
         if not self._is_array:
             return self._lexer.is_edn or byte == NEWLINE
         self.is_closed = byte == CLOSE_VECTOR
         return self.is_closed or self._lexer.pass_comma()
 
-    def _fields(self, parent: int) -> bool:
+    def _read_fields(self, parent: int) -> bool:
+        """Read a map and add its fields; `parent` is the map's own path, or -1 for a whole record."""
         self._lexer.at += 1
         first = self.layouts.values.size
         while self._lexer.next_byte() != CLOSE_MAP:
             if self.layouts.values.size > first and not self._lexer.pass_comma():
                 return False
-            path = self._successor.items[self._previous]
+            path = self._successor.items[self._previous_path]
             if not self._pass_name(path, parent):
-                path = self._path(parent)
+                path = self._read_path(parent)
                 if path < 0:
                     return False
-                self._successor.items[self._previous] = path
-            self._previous = path
-            if not self._value(path):
+                self._successor.items[self._previous_path] = path
+            self._previous_path = path
+            if not self._read_value(path):
                 return False
         self._lexer.at += 1
         return True
@@ -120,7 +130,7 @@ class LayoutScanner:
         self._lexer.next_byte()
         return True
 
-    def _path(self, parent: int) -> int:
+    def _read_path(self, parent: int) -> int:
         """Move to the value of the next field, and return the number of its path, or -1."""
         start = self._lexer.at
         name = self._lexer.code(0)
@@ -132,11 +142,12 @@ class LayoutScanner:
             self._spelling.append(self._spellings.number(self._lexer.data, start, self._lexer.at))
         return path
 
-    def _value(self, path: int) -> bool:
+    def _read_value(self, path: int) -> bool:
+        """Read a field's value, and add the field with the token that its traits call for."""
         traits = self._traits.items[path]
         if traits & IS_GROUP != 0 and self._lexer.data[self._lexer.at] == OPEN_MAP:
             self.layouts.add_field(path, GROUP, NIL)
-            return self._fields(path)
+            return self._read_fields(path)
         if traits & IS_SKIMMED != 0 and self._lexer.skim():
             self.layouts.add_field(path, SKIMMED, NIL)
             return True
@@ -154,6 +165,7 @@ class LayoutScanner:
         return True
 
     def _is_word_here(self, text: int, traits: int) -> bool:
+        """Record that the text occurs in a field with these traits, and return whether it is a known word."""
         if text >= len(self._text_flags.items):
             self._text_flags.reserve(text + 1)
         flags = self._text_flags.items[text]
@@ -168,7 +180,11 @@ class LayoutScanner:
 
 
 def span_rows(events: Ints, layout: Ints, ret: Ints) -> Column:
-    """Replace the events of a `Schedule` with their records, and return their rows; each layout has `SPAN_ROWS`."""
+    """Replace each event of a `checkers.compiled.span_order.Schedule` with its record, and return the events' rows.
+
+    An event is given as twice its record's number, plus 1 for a completion. Its *row* is `SPAN_ROWS` times the
+    record's layout, plus 0 for an invocation, 1 for a completion, or 2 for a completion without a return time.
+    """
     rows: Ints = full(len(events), 0)
     for n in range(len(events)):
         record = events[n] >> 1

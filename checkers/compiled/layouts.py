@@ -5,6 +5,10 @@ type if the field holds data. A long history has few layouts. *Codes* are define
 
 An *operand* is a recipe for getting a value from each record of one layout. It is the code of a constant other than a
 list, ``4 * n + LIST`` for the record's n-th field, or the result of `Layouts.composite`.
+
+For example, ``{"op": "put", "value": 3}`` and ``{"op": "put", "value": 8}`` share the layout (op: "put", value: any
+integer). A *path* is the number that identifies a field. A code is ``4 * payload + tag``, so ``code & 3`` is its tag
+(`INTEGER`, `TEXT`, `LIST`) and ``code >> 2`` its payload.
 """
 
 from __future__ import annotations
@@ -60,17 +64,17 @@ class Layouts:
     first_record: Vector
     values: Vector
     starts: Vector
-    _prefix: int
-    _latest: Vector  # for each prefix plus 1, the prefix that extended it last, or -1
-    _composites: Vector  # for each, whether it is a map, its length and its operands
+    _prefix: int  # the trie node for the fields of the current record so far
+    _last_child: Vector  # a cache: at index node + 1, the child of that trie node that was used last, or -1
+    _composites: Vector  # for each composite operand in turn: 1 if it is a map, its length, and its operands
 
     def __init__(self, table: EventTable) -> None:
         self.table, self._prefix = table, -1
         self.prefixes, self.whole = Numbering(), Numbering()
         self.layout, self.first_record, self.values, self.starts = Vector(), Vector(), Vector(), Vector()
-        self._latest, self._composites = Vector(), Vector()
+        self._last_child, self._composites = Vector(), Vector()
         self.starts.append(0)
-        self._latest.append(-1)
+        self._last_child.append(-1)
 
     def type_token(self, code: int) -> int:
         """Return the token of data. Constants, 0 and empty values keep their identity, since they may mean "absent"."""
@@ -87,16 +91,17 @@ class Layouts:
 
     def add_field(self, path: int, token: int, code: int) -> None:
         """Add a field to the current record."""
-        link, prefix = PATHS_MAX * self._prefix + path, self._latest.items[self._prefix + 1]
+        # Step to a child in the trie. Records mostly repeat, so try the cached child before the hash table.
+        link, prefix = PATHS_MAX * self._prefix + path, self._last_child.items[self._prefix + 1]
         if (
             prefix < 0
             or self.prefixes.first.items[prefix] != link
             or self.prefixes.second.items[prefix] != token
         ):
             prefix = self.prefixes.number(link, token)
-            self._latest.items[self._prefix + 1] = prefix
-            if prefix + 1 == self._latest.size:
-                self._latest.append(-1)
+            self._last_child.items[self._prefix + 1] = prefix
+            if prefix + 1 == self._last_child.size:
+                self._last_child.append(-1)
         self._prefix = prefix
         self.values.append(code)
 
@@ -148,7 +153,7 @@ class Layouts:
         return 4 * (-1 - offset) + LIST
 
     def codes(self, records: Ints, rows: Ints, operands: Ints) -> Column:
-        """Evaluate ``operands[rows[n]]`` on each of ``records[n]``."""
+        """Return, for each n, the code that the operand ``operands[rows[n]]`` yields for record ``records[n]``."""
         out: Ints = full(len(records), 0)
         for n in range(len(out)):
             operand = operands[rows[n]]
@@ -156,10 +161,12 @@ class Layouts:
         return column_of(out)
 
     def _evaluate(self, record: int, operand: int) -> int:
+        """Return the code of the value that an operand selects or builds from a record."""
         if operand & 3 != LIST:
             return operand
         if operand > 0:
             return self.values.items[self.starts.items[record] + (operand >> 2)]
+        # A negative operand is a composite, which starts at this offset in `_composites`.
         at = -1 - (operand >> 2)
         offset = self.table.new_list(self._composites.items[at + 1])
         for n in range(self._composites.items[at + 1]):
@@ -181,7 +188,7 @@ class OperationLayouts:
     apart from the node, and in which of their fields are equal.
 
     Attributes:
-        operation: the operation of each event; 0 for a note.
+        operation: the operation of each event; 0 for a *note*, an event that belongs to no client.
         row: for each event, twice its layout plus 1 for an invocation or 2 for a completion; 0 for a note.
     """
 
@@ -189,36 +196,41 @@ class OperationLayouts:
     operation: Column
     row: Column
     _table: EventTable
-    _extras: Ints
-    _is_literal: Ints
-    _words: Numbering
+    _extras: Ints  # the code of extra field n of an event is at ``n * event count + place``
+    _is_literal: Ints  # by extra field
+    _literal_texts: Numbering  # the codes of the texts that are literal in any field
 
     def __init__(self, table: EventTable, extras: Ints, is_literal: Ints, words: Ints) -> None:
         """Take the concatenated columns of the extra fields, whether each field is literal, and the literal texts.
 
         A literal value is part of the layout, rather than data.
         """
-        self.layouts, self._table, self._words = Layouts(table), table, Numbering()
+        self.layouts, self._table, self._literal_texts = Layouts(table), table, Numbering()
         self._extras, self._is_literal = extras, is_literal
         self.operation, self.row = full(table.label.size, 0), full(table.label.size, 0)
         for n in range(len(words)):
-            self._words.number(0, words[n])
+            self._literal_texts.number(0, words[n])
 
     def fill(self, pairs: Pairs) -> None:
         """Add all operations."""
         operation: Ints = self.operation
         row: Ints = self.row
         for n in range(pairs.invocation.size):
-            first, last = pairs.invocation.items[n], pairs.completion.items[n]
-            self._add_event(first)
-            if last >= 0:
-                self._add_event(last)
+            invocation, completion = pairs.invocation.items[n], pairs.completion.items[n]
+            self._add_event(invocation)
+            if completion >= 0:
+                self._add_event(completion)
             self.layouts.end_record()
-            operation[first], row[first] = n, 2 * self.layouts.layout.items[n] + 1
-            if last >= 0:
-                operation[last], row[last] = n, row[first] + 1
+            operation[invocation], row[invocation] = n, 2 * self.layouts.layout.items[n] + 1
+            if completion >= 0:
+                operation[completion], row[completion] = n, row[invocation] + 1
 
     def _add_event(self, place: int) -> None:
+        """Add the fields of the event at this position of the table.
+
+        Each field has a *slot* number. The label has slot 0. The key, the value and each extra field have three
+        slots each, from 1, 4 and 7 on: for the whole value, its last element, and the first element of a pair.
+        """
         self.layouts.add_field(0, self._table.label.items[place] & ((1 << NODE_SHIFT) - 1), NIL)
         self._add_value(1, self._table.key.items[place], False)
         self._add_value(4, self._table.value.items[place], False)
@@ -242,14 +254,14 @@ class OperationLayouts:
         if code == NIL:
             return
         values: Vector = self.layouts.values
-        equal = start = self.layouts.starts.items[self.layouts.layout.size]
-        while equal < values.size and values.items[equal] != code:
-            if code & 3 == LIST and self._table.is_same(values.items[equal], code):
+        first_equal = start = self.layouts.starts.items[self.layouts.layout.size]
+        while first_equal < values.size and values.items[first_equal] != code:
+            if code & 3 == LIST and self._table.is_same(values.items[first_equal], code):
                 break
-            equal += 1
-        is_literal = is_literal or (code & 3 == TEXT and self._words.find(0, code) >= 0)
+            first_equal += 1
+        is_literal = is_literal or (code & 3 == TEXT and self._literal_texts.find(0, code) >= 0)
         token = self._table.identity(code) if is_literal else self.layouts.type_token(code)
-        self.layouts.add_field(_SLOTS_MAX * (equal - start) + slot, token, code)
+        self.layouts.add_field(_SLOTS_MAX * (first_equal - start) + slot, token, code)
 
 
 def first_occurrences(table: EventTable, codes: Ints, count_max: int) -> Column:

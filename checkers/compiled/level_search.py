@@ -4,6 +4,14 @@ Read that module first: it defines the terms, and justifies the reductions R1 to
 configuration is a row of machine words (`checkers.compiled.configurations`). A `LevelSearch` is either depth-first or
 breadth-first, and can be resumed with a higher limit. Each linearized operation gets an entry in the *trail*, a linked
 list from which the caller rebuilds the order and verifies it.
+
+The terms in short: *level* j is the j-th return. A *kind* is a class of operations that the model cannot tell apart. A
+*pure* operation never changes the state, and an *overwrite* sets it whatever it was. An *optional* operation could have
+been linearized unobserved, so it may return without a move. *Info* means indeterminate.
+
+For a row at offset `at`, the state is at ``at``, word w of the mask of linearized operations at ``at + 1 + w``, and
+word w of the mask of optional ones at ``at + 1 + task.words + w``. The counts of linearized info operations start at
+``at + task.core``, and the trail entry is at ``at + task.width``.
 """
 
 from __future__ import annotations
@@ -47,32 +55,32 @@ class LevelSearch:
     _task: SearchTask
     _is_depth_first: bool
     _bytes_max: int
-    _is_late: Any
+    _is_late: Any  # a function that tells whether the time budget is spent
     _failure: int  # 0, or the result that aborted the search within a level
-    _ticks: int
+    _ticks: int  # counts the budget checks, so that memory and time are measured only now and then
     _level: int
     # Breadth-first: the rows of this level, and of the next. Depth-first: the stack, and all visited rows.
     _current: ConfigurationSet
     _other: ConfigurationSet
     _nodes: ConfigurationSet  # the intermediate rows within a level
-    _first: Ints  # depth-first: where the rows of each level start and end on the stack
-    _end: Ints
-    _observer: Ints  # by level, the kind of the next returning operation that is not an overwrite
+    _stack_start: Ints  # depth-first: where the rows of each level start and end on the stack
+    _stack_end: Ints
+    _next_observer: Ints  # by level, the kind of the next returning operation that is not an overwrite
     _recent: Ints  # breadth-first: pairs of a level and a state
     _trail_before: Vector  # for each trail entry, the previous entry
-    _trail_choice: Vector
-    _last_choice: int
+    _trail_choice: Vector  # for each trail entry, level * number of operations + the linearized operation
+    _last_choice: int  # after a success, the trail entry at which the linearization ends
     # The pending operations of the level: masks of all, pure and overwriting ones, and the operation in each slot.
-    _open: Vector
-    _pure: Vector
-    _overwrites: Vector
-    _holder: Ints
+    _pending_mask: Vector
+    _pure_mask: Vector
+    _overwrite_mask: Vector
+    _slot_operation: Ints  # indexed by _MODULUS * word + bit % _MODULUS
     # The candidate moves of one row, by kind; an entry is valid only if it has the current mark.
-    _mark: int
-    _best: Ints  # the first to return of the non-optional operations, and of the optional ones
-    _best_mark: Ints
-    _watched_mark: Ints
-    _watchers: Vector
+    _mark: int  # incremented for each row, which invalidates all entries without clearing them
+    _best: Ints  # two entries by kind: the non-optional operation that returns first, and the optional one
+    _best_mark: Ints  # by kind, the mark at which `_best` was set
+    _observer_mark: Ints  # by kind, the mark at which the kind was added to `_observer_kinds`
+    _observer_kinds: Vector  # the pending kinds that are not overwrites, and so could observe a new state
 
     def __init__(self, task: SearchTask, is_depth_first: bool, bytes_max: int, is_late: Any) -> None:
         self._task, self._is_depth_first, self._bytes_max, self._is_late = (
@@ -87,26 +95,28 @@ class LevelSearch:
             ConfigurationSet(task),
             ConfigurationSet(task),
         )
-        self._trail_before, self._trail_choice, self._watchers = Vector(), Vector(), Vector()
+        self._trail_before, self._trail_choice, self._observer_kinds = Vector(), Vector(), Vector()
         self._trail_before.append(0)
         self._trail_choice.append(0)
         self._last_choice = self.cutoff = 0
-        self._open, self._pure, self._overwrites = Vector(), Vector(), Vector()
-        self._open.reserve(task.words)
-        self._pure.reserve(task.words)
-        self._overwrites.reserve(task.words)
-        self._holder = full(_MODULUS * task.words, 0)
+        self._pending_mask, self._pure_mask, self._overwrite_mask = Vector(), Vector(), Vector()
+        self._pending_mask.reserve(task.words)
+        self._pure_mask.reserve(task.words)
+        self._overwrite_mask.reserve(task.words)
+        self._slot_operation = full(_MODULUS * task.words, 0)
         kinds = len(task.effect)
-        self._best, self._best_mark, self._watched_mark = full(2 * kinds, -1), full(kinds, 0), full(kinds, 0)
+        self._best, self._best_mark, self._observer_mark = full(2 * kinds, -1), full(kinds, 0), full(kinds, 0)
         self._recent = full(2 * RECENT_LEVELS * RECENT_STATES, -1)
         self._current.prepare(self._current, -1)  # the initial state is 0
         self._current.size = 1
         if is_depth_first:
-            self._first, self._end = full(task.levels + 1, 0), full(task.levels + 1, 1)
-            self._observer = full(task.levels + 1, -1)
+            self._stack_start, self._stack_end = full(task.levels + 1, 0), full(task.levels + 1, 1)
+            self._next_observer = full(task.levels + 1, -1)
             for level in range(task.levels - 1, -1, -1):
                 kind = task.kind[task.returning[level]]
-                self._observer[level] = kind if task.effect[kind] != OVERWRITE else self._observer[level + 1]
+                self._next_observer[level] = (
+                    kind if task.effect[kind] != OVERWRITE else self._next_observer[level + 1]
+                )
 
     def start_anywhere(self, level: int) -> None:
         """Start a breadth-first search at a later level, from configurations that cover every way of reaching it."""
@@ -119,8 +129,9 @@ class LevelSearch:
             for p in range(task.start[level], task.start[level + 1]):
                 x = task.pending.items[p]
                 if task.call[x] < task.ret[task.returning[level - 1]]:
-                    mask = 0 if task.effect[task.kind[x]] == PURE else task.words
-                    self._current.rows.items[at + 1 + mask + task.word[x]] |= task.bit[x]
+                    # It was pending earlier too, so it may be done: mark it linearized if pure, else optional.
+                    mask_offset = 0 if task.effect[task.kind[x]] == PURE else task.words
+                    self._current.rows.items[at + 1 + mask_offset + task.word[x]] |= task.bit[x]
             self._current.size += 1
 
     def run(self, configurations_max: int, levels: int) -> int:
@@ -177,6 +188,7 @@ class LevelSearch:
         return LINEARIZABLE
 
     def _note_states(self) -> None:
+        """Store the first few distinct states of this level in `_recent`, which is a ring buffer of levels."""
         base, count = 2 * (self._level % RECENT_LEVELS) * RECENT_STATES, 0
         for row in range(self._current.size):
             state, n = self._current.rows.items[row * self._current.stride], 0
@@ -192,17 +204,20 @@ class LevelSearch:
         stack: ConfigurationSet = self._current
         while self._level >= 0:
             level = self._level
-            row = self._end[level] - 1
-            if row < self._first[level]:
+            row = self._stack_end[level] - 1
+            if row < self._stack_start[level]:
                 self._level -= 1
                 continue
             if level == levels:
-                self._last_choice = stack.rows.items[self._first[level] * stack.stride + self._task.width]
+                self._last_choice = stack.rows.items[
+                    self._stack_start[level] * stack.stride + self._task.width
+                ]
                 return LINEARIZABLE
             if self.configurations >= configurations_max:
                 return OUT_OF_CONFIGURATIONS
-            self._end[level] = row
+            self._stack_end[level] = row
             at = self._other.prepare(stack, row)
+            # The visited set spans all levels, so fold the level into the state word.
             self._other.rows.items[at] += level * self._task.states
             if not self._other.insert():
                 continue
@@ -211,9 +226,9 @@ class LevelSearch:
                 return self._failure
             if stack.size > row + 1:
                 self._level += 1
-                self._first[level + 1], self._end[level + 1] = row + 1, stack.size
+                self._stack_start[level + 1], self._stack_end[level + 1] = row + 1, stack.size
                 self.deepest = max(self.deepest, level + 1)
-                self._put_promising_last(self._observer[level + 1], row + 1)
+                self._put_promising_last(self._next_observer[level + 1], row + 1)
         return NOT_LINEARIZABLE
 
     def _put_promising_last(self, observer: int, first: int) -> None:
@@ -231,7 +246,7 @@ class LevelSearch:
         nodes: ConfigurationSet = self._nodes
         returning = task.returning[self._level]
         used_at, bit, out_first = 1 + task.word[returning], task.bit[returning], out.size
-        self._find_open_operations()
+        self._index_pending_operations()
         nodes.clear()
         for row in range(first, end):
             at = nodes.prepare(self._current, row)
@@ -239,6 +254,8 @@ class LevelSearch:
                 self._settle(at)
             nodes.flags.items[nodes.size] = _ROOT
             nodes.insert()
+        # `nodes` is a work list that grows during the loop. A node passes the level if the returning operation is
+        # linearized, or is optional and no move was made yet.
         row = -1
         while row + 1 < nodes.size:
             row += 1
@@ -254,7 +271,7 @@ class LevelSearch:
                 at = out.prepare(nodes, row)
                 out.rows.items[at + used_at] &= ~bit
                 out.rows.items[at + used_at + task.words] &= ~bit
-                if not out.is_dominated(out_first, self._pure, not self._is_depth_first):
+                if not out.is_dominated(out_first, self._pure_mask, not self._is_depth_first):
                     if self._is_depth_first:
                         out.size += 1
                     else:
@@ -276,37 +293,43 @@ class LevelSearch:
                 self._failure = OUT_OF_SECONDS
         return self._failure == 0
 
-    def _find_open_operations(self) -> None:
+    def _index_pending_operations(self) -> None:
+        """Fill the masks of the current level's pending operations, and the operation in each slot."""
         task: SearchTask = self._task
         for w in range(task.words):
-            self._open.items[w] = self._pure.items[w] = self._overwrites.items[w] = 0
+            self._pending_mask.items[w] = self._pure_mask.items[w] = self._overwrite_mask.items[w] = 0
         for p in range(task.start[self._level], task.start[self._level + 1]):
             x = task.pending.items[p]
             w, bit, effect = task.word[x], task.bit[x], task.effect[task.kind[x]]
-            self._open.items[w] |= bit
+            self._pending_mask.items[w] |= bit
             if effect == PURE:
-                self._pure.items[w] |= bit
+                self._pure_mask.items[w] |= bit
             elif effect == OVERWRITE:
-                self._overwrites.items[w] |= bit
-            self._holder[_MODULUS * w + bit % _MODULUS] = x
+                self._overwrite_mask.items[w] |= bit
+            self._slot_operation[_MODULUS * w + bit % _MODULUS] = x
 
     def _settle(self, at: int) -> bool:
-        """Apply R1 and R4 to the node at this offset; return whether they applied to a non-overwrite."""
+        """In the node at this offset, linearize legal pure operations (R1), and make no-ops optional (R4).
+
+        Return whether one of them is not an overwrite, and so observed the state.
+        """
         task: SearchTask = self._task
         rows: Vector = self._nodes.rows
         state, is_observed = rows.items[at], False
         for w in range(task.words):
-            remaining = self._open.items[w] & ~rows.items[at + 1 + w] & ~rows.items[at + 1 + task.words + w]
+            remaining = (
+                self._pending_mask.items[w] & ~rows.items[at + 1 + w] & ~rows.items[at + 1 + task.words + w]
+            )
             while remaining != 0:
                 bit = remaining & -remaining
                 remaining ^= bit
-                if task.after(task.kind[self._holder[_MODULUS * w + bit % _MODULUS]], state) != state:
+                if task.after(task.kind[self._slot_operation[_MODULUS * w + bit % _MODULUS]], state) != state:
                     continue
-                if self._pure.items[w] & bit != 0:
+                if self._pure_mask.items[w] & bit != 0:
                     rows.items[at + 1 + w] |= bit
                 else:
                     rows.items[at + 1 + task.words + w] |= bit
-                if self._overwrites.items[w] & bit == 0:
+                if self._overwrite_mask.items[w] & bit == 0:
                     is_observed = True
         return is_observed
 
@@ -324,18 +347,18 @@ class LevelSearch:
         task: SearchTask = self._task
         rows: Vector = self._nodes.rows
         self._mark += 1
-        self._watchers.size = 0
+        self._observer_kinds.size = 0
         for w in range(task.words):
-            remaining = self._open.items[w] & ~rows.items[at + 1 + w]
+            remaining = self._pending_mask.items[w] & ~rows.items[at + 1 + w]
             while remaining != 0:
                 bit = remaining & -remaining
                 remaining ^= bit
-                x = self._holder[_MODULUS * w + bit % _MODULUS]
+                x = self._slot_operation[_MODULUS * w + bit % _MODULUS]
                 kind = task.kind[x]
                 effect = task.effect[kind]
-                if effect != OVERWRITE and self._watched_mark[kind] != self._mark:
-                    self._watched_mark[kind] = self._mark
-                    self._watchers.append(kind)
+                if effect != OVERWRITE and self._observer_mark[kind] != self._mark:
+                    self._observer_mark[kind] = self._mark
+                    self._observer_kinds.append(kind)
                 if effect == PURE:
                     continue
                 if self._best_mark[kind] != self._mark:
@@ -347,9 +370,10 @@ class LevelSearch:
                     self._best[2 * kind + is_optional] = x
         for n in range(len(task.info_kind)):
             if task.effect[task.info_kind[n]] != OVERWRITE and self._next_indeterminate(at, n) >= 0:
-                self._watchers.append(task.info_kind[n])
+                self._observer_kinds.append(task.info_kind[n])
 
     def _add_moves(self, row: int) -> None:
+        """Add a node for each operation that is worth linearizing next in the node `row`."""
         task: SearchTask = self._task
         at = row * self._nodes.stride
         self._find_candidates(at)
@@ -358,6 +382,7 @@ class LevelSearch:
             kind = task.kind[x]
             if self._best_mark[kind] != self._mark:
                 continue
+            # R2: try the kind's first non-optional operation, and its first optional one if that returns earlier.
             required = self._best[2 * kind]
             if x == required or (
                 x == self._best[2 * kind + 1] and (required < 0 or task.ret[x] < task.ret[required])
@@ -380,8 +405,9 @@ class LevelSearch:
             return
         if next_state == state and is_early and not overwrites:  # R4
             return
+        # R5: an early overwrite or an info operation is only worth trying if a pending operation can observe it.
         must_be_seen = (overwrites and is_early) or info >= 0
-        if must_be_seen and not self._is_wanted(next_state):
+        if must_be_seen and not self._is_observable(next_state):
             return
         at = nodes.prepare(nodes, row)
         nodes.rows.items[at] = next_state
@@ -392,11 +418,11 @@ class LevelSearch:
             nodes.rows.items[at + task.core + (info >> 2)] += 1 << (COUNT_BITS * (info & 3))
         absorbed = 0
         for w in range(at + 1, at + 1 + (task.words if overwrites else 0)):  # R3
-            fresh = self._overwrites.items[w - at - 1] & ~(
+            newly_optional = self._overwrite_mask.items[w - at - 1] & ~(
                 nodes.rows.items[w] | nodes.rows.items[w + task.words]
             )
-            nodes.rows.items[w + task.words] |= fresh
-            absorbed |= fresh
+            nodes.rows.items[w + task.words] |= newly_optional
+            absorbed |= newly_optional
         if must_be_seen and next_state == state and absorbed == 0:
             return
         is_observed = is_early and self._settle(at)
@@ -406,10 +432,10 @@ class LevelSearch:
             self._trail_choice.append(self._level * len(task.ret) + x)
             nodes.rows.items[at + task.width] = self._trail_choice.size - 1
 
-    def _is_wanted(self, state: int) -> bool:
+    def _is_observable(self, state: int) -> bool:
         """R5: whether a pending non-overwrite is legal in the state."""
-        for n in range(self._watchers.size):
-            if self._task.after(self._watchers.items[n], state) >= 0:
+        for n in range(self._observer_kinds.size):
+            if self._task.after(self._observer_kinds.items[n], state) >= 0:
                 return True
         return False
 

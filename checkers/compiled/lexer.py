@@ -2,6 +2,10 @@
 
 It handles only the common case: numbers, strings, keywords, constants, lists and small maps. A buffer must end with a
 zero byte, which no rule accepts, so the loops need no test for the end.
+
+A *code* is one integer that stands for a value: ``4 * payload + tag``, where the tag is `INTEGER`, `TEXT` or `LIST`.
+`OPAQUE` is the code of anything that this lexer cannot read; the caller then falls back on the general reader. EDN is
+the notation of Clojure, in which Jepsen writes its histories.
 """
 
 from __future__ import annotations
@@ -32,9 +36,11 @@ POINT, PLUS, LETTER_E, _CAPITAL_E = b".+eE"
 #: Short words are compared as big-endian integers of their bytes.
 _NULL, _NIL, _TRUE, _FALSE = map(int.from_bytes, b"null nil true false".split())
 
-#: Classes of bytes, as bits.
+#: Classes of bytes, as bits: allowed unescaped in a string, allowed in a keyword, ends a number or keyword, whitespace.
 _IN_STRING, _IN_KEYWORD, _ENDS_ATOM, _BLANK = 1, 2, 4, 8
+#: The result of `Lexer.integer` if there is no integer to read.
 NO_INTEGER = -((1 << 63) - 1)
+#: Up to this value, one more digit can be appended without overflowing 64 bits.
 _LAST_BEFORE_OVERFLOW = 9 * 10**17
 _DIGITS_MAX, _EXPONENT_DIGITS_MAX = 40, 2
 
@@ -68,12 +74,12 @@ class Lexer:
     at: int
     table: EventTable
     is_edn: bool
-    _classes: Bytes
+    _classes: Bytes  # for each byte value, its class bits
     _parse_string: Any
     _parse_number: Any
     _numerals: TextTable  # the literals that `_parse_number` has seen
-    _numeral_codes: Vector
-    _tag: Bytes
+    _numeral_codes: Vector  # the code of each of `_numerals`
+    _tag: Bytes  # the EDN tag that may precede an event's map
     _stack: Vector  # the elements of the lists and maps that are open
 
     def __init__(
@@ -243,32 +249,36 @@ class Lexer:
         return TRUE if name == _TRUE else FALSE if name == _FALSE else OPAQUE
 
     def code(self, depth: int) -> int:
-        """Read a value, and return its code, or `OPAQUE`."""
+        """Read a value, and return its code, or `OPAQUE`. `depth` is the number of lists and maps around it."""
         byte = self.data[self.at]
         if DIGIT_ZERO <= byte <= DIGIT_NINE or byte == MINUS:
             start = self.at
             value = self.integer()
             return (
-                4 * value + INTEGER if -INTEGER_MAX <= value <= INTEGER_MAX else self._unusual_number(start)
+                4 * value + INTEGER
+                if -INTEGER_MAX <= value <= INTEGER_MAX
+                else self._number_by_callback(start)
             )
         if byte in (QUOTE, COLON):
             start = self.at + (1 if byte == QUOTE else 0)  # a keyword keeps its colon
             end = self.text_end()
             if end < 0:
-                return self._unusual_string(start) if byte == QUOTE else OPAQUE
+                return self._string_by_callback(start) if byte == QUOTE else OPAQUE
             return 4 * self.table.texts.number(self.data, start, end) + TEXT
         if byte == OPEN_MAP and depth < DEPTH_MAX:
-            cells = self.table.cells.size
-            value = self._list(CLOSE_MAP, depth + 1)
+            # Read the map as a list of keys and values, intern it, and free the list's cells unless the map is new.
+            cell_count = self.table.cells.size
+            value = self._read_list(CLOSE_MAP, depth + 1)
             value = OPAQUE if value == OPAQUE else self.table.map_code(value)
-            self.table.release_cells(cells)
+            self.table.release_cells(cell_count)
             return value
         if byte == OPEN_VECTOR or (byte == _OPEN_LIST and self.is_edn):
             closer = CLOSE_VECTOR if byte == OPEN_VECTOR else _CLOSE_LIST
-            return self._list(closer, depth + 1) if depth < DEPTH_MAX else OPAQUE
+            return self._read_list(closer, depth + 1) if depth < DEPTH_MAX else OPAQUE
         return self.constant()
 
-    def _unusual_number(self, start: int) -> int:
+    def _number_by_callback(self, start: int) -> int:
+        """Return the code of a decimal or a huge integer that begins at `start`, or `OPAQUE`."""
         self.at = start
         if not self._skim_number():
             return OPAQUE
@@ -279,7 +289,8 @@ class Lexer:
             )
         return self._numeral_codes.items[numeral]
 
-    def _unusual_string(self, start: int) -> int:
+    def _string_by_callback(self, start: int) -> int:
+        """Return the code of a string with escapes or non-ASCII bytes, whose text begins at `start`."""
         at = start
         while at < len(self.data) and self.data[at] != QUOTE:
             at += 2 if self.data[at] == BACKSLASH else 1
@@ -288,12 +299,13 @@ class Lexer:
         self.at = at + 1
         return 4 * self.table.texts.number_of(self._parse_string(bytes(self.data[start - 1 : at + 1]))) + TEXT
 
-    def _list(self, closer: int, depth: int) -> int:
+    def _read_list(self, closer: int, depth: int) -> int:
         """Read a list, or the keys and values of a map as one."""
         first = self._stack.size
         self.at += 1
         while self.next_byte() != closer:
             count = self._stack.size - first
+            # In a map, an odd count means that a key was just read. JSON requires that key to be a string.
             if closer == CLOSE_MAP and count & 1 == 1:
                 if (
                     not (self.is_edn or self._stack.items[first + count - 1] & 3 == TEXT)

@@ -2,6 +2,10 @@
 
 These kernels produce no error messages. They return False for anything unusual, and the checker then falls back on
 objects, where the case is handled or reported. Codes, labels and places are defined in `checkers.compiled.events`.
+
+In short, a *code* is the integer that stands for a value (``4 * payload + tag``), a *label* packs an event's type,
+flags and the numbers of its f and error (its *words*), and a *place* is an event's position in the table. An *order
+number* or *rank* is an event's position in real time: its place, except that invocations go first among equal times.
 """
 
 from __future__ import annotations
@@ -40,7 +44,7 @@ REGISTERS, COUNTERS, STRINGS = 0, 1, 2
 NO_MISMATCH, NAMED_MISMATCH, BARE_MISMATCH = 0, 1, 2
 #: The state of a counter that is 0, so that no state is negative.
 COUNTER_ZERO = 1 << 61
-_AMOUNTS_MAX = 1 << 60
+_AMOUNTS_MAX = 1 << 60  # the bound on a counter's values, and on the sum of its absolute updates
 
 
 def is_scalar(code: int) -> bool:
@@ -79,6 +83,7 @@ class Pairs:
             client = clients.number(0, table.process.items[place])
             pending.reserve(client + 1)
             operation = pending.items[client] - 1
+            # A client must invoke exactly when it has no operation in progress.
             if (labels[place] & TYPE_MASK == INVOKE) == (operation >= 0) or not is_scalar(keys[place]):
                 return False
             if operation < 0:
@@ -86,10 +91,11 @@ class Pairs:
                 self.completion.append(-1)
                 pending.items[client] = self.invocation.size
                 continue
-            first = self.invocation.items[operation]
-            if ((labels[first] ^ labels[place]) >> F_SHIFT) & WORD_MASK != 0:
+            invoked_at = self.invocation.items[operation]
+            # The completion must have the invocation's f, and its key or none.
+            if ((labels[invoked_at] ^ labels[place]) >> F_SHIFT) & WORD_MASK != 0:
                 return False
-            if keys[place] != NIL and keys[place] != keys[first]:
+            if keys[place] != NIL and keys[place] != keys[invoked_at]:
                 return False
             self.completion.items[operation] = place
             pending.items[client] = 0
@@ -104,6 +110,7 @@ class Pairs:
             end = first
             while end < len(times) and times[end] == times[first]:
                 end += 1
+            # Number the invocations of this time in turn 0, and the other events in turn 1.
             for turn in range(2):
                 for place in range(first, end):
                     if (self.table.label.items[place] & TYPE_MASK == INVOKE) == (turn == 0):
@@ -161,13 +168,18 @@ class Pairs:
         results: Numbering = Numbering()
         places: Vector = Vector()
         for operation in range(self.invocation.size):
-            first, last = self.invocation.items[operation], self.completion.items[operation]
-            if (self.table.label.items[first] >> F_SHIFT) & WORD_MASK != f or self.outcome(operation) != OK:
+            invoked_at, completed_at = self.invocation.items[operation], self.completion.items[operation]
+            if (self.table.label.items[invoked_at] >> F_SHIFT) & WORD_MASK != f or self.outcome(
+                operation
+            ) != OK:
                 continue
-            if values[last] == NIL or self.table.is_same(values[first], values[last]):
+            if values[completed_at] == NIL or self.table.is_same(values[invoked_at], values[completed_at]):
                 continue
-            if results.number(last if values[last] == OPAQUE else 0, values[last]) == places.size:
-                places.append(last)
+            if (
+                results.number(completed_at if values[completed_at] == OPAQUE else 0, values[completed_at])
+                == places.size
+            ):
+                places.append(completed_at)
             if places.size == count_max:
                 break
         return places.column()
@@ -204,34 +216,41 @@ class OperationColumns:
     keys: Numbering
     values: Numbering
     _table: EventTable
-    _kind: int
-    _total: int  # the sum of the absolute amounts, to rule out an overflow
+    _object_kind: int
+    _amount_sum: int  # the sum of the absolute amounts, to rule out an overflow
 
     def __init__(self, table: EventTable, kind: int) -> None:
         self.form, self.a, self.b, self.call = Vector(), Vector(), Vector(), Vector()
         self.ret, self.key, self.origin, self.initial = Vector(), Vector(), Vector(), Vector()
         self.keys, self.values = Numbering(), Numbering()
         self._table = table
-        self._kind = kind
-        self._total = 0
+        self._object_kind = kind
+        self._amount_sum = 0
 
     def fill(self, pairs: Pairs, forms: Ints, initial: int, mismatches: int, is_nil_silent: bool) -> bool:
-        """Add all operations, or return False. `forms` maps each word to its form, or to -1 if it is unsupported."""
+        """Add all operations; return False if one cannot be represented.
+
+        `forms` maps the word of each f to its form, or to -1 if it is unsupported. `initial` is the code of the
+        initial value. `mismatches` is one of the `_MISMATCH` modes. With `is_nil_silent`, a read of nil constrains
+        nothing.
+        """
         table: EventTable = self._table
-        # A counter's columns have 0 for nil, which is exact if no update can lead back to 0.
+        # A counter's columns do not distinguish nil from 0. If a read returned nil, that is only correct when the
+        # counter starts as nil and only grows, so that it is never 0 after an update.
         reads_nil, only_grows = False, initial == NIL
         for operation in range(pairs.invocation.size):
-            first, last = pairs.invocation.items[operation], pairs.completion.items[operation]
-            form = forms[(table.label.items[first] >> F_SHIFT) & WORD_MASK]
+            invoked_at, completed_at = pairs.invocation.items[operation], pairs.completion.items[operation]
+            form = forms[(table.label.items[invoked_at] >> F_SHIFT) & WORD_MASK]
             outcome = pairs.outcome(operation)
-            if form < 0 or (outcome == FAIL and table.value.items[last] == OPAQUE):
+            if form < 0 or (outcome == FAIL and table.value.items[completed_at] == OPAQUE):
                 return False
-            if outcome == FAIL and (form != CAS or not self._is_mismatch(last, mismatches)):
+            # A failed operation had no effect. Only a cas that failed on a mismatch says something about the state.
+            if outcome == FAIL and (form != CAS or not self._is_mismatch(completed_at, mismatches)):
                 continue
-            key = self.keys.number(0, table.key.items[first])
+            key = self.keys.number(0, table.key.items[invoked_at])
             if key == self.initial.size:
                 self.initial.append(self._state(key, initial))
-            code = table.value.items[last if form == READ and outcome == OK else first]
+            code = table.value.items[completed_at if form == READ and outcome == OK else invoked_at]
             a = b = -1
             if form == CAS:
                 if table.length(code) != 2:
@@ -242,29 +261,32 @@ class OperationColumns:
                 form = DIFFERS if outcome == FAIL else CAS
             elif form in (ADD, SUBTRACT):
                 a = 1 if code == NIL else code >> 2
-                self._total += abs(a)
-                if (code != NIL and code & 3 != INTEGER) or self._total >= _AMOUNTS_MAX:
+                self._amount_sum += abs(a)
+                if (code != NIL and code & 3 != INTEGER) or self._amount_sum >= _AMOUNTS_MAX:
                     return False
                 form, a = ADD, a if form == ADD else -a
                 only_grows = only_grows and a > 0
+            # A write, delete or append, or a read whose result constrains the state.
             elif form != READ or (outcome == OK and not (is_nil_silent and code == NIL)):
                 a = self._state(key, NIL if form == DELETE else code)
-                if a < 0 or (self._kind == STRINGS and form != READ and code == NIL):
+                if a < 0 or (self._object_kind == STRINGS and form != READ and code == NIL):
                     return False
                 form = WRITE if form == DELETE else form
                 reads_nil = reads_nil or code == NIL
             self.form.append(form)
             self.a.append(a)
             self.b.append(b)
-            self.call.append(pairs.rank(first))
-            self.ret.append(NEVER if outcome == INFO else pairs.rank(last))
+            self.call.append(pairs.rank(invoked_at))
+            self.ret.append(NEVER if outcome == INFO else pairs.rank(completed_at))
             self.key.append(key)
             self.origin.append(operation)
-        if self._kind == COUNTERS and reads_nil and not only_grows:
+        if self._object_kind == COUNTERS and reads_nil and not only_grows:
             return False
+        # All keys have the same initial value, so the first key shows whether that value is supported.
         return self.initial.size == 0 or self.initial.items[0] >= 0
 
     def _is_mismatch(self, place: int, mismatches: int) -> bool:
+        """Whether the failed cas that completes at `place` found another value than it expected."""
         error = (self._table.label.items[place] >> ERROR_SHIFT) & WORD_MASK
         if error != NO_WORD:
             return mismatches != NO_MISMATCH and error == MISMATCH
@@ -272,9 +294,9 @@ class OperationColumns:
 
     def _state(self, key: int, code: int) -> int:
         """Return the number of the state that a value stands for, or -1 if it has none."""
-        if self._kind == REGISTERS:
+        if self._object_kind == REGISTERS:
             return self.values.number(key, code) if is_scalar(code) else -1
-        if self._kind == STRINGS:
+        if self._object_kind == STRINGS:
             return EMPTY_TEXT if code == NIL else code >> 2 if code & 3 == TEXT else -1
         if code == NIL:
             return COUNTER_ZERO
@@ -282,7 +304,7 @@ class OperationColumns:
 
 
 def operations_on(form: Ints, a: Ints, b: Ints, is_marked: Ints) -> Column:
-    """Return the register operations that read, write or swap a marked value."""
+    """Return the register operations that read, write or swap a value v for which ``is_marked[v]`` is set."""
     operations: Vector = Vector()
     for i in range(len(form)):
         if form[i] != DIFFERS and a[i] >= 0 and (is_marked[a[i]] or (form[i] == CAS and is_marked[b[i]])):

@@ -15,6 +15,11 @@ and strings have three more reductions. A string is `DEAD` if it is a prefix of 
 A long key is first searched in *segments*, which bounds memory. Each segment commits the order that it found, except
 for an overlap at its end; the next starts from the resulting state, with the remaining operations. A committed order
 may be a dead end, so if a segment fails, the key is searched as a whole.
+
+The terms in short: *level* j is the j-th return. Each pending operation holds a *slot*, one bit of the masks. An
+*optional* operation could have been linearized unobserved, so it may return without a move. *Twins* are operations with
+the same form (type) and arguments. An *observer* is a read or a compare-and-set (cas). `i` is a row of the columns of
+all keys, and `x` and `y` number the operations of the current key or segment.
 """
 
 from __future__ import annotations
@@ -27,14 +32,15 @@ from splitbrain.checkers.compiled.pairing import ADD, CAS, DIFFERS, NEVER, READ,
 from splitbrain.checkers.compiled.texts import DEAD, StringStates
 
 NOT_LINEARIZABLE, LINEARIZABLE, UNDECIDED = 0, 1, -1
+#: The *effect* of an operation: it never changes the state, it sets the state whatever that was, or neither.
 PURE, OVERWRITE, GENERAL = 0, 1, 2
-SLOTS = 63
+SLOTS = 63  # the bits of a word, without the sign
 #: The memory of a visited configuration: its words, its share of the hash table, and a frame of the stack.
 CONFIGURATION_BYTES = 128
 #: The clock is read once in `CLOCK_MASK` + 1 configurations.
 CLOCK_MASK = (1 << 12) - 1
 
-_ILLEGAL = -1
+_ILLEGAL = -1  # in place of a state: the operation cannot happen in the state before
 #: The overlap of segments is one operation more than their length divided by this.
 _OVERLAP_DIVISOR = 16
 #: The offsets of the words in a stack frame; `_FRAME` is its size.
@@ -59,26 +65,27 @@ class QuickSearch:
     _all_b: Ints
     _all_call: Ints
     _all_ret: Ints
-    _is_asked: Ints  # by a register's value: whether any operation reads or expects it
-    _is_observed: Ints  # see `checkers.linear.problem`
+    _is_read_or_expected: Ints  # by a register's value: whether any operation reads or expects it
+    # By a register's value: whether an operation that must have taken effect depends on it.
+    _is_observed: Ints
     _strings: StringStates
-    _grows: bool  # whether the objects are strings
-    _is_late: Any
-    _segment: int
+    _has_strings: bool
+    _is_late: Any  # a function that tells whether the time budget is spent
+    _segment_length: int
     # The operations of the current key, or of its current segment.
     _keeps_all: bool  # whether to keep indeterminate operations whose value was never observed
-    _count: int
+    _operation_count: int
     _origin: Ints  # each operation's row in the columns; -1 once it is in `order`
-    _form: Ints
-    _a: Ints
-    _b: Ints
-    _ret: Ints
-    _bit: Ints
+    _form: Ints  # `READ`, `WRITE`, `CAS`, `DIFFERS` (a failed cas), `ADD` or `APPEND`
+    _a: Ints  # the value read, written, expected, added or appended
+    _b: Ints  # the new value of a cas
+    _ret: Ints  # the time of the return; `NEVER` for an indeterminate operation
+    _bit: Ints  # the operation's slot, as a mask
     _effect: Ints
     _twin_before: Ints  # for an indeterminate operation, the last equal one before it (R2)
     # The levels of those operations.
-    _levels: int
-    _returning: Ints
+    _level_count: int
+    _returning: Ints  # the operation that returns at each level
     _start: Ints  # where the pending operations of each level start in `_pending`
     _pending: Vector
     _window: Ints  # scratch: the operations that are pending while the levels are built
@@ -86,18 +93,18 @@ class QuickSearch:
     _next_overwrite: Ints  # the call of the next overwrite that is not yet pending
     _next_read: Ints  # the first return of a read that is not yet pending
     # The search, and its current configuration.
-    _stack: Vector
-    _visited: Vector
-    _table: Ints
+    _stack: Vector  # a frame for each configuration on the current path
+    _visited: Vector  # four words for each configuration: 2 * level + root flag, state, used, optional
+    _table: Ints  # a hash table: 0 if free, else the offset just after a configuration in `_visited`
     _level: int
     _state: int
     _flags: int
-    _used: int
+    _used: int  # the mask of the pending operations that are linearized
     _optional: int
-    _chosen: int
-    _part: Vector  # the order that the search found
+    _chosen: int  # the operation whose linearization led here, or -1
+    _found_order: Vector  # the order that the search found
     # The work space of `_write_order`.
-    _is_placed: Ints  # 1 if it is linearized, 2 if it returned as optional
+    _is_placed: Ints  # 0 at first, 1 once it is linearized, 2 if it returned while it was optional
     _is_optional: Ints
     _entries: Vector  # x where it is linearized, and -1 - x where it becomes optional
 
@@ -106,26 +113,29 @@ class QuickSearch:
         self.order, self._pending, self._stack, self._visited = Vector(), Vector(), Vector(), Vector()
         self._all_form, self._all_a, self._all_b = columns.f, a, columns.b
         self._all_call, self._all_ret = columns.call, columns.ret
-        self._is_asked, self._is_observed = full(len(columns.value_key), 0), full(len(columns.value_key), 0)
+        self._is_read_or_expected, self._is_observed = (
+            full(len(columns.value_key), 0),
+            full(len(columns.value_key), 0),
+        )
         self._strings = strings
-        self._grows = strings is not None
+        self._has_strings = strings is not None
         self._is_late = is_late
-        self._segment = segment
-        self._window, self._part = full(SLOTS, 0), Vector()
+        self._segment_length = segment
+        self._window, self._found_order = full(SLOTS, 0), Vector()
         self._table, self._entries = full(0, 0), Vector()
         self._make_room(0)
 
     def decide(self, operations: Ints, initial: int, limit: int) -> int:
         """Search the key that has these operations, with at most `limit` configurations."""
         self.configurations = 0
-        self._keeps_all = len(self._is_asked) == 0 or self._mark_values(operations, initial)
-        ordered = self.order.size
-        if len(operations) > self._segment and self._order_segments(operations, initial, limit):
+        self._keeps_all = len(self._is_read_or_expected) == 0 or self._mark_values(operations, initial)
+        order_size_before = self.order.size
+        if len(operations) > self._segment_length and self._order_segments(operations, initial, limit):
             return LINEARIZABLE
-        self.order.size = ordered
-        answer = self._order_part(operations, NEVER, initial, limit)
+        self.order.size = order_size_before
+        answer = self._search_operations(operations, NEVER, initial, limit)
         if answer == LINEARIZABLE:
-            self._commit(self._part.size, initial)
+            self._commit(self._found_order.size, initial)
         return answer
 
     def _order_segments(self, operations: Ints, state: int, limit: int) -> bool:
@@ -133,24 +143,24 @@ class QuickSearch:
         segment: Vector = Vector()
         start = 0
         while start < len(operations):
-            end = min(start + self._segment, len(operations))
+            end = min(start + self._segment_length, len(operations))
             for n in range(start, end):
                 segment.append(operations[n])
             horizon = self._all_call[operations[end]] if end < len(operations) else NEVER
-            if self._order_part(segment.column(), horizon, state, limit) != LINEARIZABLE:
+            if self._search_operations(segment.column(), horizon, state, limit) != LINEARIZABLE:
                 return False
-            overlap = 0 if horizon == NEVER else 1 + self._segment // _OVERLAP_DIVISOR
-            state = self._commit(self._part.size - overlap, state)
+            overlap = 0 if horizon == NEVER else 1 + self._segment_length // _OVERLAP_DIVISOR
+            state = self._commit(self._found_order.size - overlap, state)
             if state == _ILLEGAL:
                 return False
             start, segment.size = end, 0
-            for x in range(self._count):
+            for x in range(self._operation_count):
                 if self._origin[x] >= 0:
                     segment.append(self._origin[x])
         return True
 
-    def _order_part(self, operations: Ints, horizon: int, state: int, limit: int) -> int:
-        """Search the completions before `horizon`, and on success leave their order in `_part`."""
+    def _search_operations(self, operations: Ints, horizon: int, state: int, limit: int) -> int:
+        """Search the completions before `horizon`, and on success leave their order in `_found_order`."""
         if not self._read_operations(operations, horizon):
             return UNDECIDED
         self._look_ahead()
@@ -160,9 +170,9 @@ class QuickSearch:
         return answer
 
     def _commit(self, count: int, state: int) -> int:
-        """Move the first operations of `_part` to `order`, and return the state after them."""
+        """Move the first operations of `_found_order` to `order`, and return the state after them."""
         for n in range(count):
-            x = self._part.items[n]
+            x = self._found_order.items[n]
             self.order.append(self._origin[x])
             self._origin[x] = -1
             if state != _ILLEGAL:
@@ -180,24 +190,24 @@ class QuickSearch:
         self._is_placed, self._is_optional = full(count, 0), full(count, 0)
 
     def _mark_values(self, operations: Ints, initial: int) -> bool:
-        """Fill `_is_asked` and `_is_observed`; return whether all indeterminate operations must be kept anyway."""
-        self._is_asked[initial] = 1
-        has_mismatch = is_growing = False
+        """Fill the two flags of each value; return whether all indeterminate operations must be kept anyway."""
+        self._is_read_or_expected[initial] = 1
+        has_mismatch = may_mark_more = False
         for n in range(len(operations)):
             i = operations[n]
             form, a = self._all_form[i], self._all_a[i]
             if form == WRITE or a < 0 or (form == READ and self._all_ret[i] == NEVER):
                 continue
-            self._is_asked[a] = 1
+            self._is_read_or_expected[a] = 1
             has_mismatch = has_mismatch or form == DIFFERS
             if self._all_ret[i] == NEVER:
-                is_growing = True
+                may_mark_more = True
             else:
                 self._is_observed[a] = 1
         rounds = 0
         # Each round keeps at least one more indeterminate cas, which takes a slot.
-        while is_growing and rounds < SLOTS:
-            is_growing = False
+        while may_mark_more and rounds < SLOTS:
+            may_mark_more = False
             rounds += 1
             for n in range(len(operations)):
                 i = operations[n]
@@ -205,26 +215,27 @@ class QuickSearch:
                     continue
                 if self._is_observed[self._all_b[i]] and not self._is_observed[self._all_a[i]]:
                     self._is_observed[self._all_a[i]] = 1
-                    is_growing = True
-        return has_mismatch or is_growing
+                    may_mark_more = True
+        return has_mismatch or may_mark_more
 
     def _read_operations(self, operations: Ints, horizon: int) -> bool:
         """Assign slots and levels; False if there are too few slots."""
-        merged_value = len(self._is_asked)
+        merged_value = len(self._is_read_or_expected)
         if len(operations) > len(self._origin):
             self._make_room(len(operations))
-        self._count = self._levels = self._pending.size = width = taken = 0
+        self._operation_count = self._level_count = self._pending.size = width = taken_slots = 0
         for n in range(len(operations) + 1):
-            now = self._all_call[operations[n]] if n < len(operations) else horizon
+            next_call = self._all_call[operations[n]] if n < len(operations) else horizon
+            # Add a level for each operation in the window that returns before the next call, earliest first.
             while width > 0:
-                first = 0
+                earliest = 0
                 for w in range(1, width):
-                    if self._ret[self._window[w]] < self._ret[self._window[first]]:
-                        first = w
-                if self._ret[self._window[first]] >= now:
+                    if self._ret[self._window[w]] < self._ret[self._window[earliest]]:
+                        earliest = w
+                if self._ret[self._window[earliest]] >= next_call:
                     break
-                taken &= ~self._bit[self._window[first]]
-                self._add_level(width, first)
+                taken_slots &= ~self._bit[self._window[earliest]]
+                self._add_level(width, earliest)
                 width -= 1
             if n == len(operations):
                 break
@@ -236,35 +247,38 @@ class QuickSearch:
                 continue
             if width == SLOTS:
                 return False
-            x = self._count
+            x = self._operation_count
             self._origin[x], self._form[x], self._ret[x] = i, form, self._all_ret[i]
-            self._a[x] = merged_value if merged_value > 0 and form == WRITE and not self._is_asked[a] else a
-            self._b[x] = merged_value if form == CAS and not self._is_asked[b] else b
+            self._a[x] = (
+                merged_value if merged_value > 0 and form == WRITE and not self._is_read_or_expected[a] else a
+            )
+            self._b[x] = merged_value if form == CAS and not self._is_read_or_expected[b] else b
             self._effect[x] = PURE if form in (READ, DIFFERS) else OVERWRITE if form == WRITE else GENERAL
-            self._bit[x] = ~taken & (taken + 1)
-            taken |= self._bit[x]
+            self._bit[x] = ~taken_slots & (taken_slots + 1)  # the lowest free slot
+            taken_slots |= self._bit[x]
             self._twin_before[x] = -1
             for w in range(width if is_info else 0):
                 if self._ret[self._window[w]] == NEVER and self._are_twins(x, self._window[w]):
                     self._twin_before[x] = self._window[w]
             self._window[width] = x
             width += 1
-            self._count += 1
+            self._operation_count += 1
         return True
 
     def _add_level(self, width: int, first: int) -> None:
-        """Record the open operations, and remove the one that returns."""
-        self._returning[self._levels] = self._window[first]
+        """Add a level with the `width` operations of `_window`, and remove the returning one, at index `first`."""
+        self._returning[self._level_count] = self._window[first]
         for w in range(width):
             self._pending.append(self._window[w])
             if w > first:
                 self._window[w - 1] = self._window[w]
-        self._levels += 1
-        self._start[self._levels] = self._pending.size
+        self._level_count += 1
+        self._start[self._level_count] = self._pending.size
 
     def _look_ahead(self) -> None:
-        observer, overwrite, read, x = -1, NEVER, NEVER, self._count - 1
-        for level in range(self._levels - 1, -1, -1):
+        """Fill `_next_observer`, `_next_overwrite` and `_next_read` for each level, from the last one back."""
+        observer, overwrite, read, x = -1, NEVER, NEVER, self._operation_count - 1
+        for level in range(self._level_count - 1, -1, -1):
             returning = self._returning[level]
             while x >= 0 and self._all_call[self._origin[x]] > self._ret[returning]:
                 if self._effect[x] == OVERWRITE:
@@ -281,6 +295,7 @@ class QuickSearch:
     # -- the search ----------------------------------------------------------------------------------------------
 
     def _after(self, x: int, state: int) -> int:
+        """Return the state after operation `x`, or `_ILLEGAL`."""
         form, a = self._form[x], self._a[x]
         if form == READ:
             return state if state == a else _ILLEGAL
@@ -296,13 +311,15 @@ class QuickSearch:
         return self._form[x] == self._form[y] and self._a[x] == self._a[y] and self._b[x] == self._b[y]
 
     def _is_hidden_by_overwrite(self, x: int) -> bool:
-        return self._effect[x] == OVERWRITE or (self._grows and self._effect[x] == GENERAL)
+        return self._effect[x] == OVERWRITE or (self._has_strings and self._effect[x] == GENERAL)
 
     def _search(self, initial: int, limit: int) -> int:
+        """Run the depth-first search. On success, the stack holds the path of choices."""
         size = 64
-        while size < 2 * self._count:
+        while size < 2 * self._operation_count:
             size *= 2
-        if size <= len(self._table) <= 8 * size:  # allocating takes longer than the search of a short key
+        # Reuse the hash table if its size is about right: allocating takes longer than the search of a short key.
+        if size <= len(self._table) <= 8 * size:
             for slot in range(len(self._table)):
                 self._table[slot] = 0
         else:
@@ -312,10 +329,10 @@ class QuickSearch:
         self._chosen = -1
         while True:
             self._advance()
-            if self._level == self._levels:
+            if self._level == self._level_count:
                 self._push()
                 return LINEARIZABLE
-            if not (self._grows and self._state == DEAD and self._has_failed()) and self._is_new():
+            if not (self._has_strings and self._state == DEAD and self._has_failed()) and self._is_new():
                 if self.configurations == limit:
                     return UNDECIDED
                 self.configurations += 1
@@ -328,9 +345,9 @@ class QuickSearch:
                 return NOT_LINEARIZABLE
 
     def _advance(self) -> None:
-        """Apply R1 and R4, through all levels that they pass."""
+        """Linearize legal reads (R1), make operations without effect optional (R4), and pass finished levels."""
         used, optional, state = self._used, self._optional, self._state
-        while self._level < self._levels:
+        while self._level < self._level_count:
             for p in range(self._start[self._level], self._start[self._level + 1]):
                 x = self._pending.items[p]
                 bit = self._bit[x]
@@ -362,14 +379,14 @@ class QuickSearch:
         self._stack.items[frame + _TURN] = 0
         self._stack.items[frame + _CHOSEN] = self._chosen
 
-    def _table_slot(self, place: int, state: int, used: int, optional: int) -> int:
+    def _table_slot(self, level_and_root: int, state: int, used: int, optional: int) -> int:
         """Return the slot that holds a configuration, or the free one where it belongs."""
         mask = len(self._table) - 1
-        slot = mix(mix(mix(place << 24, state), used), optional) & mask
+        slot = mix(mix(mix(level_and_root << 24, state), used), optional) & mask
         while self._table[slot] != 0:
             at = self._table[slot] - 4
             if (
-                self._visited.items[at] == place
+                self._visited.items[at] == level_and_root
                 and self._visited.items[at + 1] == state
                 and self._visited.items[at + 2] == used
                 and self._visited.items[at + 3] == optional
@@ -380,11 +397,11 @@ class QuickSearch:
 
     def _is_new(self) -> bool:
         """Mark the current configuration as visited, and return whether it was new."""
-        place = 2 * self._level + (self._flags & _ROOT)
-        slot = self._table_slot(place, self._state, self._used, self._optional)
+        level_and_root = 2 * self._level + (self._flags & _ROOT)
+        slot = self._table_slot(level_and_root, self._state, self._used, self._optional)
         if self._table[slot] != 0:
             return False
-        self._visited.append(place)
+        self._visited.append(level_and_root)
         self._visited.append(self._state)
         self._visited.append(self._used)
         self._visited.append(self._optional)
@@ -428,6 +445,7 @@ class QuickSearch:
                 is_seen = (
                     observer >= 0 and next_state != _ILLEGAL and self._after(observer, next_state) != _ILLEGAL
                 )
+                # Linearize first if the next observer accepts the resulting state, and otherwise pass first.
                 if may_pass and (turn == 0) != (is_seen != 0):
                     self._optional &= ~self._bit[returning]
                     self._level, self._flags, self._chosen = level + 1, _ROOT, -1
@@ -435,6 +453,7 @@ class QuickSearch:
                 if turn == 1 and not may_pass:
                     continue
             else:
+                # Two passes over the pending operations, of `width` turns each.
                 x = self._pending.items[first + turn - 2 - (0 if turn - 2 < width else width)]
                 if x == returning or self._used & self._bit[x] != 0 or self._effect[x] == PURE:
                     continue
@@ -449,11 +468,14 @@ class QuickSearch:
                 return True
         return False
 
-    def _linearize(self, x: int, then: int) -> bool:
-        """Linearize `x`, which leads to the state `then`; return False if a reduction prunes that move."""
+    def _linearize(self, x: int, next_state: int) -> bool:
+        """Linearize `x`, which leads to `next_state`; return False if a reduction prunes that move."""
         is_early, overwrites = x != self._returning[self._level], self._effect[x] == OVERWRITE
-        if (overwrites and self._flags & _UNSEEN != 0) or (is_early and self._grows and then == DEAD):
+        if (overwrites and self._flags & _UNSEEN != 0) or (
+            is_early and self._has_strings and next_state == DEAD
+        ):
             return False
+        # R5: an overwrite or indeterminate operation goes before its return only if another one can observe it.
         must_be_seen = is_early and (overwrites or self._ret[x] == NEVER)
         is_seen = has_open_read = False
         optional = self._optional
@@ -464,15 +486,15 @@ class QuickSearch:
             if self._are_twins(x, y) and self._goes_first(y, x):
                 return False
             if must_be_seen and not is_seen and self._effect[y] != OVERWRITE:  # R5
-                is_seen = self._after(y, then) != _ILLEGAL
+                is_seen = self._after(y, next_state) != _ILLEGAL
             has_open_read = has_open_read or self._effect[y] == PURE
             if overwrites and self._ret[y] != NEVER and self._is_hidden_by_overwrite(y):  # R3
                 optional |= self._bit[y]
-        if must_be_seen and (not is_seen or (then == self._state and optional == self._optional)):
+        if must_be_seen and (not is_seen or (next_state == self._state and optional == self._optional)):
             return False
         if is_early and self._form[x] == ADD and not has_open_read:
             return False
-        self._chosen, self._state, self._flags = x, then, _UNSEEN if overwrites else 0
+        self._chosen, self._state, self._flags = x, next_state, _UNSEEN if overwrites else 0
         self._used |= self._bit[x]
         self._optional = optional & ~self._bit[x]
         return True
@@ -493,12 +515,13 @@ class QuickSearch:
         is_optional: Ints = self._is_optional
         entries: Vector = self._entries
         entries.size = 0
-        for y in range(self._count):
+        for y in range(self._operation_count):
             is_placed[y] = is_optional[y] = 0
         state, frame = initial, _FRAME
-        for level in range(self._levels):
+        for level in range(self._level_count):
             overwrites = False
             while True:
+                # Replay what `_advance` did implicitly (R1 and R4), and then the next choice of this level.
                 for p in range(self._start[level], self._start[level + 1]):
                     y = self._pending.items[p]
                     if is_placed[y] or is_optional[y] or self._after(y, state) != state:
@@ -530,11 +553,11 @@ class QuickSearch:
                 if not is_optional[y]:
                     return False
                 is_placed[y] = 2
-        self._part.size = 0
+        self._found_order.size = 0
         for n in range(entries.size):
             y = entries.items[n]
             if y >= 0 or is_placed[-1 - y] == 2:
-                self._part.append(y if y >= 0 else -1 - y)
+                self._found_order.append(y if y >= 0 else -1 - y)
         return True
 
 

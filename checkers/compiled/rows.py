@@ -27,6 +27,7 @@ from splitbrain.checkers.compiled.lexer import (
     SPACE,
 )
 
+#: The last printable ASCII byte, and the longest cell whose bytes can be packed into one integer.
 _ASCII_MAX, _PACKED_BYTES_MAX = 126, 7
 
 
@@ -42,22 +43,22 @@ class RowTranslator:
 
     _labels: TextTable
     _separator: int
-    _words: Numbering
+    _special_cells: Numbering  # the special cells, each packed into an integer
     _json_of: Any
     _null: Bytes
     _is_numeric: Buffer  # for each byte, whether it can be part of a number
-    _buffer: Any
-    _out: Buffer
-    _size: int
-    _cell_buffer: Any
+    _buffer: Any  # the JSON output
+    _out: Buffer  # a typed view of `_buffer`
+    _out_size: int  # the number of bytes written to the output
+    _cell_buffer: Any  # the bytearray of which `_cell` is a view
     _cell: Buffer  # the current cell, without its quotes
-    _length: int
+    _cell_length: int  # the length of the current cell
 
     def __init__(self, labels: Any, separator: int, words: Any, json_of: Any) -> None:
         self._labels, self._separator, self._json_of = TextTable(labels), separator, json_of
-        self._words, self._null, self._is_numeric = Numbering(), b"null", bytearray(256)
+        self._special_cells, self._null, self._is_numeric = Numbering(), b"null", bytearray(256)
         for n in range(len(words)):
-            self._words.number(0, int.from_bytes(words[n], "big"))
+            self._special_cells.number(0, int.from_bytes(words[n], "big"))
         for byte in b"0123456789+-.eE":
             self._is_numeric[byte] = 1
         self._buffer = bytearray()
@@ -67,32 +68,33 @@ class RowTranslator:
         """Translate the complete rows, and return the offset after them."""
         self._cell_buffer = bytearray(len(data))
         self._cell = self._cell_buffer
-        self._size = start = 0
+        self._out_size = start = 0
         while True:
-            size = self._size
+            size = self._out_size
             end = self._row(data, start)
             if end < 0:
-                self._size = size
+                self._out_size = size
                 return start
             start = end
 
     def output(self) -> Any:
         """Return the lines of the last translation."""
-        return bytes(self._buffer[: self._size])
+        return bytes(self._buffer[: self._out_size])
 
     def _row(self, data: Bytes, at: int) -> int:
         """Translate a row and return the offset after it, or -1 if the buffer cuts it off."""
-        size, column, is_filled = self._size, 0, False
+        row_start, column, has_content = self._out_size, 0, False
         while column == 0 or data[at - 1] != NEWLINE:
             at = self._read_cell(data, at)
             if at < 0:
                 return -1
-            first, end = 0, self._length
+            first, end = 0, self._cell_length
             while first < end and self._cell[first] == SPACE:
                 first += 1
             while first < end and self._cell[end - 1] == SPACE:
                 end -= 1
-            is_filled = is_filled or first < end
+            has_content = has_content or first < end
+            # Cells beyond the last named column are dropped.
             if column + 1 < self._labels.starts.size:
                 self._put(COMMA if column > 0 else OPEN_MAP)
                 for n in range(self._labels.starts.items[column], self._labels.starts.items[column + 1]):
@@ -101,8 +103,9 @@ class RowTranslator:
             column += 1
         self._put(CLOSE_MAP)
         self._put(NEWLINE)
-        if not is_filled:
-            self._size = size
+        # A row of empty cells produces no line.
+        if not has_content:
+            self._out_size = row_start
         return at
 
     def _read_cell(self, data: Bytes, at: int) -> int:
@@ -110,6 +113,7 @@ class RowTranslator:
         length, end = 0, len(data)
         if at < end and data[at] == QUOTE:
             at += 1
+            # Inside quotes, a doubled quote stands for one quote.
             while at + 1 < end and (data[at] != QUOTE or data[at + 1] == QUOTE):
                 self._cell[length] = data[at]
                 length += 1
@@ -122,21 +126,22 @@ class RowTranslator:
             elif at + 1 < end and data[at + 1] not in (NEWLINE, CARRIAGE_RETURN):
                 raise ValueError("a row ends without a newline")
             at += 1
-        self._length = length
+        self._cell_length = length
         return at + 1 if at < end else -1
 
     def _put(self, byte: int) -> None:
-        if self._size == len(self._out):
+        if self._out_size == len(self._out):
             self._enlarge()
-        self._out[self._size] = byte
-        self._size += 1
+        self._out[self._out_size] = byte
+        self._out_size += 1
 
     def _enlarge(self) -> None:
         # Allocate a new buffer: a bytearray cannot grow while a view of it exists.
-        self._buffer = self._buffer + bytes(self._size + 1)
+        self._buffer = self._buffer + bytes(self._out_size + 1)
         self._out = self._buffer
 
     def _put_cell(self, first: int, end: int) -> None:
+        """Write ``_cell[first:end]`` as a JSON value."""
         if first == end:
             for n in range(len(self._null)):
                 self._put(self._null[n])
@@ -149,9 +154,9 @@ class RowTranslator:
                 self._put(self._cell[n])
             self._put(QUOTE)
         else:
-            self._put_unusual(first, end)
+            self._put_by_callback(first, end)
 
-    def _put_unusual(self, first: int, end: int) -> None:
+    def _put_by_callback(self, first: int, end: int) -> None:
         text: Bytes = self._json_of(bytes(self._cell_buffer[first:end]))
         for n in range(len(text)):
             self._put(text[n])
@@ -183,6 +188,7 @@ class RowTranslator:
         return False
 
     def _is_plain_text(self, first: int, end: int) -> bool:
+        """Whether the cell becomes a JSON string just by quoting: it needs no escapes and has no other meaning."""
         packed, may_be_number = 0, self._cell[first] <= DIGIT_NINE
         for n in range(first, end):
             byte = self._cell[n]
@@ -190,7 +196,7 @@ class RowTranslator:
                 return False
             may_be_number = may_be_number and self._is_numeric[byte] == 1
             packed = ((packed & ((1 << 48) - 1)) << 8) | byte
-        is_word = end - first <= _PACKED_BYTES_MAX and self._words.find(0, packed) >= 0
+        is_word = end - first <= _PACKED_BYTES_MAX and self._special_cells.find(0, packed) >= 0
         return not (may_be_number or is_word or self._cell[first] in (OPEN_VECTOR, OPEN_MAP))
 
 

@@ -3,6 +3,9 @@
 It reads only client events whose values `checkers.compiled.lexer` supports. It stops before any other record, which
 `checkers.interpret.scanning` then passes to the general reader, and before a record that the buffer cuts off. To *skim*
 a field is to validate its value and record its name, without storing the value.
+
+`checkers.compiled.events` defines the terms. A *code* is the integer that stands for a value (`OPAQUE` if there is
+none). A *label* packs an event's type, its flags and three *words*: the numbers of its f, error and node.
 """
 
 from __future__ import annotations
@@ -40,7 +43,7 @@ from splitbrain.checkers.compiled.lexer import (
     Lexer,
 )
 
-#: Names of at most eight ASCII characters, as integers.
+#: Field names and event types, with their bytes packed into an integer, as `Lexer.name` returns them.
 _INDEX, _TIME, _TIME_NS, _PROCESS, _TYPE, _F = map(
     int.from_bytes, b"index time time_ns process type f".split()
 )
@@ -74,11 +77,12 @@ class Scanner:
     skims: bool
     paths: Vector
     filled: int
-    _seen_paths: int  # of the current record, as bits
-    _filled_paths: int
+    _seen_paths: int  # a bit for each of `paths` that the current record has
+    _filled_paths: int  # the current record's contribution to `filled`
     _table: EventTable
     _is_edn: bool
     _lexer: Lexer
+    # The fields of the current record.
     _index: int
     _time: int
     _process: int
@@ -98,25 +102,31 @@ class Scanner:
         """Read records from `start` on, and return the offset of the first one that was not read."""
         self._lexer.start(data, start)
         while True:
-            start, cells, extras = self._lexer.next_record(), self._table.cells.size, self.extras.size
-            if not self._record():
-                self._table.release_cells(cells)
-                self.extras.size = extras
+            start, cell_count, extra_count = (
+                self._lexer.next_record(),
+                self._table.cells.size,
+                self.extras.size,
+            )
+            if not self._read_record():
+                # Undo what the incomplete record added.
+                self._table.release_cells(cell_count)
+                self.extras.size = extra_count
                 return start
 
-    def _record(self) -> bool:
+    def _read_record(self) -> bool:
+        """Read one record and append its event; return False if it is unsupported or cut off."""
         if not self._lexer.to_map():
             return False
         self._lexer.at += 1
         table: EventTable = self._table
         self._index = table.label.size
-        self._time = self._label = self._key = self._value = seen = 0
+        self._time = self._label = self._key = self._value = seen_fields = 0
         self._seen_paths = self._filled_paths = 0
         while True:
-            field = self._field()
-            if field == 0 or field & seen != 0:
+            field_bit = self._read_field()
+            if field_bit == 0 or field_bit & seen_fields != 0:
                 return False
-            seen |= field & ~_HAS_EXTRA
+            seen_fields |= field_bit & ~_HAS_EXTRA  # unknown fields share one bit, so they may repeat
             byte = self._lexer.next_byte()
             if byte == CLOSE_MAP:
                 break
@@ -125,19 +135,19 @@ class Scanner:
                     return False
                 self._lexer.at += 1
         self._lexer.at += 1
-        if seen & _REQUIRED != _REQUIRED or (not self._is_edn and self._lexer.next_byte() != NEWLINE):
+        if seen_fields & _REQUIRED != _REQUIRED or (not self._is_edn and self._lexer.next_byte() != NEWLINE):
             return False
         self.filled |= self._filled_paths
-        self.indexed += seen & _HAS_INDEX
-        self.timed += 1 if seen & _HAS_TIME != 0 else 0
+        self.indexed += seen_fields & _HAS_INDEX  # `_HAS_INDEX` is 1
+        self.timed += 1 if seen_fields & _HAS_TIME != 0 else 0
         if self._label & HAS_REVISION != 0:
             table.revision.reserve(table.label.size + 1)
             table.revision.items[table.label.size] = self._revision
         table.add(self._index, self._time, self._process, self._label, self._key, self._value)
         return True
 
-    def _field(self) -> int:
-        """Read a name and its value; return the field's bit, or 0."""
+    def _read_field(self) -> int:
+        """Read a name and its value; return the field's `_HAS_` bit, or 0 if the field cannot be read."""
         self._lexer.next_byte()
         start = self._lexer.at
         name = self._lexer.name()
@@ -160,7 +170,7 @@ class Scanner:
             self._key = self._lexer.code(0)
             return 0 if self._key == OPAQUE else _HAS_KEY
         if name in (_TYPE, _F, _ERROR, _NODE, _REVISION, _FINAL):
-            return self._label_field(name)
+            return self._read_label_field(name)
         if self.skims:
             return _HAS_EXTRA if self._skim(-1, start, end) else 0
         value = self._lexer.code(0) if self._is_edn else OPAQUE
@@ -173,8 +183,9 @@ class Scanner:
 
     def _skim(self, parent: int, start: int, end: int) -> bool:
         """Skip the value of the field whose name lies between these offsets, and record its path."""
-        quote = 0 if self._is_edn else 1
-        name = 4 * self._table.texts.number(self._lexer.data, start + quote, end - quote) + TEXT
+        quote_width = 0 if self._is_edn else 1
+        name = 4 * self._table.texts.number(self._lexer.data, start + quote_width, end - quote_width) + TEXT
+        # Look the field up in `paths`, which has two entries for each path. `bit` is ``1 << path``.
         path, bit = 0, 1
         while 2 * path < self.paths.size:
             if self.paths.items[2 * path] == parent and self.paths.items[2 * path + 1] == name:
@@ -199,6 +210,7 @@ class Scanner:
         return value != OPAQUE
 
     def _skim_map(self, path: int) -> bool:
+        """Skim the fields of a nested map, which is the value of the field `path`."""
         self._lexer.at += 1
         count = 0
         while self._lexer.next_byte() != CLOSE_MAP:
@@ -214,7 +226,7 @@ class Scanner:
         self._lexer.at += 1
         return True
 
-    def _label_field(self, name: int) -> int:
+    def _read_label_field(self, name: int) -> int:
         """Read the value of a field that belongs to the label; return the field's bit, or 0."""
         if name == _TYPE:
             word = self._lexer.name()
@@ -232,13 +244,13 @@ class Scanner:
             flag = self._lexer.constant()
             self._label |= FINAL if flag == TRUE else 0
             return _HAS_FINAL if flag in (TRUE, FALSE) else 0
-        word = self._word()
+        word = self._read_word()
         if word < 0 or word > WORD_MASK or (word == NO_WORD and name == _F):
             return 0
         self._label |= word << (F_SHIFT if name == _F else ERROR_SHIFT if name == _ERROR else NODE_SHIFT)
         return _HAS_F if name == _F else _HAS_ERROR if name == _ERROR else _HAS_NODE
 
-    def _word(self) -> int:
+    def _read_word(self) -> int:
         """Read null, or a word that needs no trimming, and return its number, or -1."""
         if self._lexer.data[self._lexer.at] not in (QUOTE, COLON):
             return NO_WORD if self._lexer.constant() == NIL else -1

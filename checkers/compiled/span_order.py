@@ -53,44 +53,50 @@ class Schedule:
     _call: Ints
     _ret: Ints
     _end: Ints  # the return, or the call if the outcome is unknown
-    _is_open: Ints  # whether the outcome is unknown
-    _process: Ints
-    _last_call: int
+    _is_indeterminate: Ints  # whether the outcome is unknown
+    _process: Ints  # a typed view of `process`
+    _last_call: int  # the latest call time in the file
     _assigned: Vector  # the operations that have a process, client by client
-    _others: Vector  # the operations of the current client that go to threads
+    _unassigned: Vector  # the current client's operations that are left for `_add_threads`
 
     def __init__(self, call: Ints, ret: Ints, is_indeterminate: Ints) -> None:
         self._call, self._ret, self._last_call = call, ret, call[0]
-        self._end, self._is_open, self.process = full(len(call), 0), full(len(call), 0), full(len(call), 0)
+        self._end, self._is_indeterminate, self.process = (
+            full(len(call), 0),
+            full(len(call), 0),
+            full(len(call), 0),
+        )
         self._process = self.process
-        self._assigned, self._others = Vector(), Vector()
+        self._assigned, self._unassigned = Vector(), Vector()
         for place in range(len(call)):
-            self._is_open[place] = 1 if is_indeterminate[place] or ret[place] == NO_RETURN else 0
-            self._end[place] = call[place] if self._is_open[place] else ret[place]
+            self._is_indeterminate[place] = 1 if is_indeterminate[place] or ret[place] == NO_RETURN else 0
+            self._end[place] = call[place] if self._is_indeterminate[place] else ret[place]
             self._last_call = max(self._last_call, call[place])
 
     def assign(self, client: Column, kinds: Ints) -> None:
         """Fill the attributes, from the index of each operation's client and the kind of each client."""
         bounds: Column = group_starts(client, len(kinds))
         starts: Ints = bounds
-        listed: Column = group_order(client, bounds)
-        if not self._is_each_sorted(listed, client) and self._is_each_sorted(listed[::-1], client):
-            listed = _grouped(listed[::-1], client, bounds)
-        in_file: Ints = listed
-        in_time: Ints = _grouped(self._by_times(listed), client, bounds)
+        by_client: Column = group_order(client, bounds)
+        # If the file lists the newest operations first, reverse it.
+        if not self._is_each_sorted(by_client, client) and self._is_each_sorted(by_client[::-1], client):
+            by_client = _sort_by_client(by_client[::-1], client, bounds)
+        file_order: Ints = by_client
+        time_order: Ints = _sort_by_client(self._sort_by_times(by_client), client, bounds)
         self.process_count = len(kinds)
         for n in range(len(kinds)):
             process = n if kinds[n] == NUMBERED_CLIENT else self._new_process()
-            first, end, before = starts[n], starts[n + 1], self._assigned.size
-            is_in_order: bool = self._is_listed_in_order(in_file, first, end)
+            first, end, assigned_before = starts[n], starts[n + 1], self._assigned.size
+            is_in_order: bool = self._is_listed_in_order(file_order, first, end)
             if kinds[n] == NAMELESS_CLIENT or not self._add_sequence(
-                in_time, first, end, process, is_in_order
+                time_order, first, end, process, is_in_order
             ):
-                self._assigned.size, self._others.size = before, 0
+                # Rule 1: undo any assignments of this client, and treat all its operations as those of threads.
+                self._assigned.size, self._unassigned.size = assigned_before, 0
                 for at in range(first, end):
-                    self._others.append(in_time[at])
-            self._add_threads(process if self._assigned.size == before else -1)
-        self._order_events(self._by_times(self._assigned.column()))
+                    self._unassigned.append(time_order[at])
+            self._add_threads(process if self._assigned.size == assigned_before else -1)
+        self._order_events(self._sort_by_times(self._assigned.column()))
 
     def _new_process(self) -> int:
         self.process_count += 1
@@ -101,61 +107,69 @@ class Schedule:
             return self._end[one] < self._end[other]
         return self._call[one] < self._call[other]
 
-    def _by_times(self, places: Column) -> Column:
+    def _sort_by_times(self, places: Column) -> Column:
         """Sort operations stably by their calls, and then by their ends."""
         places = take(places, sort_order(take(self._end, places)))
         return take(places, sort_order(take(self._call, places)))
 
     def _is_each_sorted(self, places: Ints, client: Ints) -> bool:
+        """Whether each client's operations are in time order in `places`, which is grouped by client."""
         for n in range(1, len(places)):
             if client[places[n]] == client[places[n - 1]] and self._is_earlier(places[n], places[n - 1]):
                 return False
         return True
 
     def _is_listed_in_order(self, places: Ints, first: int, end: int) -> bool:
+        """Whether ``places[first:end]`` is in time order, ignoring unknown outcomes and possible timeouts."""
         previous = -1
         for at in range(first, end):
             place = places[at]
-            if not self._is_open[place] and self._end[place] <= self._last_call:
+            if not self._is_indeterminate[place] and self._end[place] <= self._last_call:
                 if previous >= 0 and self._is_earlier(place, previous):
                     return False
                 previous = place
         return True
 
     def _add_sequence(self, places: Ints, first: int, end: int, process: int, is_in_order: bool) -> bool:
-        """Assign the operations that a client performed one after another; False if some overlap."""
+        """Assign one client's operations, ``places[first:end]``, to `process`; return False if some overlap."""
         previous = -1
         for at in range(first, end):
             place = places[at]
+            # Rule 2: a timeout, which outlasts the last call and at least two later operations of its client.
             if self._end[place] > self._last_call and end - at > 2:
-                self._others.append(place)
+                self._unassigned.append(place)
                 continue
             if previous >= 0 and self._call[place] < self._end[previous]:
                 return False
+            # Rule 3: an operation that ties with the previous one stays in the process only if the file is ordered.
             if is_in_order or previous < 0 or self._is_earlier(previous, place):
                 self._process[place] = process
                 self._assigned.append(place)
             else:
-                self._others.append(place)
+                self._unassigned.append(place)
             previous = place
         return True
 
     def _add_threads(self, spare: int) -> None:
-        """Assign the client's other operations; `spare` is its process if that is still unused, else -1."""
+        """Give each of `_unassigned` a process that is free at its call, creating processes as needed.
+
+        `spare` is the client's own process if that is still unused, else -1.
+        """
         busy: Any = []  # a heap of the time at which a process becomes free, and its number
-        for n in range(self._others.size):
-            place = self._others.items[n]
+        for n in range(self._unassigned.size):
+            place = self._unassigned.items[n]
             if busy and busy[0][0] < self._call[place]:
                 process = heappop(busy)[1]
             else:
                 process = spare if n == 0 and spare >= 0 else self._new_process()
-            if not self._is_open[place]:
+            if not self._is_indeterminate[place]:
                 heappush(busy, (self._end[place], process))
             self._process[place] = process
             self._assigned.append(place)
-        self._others.size = 0
+        self._unassigned.size = 0
 
     def _order_events(self, places: Ints) -> None:
+        """Set `events` and `times`, given all operations in time order."""
         next_call: Ints = full(self.process_count, NO_RETURN)
         completion: Ints = full(len(places), 0)
         for n in range(len(places) - 1, -1, -1):
@@ -175,7 +189,7 @@ class Schedule:
         self.events, self.times = take(events.column(), order), take(times.column(), order)
 
 
-def _grouped(places: Column, client: Column, starts: Column) -> Column:
+def _sort_by_client(places: Column, client: Column, starts: Column) -> Column:
     """Sort operations stably by their clients."""
     return take(places, group_order(take(client, places), starts))
 

@@ -9,6 +9,10 @@ The moves of a configuration are tried in this order:
 1. operations that keep the state, as reads that the model may not have declared;
 2. all completed operations that may come next, the earliest return first;
 3. indeterminate operations that change the state.
+
+Operations, states and *kinds* (classes of operations that the model cannot tell apart) are integers. A *pure* kind
+never changes the state. *Info* means indeterminate: such an operation has the return time `NEVER`, and may be omitted.
+A *configuration* is a point of the search: a state, and the operations that were linearized to reach it.
 """
 
 from __future__ import annotations
@@ -40,14 +44,15 @@ class StraightSearch:
     _is_pure: Ints
     _guesses_reads: bool  # whether the model declares no pure operation, so that any may be a read
     _step: Any
-    _following: Ints  # a ring of the remaining completed operations; its head is the number of operations
+    # A doubly linked ring of the completed operations not yet in `order`; its head is len(_call).
+    _following: Ints
     _preceding: Ints
-    _infos: Vector  # the indeterminate operations
-    _is_used: Ints
-    _ready: Vector
+    _indeterminate: Vector
+    _is_used: Ints  # by operation, whether it is in `order`
+    _ready: Vector  # the completed operations that may come next, sorted by return
     _states: Vector  # the state before each operation of `order`
     _cursors: Vector  # for each of those, the move to try after undoing it
-    _seen: Numbering  # pairs of a state and a `_digest`
+    _visited: Numbering  # pairs of a state and a `_digest`
     _least_cost: Vector  # for each pair, the lowest `_cost`; one more if it is marked but not yet entered
     _digest: int  # a hash of the set of completed operations in `order`
     _cost: int  # twice the number of indeterminate operations in `order`
@@ -58,15 +63,15 @@ class StraightSearch:
         """`is_pure` is by kind. `step` takes a kind and a state, and returns the next state or -1."""
         self._call, self._ret, self._kind, self._is_pure, self._step = call, ret, kind, is_pure, step
         self.configurations = self._digest = self._cost = self._state = self._cursor = 0
-        self.order, self._infos, self._ready, self._states = Vector(), Vector(), Vector(), Vector()
-        self._cursors, self._least_cost, self._seen = Vector(), Vector(), Numbering()
+        self.order, self._indeterminate, self._ready, self._states = Vector(), Vector(), Vector(), Vector()
+        self._cursors, self._least_cost, self._visited = Vector(), Vector(), Numbering()
         self._following, self._preceding = counting(1, len(call) + 2), counting(-1, len(call))
         self._following[len(call)], self._preceding[0] = 0, len(call)
         self._is_used, self._guesses_reads = full(len(call), 0), True
         for operation in range(len(call)):
             self._guesses_reads = self._guesses_reads and is_pure[kind[operation]] == 0
             if ret[operation] == NEVER:
-                self._infos.append(operation)
+                self._indeterminate.append(operation)
                 self._unlink(operation)
 
     def run(self, configurations_max: int, is_late: Any) -> bool:
@@ -101,6 +106,7 @@ class StraightSearch:
         """Make the next move that leads to a new configuration; False if there is none."""
         horizon = self._find_ready()
         count = self._ready.size
+        # The cursor passes over the ready operations twice: for the moves 1 and 2 of the module docstring.
         while self._cursor < 2 * count:
             is_guess: bool = self._cursor < count
             operation = self._ready.items[self._cursor % count]
@@ -111,7 +117,7 @@ class StraightSearch:
             state = self._step(self._kind[operation], self._state)
             if state < 0 or (is_guess and state != self._state):
                 continue
-            if is_pure:  # a declared read loses nothing by going first
+            if is_pure:  # a legal pure operation can always go first, so try no other move after it
                 self._cursor = NEVER
             if self._lowers_cost(self._digest ^ mix(1, operation + 2), state, self._cost):
                 self._enter(operation, state)
@@ -119,15 +125,19 @@ class StraightSearch:
         return self._advance_by_info(horizon, 2 * count)
 
     def _advance_by_info(self, horizon: int, first_cursor: int) -> bool:
-        """Try the indeterminate operations. A first pass marks their targets, so that no longer chain enters one."""
+        """Try the indeterminate operations called before `horizon`; their moves start at `first_cursor`.
+
+        The cursor passes over them twice. The first pass only marks each configuration that one of them reaches, at
+        its cost plus 1. The search then never enters it by a longer chain of them, but the second pass still can.
+        """
         count = 0
-        while count < self._infos.size and self._call[self._infos.items[count]] < horizon:
+        while count < self._indeterminate.size and self._call[self._indeterminate.items[count]] < horizon:
             count += 1
         if self._cursor == first_cursor:
             self.configurations += count // _INFOS_PER_CONFIGURATION
         while self._cursor < first_cursor + 2 * count:
             is_marking: bool = self._cursor < first_cursor + count
-            operation = self._infos.items[(self._cursor - first_cursor) % count]
+            operation = self._indeterminate.items[(self._cursor - first_cursor) % count]
             self._cursor += 1
             state = -1 if self._is_used[operation] else self._step(self._kind[operation], self._state)
             if state < 0 or state == self._state:
@@ -141,7 +151,8 @@ class StraightSearch:
         return False
 
     def _lowers_cost(self, digest: int, state: int, cost: int) -> bool:
-        number = self._seen.number(state, digest)
+        """Record the cost of reaching a configuration, and return whether it is the lowest so far."""
+        number = self._visited.number(state, digest)
         if number == self._least_cost.size:
             self._least_cost.append(NEVER)
         if cost >= self._least_cost.items[number]:
@@ -150,6 +161,7 @@ class StraightSearch:
         return True
 
     def _enter(self, operation: int, state: int) -> None:
+        """Append the operation to `order`, and move to the resulting state."""
         self.configurations += 1
         self.order.append(operation)
         self._states.append(self._state)
@@ -162,6 +174,7 @@ class StraightSearch:
             self._unlink(operation)
 
     def _undo(self) -> None:
+        """Take back the last operation of `order`."""
         depth = self.order.size - 1
         self.order.size = self._states.size = self._cursors.size = depth
         operation = self.order.items[depth]

@@ -6,6 +6,10 @@ that was read is shortened from its end for as long as it ends in a *piece*, a t
 of all its prefixes, computed in one pass, identify the pieces.
 
 Equal hashes are always confirmed by comparing bytes. `replay_strings` verifies an order on the bytes alone.
+
+A *text* is given as its number in a `TextTable`, which stores each distinct string once. In the columns of operations,
+`form` is the type (`READ`, `WRITE` or `APPEND`), and `a` is the text that was read (-1 if unknown), written or
+appended.
 """
 
 from __future__ import annotations
@@ -25,7 +29,7 @@ from splitbrain.checkers.compiled.events import TextTable
 from splitbrain.checkers.compiled.pairing import APPEND, READ, WRITE
 
 DEAD = 0
-_FACTOR = 0x1851F42D4C957F2D
+_FACTOR = 0x1851F42D4C957F2D  # the base of the polynomial hash
 
 
 class StringStates:
@@ -36,29 +40,29 @@ class StringStates:
     """
 
     is_usable: bool
-    _data: Bytes
+    _data: Bytes  # text n is _data[_starts[n]:_starts[n + 1]]
     _starts: Ints
-    _prefix: Vector  # the hash of each prefix of the text that `_hash` saw last
-    _power: Vector
+    _prefix_hashes: Vector  # the hash of each prefix of the text that `_hash` saw last
+    _power: Vector  # the powers of `_FACTOR`, by exponent
     _pieces: Numbering  # the appended texts, as pairs of a hash and a length
-    _piece_text: Vector
-    _lengths: Vector  # the distinct lengths of pieces, ascending
-    _states: Numbering  # pairs of a hash and a length
+    _piece_text: Vector  # the text of each of `_pieces`
+    _piece_lengths: Vector  # the distinct lengths of pieces, ascending
+    _states: Numbering  # pairs of a hash and a length; entry n is the state n + 1, since 0 is `DEAD`
     _state_offset: Vector  # where each state's bytes start in `_data`
     _moves: Numbering  # pairs of a piece's text and a state
-    _move_result: Vector
+    _move_result: Vector  # for each of `_moves`, the state after the append
 
     def __init__(self, texts: TextTable) -> None:
         self.is_usable = True
         self._data = texts.data[:]
         self._starts = texts.starts.column()[:]
-        self._prefix, self._power, self._piece_text = Vector(), Vector(), Vector()
-        self._lengths, self._state_offset, self._move_result = Vector(), Vector(), Vector()
+        self._prefix_hashes, self._power, self._piece_text = Vector(), Vector(), Vector()
+        self._piece_lengths, self._state_offset, self._move_result = Vector(), Vector(), Vector()
         self._pieces, self._states, self._moves = Numbering(), Numbering(), Numbering()
 
     def learn(self, form: Ints, a: Ints) -> None:
         """Find the states from the operations of `checkers.compiled.pairing.OperationColumns`."""
-        is_length: Vector = Vector()
+        is_piece_length: Vector = Vector()
         for i in range(len(form)):
             if form[i] == APPEND:
                 size = self._size(a[i])
@@ -66,33 +70,35 @@ class StringStates:
                 if piece == self._piece_text.size:
                     self._piece_text.append(a[i])
                 self.is_usable = self.is_usable and size > 0 and self._piece_text.items[piece] == a[i]
-                is_length.reserve(size + 1)
-                is_length.items[size] = 1
+                is_piece_length.reserve(size + 1)
+                is_piece_length.items[size] = 1
         power = 1
-        for size in range(len(is_length.items)):
+        for size in range(len(is_piece_length.items)):
             self._power.append(power)
             power = (power * _FACTOR) & HASH_MASK
-            if is_length.items[size] == 1 and size > 0:
-                self._lengths.append(size)
+            if is_piece_length.items[size] == 1 and size > 0:
+                self._piece_lengths.append(size)
         is_done: Ints = full(len(self._starts), 0)
         todo: Vector = Vector()
         for i in range(len(form)):
             if form[i] == READ and a[i] >= 0 and not is_done[a[i]]:
                 is_done[a[i]] = 1
-                self._take_apart(a[i], todo)
+                self._add_states_leading_to(a[i], todo)
 
     def _size(self, text: int) -> int:
         return self._starts[text + 1] - self._starts[text]
 
     def _hash(self, text: int) -> int:
+        """Return the hash of a text, and leave the hashes of its prefixes in `_prefix_hashes`."""
         h, start = 0, self._starts[text]
-        self._prefix.reserve(self._size(text) + 1)
+        self._prefix_hashes.reserve(self._size(text) + 1)
         for n in range(self._size(text)):
             h = (h * _FACTOR + self._data[start + n] + 1) & HASH_MASK
-            self._prefix.items[n + 1] = h
+            self._prefix_hashes.items[n + 1] = h
         return h
 
     def _are_equal(self, one: int, other: int, size: int) -> bool:
+        """Whether the `size` bytes at the offsets `one` and `other` of `_data` are equal."""
         for n in range(size if one != other else 0):
             if self._data[one + n] != self._data[other + n]:
                 return False
@@ -100,7 +106,7 @@ class StringStates:
 
     def _prefix_state(self, start: int, size: int, todo: Vector) -> int:
         """Return the state of a prefix of the text at `start`, and add it to `todo` if it is new."""
-        number = self._states.number(self._prefix.items[size], size)
+        number = self._states.number(self._prefix_hashes.items[size], size)
         if number == self._state_offset.size:
             self._state_offset.append(start)
             todo.append(number)
@@ -108,32 +114,34 @@ class StringStates:
             self.is_usable = False
         return number + 1
 
-    def _take_apart(self, text: int, todo: Vector) -> None:
+    def _add_states_leading_to(self, text: int, todo: Vector) -> None:
         """Add the states and transitions by which appends can lead to this text."""
         start = self._starts[text]
         self._hash(text)
         self._prefix_state(start, self._size(text), todo)
         while todo.size > 0:
             todo.size -= 1
-            grown = todo.items[todo.size]
-            size = self._states.second.items[grown]
-            for n in range(self._lengths.size):
-                length = self._lengths.items[n]
+            longer_state = todo.items[todo.size]
+            size = self._states.second.items[longer_state]
+            for n in range(self._piece_lengths.size):
+                length = self._piece_lengths.items[n]
                 if length > size:
                     break
-                rest = size - length
-                h = (
-                    self._prefix.items[size] - self._prefix.items[rest] * self._power.items[length]
+                # Hash the last `length` bytes of the prefix. If they are a piece, the shorter prefix is a state too.
+                shorter_size = size - length
+                suffix_hash = (
+                    self._prefix_hashes.items[size]
+                    - self._prefix_hashes.items[shorter_size] * self._power.items[length]
                 ) & HASH_MASK
-                piece = self._pieces.find(h, length)
+                piece = self._pieces.find(suffix_hash, length)
                 if piece >= 0 and self._are_equal(
-                    self._starts[self._piece_text.items[piece]], start + rest, length
+                    self._starts[self._piece_text.items[piece]], start + shorter_size, length
                 ):
                     move = self._moves.number(
-                        self._piece_text.items[piece], self._prefix_state(start, rest, todo)
+                        self._piece_text.items[piece], self._prefix_state(start, shorter_size, todo)
                     )
                     self._move_result.reserve(move + 1)
-                    self._move_result.items[move] = grown + 1
+                    self._move_result.items[move] = longer_state + 1
 
     def state_of(self, text: int) -> int:
         """Return the state of a text."""
@@ -146,14 +154,14 @@ class StringStates:
 
     def operands(self, form: Ints, a: Ints) -> Column:
         """Return a copy of `a` in which the texts that were read or written are replaced by their states."""
-        known: Ints = full(len(self._starts), -1)
+        state_by_text: Ints = full(len(self._starts), -1)
         out: Ints = full(len(a), 0)
         for i in range(len(a)):
             out[i] = a[i]
             if form[i] != APPEND and a[i] >= 0:
-                if known[a[i]] < 0:
-                    known[a[i]] = self.state_of(a[i])
-                out[i] = known[a[i]]
+                if state_by_text[a[i]] < 0:
+                    state_by_text[a[i]] = self.state_of(a[i])
+                out[i] = state_by_text[a[i]]
         return column_of(out)
 
     def appended(self, state: int, text: int) -> int:
@@ -166,25 +174,25 @@ def replay_strings(texts: TextTable, order: Ints, form: Ints, a: Ints, key: Ints
     """Execute an order, grouped by key, on the actual bytes. Return 0, or -1 - i if operation i does not fit."""
     parts: Vector = Vector()  # the texts that make up the string
     starts: Ints = texts.starts.column()
-    current = -1
+    current_key = -1
     for n in range(len(order)):
         i = order[n]
-        if key[i] < current:
+        if key[i] < current_key:
             return -1 - i
-        if key[i] > current or form[i] == WRITE:
+        if key[i] > current_key or form[i] == WRITE:
             parts.size = 0
             parts.append(a[i] if form[i] == WRITE else initial)
-            current = key[i]
+            current_key = key[i]
         if form[i] == APPEND:
             parts.append(a[i])
         elif form[i] == READ:
-            at = starts[a[i]]
+            read_at = starts[a[i]]
             for piece in range(parts.size):
-                for other in range(starts[parts.items[piece]], starts[parts.items[piece] + 1]):
-                    if at == starts[a[i] + 1] or texts.data[at] != texts.data[other]:
+                for piece_at in range(starts[parts.items[piece]], starts[parts.items[piece] + 1]):
+                    if read_at == starts[a[i] + 1] or texts.data[read_at] != texts.data[piece_at]:
                         return -1 - i
-                    at += 1
-            if at != starts[a[i] + 1]:
+                    read_at += 1
+            if read_at != starts[a[i] + 1]:
                 return -1 - i
     return 0
 

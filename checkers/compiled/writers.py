@@ -1,4 +1,8 @@
-"""Finds the operations that wrote given values, on columns, for the excerpts in `checkers.verdict.excerpts`."""
+"""Finds the operations that wrote given values, on columns, for the excerpts in `checkers.verdict.excerpts`.
+
+Keys and values are given as *codes*, the integers of `checkers.compiled.events`; `OPAQUE` marks a value without one. An
+operation writes its argument, the new value of a compare-and-set (cas), or the values in a transaction's steps.
+"""
 
 from __future__ import annotations
 
@@ -21,7 +25,7 @@ class WriterSearch:
     operations: Vector
     _pairs: Pairs
     _wanted: Numbering  # pairs of the codes of a key and a value
-    _counts: Vector  # for each pair, the numbers of writers that did not fail, and that did
+    _counts: Vector  # two entries for each wanted pair: how many writers were kept that did not fail, and that failed
 
     def __init__(self, pairs: Pairs) -> None:
         self.operations, self._wanted, self._counts = Vector(), Numbering(), Vector()
@@ -47,17 +51,19 @@ class WriterSearch:
             value = table.value.items[place]
             if f == cas and table.length(value) == 2:
                 value = table.element(value, 1)
-            if not self._add(operation, table.key.items[place], value):
+            if not self._record_write(operation, table.key.items[place], value):
                 return False
+            # If the value is a transaction, examine its steps [kind, key, value] that write or append.
             for n in range(table.length(value)):
                 step = table.element(value, n)
                 if table.length(step) != 3 or table.step_kind(table.element(step, 0)) <= STEP_READ:
                     continue
-                if not self._add(operation, table.element(step, 1), table.element(step, 2)):
+                if not self._record_write(operation, table.element(step, 1), table.element(step, 2)):
                     return False
         return True
 
-    def _add(self, operation: int, key: int, value: int) -> bool:
+    def _record_write(self, operation: int, key: int, value: int) -> bool:
+        """Keep the operation if the value is wanted and needs more writers; False if key or value has no code."""
         number = self._wanted.find(key, value)
         if number >= 0:
             at = 2 * number + (1 if self._pairs.outcome(operation) == FAIL else 0)

@@ -7,6 +7,19 @@ Contract
     2. A linearizable key gets an order that `check_order` verifies, and a violating key gets the values that clash.
     3. `checkers.linear.registers` allocates the columns and calls the steps.
 
+Arrays
+    By operation: `f` is its type (`DIFFERS` is a failed compare-and-set, or *cas*), `a` the value read, written or
+    expected, and `b` the new value of a cas. `call` and `ret` are its times; `ret` is `NEVER` if it is indeterminate.
+
+    By value (values are numbered across all keys): `value_key` is its key, `initial` whether it is that key's initial
+    value, `writer` the operation that wrote it, and `successor` the cas that replaced it (both -1 for none). `observed`
+    is whether an operation that took effect read or expected it. `reads`, `first_ret` and `last_call` are the number,
+    the first return and the last call of its reads.
+
+    By key: `status`, and three entries of `clash`: the reason for a violation and the two values involved.
+
+    By block: `zone_f` is its first return, `zone_s` its last call, and `zone_root` its first value.
+
 Theory of operation (Gibbons and Korach 1997, extended to compare-and-set and indeterminate operations)
     1. Indeterminate operations whose value was never observed are dropped (see `checkers.linear.problem`). The others
        took effect, and return at infinity.
@@ -78,14 +91,15 @@ def gather(
             if form == CAS and ret[i] < NEVER:
                 observed[a[i]] = 1
     for i in range(len(f)):
+        # An indeterminate cas whose new value was observed took effect, so it observed its expected value in turn.
         if f[i] == CAS and ret[i] >= NEVER and observed[b[i]] and status[value_key[b[i]]] == FITS:
-            x = i
+            cas = i
             # Each step marks a value, so the walk is bounded by the number of values.
-            while f[x] == CAS and ret[x] >= NEVER and not observed[a[x]]:
-                observed[a[x]] = 1
-                if writer[a[x]] < 0:
+            while f[cas] == CAS and ret[cas] >= NEVER and not observed[a[cas]]:
+                observed[a[cas]] = 1
+                if writer[a[cas]] < 0:
                     break
-                x = writer[a[x]]
+                cas = writer[a[cas]]
     return 0
 
 
@@ -141,7 +155,7 @@ def blocks(
     last_call: Ints,
     observed: Ints,
     successor: Ints,
-    seen: Ints,
+    is_visited: Ints,
     zone_f: Ints,
     zone_s: Ints,
     zone_root: Ints,
@@ -149,65 +163,69 @@ def blocks(
 ) -> int:
     """Steps 2 and 3: compute the zone and root of each block, and return the number of blocks.
 
+    `is_visited`, initially all 0, marks the values that are accounted for.
     For `BEFORE_CALL`, `clash` gets the value whose operation returns too early, and the root of its block.
     """
     count = 0
-    for v in range(len(writer)):
-        key = value_key[v]
+    for root in range(len(writer)):
+        key = value_key[root]
         if status[key] != FITS:
             continue
-        w = writer[v]
-        low = NEVER
-        high = -1
-        if w < 0:
-            if not initial[v]:
-                if reads[v] > 0:
+        # A block starts at the initial value or at a plain write. Skip all other values.
+        write = writer[root]
+        block_first_ret = NEVER
+        block_last_call = -1
+        if write < 0:
+            if not initial[root]:
+                if reads[root] > 0:
                     status[key] = VIOLATION
                     clash[3 * key] = UNWRITTEN
-                    clash[3 * key + 1] = v
+                    clash[3 * key + 1] = root
                     clash[3 * key + 2] = -1
-                seen[v] = 1
+                is_visited[root] = 1
                 continue
-            low = -1
+            block_first_ret = -1
         else:
-            if ret[w] >= NEVER and not observed[v]:
-                seen[v] = 1
+            if ret[write] >= NEVER and not observed[root]:
+                is_visited[root] = 1
                 continue
-            if f[w] == CAS:
+            if f[write] == CAS:
                 continue
-            low = ret[w]
-            high = call[w]
-        u = v
+            block_first_ret = ret[write]
+            block_last_call = call[write]
+        # Walk along the block's chain of cas, value by value. Nothing may return before an earlier member's call.
+        value = root
         while status[key] == FITS:
-            seen[u] = 1
-            if reads[u] > 0:
-                if first_ret[u] < high:
+            is_visited[value] = 1
+            if reads[value] > 0:
+                if first_ret[value] < block_last_call:
                     status[key] = VIOLATION
-                low = min(low, first_ret[u])
-                high = max(high, last_call[u])
-            x = successor[u]
-            if status[key] != FITS or x < 0:
+                block_first_ret = min(block_first_ret, first_ret[value])
+                block_last_call = max(block_last_call, last_call[value])
+            cas = successor[value]
+            if status[key] != FITS or cas < 0:
                 break
-            if ret[x] < high:
+            if ret[cas] < block_last_call:
                 status[key] = VIOLATION
-            low = min(low, ret[x])
-            high = max(high, call[x])
-            u = b[x]
+            block_first_ret = min(block_first_ret, ret[cas])
+            block_last_call = max(block_last_call, call[cas])
+            value = b[cas]
         if status[key] != FITS:
             clash[3 * key] = BEFORE_CALL
-            clash[3 * key + 1] = u
-            clash[3 * key + 2] = v
+            clash[3 * key + 1] = value
+            clash[3 * key + 2] = root
             continue
-        zone_f[count] = low
-        zone_s[count] = high
-        zone_root[count] = v
+        zone_f[count] = block_first_ret
+        zone_s[count] = block_last_call
+        zone_root[count] = root
         count += 1
-    for v in range(len(writer)):
-        key = value_key[v]
-        if status[key] == FITS and not seen[v]:
+    for root in range(len(writer)):
+        key = value_key[root]
+        # A value that no block reached was written by a cas whose chain has no root, and so is a cycle.
+        if status[key] == FITS and not is_visited[root]:
             status[key] = VIOLATION
             clash[3 * key] = CAS_CYCLE
-            clash[3 * key + 1] = v
+            clash[3 * key + 1] = root
             clash[3 * key + 2] = -1
     return count
 
@@ -219,26 +237,26 @@ def sweep(
     zone_root: Ints,
     value_key: Ints,
     status: Ints,
-    reach: Ints,
+    last_forward: Ints,
     clash: Ints,
 ) -> int:
     """Step 5: find clashing zones; `order` sorts the zones of all keys by min(f, s). Returns 0.
 
-    ``reach[key]`` tracks the last forward zone, and is initially -1. `clash` gets the roots of the two blocks.
+    ``last_forward[key]`` tracks the last forward zone, and is initially -1. `clash` gets the roots of the two blocks.
     """
     for at in range(len(order)):
-        z = order[at]
-        key = value_key[zone_root[z]]
+        zone = order[at]
+        key = value_key[zone_root[zone]]
         if status[key] != FITS:
             continue
-        last = reach[key]
-        if last >= 0 and zone_f[z] < zone_s[last]:
+        forward = last_forward[key]
+        if forward >= 0 and zone_f[zone] < zone_s[forward]:
             status[key] = VIOLATION
-            clash[3 * key] = OVERLAP if zone_f[z] < zone_s[z] else INSIDE
-            clash[3 * key + 1] = zone_root[last]
-            clash[3 * key + 2] = zone_root[z]
-        elif zone_f[z] < zone_s[z]:
-            reach[key] = z
+            clash[3 * key] = OVERLAP if zone_f[zone] < zone_s[zone] else INSIDE
+            clash[3 * key + 1] = zone_root[forward]
+            clash[3 * key + 2] = zone_root[zone]
+        elif zone_f[zone] < zone_s[zone]:
+            last_forward[key] = zone
     return 0
 
 
@@ -258,25 +276,25 @@ def order_blocks(
 
     ``read_list[read_start[v]:read_start[v + 1]]`` are the reads of value v, sorted by their calls.
     """
-    n = 0
+    length = 0
     for at in range(len(order)):
         v = zone_root[order[at]]
         if status[value_key[v]] != FITS:
             continue
         if writer[v] >= 0:
-            out[n] = writer[v]
-            n += 1
+            out[length] = writer[v]
+            length += 1
         while True:
             for r in range(read_start[v], read_start[v + 1]):
-                out[n] = read_list[r]
-                n += 1
-            x = successor[v]
-            if x < 0:
+                out[length] = read_list[r]
+                length += 1
+            cas = successor[v]
+            if cas < 0:
                 break
-            out[n] = x
-            n += 1
-            v = b[x]
-    return n
+            out[length] = cas
+            length += 1
+            v = b[cas]
+    return length
 
 
 def check_order(
@@ -289,25 +307,27 @@ def check_order(
     key: Ints,
     status: Ints,
     value: Ints,
-    latest: Ints,
-    used: Ints,
+    latest_call: Ints,
+    is_ordered: Ints,
 ) -> int:
     """Verify the order `out` against the operations alone. Return 0, or -1 - i if operation i does not fit.
 
-    Initially ``value[key]`` must be the key's initial value, `latest` all -1, and `used` all 0.
+    ``value[key]`` tracks the key's value, from its initial one. ``latest_call[key]``, initially -1, tracks the latest
+    call in the order so far. ``is_ordered[i]``, initially 0, marks the operations that the order contains.
     """
     for at in range(len(out)):
         i = out[at]
         k = key[i]
         if status[k] != FITS:
             continue
-        if used[i] or ret[i] < latest[k]:
+        if is_ordered[i] or ret[i] < latest_call[k]:
             return -1 - i
-        used[i] = 1
-        latest[k] = max(latest[k], call[i])
+        is_ordered[i] = 1
+        latest_call[k] = max(latest_call[k], call[i])
         if f[i] == ADD:
             value[k] += a[i]
             continue
+        # A read or cas must find the value `a`, and a failed cas must find another one.
         if f[i] != WRITE and (value[k] != a[i]) != (f[i] == DIFFERS):
             return -1 - i
         if f[i] == WRITE:
@@ -315,8 +335,9 @@ def check_order(
         elif f[i] == CAS:
             value[k] = b[i]
     for i in range(len(f)):
-        silent = f[i] == READ and a[i] < 0
-        if status[key[i]] == FITS and ret[i] < NEVER and not used[i] and not silent:
+        # Every completed operation must be in the order, except a read that constrains nothing.
+        is_unconstrained = f[i] == READ and a[i] < 0
+        if status[key[i]] == FITS and ret[i] < NEVER and not is_ordered[i] and not is_unconstrained:
             return -1 - i
     return 0
 
@@ -414,29 +435,30 @@ def place_refused(
     ones that returned before its call; ``floor[key]``, initially 0, tracks their latest gap. The order of key k is
     ``out[key_start[k]:key_start[k + 1]]``.
     """
-    passed = 0
+    returned_count = 0
     for r in range(len(refused)):
         i = refused[r]
         k = key[i]
-        while passed < len(by_ret) and ret[refused[by_ret[passed]]] < call[i]:
-            q = by_ret[passed]
-            floor[key[refused[q]]] = max(floor[key[refused[q]]], gap[q])
-            passed += 1
+        while returned_count < len(by_ret) and ret[refused[by_ret[returned_count]]] < call[i]:
+            earlier = by_ret[returned_count]
+            floor[key[refused[earlier]]] = max(floor[key[refused[earlier]]], gap[earlier])
+            returned_count += 1
         if status[k] != FITS:
             continue
+        # Take the first allowed gap at which the register does not hold the value that the cas expected.
         at = max(after[r], floor[k])
-        found = -1
-        while at <= before[r] and found < 0:
+        chosen_gap = -1
+        while at <= before[r] and chosen_gap < 0:
             value = initial_value[k]
             if at > 0:
                 j = out[key_start[k] + at - 1]
                 value = b[j] if f[j] == CAS else a[j]
             if value != a[i]:
-                found = at
+                chosen_gap = at
             at += 1
-        if found < 0:
+        if chosen_gap < 0:
             status[k] = UNPLACED
-        gap[r] = found
+        gap[r] = chosen_gap
     return 0
 
 

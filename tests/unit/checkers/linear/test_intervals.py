@@ -75,7 +75,7 @@ MUTANTS = {
     ),
     "a refused cas shows what it expected": ("if f[j] == DIFFERS or a[j] < 0:", "if a[j] < 0:"),
     "a writer counts only when it returned": ("call[at] < ret[i]", "ret[at] < ret[i]"),
-    "the same value counts as another": ("(1 if values[2 * key[i]] == a[i] else 0)", "0"),
+    "the same value counts as another": ("(1 if shown_value[2 * key[i]] == a[i] else 0)", "0"),
     "cas write nothing": ("if f[at] == WRITE or f[at] == CAS:", "if f[at] == WRITE:"),
     "the initial value is nobody's": ("latest[value] = -1", "latest[value] = UNWRITTEN_SO_FAR"),
 }

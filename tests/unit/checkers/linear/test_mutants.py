@@ -71,18 +71,18 @@ PROBLEM = {
 }
 
 ZONES = {
-    "forward zones may overlap": ("if last >= 0 and zone_f[z] < zone_s[last]:", "if False:"),
+    "forward zones may overlap": ("if forward >= 0 and zone_f[zone] < zone_s[forward]:", "if False:"),
     "backward zones may lie inside": (
-        "if last >= 0 and zone_f[z] < zone_s[last]:",
-        "if last >= 0 and zone_f[z] < zone_s[last] and zone_f[z] < zone_s[z]:",
+        "if forward >= 0 and zone_f[zone] < zone_s[forward]:",
+        "if forward >= 0 and zone_f[zone] < zone_s[forward] and zone_f[zone] < zone_s[zone]:",
     ),
-    "a read may precede its write": ("if first_ret[u] < high:", "if first_ret[u] < -1:"),
-    "a cas may come too late": ("if ret[x] < high:", "if ret[x] < -1:"),
-    "a value may come from nowhere": ("                if reads[v] > 0:", "                if False:"),
-    "an unseen info write counts": ("if ret[w] >= NEVER and not observed[v]:", "if False:"),
+    "a read may precede its write": ("if first_ret[value] < block_last_call:", "if first_ret[value] < -1:"),
+    "a cas may come too late": ("if ret[cas] < block_last_call:", "if ret[cas] < -1:"),
+    "a value may come from nowhere": ("                if reads[root] > 0:", "                if False:"),
+    "an unseen info write counts": ("if ret[write] >= NEVER and not observed[root]:", "if False:"),
     "a refused cas goes anywhere": (
-        "if value != a[i]:\n                found = at",
-        "if True:\n                found = at",
+        "if value != a[i]:\n                chosen_gap = at",
+        "if True:\n                chosen_gap = at",
     ),
     "a refused cas forgets earlier ones": ("at = max(after[r], floor[k])", "at = after[r]"),
 }  # fmt: skip
