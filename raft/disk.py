@@ -53,9 +53,8 @@ class FileDisk:
         self._syncs = not unsafe_no_sync
         self.directory.mkdir(parents=True, exist_ok=True)
         self._descriptors: dict[str, int] = {}
-        self._data_ends: dict[
-            str, int
-        ] = {}  # the end of the data in each open file, before any preallocation
+        # For each open file, the offset at which its data ends and any preallocated space begins.
+        self._data_ends: dict[str, int] = {}
         self._lock_descriptor = os.open(self.directory / "lock", os.O_CREAT | os.O_RDWR, 0o600)
         try:
             fcntl.flock(self._lock_descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)

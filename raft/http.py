@@ -16,6 +16,8 @@ it forwards the request instead. 504 means that the write may or may not have ta
 `Seq` make a write safe to retry: with the same pair, it takes effect once.
 
 A `Call` is an HTTP request and an `Answer` an HTTP response; `Request` and `Response` are those of `raft.api`.
+The *node* (`raft.node`) is this server's Raft member, and the *store* its replicated state machine. A *watch* is a
+request that waits for changes of keys; `watches.forget(reply)` cancels one.
 """
 
 from __future__ import annotations
@@ -119,6 +121,7 @@ class HttpFront:
                 return self._on_request(call, respond)
             if (call.method, call.path) == ("GET", "/v1/watch"):
                 return self._on_watch(call, respond)
+            # Keys, transactions, leases and sessions are commands for the node; the other paths are for operators.
             if (command := command_of(call)) is not None:
                 self._on_command(call, command, respond)
             else:
@@ -195,6 +198,7 @@ class HttpFront:
         if client is None:
             number = next(self._anonymous_seqs)
             return Request(f"{self._anonymous_prefix}-{number % _ANONYMOUS_CLIENTS}", number, command)
+        # Up to 18 digits always fit into 64 bits.
         if not (seq.isascii() and seq.isdigit()) or len(seq) > 18:
             raise Refusal(
                 400, f"Seq is {seq[:30]!r}; with Client it must be a number that increases with every request"
@@ -221,6 +225,7 @@ class HttpFront:
     def _reply(self, pending: _PendingRequest, response: Response) -> None:
         reply, pending.reply = pending.reply, None
         if reply is not None:
+            # The request arrived one timeout before its deadline.
             took_s = self._loop.time() - pending.deadline_s + self._timeout_s
             self._traffic.add(type(response).__name__, took_s)
             reply(response)
@@ -239,6 +244,7 @@ class HttpFront:
     def _should_forward(self, call: Call) -> bool:
         header = call.headers.get("proxy")
         wanted = self._server.settings.proxy if header is None else header.lower() in ("1", "true", "yes")
+        # A request that another server has forwarded is never forwarded again, which prevents loops.
         return wanted and FORWARDED not in call.headers
 
     def _forward(self, leader: str | None, call: Call, respond: Respond) -> None:

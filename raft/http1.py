@@ -3,7 +3,8 @@
 Theory of operation
     A connection is an `asyncio.Protocol`, because a stream with its own task costs more than all other work for a small
     request. The requests of one connection are handled in order, one at a time; pipelined ones wait in the buffer. A
-    handler responds once, immediately or later, from the loop's thread.
+    handler responds once, immediately or later, from the loop's thread. A *watch* is a long poll: its handler waits for
+    a change, and returns a callback that cancels the wait if the client disconnects.
 
 Rules of this module
     1. Everything that a client can make grow is bounded: the head, the body, pipelined data, the time for an incomplete
@@ -28,6 +29,7 @@ REQUESTS_BYTES_MAX = 80 << 20  # received and not answered yet, on all connectio
 RESPONSES_BYTES_MAX = 80 << 20  # written and not sent yet, on all connections
 _SMALL_BYTES = 4 << 10  # the largest request that is exempt from `REQUESTS_BYTES_MAX`
 _CONTROL_CHARACTER = re.compile(r"[\x00-\x08\x0a-\x1f\x7f]")
+# "Half call" means a partly received request.
 _HALF_CALL_S_MAX = 30.0  # the time in which a client must complete a request that it has begun
 _EMPTY_LINES_MAX = 2  # tolerated before a request
 _REASONS = {
@@ -48,7 +50,7 @@ _REASONS = {
     503: "Service Unavailable",
     504: "Gateway Timeout",
 }
-_CR = 13
+_CR = 13  # the byte of a carriage return
 _JSON = ("Content-Type", "application/json")
 _STATUS_LINES = {status: f"HTTP/1.1 {status} {reason}\r\n" for status, reason in _REASONS.items()}
 
@@ -314,6 +316,7 @@ class Connection(asyncio.Protocol):
         # HEAD is handled as GET, and the response's body is omitted (RFC 9110, section 9.3.2).
         self._head_only = method == "HEAD"
         path, _, query = target.partition("?")
+        # The target may be a whole URL.
         if path[:1] != "/":
             path, _, query = _origin_form(target).partition("?")
         return Call("GET" if self._head_only else method, path, query, headers, body)
@@ -337,6 +340,7 @@ class Connection(asyncio.Protocol):
     # -- responses ---------------------------------------------------------------------------------
 
     def _respond(self, answer: Answer) -> None:
+        # Release the request's bytes now, unless a stream follows: `_stream` releases them when it ends.
         if answer.chunks is None or self._head_only or self._transport.is_closing():
             self._call_bytes = 0
             self._count_bytes()
@@ -361,6 +365,7 @@ class Connection(asyncio.Protocol):
             if not self._at_eof:
                 self._transport.resume_reading()
             self._dispatch_calls()
+        # After the client's EOF, stay open only for a pending response, or for requests that wait until it reads.
         if self._at_eof and not self._busy and not (self._buffer and not self._may_write.is_set()):
             self.close()
 
@@ -454,6 +459,7 @@ def _body_length(headers: dict[str, str]) -> int:
         raise Refusal(400, "a body needs Content-Length; chunked encoding is not supported")
     text = headers.get("content-length", "0")
     digits = text.lstrip("0") or "0"
+    # The digits are counted first, because `int` rejects very long numbers.
     if not (text.isascii() and text.isdigit()) or len(digits) > 18 or int(digits) > BODY_BYTES_MAX:
         raise Refusal(413, f"a body of {text[:20]} bytes; at most {BODY_BYTES_MAX} are allowed")
     return int(digits)

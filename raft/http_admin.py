@@ -44,7 +44,10 @@ class _MembersBody(msgspec.Struct, forbid_unknown_fields=True):
 
 
 def _small_body(call: Call) -> bytes:
-    """Return the body, or reject a large one: a membership enters the log and every snapshot, outside the quota."""
+    """Return the body, or reject a large one.
+
+    A membership enters the log and every snapshot, and the limit on the size of the stored data does not cover it.
+    """
     if len(call.body) > ADMIN_BODY_BYTES_MAX:
         raise Refusal(
             413, f"a body of {len(call.body)} bytes; {call.path} takes at most {ADMIN_BODY_BYTES_MAX}"
@@ -128,6 +131,7 @@ class Admin:
         )
         committed = core.log.slice(after + 1, last) if last > after else ()
         sizes = accumulate(len(entry.data) for entry in committed)
+        # `sizes` are running totals, so this counts the leading entries that fit together.
         count_that_fits = max(1, sum(size <= _LOG_BYTES_MAX for size in sizes))
         entries = [
             {
@@ -153,6 +157,7 @@ class Admin:
         core = self._server.node.core
         members = []
         for name in core.config.members:
+            # A member that is neither voter nor learner is only in `outgoing`, and so is "leaving".
             member = self._server.member(name)
             members.append(
                 {
@@ -188,6 +193,7 @@ class Admin:
         changes = [
             change for change in (requested.add, requested.promote, requested.remove) if change is not None
         ]
+        # Exactly one of the four fields must be given.
         if len(changes) + (requested.voters is not None) != 1:
             return "give one of voters (with learners), add, promote or remove"
         config = self._server.node.core.config
@@ -203,6 +209,7 @@ class Admin:
             refusal = self._add_or_promote(requested, voters, learners)
             if refusal is not None:
                 return refusal
+        # Every member needs an address: from this request, or one that the server already knows.
         addresses = []
         if requested.add is not None and requested.address is not None:
             member = parse_member(f"{requested.add}={requested.address}")

@@ -179,6 +179,7 @@ def _on_keys(call: Call, key: str) -> Command:
         if call.method == "DELETE" and call.query:
             _allow_parameters(call, *_RANGE_PARAMETERS)
             start, end = _key_range(call)
+            # An `end` of None would delete only the key `start`.
             return Delete(start, end or "")
         raise Refusal(405, f"there is no {call.method} of keys without naming one, or a prefix")
     if call.method == "GET":
@@ -196,6 +197,7 @@ def _on_keys(call: Call, key: str) -> Command:
 
 def _on_txn(call: Call, _rest: str) -> Command:
     _allow_methods(call, "POST")
+    # A body with "ops" is a `Txn`; any other is an `If`.
     if "ops" in _decode_members(call.body):
         ops = _decode_ops(call.body)
         return Txn(ops.ops, ops.guards)
@@ -263,7 +265,9 @@ def watch_of(call: Call) -> Watch:
     _allow_parameters(call, "key", *_RANGE_PARAMETERS, "after", "wait_ms", "limit")
     key = _parameter(call, "key")
     start, end = _key_range(call)
+    # -1 stands for an absent `after`, with which the watch starts at the current revision.
     after = integer_parameter(call, "after", -1)
+    # With `key`, watch that single key; without it, the range from `start` to `end`.
     return Watch(
         start if key is None else key,
         (end or "") if key is None else None,
@@ -273,6 +277,7 @@ def watch_of(call: Call) -> Watch:
     )
 
 
+# By the path's first segment after /v1/. Each gets the rest of the path: a key, a lease, a session, or "".
 _TRANSLATORS: dict[str, Callable[[Call, str], Command]] = {
     "keys": _on_keys,
     "txn": _on_txn,
@@ -341,13 +346,16 @@ def answer_of(kind: type[Command], key: str, response: Response) -> Answer:
             )
 
 
+# Any other failure is 504: the request may or may not have taken effect.
 _STATUSES: dict[type, int] = {OverLimit: 413, Refused: 503}
+# The JSON member under which the result of each of these commands is returned.
 _RESULT_FIELDS: dict[type, str] = {Leases: "leases", Txn: "ops", Revoke: "deleted"}
 
 
 def _success_answer(kind: type[Command], key: str, done: Done) -> Answer:
     revisions = {"mod_revision": done.mod_revision, "revision": done.revision}
     if kind is Get:
+        # The value is the key's record, or None for an absent key.
         return as_json(200, {**(done.value or {"key": key, "value": None}), **revisions})
     if kind in (Put, Cas, Delete):
         deleted = {} if done.value is None else {"deleted": done.value}

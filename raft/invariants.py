@@ -81,6 +81,7 @@ class Invariants:
         self._content: dict[tuple[int, int], tuple[Entry, int, str]] = {}
         self._previous: dict[str, _PreviousState] = {}
         self._now_us = now_us
+        # The recent events, each as (time, node, description, the term or index that ends the description).
         self._events: deque[tuple[int, str, str, int | None]] = deque(maxlen=_EVENTS_KEPT)
 
     def restarted(self, name: str) -> None:
@@ -150,6 +151,8 @@ class Invariants:
             del previous.entries[: offset - previous.offset]  # compacted; the rest is still compared
             previous.offset = offset
             self._record_event(name, "compacts its log up to entry", offset)
+        # Find the length of the common prefix, searching backwards. Entries are immutable and a log changes only at its
+        # end, so the last identical object marks it.
         unchanged = min(len(entries), len(previous.entries))
         while unchanged and entries[unchanged - 1] is not previous.entries[unchanged - 1]:
             unchanged -= 1
@@ -161,6 +164,7 @@ class Invariants:
                 raise self._violation("Leader Append-Only", message, name, index=index)
             self._check_removed(name, core.term, previous.entries[unchanged:])
             self._record_event(name, "truncates its log from entry", index)
+        # Compare each new entry with the first one that any node had at its index and term.
         new = entries[unchanged:]
         prev_term = entries[unchanged - 1].term if unchanged else core.log.offset_term
         content = self._content
@@ -247,6 +251,7 @@ class Invariants:
         # Compacted entries came from another node's snapshot, or were checked when this node committed them.
         for entry in core.log.slice(max(previous.commit_index, core.log.offset) + 1, core.commit_index):
             index = entry.index
+            # Skip an entry that is already recorded as committed in this term or an earlier one.
             if self.committed.get(index) is not entry or core.term < self._committed_by[index][0]:
                 self._check_committed(core, entry)
         previous.commit_index = core.commit_index

@@ -26,7 +26,7 @@ _encode_sorted = msgspec.json.Encoder(order="deterministic").encode
 parse = msgspec.json.Decoder().decode
 NULL = b"null"
 PAGE_BYTES_MAX = 2 << 20  # of the records or events in one response
-EVENT_NAMES_BYTES_MAX = 16 << 20
+EVENT_NAMES_BYTES_MAX = 16 << 20  # of the keys and lease names in all kept events
 _BULK_DELETIONS = 100  # see `Keys.expect`
 _LARGE_BYTES = 64 << 10
 
@@ -44,7 +44,7 @@ def exact(encoded: bytes) -> bytes:
 
 
 class Record(msgspec.Struct, frozen=True, array_like=True, gc=False):
-    """The value of a key, with its revisions, version and lease."""
+    """The value of a key. `version` counts the revisions that wrote it since its creation; `lease` is "" for none."""
 
     value: bytes
     create_revision: int
@@ -116,6 +116,7 @@ class Keys:
         if old is None:
             record = Record(value, revision, revision, 1, lease)
         else:
+            # Several puts within one revision count as one new version.
             version = old.version + (old.mod_revision != revision)
             record = Record(value, old.create_revision, revision, version, lease)
         self._before.setdefault(key, old)
@@ -252,12 +253,15 @@ class Keys:
         for event in reversed(self._events):
             if event.mod_revision <= after:
                 break
+            # Match the single key if `end` is None, and otherwise the range.
             if event.key == key if end is None else key <= event.key and (not end or event.key < end):
                 matching.append(event)
         matching.reverse()
         complete_to = max(self.revision, after)
+        # Lower `limit` so that the list ends with the event that exceeds `PAGE_BYTES_MAX`.
         sizes = itertools.accumulate(len(event.key) + len(event.value) for event in matching[:limit])
         limit = next((count for count, size in enumerate(sizes, 1) if size > PAGE_BYTES_MAX), limit)
+        # Cut the list after the revision of the last event within the limit.
         if len(matching) > limit:
             complete_to = matching[limit - 1].mod_revision
             matching = [event for event in matching if event.mod_revision <= complete_to]

@@ -219,6 +219,7 @@ class KeyValue:
             else:
                 answer = self._execute(logged)
         except LimitExceeded as error:
+            # Give each key back to the lease that it had before the request; "" means no lease.
             for key, discarded, restored in self.keys.rollback():
                 self.leases.move(
                     key, discarded.lease if discarded else "", restored.lease if restored else ""
@@ -281,6 +282,7 @@ class KeyValue:
 
     def _execute(self, request: Request) -> Response:
         command = request.command
+        # Put and Cas are the most frequent writes, so they bypass the table of handlers.
         if type(command) is Put:
             return self._on_put(command)
         if type(command) is Cas:
@@ -310,6 +312,7 @@ class KeyValue:
 
     def _on_delete(self, command: Delete, _client: str) -> Response:
         count = self._delete(command.key, command.end)
+        # `apply` commits later, so add the revision that this entry will get if it has changed a key.
         revision = self.keys.revision + (count > 0)
         if command.end is not None:
             return Done(count, revision=revision)
@@ -369,6 +372,7 @@ class KeyValue:
             results.append([kind, key, value])
         for key, values in deferred.items():
             self._append(key, values)
+        # A transaction that writes gets the next revision.
         return Done(results, revision=self.keys.revision + any(kind != "r" for kind, _, _ in txn.ops))
 
     def _read_appended(self, key: str, deferred: dict[str, list[bytes]]) -> Json:
@@ -393,6 +397,7 @@ class KeyValue:
             return Expired("lease", missing)
         before = self.keys.revision
         value, changed = self._run(decided)
+        # A transaction that changed a key gets the next revision.
         return Done(value, revision=before + changed)
 
     def _decide(self, command: If) -> _Decided:
@@ -453,6 +458,7 @@ class KeyValue:
     def _on_keep_alive(self, command: KeepAlive, client: str) -> Response:
         lease = command.lease
         if not lease:
+            # Without a lease, the command renews the client's own session.
             ttl_us = self.sessions.touch(client, self.clock_us)
             value = None if ttl_us is None else {"session": client, "ttl_ms": ttl_us // _US_PER_MS}
             return Done(value, revision=self.keys.revision)
@@ -469,6 +475,7 @@ class KeyValue:
     def _on_open_session(self, command: OpenSession, _client: str) -> Response:
         if self.sessions.full:
             return Refused("too many sessions are open")
+        # The prefix distinguishes an opened session from a client's own name.
         name = self._name("@")
         self.sessions.open(name, command.ttl_ms * _US_PER_MS, self.clock_us)
         return Done({"session": name, "ttl_ms": command.ttl_ms}, revision=self.keys.revision)
@@ -516,7 +523,9 @@ class KeyValue:
 
     def _query(self, command: Query, clock_us: int) -> Response:
         match command:
-            case Get() | Range():  # one key is always served, and so is one page
+            case Get() | Range():
+                # A single key is always served, and a range with `detail` is cut to a bounded size (a *page*). So only
+                # a plain range is charged against the limits.
                 value, mod_revision = self._read(
                     command, charged=isinstance(command, Range) and not command.detail
                 )
@@ -530,7 +539,10 @@ class KeyValue:
                 return Done(sorted(self.leases.leases), revision=self.keys.revision)
 
     def _read(self, command: Get | Range, *, charged: bool = True) -> tuple[Json, int]:
-        """Return the value of a read and, for one key, its revision. Beyond a limit the value is None."""
+        """Return the value of a read, and the key's `mod_revision` (0 for a range or an absent key).
+
+        If `charged`, the read counts against the request's limits. Beyond a limit the value is None.
+        """
         cost = self._cost
         if cost.exceeded:
             return None, 0
@@ -583,6 +595,7 @@ class KeyValue:
             out.write(b",[")
             out.writelines(_encoded_in_batches(records))
             out.write(b"]")
+        # The other fields continue the same JSON object, so their opening brace is cut off.
         rest = {name: getattr(state, name) for name in state.__struct_fields__ if name != "keys"}
         out.writelines((b"],", memoryview(_encode(rest))[1:]))
         return out.getvalue()
@@ -610,6 +623,7 @@ class KeyValue:
         self.sessions.restore(state.sessions)
         self.leases.restore(state.leases)
         self.clock_us, self._named = state.clock_us, state.named
+        # A stored lease does not list its keys, so attach them from their records.
         for key, record in self.keys.records.items():
             self.leases.move(key, "", record.lease)
 

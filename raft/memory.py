@@ -55,6 +55,7 @@ def _memory_limits_bytes() -> Iterator[int]:
             yield soft
     files = [_CGROUPS / "memory.max", _CGROUPS / "memory" / "memory.limit_in_bytes"]
     with contextlib.suppress(OSError):
+        # With cgroup v2, the line "0::/path" names this process's own group.
         cgroup = Path("/proc/self/cgroup").read_text().rpartition("0::/")[2].strip()
         files.append(_CGROUPS / cgroup / "memory.max")
     for file in files:

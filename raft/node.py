@@ -119,6 +119,7 @@ class Node:
         joining: bool = False,
     ) -> None:
         self.name = name
+        # A joining node starts outside the cluster, and learns the members from the leader that adds it.
         self.members = () if joining else tuple(sorted({*peers, name}))
         self.host = host
         self.options = options = replace(options, **self.forced_options) if self.forced_options else options
@@ -129,6 +130,7 @@ class Node:
             options.watch_events_max,
             options.watch_events_bytes_max,
         )
+        # The cluster's time: it advances by timestamps in the log, so that all nodes agree on it (`raft.clock`).
         self.clock = ClusterClock(host.now_us())
         self.watches = Watches(host, self.machine, options.watches_max)
         self.applied_index = 0
@@ -214,6 +216,7 @@ class Node:
         if target is None:
             others = {name: role.progress[name] for name in self.core.voters if name != self.name}
             since_us = self.host.now_us() - self.options.election_timeout_us_max
+            # Rank first by whether the voter has replied within an election timeout, then by the length of its log.
             rank = {
                 name: (progress.heard_us >= since_us, progress.match_index)
                 for name, progress in others.items()
@@ -292,7 +295,8 @@ class Node:
         """Return an upper bound on the size of the leader's unapplied entries."""
         core = self.core
         assert isinstance(core.role, Leader)
-        # The core counts the uncommitted entries of this term only.
+        # `uncommitted_bytes` covers only the uncommitted entries of this term, so add the committed, unapplied ones.
+        # Until the leader has committed in its term, it may have older uncommitted entries, so add the whole tail.
         last = core.commit_index if core.log.term(core.commit_index) == core.term else core.log.last_index
         first = max(self.applied_index, core.log.offset) + 1
         uncounted = sum(len(entry.data) for entry in core.log.slice(first, last)) if first <= last else 0
@@ -306,6 +310,7 @@ class Node:
             return  # a sync finished at once, and the turn that started it continues
         self._in_turn = True
         core = self.core
+        # Whether `_finish_turn` may have work. Many events produce no output, and skip it.
         may_have_changed = self._timer is None or self._expiry_changed
         try:
             while True:
@@ -428,6 +433,7 @@ class Node:
         )
         if self.applied_index - snapshot_index >= self.options.snapshot_entries:
             return True
+        # Wait until the log is also as large as the last snapshot, so that a large state is not rewritten too often.
         return self._log_bytes >= self.options.snapshot_log_bytes and self._log_bytes >= snapshot_bytes
 
     def _restore(self, snapshot: Snapshot) -> None:
@@ -450,6 +456,7 @@ class Node:
     def _cluster_us(self) -> int:
         """Return the cluster's time; for the leader only."""
         now_us = self.host.now_us()
+        # The first call in a term restarts the clock from the last applied timestamp.
         self.clock.lead(self.core.term, self.machine.clock_us, now_us)
         return self.clock.read(now_us)
 

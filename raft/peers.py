@@ -43,7 +43,7 @@ _REDIAL_S_MIN = 0.02
 _REDIAL_S_MAX = 1.0
 _ACCEPTED_S_MIN = 0.1  # a connection that closes sooner counts as rejected
 _DIAL_S_MAX = 2.0
-_INBOUND_MAX = 64  # incoming connections, before and again after their `Hello`
+_INBOUND_MAX = 64  # incoming connections that have sent their `Hello`; as many again may not have sent it yet
 _UNACKNOWLEDGED_MS_MAX = 2_000  # TCP_USER_TIMEOUT
 _VERSION = 2
 _encode = msgspec.msgpack.Encoder().encode
@@ -134,9 +134,11 @@ class Peer(asyncio.Protocol):
                     await self._lost.wait()
                 finally:
                     self._close()
+                # The loss of a connection that the peer had accepted resets the backoff, and is redialled at once.
                 if self._loop.time() - began_s > _ACCEPTED_S_MIN:
                     wait_s, self._last_tls_error = _REDIAL_S_MIN, ""
                     continue
+            # The attempt failed or was rejected: back off, unless `dial_now` ends the wait.
             self._peer_is_up.clear()
             with contextlib.suppress(TimeoutError):
                 async with asyncio.timeout(wait_s * (0.5 + random.random() / 2)):
@@ -201,6 +203,7 @@ def _pack_frames(messages: list[bytes]) -> bytes:
 
 def _decode_messages(body: bytes) -> list[Message]:
     """Decode a frame. Its messages are counted first: small ones take ten times their size in memory."""
+    # A message takes at least one byte, so a shorter body cannot hold too many.
     if len(body) > _QUEUE_MESSAGES_MAX:
         # In msgpack, a long list starts with 0xdc and a two-byte count, or with 0xdd and a four-byte count.
         count_bytes = {0xDC: 2, 0xDD: 4}.get(body[0], 0)
@@ -212,8 +215,8 @@ def _decode_messages(body: bytes) -> list[Message]:
 class InboundConnections:
     """The bounded set of incoming connections.
 
-    A peer's new connection replaces its old one, which after a partition could stay half-open forever. Identified and
-    unidentified connections each have a limit, beyond which the oldest is closed.
+    A peer's new connection replaces its old one, which after a partition could stay half-open forever. A connection is
+    *unidentified* until its `Hello` arrives. These and the others each have a limit, beyond which the oldest is closed.
     """
 
     def __init__(self, connections_max: int = _INBOUND_MAX) -> None:

@@ -60,6 +60,7 @@ class Proxy:
         except (OSError, EOFError, ValueError, TimeoutError, asyncio.LimitOverrunError) as cause:
             return error(504, f"the leader did not answer: {str(cause) or 'not in time'}")
         finally:
+            # The exchange failed or was cancelled, so the connection is in an unknown state.
             if answer is None:
                 connection.writer.transport.abort()
         pool = self._idle.setdefault(address, [])
@@ -95,6 +96,7 @@ class Proxy:
         for line in lines:
             name, _, value = line.partition(":")
             headers[name.strip().lower()] = value.strip()
+        # Reject a response without a length (-1), or one that exceeds the budget that all responses being read share.
         length = int(headers["content-length"]) if "content-length" in headers else -1
         if not 0 <= length <= RESPONSES_BYTES_MAX - self._receiving_bytes:
             raise ValueError("the answer is not of a length that can be passed on now")

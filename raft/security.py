@@ -41,6 +41,7 @@ def contexts(peers: TlsFiles, clients: TlsFiles) -> Contexts:
         accept_peers=_server_context(peers) if peers.cert else None,
         dial_peers=_client_context(peers, peers.ca) if peers.cert else None,
         accept_clients=_server_context(clients) if clients.cert else None,
+        # To verify the leader, use the clients' authority, else the peers', else this server's own certificate.
         dial_clients=_client_context(clients, clients.ca or peers.ca or clients.cert)
         if clients.cert
         else None,

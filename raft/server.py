@@ -45,7 +45,7 @@ def _with_batched_turns(node_class: type[Node]) -> type[Node]:
 
     Requests that arrive together share one message to each follower, one write and one sync. An exception in the middle
     of an event leaves the node in an unknown state. If the loop only logged it and continued, the node could skip
-    entries or forget its promises.
+    entries or forget its promises. So each handler runs inside `Server.guard`; the node's `host` is the `Server`.
     """
 
     class BatchingNode(node_class):  # type: ignore[valid-type, misc]
@@ -78,7 +78,7 @@ def _with_batched_turns(node_class: type[Node]) -> type[Node]:
 
 
 def _with_digests(node_class: type[Node]) -> type[Node]:
-    """Return a node class that takes a digest of its state at the scheduled index (see `raft.digests`)."""
+    """Return a node class that hashes its state at agreed log indexes, to compare replicas (`raft.digests`)."""
 
     class DigestingNode(node_class):  # type: ignore[valid-type, misc]
         def _apply(self, entries: Sequence[Entry]) -> None:
@@ -169,6 +169,7 @@ class Server:
             quick=self._disk is None,  # on a real disk, small batches may be synced in the event loop
         )
         names = [] if settings.join else [member.name for member in settings.members]
+        # `assemble` returns `Node`, or a subclass with the deliberate defects that the settings name.
         node_class = _with_batched_turns(_with_digests(assemble(settings.bugs)))
         self.node = node_class(
             settings.name, names, self, settings.options, self._observe, joining=settings.join
@@ -178,6 +179,7 @@ class Server:
             stack.callback(disk.close)
             stack.callback(self.storage.close)
             stack.callback(self._disconnect_peers)
+            # Dial the members in the settings first; those in the saved configuration are known only after `start`.
             self._update_peers(())
             with self._disk_errors():
                 self.node.start()
@@ -297,6 +299,7 @@ class Server:
     def _observe(self, event: str, **fields: Any) -> None:
         if self._observer is not None:
             self._observer(event, **fields)
+        # Commits are too frequent to log.
         if event == "committed":
             return
         if event == "configured":

@@ -29,6 +29,7 @@ _encode = msgspec.json.Encoder().encode
 _decode_reply = msgspec.json.Decoder(Response | None).decode
 _decode_fields = msgspec.json.Decoder(list[msgspec.Raw]).decode
 _decode_members = msgspec.json.Decoder(dict[str, msgspec.Raw]).decode
+# The responses that carry a value, by the tag with which their JSON array begins.
 _WITH_VALUE: dict[bytes, type[Done | Mismatch]] = {b'"done"': Done, b'"mismatch"': Mismatch}
 _NO_REPLY = msgspec.Raw(NULL)
 _EVICTED = msgspec.Raw(
@@ -105,6 +106,7 @@ class Sessions:
         client = request.client
         sessions = self._implicit
         reply = msgspec.Raw(exact(_encode(answer)))
+        # An opened session is updated in place. An implicit one is removed here, and inserted again below.
         if sessions.pop(client, None) is None and is_opened(client):
             session = self._opened.get(client)
             if session is None:
@@ -117,6 +119,7 @@ class Sessions:
                 oldest = next(iter(sessions))
                 del sessions[oldest]
                 self._uncount(oldest)
+        # Replace the client's previous reply in the count of large replies, unless there are none.
         if self._large or len(reply) > SMALL_REPLY_BYTES:
             self._uncount(client)
             self._count(client, reply)

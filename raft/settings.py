@@ -65,6 +65,7 @@ class Settings:
     cluster: str = "raft"  # a server talks to servers of the same cluster only
     unsafe_no_sync: bool = False  # never sync the disk: to measure what syncing costs
     join: bool = False  # wait to be made a member, instead of being one from the start
+    # The names of deliberate defects to run with, for testing the checkers (`raft.bugs`).
     bugs: tuple[str, ...] = ()
     request_timeout_ms: int = 5_000
     listen_peers: Address | None = None
@@ -77,6 +78,7 @@ class Settings:
     proxy: bool = False  # forward requests to the leader, instead of redirecting
     log_format: str = "text"
     log_level: str = "info"
+    # The timeouts and limits of the Raft protocol (the *core*, `raft.core`) and of the state machine.
     options: Options = DEFAULTS
 
     @property
@@ -234,11 +236,13 @@ def _build_settings(values: Mapping[str, Any]) -> Settings:
 
 
 def _tls_files(side: str, values: Mapping[str, Any]) -> TlsFiles:
+    """Return the TLS files of one `side`, "peer" or "client", from settings such as `peer_cert`."""
     paths = {
         kind: Path(_string(f"{side}_{kind}", values[f"{side}_{kind}"]))
         for kind in ("cert", "key", "ca")
         if values.get(f"{side}_{kind}")
     }
+    # Peers always verify each other; clients are verified only if an authority is given.
     needed = ("cert", "key", "ca") if side == "peer" else ("cert", "key")
     missing = [f"{side}_{kind}" for kind in needed if kind not in paths]
     if paths and missing:

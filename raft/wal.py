@@ -1,5 +1,8 @@
 """A node's disk as files: a segmented write-ahead log, and snapshots beside it.
 
+The *records* (`raft.core.records`) are changes to a node's entries, its snapshot, and its *hard state* (term and vote).
+`replay` folds a sequence of them into the `Saved` state.
+
 Theory of operation
     All records that wait for the same sync form one frame: length, checksum, records. A frame is written only after the
     previous one is durable, so recovery can tell two cases apart. A broken last frame is a torn write: none of it was
@@ -101,7 +104,7 @@ class Disk(Protocol):
 
 
 class _SnapshotMark(msgspec.Struct, frozen=True, array_like=True, tag=5):
-    """A log record that refers to a snapshot file."""
+    """A log record that refers to a snapshot file. Its tag follows those of the core's records, 1 to 4."""
 
     index: int
     term: int
@@ -159,8 +162,10 @@ class Wal:
         numbers = sorted(int(name.removeprefix("wal-"), 16) for name in names if _is_segment(name))
         if not numbers and any(name.startswith("snapshot-") for name in names):
             raise CorruptLog(f"there are snapshots and no log. {_REMEDY}")
+        # False means a torn checkpoint: a crash interrupted it, so the older segments still hold the state.
         if len(numbers) > 1 and self._is_checkpoint(numbers[-1]) is False:
             self._drop_unfinished(_segment_name(numbers.pop()))
+        # Without any checkpoint, the log must be complete from segment 1.
         first = next((number for number in reversed(numbers) if self._is_checkpoint(number)), 1)
         used = [number for number in numbers if number >= first]
         if numbers and used != list(range(first, first + len(used))):
@@ -231,8 +236,10 @@ class Wal:
         name = _snapshot_name(mark.index, mark.term)
         data = self.disk.read(name) if name in self.disk.names() else b""
         framed = unframe(data, len(_SNAPSHOT_MAGIC)) if data.startswith(_SNAPSHOT_MAGIC) else None
+        # `framed` is the frame's body and the offset of its end, which must be the end of the file.
         if framed is None or framed[1] != len(data):
             raise CorruptLog(f"{name} is missing or damaged, and the log before it is gone. {_REMEDY}")
+        # A snapshot may be large, so free the file's contents before decoding the body.
         del data
         try:
             return SaveSnapshot(msgspec.msgpack.decode(framed[0], type=Snapshot))
@@ -261,6 +268,7 @@ class Wal:
     def _remember(self, records: Sequence[Record]) -> None:
         """Apply records to the in-memory copy of the state, from which the next checkpoint is written."""
         snapshot = self._snapshot
+        # The current state as records. After a truncation or a snapshot, it is replayed together with the new records.
         before: list[Record] = [SaveHardState(self._hard_state.term, self._hard_state.voted_for)]
         if not any(isinstance(record, (TruncateFrom, SaveSnapshot)) for record in records):
             for record in records:  # the common case, which avoids copying the entries

@@ -22,7 +22,7 @@ from splitbrain.raft.api import Compacted, Done, Refused, Reply, Watch
 from splitbrain.raft.host import Host, Timer
 from splitbrain.raft.kv import KeyValue
 
-NOTIFY_EVENTS_MAX = 50_000  # events that are examined for watches in one turn
+NOTIFY_EVENTS_MAX = 50_000  # events that are examined for watches in one callback
 _BYTES_PER_EVENT = 100  # so many bytes of a value cost as much time as one more event
 
 
@@ -34,7 +34,7 @@ class _PendingWatch:
     def __init__(self, watch: Watch, after: int, reply: Reply) -> None:
         self.watch = watch
         self.after = after
-        self.deferred = False  # it has unseen events after `after`, and waits for its turn
+        self.deferred = False  # it has unseen events after `after`, and waits in `Watches._deferred`
         self.reply = reply
         self.timer: Timer | None = None
 
@@ -94,6 +94,7 @@ class Watches:
             if position * cost_per_watch <= NOTIFY_EVENTS_MAX:
                 self._answer_if_ready(watch_id, notified_revision)
                 continue
+            # The budget of events is spent, so defer this watch. The first one to be deferred schedules the callback.
             pending.after, pending.deferred = max(pending.after, notified_revision), True
             if not self._deferred:
                 self._host.call_later(0, self._on_deferred)

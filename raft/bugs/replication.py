@@ -91,7 +91,7 @@ class CompactedPrefixAsConflict(Core):
 
 
 class PastProgressCore(Core):
-    """A core with a slot for `ProgressOfEarlierTerm`: the followers' match indexes when this node last led."""
+    """A base of `ProgressOfEarlierTerm` that adds one attribute: the match indexes from when this node last led."""
 
     __slots__ = ("past_match_indexes",)
 

@@ -208,6 +208,7 @@ class LastEntryCut(Core):
             saved = msgspec.structs.replace(saved, entries=saved.entries[:-1])
         super().__init__(name, members, saved, **keywords)
         if last_index:
+            # Remove the entry from the disk too.
             self._records.append(TruncateFrom(last_index))
 
 

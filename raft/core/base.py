@@ -3,6 +3,8 @@
 A *turn* ends with a call of `Core.ready`, which returns the output that has accumulated since the previous call.
 `Core` is assembled from subclasses of `Base`, one for each topic (elections, replication, ...). "Figure" and "section"
 refer to the Raft paper, and "thesis" to Ongaro's dissertation. A name that ends in `_us` is a time in microseconds.
+A *seeded bug* is a subclass in `raft.bugs` that overrides a method to plant a defect.
+
 Rules of this module
     1. `term` and `voted_for` change only through `_set_term` and `_record_vote`, so that each change is saved before
        the next reply.
@@ -91,6 +93,7 @@ class Base:
         covered, covered_term = (saved.snapshot.index, saved.snapshot.term) if saved.snapshot else (0, 0)
         self.log = Log(saved.entries, covered, covered_term)
         self.term: Term = self._restored_term(saved)
+        # A vote belongs to its term. The terms differ only if a seeded bug overrides `_restored_term`.
         self.voted_for = saved.hard_state.voted_for if self.term == saved.hard_state.term else None
         # Volatile: relearned from the leader, or by committing an entry as leader.
         self.commit_index: Index = covered
@@ -139,7 +142,7 @@ class Base:
         self._unsaved_hard_state = True
 
     def _hard_state(self) -> SaveHardState | None:
-        """Return the record that saves `term` and `voted_for`; None saves nothing."""
+        """Return the record that saves `term` and `voted_for`. A seeded bug may return None, to save nothing."""
         return SaveHardState(self.term, self.voted_for)
 
     def _append(self, entries: Sequence[Entry]) -> None:
@@ -153,6 +156,7 @@ class Base:
         """Remove entries that conflict with the leader's (5.3), and undo their effect on the membership."""
         if index <= self.commit_index:
             self._impossible("an entry that was committed conflicts with the leader's")
+            # Reached only with a seeded bug, where `_impossible` returns.
             self.commit_index = index - 1
         self._flush_entries()
         self._records.append(TruncateFrom(index))

@@ -5,7 +5,8 @@ Theory of operation
     `deadline_us`), `propose` (a command for the log) and `read` (a linearizable read). It then calls `ready`, which
     returns the work to do: messages, records for the disk, messages that must wait for the disk, committed entries and
     reads. `Ready` gives the order in which to do it. The driver supplies the time (`now_us`) and the random numbers, so
-    the same inputs give the same outputs, byte for byte.
+    the same inputs give the same outputs, byte for byte. A *turn* is the time between two calls of `ready`, and a
+    message that waits for the disk is *held*.
 
 Sections of the Raft paper ("thesis" is Ongaro's dissertation), and their modules
     Figure 2, state and persistence     base
@@ -104,7 +105,7 @@ class Core(Membership, Elections, Reads):
             if message.pre:
                 return True  # a pre-vote names a future term, which must not be adopted
         elif isinstance(message, VoteReply) and message.pre and message.granted:
-            return True
+            return True  # a granted pre-vote echoes that future term
         self._become_follower(message.term, None)  # a newer term wins at once
         return True
 
@@ -116,6 +117,7 @@ class Core(Membership, Elections, Reads):
         elif isinstance(message, RequestVote):
             self._send(VoteReply(self.name, message.src, self.term, granted=False, pre=message.pre))
         elif isinstance(message, InstallSnapshot):
+            # Only the term of this reply matters, so its other fields are 0.
             self._send(
                 AppendReply(
                     self.name,
@@ -193,6 +195,7 @@ class Core(Membership, Elections, Reads):
     @property
     def is_changing_config(self) -> bool:
         """Whether a membership change is in progress, as far as this server knows."""
+        # The configuration is joint, or its entry is not committed yet.
         return bool(self.config.outgoing) or self._configs[-1][0] > self.commit_index
 
     @property

@@ -59,6 +59,7 @@ class Elections(Base):
         """Request a vote from each peer that has not replied. This repeats, because requests get lost (section 5.1)."""
         role = self.role
         assert isinstance(role, Candidate)
+        # A candidate uses the heartbeat timer to repeat its requests.
         self.heartbeat_us = self.now_us + self.options.heartbeat_us
         term = self.term + 1 if role.pre else self.term
         last_index, last_term = self.log.last_index, self.log.last_term
@@ -130,6 +131,7 @@ class Elections(Base):
         return (
             self.voted_for in (None, request.src)
             and self._up_to_date(request.last_index, request.last_term)
+            # A vote that was already granted is repeated, whatever the priorities.
             and (self.voted_for is not None or not self._is_preferable(request))
         )
 

@@ -95,6 +95,7 @@ class Log:
         count = bisect_right(self.entries, term, hi=within - self.offset, key=_term_of)
         if count:
             return self.offset + count, self.entries[count - 1].term
+        # No entry in memory qualifies: try the last compacted one, and otherwise the index before it.
         return (self.offset, self.offset_term) if self.offset_term <= term else (self.offset - 1, term)
 
     def _note_last(self) -> None:

@@ -44,6 +44,7 @@ class Membership(Snapshots):
         `addresses` are added to the known ones.
         """
         self.now_us = now_us
+        # All (name, address) pairs; a new address replaces an old one.
         known = tuple(sorted({**dict(self.config.addresses), **dict(addresses)}.items()))
         new = Config(tuple(sorted(set(voters))), (), tuple(sorted(set(learners))), known)
         refusal = self._refuses_config(new)

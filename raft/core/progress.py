@@ -1,20 +1,19 @@
 """What a leader knows of one follower (Figure 2: `nextIndex[]`, `matchIndex[]`), and how fast it may send.
 
 Three ways of sending
-    probe       The leader does not know where the logs agree. It sends one message and waits for the answer,
-                or for the next heartbeat, which probes again.
-    replicate   The logs agree up to `match_index`. The leader sends on without waiting, counting on success
-                (`next_index` runs ahead of `match_index`), until the window of messages or bytes is full.
-    snapshot    The follower needs entries that are compacted. It gets the snapshot, one chunk at a time, and
-                then probes again.
+    probe       The leader does not know where the logs agree. It sends one message and waits for the reply, or for the
+                next heartbeat, which probes again.
+    replicate   The logs agree up to `match_index`. The leader keeps sending without waiting (`next_index` runs ahead of
+                `match_index`) until the *window*, the limit on unacknowledged messages and bytes, is full.
+    snapshot    The follower needs entries that are compacted. It gets the snapshot, one chunk at a time, and then the
+                leader probes again.
 
-A rejection leads from replicate back to probe, a success from probe to replicate. A lost message needs no
-timer of its own: the next heartbeat names the entry before `next_index`, which the follower lacks, and it
-rejects.
+A rejection leads from replicate back to probe, a success from probe to replicate. A lost message needs no timer of its
+own: the next heartbeat names the entry before `next_index`, which the follower lacks, so the follower rejects it.
 
-A message that overtakes another is rejected too, with all that come after it, and everything is sent again.
-Where that keeps happening, many messages under way are many sent in vain. So a rejection narrows the window
-to half of what is under way, and each success widens it by one.
+A message that overtakes another is rejected too, with all that follow it, and everything is sent again. If that keeps
+happening, a large window only wastes messages. So a rejection narrows the window to half of the messages in flight, and
+each success widens it by one.
 """
 
 from __future__ import annotations
@@ -49,11 +48,12 @@ class Progress:
         self.next_index: Index = next_index
         self.probing = True
         self.probe_sent = False
+        # The newest round of leadership confirmation that the follower has acknowledged (`raft.core.reads`).
         self.read_seq = 0
-        self.heard_us = now_us
+        self.heard_us = now_us  # the time of the follower's latest reply
         self.snapshot: Snapshot | None = None
-        self.snapshot_offset = 0  # of the chunk that is under way
-        self.snapshot_heard = 0  # how much has arrived, by the answer that came last
+        self.snapshot_offset = 0  # of the chunk in flight
+        self.snapshot_heard = 0  # the bytes that the follower has received, according to its latest reply
         self._inflight: deque[tuple[Index, int]] = deque()  # last index and size of each message
         self._inflight_bytes = 0
         self._inflight_max = WINDOW_MAX
@@ -72,7 +72,7 @@ class Progress:
 
     @property
     def inflight_bytes(self) -> int:
-        """How large those are."""
+        """The size of the entries in the unanswered messages."""
         return self._inflight_bytes
 
     def may_send(self, appends_max: int, bytes_max: int) -> bool:
@@ -83,7 +83,7 @@ class Progress:
         return count < appends_max and count < self._inflight_max and self._inflight_bytes < bytes_max
 
     def sent(self, last_index: Index, size: int) -> None:
-        """Entries up to `last_index` are on their way."""
+        """Record that a message with entries up to `last_index`, of `size` bytes, was sent."""
         if self.probing:
             self.probe_sent = True
         elif last_index >= self.next_index:
@@ -92,10 +92,10 @@ class Progress:
             self._inflight_bytes += size
 
     def accepted(self, index: Index) -> bool:
-        """The follower has everything up to `index`; says whether that is news.
+        """Record that the follower has everything up to `index`; return whether `match_index` advanced.
 
-        What is no news while a snapshot is under way is an old answer come late, and changes nothing: the copies of
-        one answer would each begin a stream of snapshots of their own.
+        During a snapshot transfer, a reply that does not advance it is stale, and must not allow another send: each
+        duplicate of such a reply would start its own stream of chunks.
         """
         inflight = self._inflight
         while inflight and inflight[0][0] <= index:
@@ -112,14 +112,15 @@ class Progress:
         if not is_news:
             return False
         self.match_index = index
+        # Widen the window by one message, up to `WINDOW_MAX`.
         self._inflight_max += self._inflight_max < WINDOW_MAX
         return True
 
     def rejected(self, prev_index: Index, try_index: Index) -> bool:
-        """The follower does not have `prev_index`; says whether that is news, and goes back to `try_index`.
+        """Record that the follower lacks `prev_index`, and probe again from `try_index`; return False if that is stale.
 
-        A follower never loses what it acknowledged, so a rejection of something not above `match_index`, or
-        of another message than the probe that is out, is an old one come late.
+        A follower never loses what it has acknowledged, so a rejection at or below `match_index` is stale. So is, while
+        probing, the rejection of any message other than the current probe.
         """
         if prev_index <= self.match_index:
             return False
@@ -132,7 +133,7 @@ class Progress:
         return True
 
     def probe_again(self) -> None:
-        """Forgets what is on its way, and asks anew."""
+        """Forget the messages in flight and any snapshot transfer, and return to probing."""
         self.probing = True
         self.probe_sent = False
         self.snapshot = None

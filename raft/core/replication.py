@@ -56,6 +56,7 @@ class Replication(Base):
         role = self.role
         assert isinstance(role, Leader)
         self.heartbeat_us = self.now_us + self.options.heartbeat_us
+        # With read leases, every heartbeat starts a round, whose confirmation extends the lease from its send time.
         if self.options.lease_reads:
             self._new_seq(role, role.read_seq + 1)
             role.sent_us.append((role.read_seq, self.now_us))
@@ -115,6 +116,7 @@ class Replication(Base):
             # A rejection hints at the follower's last entry that may match. Continue where the logs may agree.
             try_index, _ = self.log.last_not_above(reply.hint_index, reply.hint_term)
             progress.rejected(reply.index, try_index)
+        # Send more, unless the commit above has removed this leader from the cluster and made it step down.
         if progress.next_index <= self.log.last_index and reply.src != self.name and self.role is role:
             self._replicate(reply.src, progress)
 
@@ -188,7 +190,7 @@ class Replication(Base):
 
     def _first_new(self, prev_index: Index, entries: Sequence[Entry]) -> Index | None:
         """Return the index of the first entry that the log lacks or has with another term, or None."""
-        del prev_index
+        del prev_index  # for the overrides in `raft.bugs`
         for entry in entries:
             if self.log.term(entry.index) != entry.term:
                 return entry.index
@@ -205,6 +207,7 @@ class Replication(Base):
         return append.prev_index + len(append.entries)
 
     def _reply(self, append: AppendEntries, *, ok: bool, index: Index) -> None:
+        # A rejection hints at the last entry that may match: at or before `index`, with a term of at most `prev_term`.
         hint_index, hint_term = (0, 0) if ok else self.log.last_not_above(index, append.prev_term)
         self._send(
             AppendReply(self.name, append.src, self.term, ok, index, hint_index, hint_term, append.read_seq)

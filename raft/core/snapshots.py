@@ -133,6 +133,7 @@ class Snapshots(Replication):
             self.log.compact(max(self.log.offset, snapshot.index))
             self._drop_old_configs(snapshot.index)
         else:
+            # The log is dropped, so its entries that still wait for the disk are dropped too.
             self._unsaved = []
             self.log.restart_at(snapshot.index, snapshot.term)
             self._configs = [(snapshot.index, snapshot.config)]
@@ -140,6 +141,7 @@ class Snapshots(Replication):
         self._adopt_config()
         self.commit_index = snapshot.index
         self._committed_out = snapshot.index
+        # `Core.ready` passes this to the caller, which loads it into the state machine.
         self._installed = snapshot
 
     def _keeps_suffix(self, snapshot: Snapshot) -> bool:

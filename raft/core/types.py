@@ -3,7 +3,7 @@
 Rules of this module
     1. Every value is frozen, and holds no reference to a running object.
     2. Indexes start at 1 and terms at 1; 0 means "before the first" for both (Figure 2).
-    3. An entry's `data` is opaque bytes: the core never looks into it.
+    3. A command's `data` is opaque to the protocol. Only the `data` of a CONFIG entry is decoded, as a `Config`.
 """
 
 from __future__ import annotations

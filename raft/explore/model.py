@@ -9,8 +9,9 @@ Theory of operation
     is a tuple of integers, and most transitions cost one lookup. A variable `node` holds such an interned `NodeState`,
     and `position` is the node's index in the cluster. A *link* is an ordered pair of sender and recipient.
 
-    Clocks are left out: time stands still, and a timeout is an ordinary event. So CheckQuorum, stickiness and leases,
-    which depend on clocks, are off; `raft.explore.clocks` adds them.
+    Clocks are left out: time stands still, and a timeout is an ordinary event. So the features that depend on clocks
+    are off: CheckQuorum, stickiness (refusing votes soon after hearing from a leader) and read leases.
+    `raft.explore.clocks` adds them. A *round* is a set of heartbeats by which a leader confirms that it still leads.
 
     A node may crash before its disk has finished. Then only the messages that do not wait for the disk were sent.
 """
@@ -197,6 +198,7 @@ class Automaton:
         crashed = None
         if records:
             restarted = self._intern_state(self._core(core.name, before.durable), before.durable)
+            # If no message waited for the disk, everything had happened before the crash.
             messages, entries = before_sync or (sent, committed)
             crashed = Crashed(restarted, self._intern_messages(messages), tuple(entries))
         return Outcome(
@@ -214,6 +216,7 @@ class Automaton:
     def number(self, message: Message) -> int:
         """Intern a message, and record its recipient and link."""
         number = self.messages.number(message)
+        # Numbers are consecutive, so this is a message that has not been seen before.
         if number == len(self.dst):
             self.dst.append(self.names.index(message.dst))
             self.link.append(self._links.index((message.src, message.dst)))
@@ -236,6 +239,7 @@ class Automaton:
         """Rebuild a core in this state. The omitted state (timers, the known leader) does not affect safety."""
         core = self._core(name, (HardState(state.term, state.voted_for), state.entries))
         core.term, core.voted_for = state.term, state.voted_for
+        # Mark the committed entries as already reported, so that the core does not return them again.
         core.commit_index = core._committed_out = state.commit_index  # noqa: SLF001
         core._configs = list(state.configs)  # noqa: SLF001
         core._adopt_config()  # noqa: SLF001
@@ -327,6 +331,7 @@ def _step_violation(before: NodeState, after: NodeState) -> str | None:
             "Leader Append-Only: a leader changed its own log",
         ),
         (
+            # `configs` also holds the initial configuration, which has no entry.
             len(after.configs) == config_entries + 1,
             "Membership: a node's active configuration is not the latest in its log",
         ),

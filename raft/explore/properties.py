@@ -78,6 +78,7 @@ def _log_order(committed: Committed) -> tuple[int, int]:
 
 def _check_world(world: World) -> str | None:
     """Check Election Safety (5.2) and State Machine Safety (5.4.3)."""
+    # Both sequences are sorted, so conflicting items are neighbours.
     for (term, leader), (other_term, other) in zip(world.led, world.led[1:], strict=False):
         if term == other_term:
             return f"Election Safety: {leader} and {other} both lead term {term}"

@@ -6,10 +6,9 @@ Theory of operation
     other bounded events so far, and the history that the properties need (committed entries and past leaders). All
     three are *interned*: `table.number(value)` gives an integer, and `table.values[number]` gives the value back.
 
-    The search takes every possible next step: a message arrives, an election
-    timeout fires, a leader sends heartbeats, a client writes or reads, the membership changes, a node crashes before or
-    after its sync, or, with clocks, time passes. The properties are checked in every state, so the first violation has
-    a shortest counterexample.
+    The search takes every possible next step: a message arrives, an election timeout fires, a leader sends heartbeats,
+    a client writes or reads, the membership changes, a node crashes before or after its sync, or, with clocks, time
+    passes. The properties are checked in every state, so the first violation has a shortest counterexample.
 
     The network loses, duplicates, delays and reorders: a message may arrive at any later time, any number of times, or
     never. It therefore stays in flight after delivery, since a state with an extra message can do everything that the
@@ -46,7 +45,10 @@ Trail: TypeAlias = "tuple[_Step, Trail] | None"  # the path to a state, as a lin
 
 
 class _Step(NamedTuple):
-    """A transition: an event at the node with the index `position`, which may crash before its sync."""
+    """A transition: an event at the node with the index `position`, which may crash before its sync.
+
+    The event is an interned message, a name such as "campaign", or a pair such as ("write", data).
+    """
 
     position: int
     event: Any
@@ -93,6 +95,7 @@ class Search:
         self.bounds = bounds
         self.names = tuple("abcdefg"[: bounds.nodes])
         options = Options(pre_vote=bounds.pre_vote, check_quorum=False, snapshot_entries=1 << 30)
+        # `assemble` builds the node class that has the named deliberate defects.
         core_class = assemble([bug] if bug else []).core_class
         # `bounds.passes` is how often time may advance. If it is 0, the model has no clocks.
         self.clocks = ClockedAutomaton(core_class, self.names, OPTIONS) if bounds.passes else None
@@ -116,6 +119,7 @@ class Search:
         try:
             while frontier and not self._is_over_limit(visited, began):
                 frontier = self._expand_level(frontier, visited, report, began)
+                # An empty level does not count.
                 report.depth += bool(frontier)
                 if progress is not None:
                     progress(report.depth, len(visited), time.monotonic() - began)
@@ -163,6 +167,7 @@ class Search:
         nodes = tuple(self.automaton.initial(position, terms) for position, terms in enumerate(logs))
         return (
             nodes,
+            # The messages in flight: `kept_per_link` slots for each ordered pair of nodes, the oldest first.
             (NO_MESSAGE,) * (size * (size - 1) * self.bounds.kept_per_link),
             self.worlds.number(World()),
         )
@@ -224,6 +229,7 @@ class Search:
                 yield ("change", voters), world._replace(changes=world.changes + 1)
         elif node.term < bounds.term_max and self.automaton.may_campaign(node):
             yield "campaign", world
+        # A node in term 0 has no state to lose.
         if world.crashes < bounds.crashes and node.term:
             yield "crash", world._replace(crashes=world.crashes + 1)
 
@@ -245,6 +251,7 @@ class Search:
                 next_world,
             ),
         )
+        # The second successor exists only if the event wrote to the disk, and the bounds allow another crash.
         crashed = outcome.crashed
         if crashed is not None and self.worlds.values[world].crashes < self.bounds.crashes:
             world_value = self.worlds.values[world]
@@ -283,6 +290,7 @@ class Search:
             state: NodeState = self.automaton.nodes.values[node]
             if committed:
                 value = value._replace(committed=with_committed(value.committed, committed, state.term))
+            # `World.led` lists every (term, leader) so far.
             led = (state.term, self.names[position])
             if state.role == "leader" and led not in value.led:
                 value = value._replace(led=tuple(sorted((*value.led, led))))
@@ -294,6 +302,7 @@ class Search:
     def _fingerprint(self, state: State) -> int:
         """Return a hash that is the same for all renamings of the state: the hash of the smallest renamed state."""
         nodes, in_flight, world = state
+        # Compare the nodes first, so that the messages and the world are renamed only to break a tie.
         renamed = [renaming.nodes(nodes) for renaming in self._renamings]
         least = min(renamed)
         return hash(

@@ -47,6 +47,7 @@ class Renaming:
         try:
             return [cache[nodes[old]] for old in self._order]
         except KeyError:
+            # A miss is rare: fill the cache, and try again.
             node_table = self._automaton.nodes
             for node in nodes:
                 if node not in cache:
@@ -84,6 +85,7 @@ class Renaming:
 def _rename_node(state: NodeState, names: dict[str, str]) -> NodeState:
     hard_state, entries = state.durable
     return state._replace(
+        # "" is no node's name, so a vote of None stays None.
         voted_for=names.get(state.voted_for or ""),
         entries=rename_entries(state.entries, names),
         granted=tuple(sorted(names[name] for name in state.granted)),

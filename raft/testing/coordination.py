@@ -130,7 +130,7 @@ class Coordination:
     """The result of `coordinate`.
 
     Attributes:
-        wrong: a message for each violation.
+        violations: a message for each violation.
         held: how often a lock was held.
         changes: the number of events that all watchers saw together.
         appended: the number of elements that were acknowledged in sessions.
@@ -216,6 +216,7 @@ class _Watcher:
 
     def steps(self) -> Steps:
         while True:
+            # The range from "" to "" covers all keys.
             answer = yield Watch("", "", self.after, wait_ms=200, limit=50)
             if isinstance(answer, Compacted):
                 self.missed.append((self.after, answer.revision))
@@ -230,7 +231,7 @@ class _Appender:
 
     def __init__(self, world: World, key: str, random: Random) -> None:
         self.key, self.random = key, random
-        self.acknowledged: list[int] = []  # acknowledged
+        self.acknowledged: list[int] = []
         self.rejected: list[int] = []  # definitely rejected
         self.driver = _Driver(world, key, self._steps())
 
@@ -318,6 +319,7 @@ def coordinate(
     drivers += [appender.driver for appender in appenders]
     disturber = Disturber(world)
     world.run(ms=seconds * 1000)
+    # End the faults, let the cluster recover and the watchers catch up, and then let the last commands finish.
     disturber.stop()
     world.run(ms=3000)
     for driver in drivers:

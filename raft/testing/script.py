@@ -71,7 +71,7 @@ class _ScriptedNode:
 
 
 class Script:
-    """The state of a running script. The command `name` is the method `do_name`."""
+    """The state of a running script; `actors` are its nodes. A command such as `sync` is the method `do_sync`."""
 
     def __init__(self) -> None:
         self.actors: dict[str, _ScriptedNode] = {}
@@ -100,6 +100,7 @@ class Script:
             if name == "bug":
                 self._core_class = assemble([value]).core_class
             else:
+                # "yes" and "no" are booleans; every other value is an integer.
                 self._options[name] = value == "yes" if value in ("yes", "no") else int(value)
 
     def do_nodes(self, *names: str) -> None:
@@ -191,6 +192,7 @@ class Script:
         """Sync and deliver among these nodes until nothing is left to do. Their messages to others are lost."""
         group = names or tuple(self.actors)
         links = tuple(f"{a}->{b}" for a in group for b in group if a != b)
+        # The rounds are bounded, in case the nodes never become quiet.
         for _ in range(100):
             busy = any(self.actors[name].held or self.actors[name].unsynced for name in group)
             if not busy and not any(f"{m.src}->{m.dst}" in links for m in self.in_flight):
@@ -218,6 +220,7 @@ class Script:
             core = self._core(name)
             shown = [f"..{core.log.offset}"] if core.log.offset else []
             for entry in core.log.entries:
+                # For example, "..3 1 2n | 2c": compacted up to index 3, a command, a committed no-op, a configuration.
                 mark = "" if entry.kind is EntryKind.COMMAND else entry.kind.name[0].lower()
                 shown.append(f"{entry.term}{mark}" + (" |" if entry.index == core.commit_index else ""))
             self._print(f"{name}: {' '.join(shown) or 'empty'}")
@@ -258,6 +261,7 @@ class Script:
 
     def _take_messages(self, links: tuple[str, ...]) -> list[Message]:
         """Remove and return the messages in flight on these links."""
+        # "a->b" becomes ("a", "b").
         pairs = [link.partition("->")[::2] for link in links]
         taken = [m for m in self.in_flight if any(a in ("*", m.src) and b in ("*", m.dst) for a, b in pairs)]
         self.in_flight = [message for message in self.in_flight if not any(message is m for m in taken)]

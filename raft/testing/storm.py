@@ -72,6 +72,7 @@ class Owner:
     ) -> None:
         self.attempt += 1
         attempt = self.attempt
+        # Holds the timeout's timer, which is created after the callback that cancels it.
         timer: list[_Call] = []
 
         def on_response(response: Response) -> None:
@@ -182,6 +183,7 @@ class Disturber:
     def _next(self) -> None:
         if self.stopped:
             return
+        # An action that is listed twice is twice as likely.
         network_actions = (
             self._heal,
             self._partition_randomly,
@@ -236,6 +238,7 @@ class Disturber:
 
     def _isolate(self, name: str) -> None:
         if not self.stopped:
+            # A node that is in no group is isolated.
             self.world.partition([other for other in self.world.names if other != name])
 
     def _block_one_direction(self) -> None:
@@ -272,6 +275,7 @@ class Disturber:
         names = list(self.world.names)
         self.random.shuffle(names)
         voter_count = self.random.randrange(len(names) // 2 + 1, len(names) + 1)
+        # The next names, up to a random position, become learners; the rest leave the cluster.
         self.world.nodes[self._leader()].change_config(
             names[:voter_count], names[voter_count : self.random.randrange(6)]
         )
@@ -307,6 +311,7 @@ def storm(
     world.on_start = invariants.restarted
     disturber = Disturber(world)
     world.run(ms=seconds * 1000)
+    # End the faults, let the cluster recover, and then let the last operations finish.
     disturber.stop()
     world.run(ms=1500)
     for owner in owners:

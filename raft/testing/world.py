@@ -250,7 +250,10 @@ class World:
     def call(
         self, name: str, command: Command, *, client: str = "test", seq: int = 0, ms: int = 5000
     ) -> Response:
-        """Send a request to a node, and simulate until it responds; raise TimeoutError after `ms`."""
+        """Send a request to a node, and simulate until it responds; raise TimeoutError after `ms`.
+
+        A `seq` of 0 stands for the next sequence number. Repeat an explicit one to simulate a retry.
+        """
         self._seq += 1
         answers: list[Response] = []
         self.nodes[name].on_request(Request(client, seq or self._seq, command), answers.append)
