@@ -67,7 +67,7 @@ class Write(NamedTuple):
     @property
     def sectors(self) -> range:
         """The numbers of the sectors that the write touches."""
-        return range(self.at // SECTOR_BYTES, -(-self.end // SECTOR_BYTES))
+        return range(self.at // SECTOR_BYTES, -(-self.end // SECTOR_BYTES))  # the end is rounded up
 
     def within(self, start: int, end: int) -> Write:
         """Return the part between two offsets of the file, which may be empty."""
@@ -107,9 +107,11 @@ def power_loss(
     """
     writes = [change for file in files for change in file.changes if isinstance(change, Write)]
     chosen = _choose_sectors(sorted(writes, key=lambda write: write.at_ns), rng)
+    # For each file, split the changes into stored and lost parts, and keep the stored parts that its size allows.
     survivors = [list(_with_ordered_sizes(size, _by_sector(changes, chosen, rng))) for size, changes in files]
     if all(kept == list(file.changes) for file, kept in zip(files, survivors, strict=True)):
         survivors = [[] for _ in files]  # a loss of nothing would test no more than a kill
+    # Where nothing survives, tear the first write as the ordered model does. This extends the lists in `survivors`.
     for (size, changes), kept in zip(files, survivors, strict=True):
         if not kept and isinstance(first := changes[0], Write):
             unit = atomic_bytes if first.at >= size else SECTOR_BYTES
@@ -119,8 +121,8 @@ def power_loss(
 
 def _choose_sectors(writes: Sequence[Write], rng: RandomSource) -> dict[int, Sequence[int]]:
     """Choose the sectors of each write that reach the disk, keyed by `at_ns`, which identifies the write."""
-    style = rng.random()
-    if style < NONE_SHARE or not writes:
+    style = rng.random()  # selects one of three outcomes; see `NONE_SHARE`
+    if style < NONE_SHARE or not writes:  # keep nothing
         return {}
     if style >= NONE_SHARE + NEWEST_SHARE:  # keep a random subset
         return {
@@ -152,6 +154,7 @@ def _by_sector(
             yield change, rng.random() >= 1 - TRUNCATE_PROBABILITY
             continue
         start = change.sectors.start * SECTOR_BYTES
+        # Each run of consecutive sectors that are all stored, or all lost, becomes one part.
         stored_flags = [newest_stored_ns.get(sector, -1) >= change.at_ns for sector in change.sectors]
         for is_stored, run in itertools.groupby(stored_flags):
             end = start + len(list(run)) * SECTOR_BYTES
@@ -173,8 +176,10 @@ def _with_ordered_sizes(size: int, parts: Iterator[tuple[Change, bool]]) -> Iter
             # Later writes beyond the truncated size went to newly allocated blocks, which are lost too.
             is_frozen, size = True, min(size, part.size)
         elif not is_stored:
-            is_frozen = is_frozen or part.end > size
-        elif part.at < size:
+            is_frozen = (
+                is_frozen or part.end > size
+            )  # a lost append freezes the size; a lost overwrite does not
+        elif part.at < size:  # stored, but the size is frozen
             yield part.within(0, size)
 
 
@@ -209,7 +214,7 @@ class DroppedWrites(Generic[T]):
     def add(self, change: Change, value: T) -> None:
         """Drop a pending write, or apply a pending truncation to the writes before it."""
         if isinstance(change, Truncate):
-            self.revive(change)
+            self.revive(change)  # for a truncation, this only deletes the parts beyond the new size
             return
         for sector in change.sectors:
             self._sectors.setdefault(sector, []).append((change.in_sector(sector), value))
@@ -250,8 +255,11 @@ def surviving_changes(
         first = changes[0]
         if not (isinstance(first, Write) and rule.torn_write and rng.random() < rule.torn_write):
             return []
+        # Cut the write at a random offset of the file, rounded down to a multiple of `atomic_bytes`.
         end = first.at + int(rng.random() * len(first.data))
-        return [first._replace(data=first.data[: max(0, end - end % atomic_bytes - first.at)])]
+        aligned_end = end - end % atomic_bytes
+        return [first._replace(data=first.data[: max(0, aligned_end - first.at)])]
+    # A kill: each change is lost with probability 1/2, and a write that is not lost may be torn.
     torn_probability = max(TORN_PROBABILITY, rule.torn_write)
     kept: list[Change] = []
     for change in changes:

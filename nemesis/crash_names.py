@@ -49,9 +49,11 @@ def _with_dependencies(changes: Sequence[Paths], chosen: set[int]) -> set[int]:
     kept_ancestors: set[str] = set()
     for position in reversed(range(len(changes))):
         if position in chosen or any(
-            dirname(path) in kept_parents
-            or path in kept_ancestors
-            or not kept_paths.isdisjoint(_ancestors(path))
+            dirname(path) in kept_parents  # it is in the same directory as a later, kept change
+            or path in kept_ancestors  # it concerns a directory above one
+            or not kept_paths.isdisjoint(
+                _ancestors(path)
+            )  # it is below a directory that one moves or removes
             for path in changes[position]
         ):
             kept.add(position)

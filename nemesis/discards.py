@@ -50,6 +50,7 @@ def summarize(discards: Iterable[Discard]) -> tuple[Discard, ...]:
     merged: list[Discard] = []
     for item in sorted(discards, key=lambda item: (item.file, item.kind, item.start)):
         last = merged[-1] if merged else None
+        # Only writes have an `end`. Merge one that touches or overlaps the previous one of its file and kind.
         if last and item.end and (last.file, last.kind) == (item.file, item.kind) and item.start <= last.end:
             at_ns = min(last.at_ns, item.at_ns)
             until_ns = max(last.at_ns + last.span_ns, item.at_ns + item.span_ns)

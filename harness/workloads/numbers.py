@@ -2,7 +2,8 @@
 
 Each class implements `base.Workload`. Its `plan` returns the timed operations, and the final operations that run after
 all faults are healed. `ask(f, key, value)` describes one operation, and `planned` assigns times and workers to an
-endless sequence of them.
+endless sequence of them. `finals` plans one final read for each key. `below(rng, n)` draws an integer from 0 to n - 1.
+An empty `model` means that there is no linearizability check, only the `checkers`.
 """
 
 from __future__ import annotations

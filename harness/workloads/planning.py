@@ -29,6 +29,7 @@ LATENCY_US = 5_000  # the minimum latency of the ideal cluster; the maximum is t
 
 
 def _complete_ideally(event: Event, context: Context) -> tuple[int, Kind, Any]:
+    """Return the latency, outcome and value of an operation on the ideal cluster. `dice` is a seeded random source."""
     return LATENCY_US + context.dice.below(2 * LATENCY_US), "ok", event.value
 
 
@@ -44,7 +45,7 @@ def planned(generator: Any, config: Config, streams: Streams) -> list[OpTuple]:
     Raises:
         GeneratorError: the generator emitted an invalid operation.
     """
-    paced = stagger(1 / config.rate_hz, clients(generator))
+    paced = stagger(1 / config.rate_hz, clients(generator))  # random pauses with this mean, as in Jepsen
     seed = int(streams.stream("workload/generator").random() * 2**53)
     events = simulate(
         paced,

@@ -2,7 +2,11 @@
 
 Each class implements `base.Workload`. Its `plan` returns the timed operations, and the final operations that run after
 all faults are healed. `ask(f, key, value)` describes one operation, and `planned` assigns times and workers to an
-endless sequence of them. In workloads with *groups*, an operation's key names a group of stored keys, its *members*.
+endless sequence of them. `finals` plans one final read for each key. A planned operation is an `OpTuple`: (time in
+microseconds, worker, f, key, value), where `f` is the operation's name, as in Jepsen. An empty `model` means that
+there is no linearizability check, only the `checkers`.
+
+In workloads with *groups*, an operation's key names a group of stored keys, its *members*.
 """
 
 from __future__ import annotations
@@ -120,7 +124,7 @@ class LongForkWorkload:
     summary = "clients write single keys and read groups of keys; finds two writes seen in opposite orders"
     model = ""
     faults: tuple[str, ...] = ()
-    options: Mapping[str, Option] = {"group": Option(4, "number of keys in each group", 2, 100)}
+    options: Mapping[str, Option] = {"group": Option(4, "number of keys in each group", low=2, high=100)}
 
     def checkers(self, settings: Settings) -> tuple[CheckerCall, ...]:
         del settings
@@ -201,12 +205,14 @@ class MultiRegisterWorkload:
         names = [f"r{n}" for n in range(settings["registers"])]
 
         def operation() -> Any:
+            # A random, non-empty subset of the registers.
             chosen = sorted({pick(rng, names) for _ in range(1 + below(rng, len(names)))})
             if rng.random() < 0.5:
                 return ask("txn", keys.next(), [["r", name, None] for name in chosen])
             return ask("txn", keys.next(), [["w", name, next(values)] for name in chosen])
 
         ops = planned(forever(operation), config, streams)
+        # Turn each final read into a transaction that reads all registers of its group.
         reads = [
             (at_us, worker, "txn", key, [["r", name, None] for name in names])
             for at_us, worker, _, key, _ in finals(keys.used, config)

@@ -70,7 +70,7 @@ class RegisterWorkload:
             draw = kinds.random()
             if draw < read_fraction or worker >= first_reader:
                 ops.append((int(at_us), worker, "read", key, None))
-            elif draw < (1 + read_fraction) / 2 or not settings["cas"]:
+            elif draw < (1 + read_fraction) / 2 or not settings["cas"]:  # half of the non-reads
                 ops.append((int(at_us), worker, "write", key, values.write(key)))
             else:
                 ops.append((int(at_us), worker, "cas", key, values.cas(key)))

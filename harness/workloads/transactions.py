@@ -30,7 +30,7 @@ class _Transactions:
     """A workload of transactions whose write micro-operation is named `write`."""
 
     options = _OPTIONS
-    model = ""
+    model = ""  # no linearizability check; the option "model" is the consistency model for the checker
     faults: tuple[str, ...] = ()
 
     def __init__(self, name: str, write: str, checker: str, summary: str) -> None:
@@ -51,15 +51,15 @@ class _Transactions:
         counts: Counter[str] = Counter()
 
         def transaction() -> Any:
-            ops: list[list[Any]] = []
+            micro_ops: list[list[Any]] = []
             for _ in range(1 + below(rng, settings["txn_length"])):
                 key = keys.next()
                 if rng.random() < 0.5:
-                    ops.append(["r", key, None])
+                    micro_ops.append(["r", key, None])
                 else:
                     counts[key] += 1
-                    ops.append([self._write, key, counts[key]])
-            return ask("txn", None, ops)
+                    micro_ops.append([self._write, key, counts[key]])
+            return ask("txn", None, micro_ops)
 
         ops = planned(forever(transaction), config, streams)
         reads = [

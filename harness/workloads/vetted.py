@@ -43,6 +43,7 @@ class ValidatedWorkload:
             raise self._error(f"it has no {missing}", "give a subclass of splitbrain.Workload")
         self.name = str(workload.name)
         self.summary = str(getattr(workload, "summary", ""))
+        # The built-in workload whose operations this one uses, if any.
         self.contract = str(getattr(workload, "contract", "") or "")
         self.model = self._validated_model(workload.model or "")
         self.options: Mapping[str, Option] = self._validated_options(workload.options)
@@ -87,7 +88,7 @@ class ValidatedWorkload:
                 "give a list of names, such as 'set' or 'mine.py:Check'",
             )
         try:
-            calls = tuple(map(call_of, given))
+            calls = tuple(map(call_of, given))  # a plain name becomes a `CheckerCall`
             for call in calls:
                 require_checker(call)
         except CheckerCallError as error:
@@ -142,7 +143,7 @@ class ValidatedWorkload:
         except SplitbrainError:
             raise
         except Exception as error:
-            description = mask(f"{type(error).__name__}: {error}")
+            description = mask(f"{type(error).__name__}: {error}")  # hides credentials
             if location := line_of(error, _source_files(type(self._workload))):
                 raise self._error(
                     f"{problem}, since {location} raises {description}", "fix that line"

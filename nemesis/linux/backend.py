@@ -10,6 +10,9 @@ A shell script on the node tries each mechanism on a temporary interface, and cl
 `Backend` is stored with the run. A fault without a mechanism is rejected before the run, with the kernel's error, since
 a fault that silently does nothing would be worse than none.
 
+Two names are alike. The class `Abilities` says which kernel features work. The module `nemesis.abilities` names the
+*capabilities* that faults need from a cluster, such as `kill` or `delay_ms`.
+
 Our tree of tc qdiscs has one netem for each peer. Newer kernels reject a netem that duplicates packets if the same tree
 has another netem. On those kernels, nfqueue (`nemesis.linux.nfqueue`) does the duplication, and then also all other
 shaping of that link.
@@ -135,6 +138,7 @@ def parse(output: str) -> Abilities:
     """
     refusals: dict[str, str | None] = dict.fromkeys(PROBES, "not tried")
     for line in output.splitlines():
+        # A line is "NAME yes" or "NAME no REASON". The extra "" stands in for a missing part.
         name, answer, *reason = [*line.split(" ", 2), ""]
         if name in refusals:
             refusals[name] = None if answer == "yes" else reason[0].strip() or "refused"
@@ -159,7 +163,9 @@ def choose(abilities: Abilities) -> Backend:
     elif has_queue:
         shapes = "nfqueue"
     resets: Means | None = "nfqueue" if has_queue else None
-    duplicates = shapes if shapes != "netem" or abilities.can("duplicate") else resets
+    duplicates = shapes
+    if shapes == "netem" and not abilities.can("duplicate"):
+        duplicates = resets  # the queue, if there is one
     reasons = {
         "blocked": "" if blocked else abilities.why_not("htb", "u32", "blackhole", "iptables", "daemon"),
         "rate": "" if has_tc_tree else abilities.why_not("htb", "u32"),
@@ -188,22 +194,28 @@ def needs(fault: Fault, nodes: Sequence[str]) -> tuple[str, ...]:
     """
     impact = resolve(fault, nodes)
     needed = abilities.needed_for_links(impact.rules.links.values())
-    # Below, `(name,) * bool(condition)` adds the name only if the condition holds.
-    kills = impact.killed or impact.dies_at_end or impact.wiped
-    changes = impact.removed or impact.transfer_to
-    needed += ("kill",) * bool(kills) + ("pause",) * bool(impact.paused) + ("slow",) * bool(impact.slowed)
+    if impact.killed or impact.dies_at_end or impact.wiped:
+        needed += ("kill",)
+    if impact.paused:
+        needed += ("pause",)
+    if impact.slowed:
+        needed += ("slow",)
     needed += tuple(dict.fromkeys(f"crash-{point}" for point in impact.crash_points.values()))
-    needed += abilities.needed_for_clocks(impact.clocks.values()) + abilities.needed_for_disks(
-        impact.disks.values()
-    )
+    needed += abilities.needed_for_clocks(impact.clocks.values())
+    needed += abilities.needed_for_disks(impact.disks.values())
     needed += abilities.needed_for_damages(impact.damages.values())
-    needed += ("upgrade",) * bool(impact.versions) + ("custom",) * bool(impact.custom)
-    needed += ("stop",) * bool(impact.stopped)
     client_rules = [rule for link, rule in impact.rules.links.items() if CLIENTS in link]
-    needed += (abilities.CLIENT_LINKS,) * bool(client_rules)
-    # No cluster has this capability, so such a fault is always rejected.
-    needed += ("client-link-shaping",) * any(rule.rate_kbit or rule.duplicate for rule in client_rules)
-    return needed + ("membership",) * bool(changes) + ("wipe",) * bool(impact.wiped)
+    conditions = {
+        "upgrade": impact.versions,
+        "custom": impact.custom,
+        "stop": impact.stopped,
+        abilities.CLIENT_LINKS: client_rules,
+        # No cluster has this capability, so such a fault is always rejected.
+        "client-link-shaping": any(rule.rate_kbit or rule.duplicate for rule in client_rules),
+        "membership": impact.removed or impact.transfer_to,
+        "wipe": impact.wiped,
+    }
+    return needed + tuple(name for name, condition in conditions.items() if condition)
 
 
 def check_supported(
@@ -231,7 +243,8 @@ def check_faults(
 ) -> None:
     """Raise `FaultError` if a fault needs a capability that the cluster lacks.
 
-    The backend provides the network capabilities, and `others` lists the cluster's remaining ones.
+    The backend alone decides on the network capabilities, including the links of clients. `others` lists the cluster's
+    remaining capabilities, and `reasons` may explain why one is missing.
     """
     names = (*NETWORK_FIELDS, abilities.CLIENT_LINKS)
     supported = [name for name in names if backend.means(name)]

@@ -48,7 +48,8 @@ async def finish(process: Process) -> None:
     if process.returncode is None:
         with contextlib.suppress(ProcessLookupError):
             process.kill()
-        for number in range(3):  # asyncio also waits for the pipes to close, and a grandchild may hold them
+        # Close stdin, stdout and stderr: asyncio also waits for these pipes, and a grandchild may hold them.
+        for number in range(3):
             pipe = transport.get_pipe_transport(number)
             if pipe is not None:
                 with contextlib.suppress(AttributeError):  # a closed pipe has no loop

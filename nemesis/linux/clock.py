@@ -75,7 +75,7 @@ def is_felt(file: Path) -> bool:
         int(_VERSION.unpack_from(data)[0]),
         int(_USED_VERSION.unpack_from(data, _RULE.size)[0]),
     )
-    return version == used_version > 0
+    return version > 0 and version == used_version  # version 0 means that no rule was ever written
 
 
 def read_rule(file: Path) -> ClockRule:

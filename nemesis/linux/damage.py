@@ -67,6 +67,7 @@ def inflict(directory: Path, damage: Damage) -> str:
 
 def _flip(files: list[Path], sizes: dict[Path, int], bit: int, directory: Path) -> str:
     """Flip the bit at this position of the concatenated files, and describe it."""
+    # Find the file that holds the bit, and make `bit` relative to that file.
     for file in files:
         if bit < 8 * sizes[file]:
             break
@@ -75,7 +76,7 @@ def _flip(files: list[Path], sizes: dict[Path, int], bit: int, directory: Path) 
         opened.seek(bit // 8)
         byte = opened.read(1)[0]
         opened.seek(bit // 8)
-        opened.write(bytes((byte ^ 1 << bit % 8,)))
+        opened.write(bytes((byte ^ (1 << (bit % 8)),)))
     return f"bit {bit % 8} of byte {bit // 8} of {file.relative_to(directory)}"
 
 

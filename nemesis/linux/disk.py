@@ -28,16 +28,13 @@ from splitbrain.nemesis.linux.shim import write_in_place
 from splitbrain.nemesis.target import CrashPoint, DiskRule
 
 FILE_VARIABLE, DIRECTORY_VARIABLE = "SPLITBRAIN_DISK_FILE", "SPLITBRAIN_DISK_DIR"
-SYNCED_VARIABLE = (
-    "SPLITBRAIN_DISK_SYNCED"  # the file in which the shim logs writes and syncs, for power losses
-)
+#: Names the file in which the shim logs writes and syncs, for power losses.
+SYNCED_VARIABLE = "SPLITBRAIN_DISK_SYNCED"
 MILLION = 1_000_000  # the file stores probabilities in parts per million
 US_PER_MS = 1000
 DELAY_US_MAX = 2**32 - 1  # 71 minutes
 # The parts of `struct rule` in disk.c, in order.
-_RULE = struct.Struct(
-    "=IIII"
-)  # the delay of syncs, the probabilities of sync and write errors, and whether stalled
+_RULE = struct.Struct("=IIII")  # sync delay, probabilities of sync and write errors, whether stalled
 _CRASH = struct.Struct("=I")  # the armed crash point, as in `CRASH_POINTS`
 _LYING_SYNC = struct.Struct("=I")  # the probability that a sync reports success without syncing
 _COUNTERS = struct.Struct("=QQQQQQ")  # one counter for each name in `COUNTER_NAMES`
@@ -56,8 +53,8 @@ def write_rule(file: Path, rule: DiskRule) -> None:
     """Replace the fields of the disk rule that the shim implements. The counters keep their values."""
     _ensure_full_size(file)
     delay_us = round(rule.sync_delay_ms * US_PER_MS)
-    shares = (round(rule.sync_error * MILLION), round(rule.write_error * MILLION))
-    write_in_place(file, _RULE.pack(min(delay_us, DELAY_US_MAX), *shares, int(rule.stalled)))
+    errors_ppm = (round(rule.sync_error * MILLION), round(rule.write_error * MILLION))
+    write_in_place(file, _RULE.pack(min(delay_us, DELAY_US_MAX), *errors_ppm, int(rule.stalled)))
     write_in_place(file, _LYING_SYNC.pack(round(rule.lying_sync * MILLION)), _RULE.size + _CRASH.size)
 
 
@@ -90,13 +87,14 @@ class MappedRule:
     def __init__(self, file: Path) -> None:
         with file.open("r+b") as opened:
             self._memory = mmap.mmap(opened.fileno(), 0)
-        self._cached = b"", DiskRule()
+        self._cached = b"", DiskRule()  # the bytes that were last read, and the rule that they encode
 
     def read(self) -> DiskRule:
         """Return the current rule."""
         raw, rule = self._cached
         if (current := self._memory[:_COUNTERS_OFFSET]) != raw:
-            self._cached = current, (rule := _decode(current))
+            rule = _decode(current)
+            self._cached = current, rule
         return rule
 
     def is_armed(self, point: CrashPoint) -> bool:
@@ -114,14 +112,14 @@ class MappedRule:
 
 
 def _decode(raw: bytes) -> DiskRule:
-    delay_us, sync_errors, write_errors, stalled = _RULE.unpack_from(raw)
-    (lies,) = _LYING_SYNC.unpack_from(raw, _RULE.size + _CRASH.size)
+    delay_us, sync_error_ppm, write_error_ppm, stalled = _RULE.unpack_from(raw)
+    (lying_sync_ppm,) = _LYING_SYNC.unpack_from(raw, _RULE.size + _CRASH.size)
     return DiskRule(
         delay_us / US_PER_MS,
-        sync_errors / MILLION,
-        write_errors / MILLION,
+        sync_error_ppm / MILLION,
+        write_error_ppm / MILLION,
         bool(stalled),
-        lying_sync=lies / MILLION,
+        lying_sync=lying_sync_ppm / MILLION,
     )
 
 

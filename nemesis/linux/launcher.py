@@ -67,25 +67,27 @@ def in_image(
         environment["LD_PRELOAD"] = f"{ours}:{libraries}".lstrip(":")
     directory = image.get("WorkingDir") or "/"
     entry_point, default_command = image.get("Entrypoint") or [], image.get("Cmd") or []
+    # The order's own variables win. Its `user` is dropped, since the container decides who runs the programs.
     order = replace(order, environment=environment | order.environment, user="")
 
-    (program, *arguments), *others = order.commands
+    first_command, *other_commands = order.commands  # only the first can stand for the entry point
+    program, *arguments = first_command
     if program == ENTRY_POINT:  # the order asks for the image's own command, as `docker run` would start it
-        command = (
-            [*(entry_point or default_command[:1]), *arguments]
-            if arguments
-            else [*entry_point, *default_command]
-        )
-        if command and "/" in command[0]:
+        # The order's arguments, if it has any, replace the image's default arguments.
+        image_program = entry_point or default_command[:1]
+        command = [*image_program, *arguments] if arguments else [*entry_point, *default_command]
+        if command and "/" in command[0]:  # a relative path starts at the image's working directory
             command[0] = str(Path(directory, command[0]))
-        return replace(order, commands=[command or [program], *others], working_directory=directory)
+        return replace(order, commands=[command or [program], *other_commands], working_directory=directory)
 
+    # The order names its own program, and keeps its own working directory. So make the entry point's paths absolute.
     entry_point = [path if is_file(path := str(Path(directory, word))) else word for word in entry_point]
     is_found = "/" in program or is_installed(program, order, is_file)
     # If the image lacks a server's program under that name, assume that its entry point is that program. An order with
     # a timeout is a one-off command rather than a server.
     if entry_point and program not in INTERPRETERS and not is_found and not order.timeout_s:
-        order = replace(order, commands=[[*entry_point, *arguments], *others])
+        order = replace(order, commands=[[*entry_point, *arguments], *other_commands])
+    # Programs may also lie beside the entry point, or in the image's working directory.
     entry_directories = [
         str(Path(directory, word).parent) for word in (*entry_point[:1], *default_command[:1])
     ]
@@ -99,7 +101,8 @@ def is_installed(program: str, order: Order, is_file: Callable[[str], bool]) -> 
 
 def inspect(orders: Sequence[Order]) -> dict[str, Any]:
     """Return the image's users, the missing programs, whether one bypasses libc, and why each shim cannot be loaded."""
-    resolved = {
+    # The path of each program; None if it is missing.
+    program_paths = {
         command[0]: shutil.which(command[0], path=order.search_path())
         for order in orders
         for command in (*order.prepare, *order.commands)
@@ -108,14 +111,14 @@ def inspect(orders: Sequence[Order]) -> dict[str, Any]:
     }
     # Collect all text that might call python3: the arguments, the scripts that they name, and the orders' files.
     texts = [word for order in orders for command in (*order.prepare, *order.commands) for word in command]
-    texts += map(_script_in, {*texts, *filter(None, resolved.values())})
+    texts += map(_script_in, {*texts, *filter(None, program_paths.values())})
     texts += (text for order in orders for text in order.files.values())
     return {
         "lacks_python": any(map(_CALLS_PYTHON.search, texts))
         and not shutil.which("python3", path=orders[0].search_path()),
-        "users": [command.partition(":")[0] for command in _read_passwd().splitlines()],
-        "missing": [name for name, path in resolved.items() if path is None],
-        "bypasses_libc": any(programs.bypasses_libc(Path(path)) for path in resolved.values() if path),
+        "users": [line.partition(":")[0] for line in _read_passwd().splitlines()],
+        "missing": [name for name, path in program_paths.items() if path is None],
+        "bypasses_libc": any(programs.bypasses_libc(Path(path)) for path in program_paths.values() if path),
         "shims": {
             library.stem.removeprefix("libsb"): _load_error(library)
             for library in ROOT.parent.glob("shims/*.so")

@@ -43,8 +43,9 @@ OPEN_TIMEOUT_S = 20.0
 TOOLS = ("unshare", "nsenter", "ip", "sh")
 
 _LABEL = rb"%b=([^\0]*)" % OWNER_VARIABLE.encode()
+# The pattern that finds the label in each file of /proc/PID.
 # On a command line the label counts only where `Netns.command` puts it; `grep` or `docker run -e` may just mention it.
-_LABEL_IN = {
+_LABEL_PATTERNS = {
     "environ": re.compile(rb"(?:^|\0)" + _LABEL),
     "cmdline": re.compile(rb"(?:^|\0--net=[^\0]*\0--\0)env\0" + _LABEL),
 }
@@ -91,6 +92,8 @@ class NetnsError(RuntimeError):
 
 class Netns:
     """The namespaces of some nodes, which exist from construction until `close` or the end of this process.
+
+    With `rootless` they are inside a user namespace. That is the default unless this process is root.
 
     Attributes:
         addresses: IPv4 address of each node.
@@ -207,8 +210,8 @@ class Netns:
             _inode(Path(name)) for name in (*namespace_files, f"/proc/{self._holder.pid}/ns/net")
         } - {None}
         for pid in _pids():
-            is_other_process = self._holder.pid not in (pid, _parent(pid))
-            if is_other_process and _inode(Path(f"/proc/{pid}/ns/net")) in our_namespaces:
+            is_holder_or_child = self._holder.pid in (pid, _parent(pid))
+            if not is_holder_or_child and _inode(Path(f"/proc/{pid}/ns/net")) in our_namespaces:
                 yield pid
 
 
@@ -263,6 +266,7 @@ def _is_abandoned(directory: Path) -> bool:
     name = str(directory).encode()
     if creator_pid.isdigit() and runs(int(creator_pid)):
         return False
+    # The holder has the directory as an argument on its command line.
     return not any(name in _read(Path(f"/proc/{pid}/cmdline")).split(b"\0") for pid in _pids())
 
 
@@ -281,13 +285,15 @@ def _search_path() -> str:
 
 def _owner(pid: int) -> str | None:
     """Return a process's owner label: from its environment, or its command line if it was stopped before `env` ran."""
-    for source, pattern in _LABEL_IN.items():
+    for source, pattern in _LABEL_PATTERNS.items():
         if label := pattern.search(_read(Path(f"/proc/{pid}/{source}"))):
             return label[1].decode(errors="replace")
     return None
 
 
 def _parent(pid: int) -> int:
+    """Return the pid of a process's parent, or 0 if the process has ended."""
+    # The line is "PID (NAME) STATE PARENT ...", and the name may contain spaces and parentheses.
     fields = _read(Path(f"/proc/{pid}/stat")).rpartition(b")")[2].split()
     return int(fields[1]) if len(fields) > 1 else 0
 

@@ -5,6 +5,8 @@ Terms
     The *tree* is our hierarchy of tc qdiscs on a node, with one *leaf* for each peer (`nemesis.linux.tc`).
     The *helpers* are two small programs of ours on each node: the `nfqueue` daemon and the `prober`.
     The *paths* of a node are the addresses, and the ports published on the host, by which other nodes can reach it.
+    A *probe* is a TCP connection attempt between two nodes, which tests whether a fault has taken effect.
+    *Shaping* is delay, jitter, loss and the like. The `Backend` says whether tc's netem or the queue does it.
 
 Rules
 1. A node's device is looked up by its address after each start, since reconnecting a container may rename it.
@@ -77,7 +79,7 @@ class _NodeState:
 
     Attributes:
         rules: the rules that tc implements; None if tc has never been used on the node.
-        state: the state of its packet queue.
+        state: the state of its packet queue, which is idle if it has no `peers`.
         counts_by_tc: whether tc has a faulty link, whose packet counters must be read.
     """
 
@@ -89,8 +91,8 @@ class _NodeState:
 class Network:
     """The network between real nodes, on which faults are set with the mechanisms of a `Backend`.
 
-    `published_ports` returns the ports of the host that lead to a node. With it, faults cover every path (rule 7).
-    `client_port` is needed for faults on the links of clients.
+    `published_ports` is given only for nodes that the user has deployed, and turns on rule 7. It returns the ports of
+    the host that lead to a node. `client_port` is the port on which nodes serve clients, for faults on those links.
     """
 
     def __init__(
@@ -115,7 +117,7 @@ class Network:
         self._devices: dict[str, list[str]] = {}
         #: The addresses and published ports that lead to each node.
         self._paths: dict[str, list[str | int]] = {node: [address] for node, address in addresses.items()}
-        self._written: dict[str, _NodeState] = {}
+        self._written: dict[str, _NodeState] = {}  # a node is missing while its state is unknown
         self._daemons: dict[str, Conversation] = {}
         self._probers = Probers(lambda node: self._start_helper(node, "splitbrain.nemesis.linux.prober"))
         #: The last reading of each packet counter, by link and name.
@@ -158,9 +160,9 @@ class Network:
             await self._leave(node)
             self._is_gone[node] = False
             self._addresses[node] = address or self._addresses[node]
-            before = self._paths[node]
+            old_paths = self._paths[node]
             await self._devices_of(node)
-            if self._paths[node] != before:  # the filters of the others name the old addresses
+            if self._paths[node] != old_paths:  # the filters of the others name the old addresses
                 await _gather_all(
                     self._remove_tree(other) for other in self._present_nodes() if self._has_tree[other]
                 )
@@ -180,11 +182,11 @@ class Network:
             results = await asyncio.gather(
                 *(self._read_counters(node) for node in self._present_nodes() if node in concerned)
             )
-        before, self._last_readings = self._last_readings, {}
+        previous_readings, self._last_readings = self._last_readings, {}
         for link, counter, count in (reading for result in results for reading in result):
             self._last_readings[link, counter] = count
             if link in counts:  # if both tc and the queue count a link, they see the same packets
-                counts[link] = max(counts[link], count - before.get((link, counter), 0))
+                counts[link] = max(counts[link], count - previous_readings.get((link, counter), 0))
         for link, packets, _ in self._probes:
             if link in counts:
                 counts[link] = max(0, counts[link] - packets)
@@ -194,7 +196,10 @@ class Network:
         return counts
 
     async def _read_counters(self, node: str) -> list[tuple[Link, str, int]]:
-        """Return (link, counter name, packets) for tc's leaves on a node's output and our chain on its input."""
+        """Return (link, counter name, packets) for tc's leaves on a node's output and our chain on its input.
+
+        A counter that is reset gets a new name, so that `evidence` does not subtract an older reading from it.
+        """
         counts: list[tuple[Link, str, int]] = []
         written = self._written.get(node)
         if self._has_tree[node] and (written is None or written.counts_by_tc):
@@ -233,7 +238,7 @@ class Network:
         if self._is_gone[src] or self._is_gone[dst]:
             raise NetworkError(f"the machine of {src if self._is_gone[src] else dst} is down")
         is_cut = any(self._rules.links.get(link, LinkRule()).blocked for link in ((src, dst), (dst, src)))
-        aliases = self._aliases(dst) if is_cut else ()
+        aliases = self._aliases(dst) if is_cut else ()  # a cut must hold on every address
         question = prober.ProbeRequest(self._addresses[dst], port, count, timeout_ms, aliases)
         if port == PROBE_PORT:
             self._note_probes(src, dst, count * (1 + len(aliases)), timeout_ms)
@@ -247,6 +252,7 @@ class Network:
     def _note_probes(self, src: str, dst: str, count: int, timeout_ms: float) -> None:
         """Record the packets of a probe, so that `evidence` can subtract them."""
         until_s = time.monotonic() + 2 * timeout_ms / 1000  # an earlier probe may have to end first
+        # Follow the probe there and back. Each direction adds its delay, and may at worst double the packets.
         for link in ((src, dst), (dst, src)):
             rule = self._rules.links.get(link, LinkRule())
             count *= 2 if rule.duplicate else 1
@@ -287,7 +293,10 @@ class Network:
             self._written[node] = _NodeState(None, IDLE_QUEUE)
 
     def _fields_of_queue(self, rule: LinkRule) -> tuple[str, ...]:
-        """Return the fields of a rule that the receiver's queue handles: all shaping, if netem cannot do part of it."""
+        """Return the fields of a rule that the receiver's queue handles; tc handles the others.
+
+        Shaping is never split: if netem cannot do one part of it, the queue does all of it.
+        """
         is_beyond_netem = rule.delay_correlation or (rule.duplicate and self._backend.duplicates == "nfqueue")
         shapes = SHAPING_FIELDS if self._backend.shapes == "nfqueue" or is_beyond_netem else ()
         blocked = ("blocked",) if self._backend.blocked == "iptables" else ()
@@ -308,15 +317,15 @@ class Network:
         return self._published_ports is not None and self._backend.resets == "nfqueue"
 
     async def _write(self, node: str) -> None:
+        """Bring the queue and the tc tree of a node into their desired state."""
         wanted = self._desired_state(node)
         before = self._written.get(node)
         if before == wanted:
             return
-        self._written.pop(node, None)
-        # Write the queue first, so that between the two steps a link is too slow rather than open. A queue that is
-        # idle both before and after needs no update.
-        is_idle = before is not None and not before.state.peers and not wanted.state.peers
-        if (wanted.state.peers or node in self._daemons) and not is_idle:
+        self._written.pop(node, None)  # if a step below fails, the state is unknown
+        # Write the queue first, so that between the two steps a link is too slow rather than open.
+        stays_idle = before is not None and not before.state.peers and not wanted.state.peers
+        if (wanted.state.peers or node in self._daemons) and not stays_idle:
             await self._set_queue_state(node, wanted.state)
         if wanted.rules is not None and (before is None or before.rules != wanted.rules):
             make_script = tc.change_script if self._has_tree[node] else tc.script
@@ -364,6 +373,7 @@ class Network:
                     # `nemesis.linux.packet` can duplicate and reset only IPv4 packets.
                     is_ipv6_alias = ":" in address and address != self._addresses[peer]
                     by_address[address] = replace(rule, duplicate=0.0, reset=0.0) if is_ipv6_alias else rule
+        # The queue also handles both directions between this node and the clients, whose machine gets no rules.
         links = self._rules.links
         if client_rules := {
             direction: links[link] for direction, link in _client_links(node).items() if link in links
@@ -385,6 +395,7 @@ class Network:
     async def _heal(self, node: str) -> None:
         self._written.pop(node, None)
         await self._close_daemon(node)
+        # Rate limits need nothing but the tree, so a backend without them cannot have a tree to remove.
         script = "".join(map(tc.heal_script, await self._devices_of(node))) if self._backend.rate else ""
         if self._uses_daemons or self._backend.resets:
             script += nfqueue.heal_script()
@@ -429,7 +440,7 @@ class Network:
             if not rows:
                 raise NetworkError(f"{node} has no device with the address {address}")
             paths: list[str | int] = [address]
-            if self._published_ports is not None:
+            if self._published_ports is not None:  # rule 7: all devices but loopback, and all paths
                 rows = [row for row in rows if row[1] != "lo"]
                 paths += [
                     *sorted({row[3].partition("/")[0] for row in rows} - {address}),
@@ -450,6 +461,7 @@ class Network:
 
 
 def _client_links(node: str) -> dict[str, Link]:
+    """Return the two links between a node and the clients, by their keys in `nfqueue.State.peers`."""
     return {nfqueue.REQUESTS: (CLIENTS, node), nfqueue.RESPONSES: (node, CLIENTS)}
 
 

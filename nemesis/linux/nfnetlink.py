@@ -26,12 +26,11 @@ DROP, ACCEPT = 0, 1
 HEADER_BYTES = 16
 _HEADER = struct.Struct("=IHHII")  # the netlink header
 _ATTRIBUTE = struct.Struct("=HH")  # the length and the type of an attribute
-_PACKET = struct.Struct(
-    ">2xHHHI"
-)  # the subsystem header, the header of the first attribute, and the packet id
-_VERDICT = struct.Struct(
-    "=IHHII BBH HHII"
-)  # the netlink header, the subsystem header, and the verdict attribute
+#: The start of a packet message after its netlink header: the queue number, the length and the type of the first
+#: attribute, and the packet id.
+_PACKET = struct.Struct(">2xHHHI")
+#: The netlink header, the subsystem header, and the verdict attribute.
+_VERDICT = struct.Struct("=IHHII BBH HHII")
 _TYPE_MASK = 0x3FFF  # the top two bits of an attribute's type are flags
 _VERDICT_ATTRIBUTE_BYTES = 12
 
@@ -42,7 +41,7 @@ def messages(buffer: bytearray, size: int) -> Iterator[tuple[int, int, int]]:
     while start + HEADER_BYTES <= size:
         length, kind = struct.unpack_from("=IH", buffer, start)
         yield kind, start, start + length
-        start += max(HEADER_BYTES, (length + 3) & ~3)
+        start += max(HEADER_BYTES, (length + 3) & ~3)  # the length, rounded up to a multiple of 4
 
 
 def packet(buffer: bytearray, start: int) -> tuple[int, int]:
@@ -53,12 +52,12 @@ def packet(buffer: bytearray, start: int) -> tuple[int, int]:
 
 def packet_content(buffer: bytearray, start: int, end: int) -> bytes:
     """Return the packet in a packet message; empty unless the kernel was asked to copy it."""
-    offset = start + HEADER_BYTES + 4
+    offset = start + HEADER_BYTES + 4  # the attributes follow the subsystem header
     while offset + _ATTRIBUTE.size <= end:
         length, kind = _ATTRIBUTE.unpack_from(buffer, offset)
         if kind & _TYPE_MASK == ATTR_PAYLOAD:
-            return bytes(buffer[offset + 4 : offset + length])
-        offset += max(_ATTRIBUTE.size, (length + 3) & ~3)
+            return bytes(buffer[offset + 4 : offset + length])  # without the attribute's header
+        offset += max(_ATTRIBUTE.size, (length + 3) & ~3)  # the length, rounded up to a multiple of 4
     return b""
 
 

@@ -116,8 +116,7 @@ def state(
         rules: the rules of the whole network.
         node: the receiving node.
         peers: the address of each node.
-        fields_of: returns the fields of a link's rule that are the daemon's job rather than that of `tc`. Of a blocked
-            link's rule, at most `blocked` is kept.
+        fields_of: returns the fields of a link's rule that are the daemon's job rather than that of `tc`.
 
     >>> peers = {"n1": "10.0.0.1", "n2": "10.0.0.2"}
     >>> state(Ruleset({("n1", "n2"): LinkRule(loss=0.5)}), "n2", peers, lambda link: ["loss"]).peers
@@ -127,7 +126,7 @@ def state(
     for (src, dst), rule in rules.links.items():
         if dst == node and src != CLIENTS:
             fields = fields_of((src, dst))
-            candidates = ("blocked",) if rule.blocked else fields
+            candidates = ("blocked",) if rule.blocked else fields  # on a blocked link, no other field matters
             local_rule = LinkRule(**{name: getattr(rule, name) for name in candidates if name in fields})
             if local_rule.blocked or any(getattr(local_rule, name) for name in QUEUED_FIELDS):
                 rule_by_address[peers[src]] = local_rule
@@ -154,15 +153,18 @@ def chain(queue_by_address: Mapping[str, int | None], client_port: ClientPort | 
         peer: "DROP" if number is None else f"NFQUEUE --queue-num {number} --queue-bypass"
         for peer, number in queue_by_address.items()
     }
-    matches = client_port.matches() if client_port else {}
+    # First the rules for peers. Then those for clients, which traffic between nodes must skip.
+    client_matches = client_port.matches() if client_port else {}
     lines += [
-        f"-A {CHAIN} ! -i lo -s {peer} -j {action}" for peer, action in actions.items() if peer not in matches
+        f"-A {CHAIN} ! -i lo -s {peer} -j {action}"
+        for peer, action in actions.items()
+        if peer not in client_matches
     ]
-    if client_port and actions.keys() & matches.keys():
+    if client_port and actions.keys() & client_matches.keys():
         lines += [f"-A {CHAIN} {match} -j RETURN" for match in client_port.exemptions()]
         lines += [
             f"-A {CHAIN} {match} -j {actions[direction]}"
-            for direction, match in matches.items()
+            for direction, match in client_matches.items()
             if direction in actions
         ]
     return "\n".join(("*mangle", f":{CHAIN} - [0:0]", *lines, "COMMIT", ""))
@@ -229,8 +231,8 @@ class Queue:
         self._rules: dict[int, LinkRule] = {}
         self._previous: dict[int, _PreviousPacket] = {}
         self._bound: set[int] = set()  # the queue numbers that our socket is subscribed to
-        #: A heap of (due time, sequence number, queue number, encoded verdict, packet to send as a duplicate).
-        #: Of the last two, one is empty.
+        #: A heap of (due time, sequence number, queue number, encoded verdict, duplicate packet). An entry is either a
+        #: verdict or a duplicate; the other field is empty. A due time of 0.0 means at once.
         self._waiting: list[tuple[float, int, int, bytes, bytes]] = []
         self._sequence = 0
         self._raw_socket: socket.socket | None = None  # sends duplicates
@@ -252,8 +254,8 @@ class Queue:
                 self._raw_socket = socket.socket(socket.AF_INET, socket.SOCK_RAW, socket.IPPROTO_RAW)
         self._rules = dict(rules)
         self._waiting = [
-            (due_s if number in rules else 0.0, sequence, number, message, copy)
-            for due_s, sequence, number, message, copy in self._waiting
+            (due_s if number in rules else 0.0, sequence, number, verdict, duplicate)
+            for due_s, sequence, number, verdict, duplicate in self._waiting
         ]
         heapq.heapify(self._waiting)
 
@@ -281,13 +283,13 @@ class Queue:
         waiting = self._waiting
         verdicts: list[bytes] = []
         while waiting and waiting[0][0] <= now_s:
-            _, _, _, message, copy = heapq.heappop(waiting)
-            if copy:  # keep the order: first send the verdicts that were due before this duplicate
+            _, _, _, verdict, duplicate = heapq.heappop(waiting)
+            if duplicate:  # keep the order: first send the verdicts that were due before this duplicate
                 self._send_verdicts(verdicts)
                 verdicts = []
-                self._send_copy(copy)
+                self._send_duplicate(duplicate)
             else:
-                verdicts.append(message)
+                verdicts.append(verdict)
         self._send_verdicts(verdicts)
 
     def close(self) -> None:
@@ -302,22 +304,22 @@ class Queue:
         queue_number, packet_id = nfnetlink.packet(self._buffer, start)
         rule = self._rules.get(queue_number)
         now_s, random = time.monotonic(), self._random.random
-        if rule is None:
+        if rule is None:  # the rule was removed while the packet was on its way to us
             self._push(0.0, queue_number, encode_verdict(queue_number, packet_id, nfnetlink.ACCEPT))
             return
         previous = self._previous[queue_number]
         if rule.loss and self._is_lost(rule, previous):
             self._push(0.0, queue_number, encode_verdict(queue_number, packet_id, nfnetlink.DROP))
             return
-        message = encode_verdict(queue_number, packet_id, nfnetlink.ACCEPT)
+        verdict = encode_verdict(queue_number, packet_id, nfnetlink.ACCEPT)
         packet = packet_content(self._buffer, start, end) if needs_payload(rule) else b""
         if rule.reset and random() < rule.reset:
-            message = encode_verdict(queue_number, packet_id, nfnetlink.ACCEPT, as_reset(packet))
+            verdict = encode_verdict(queue_number, packet_id, nfnetlink.ACCEPT, as_reset(packet))
         if rule.corrupt and random() < rule.corrupt:
-            message = encode_verdict(
+            verdict = encode_verdict(
                 queue_number, packet_id, nfnetlink.ACCEPT, with_bit_flipped(packet, random())
             )
-        self._push(now_s + self._delay_s(rule, previous), queue_number, message)
+        self._push(now_s + self._delay_s(rule, previous), queue_number, verdict)
         if rule.duplicate and random() < rule.duplicate:
             self._push(now_s + self._delay_s(rule, previous), queue_number, b"", packet)
 
@@ -337,21 +339,20 @@ class Queue:
         previous.jitter_draw = correlated(random(), previous.jitter_draw, rule.delay_correlation)
         return max(0.0, rule.delay_ms + extra_ms(rule, previous.jitter_draw)) / 1000
 
-    def _push(self, due_s: float, number: int, message: bytes, copy: bytes = b"") -> None:
+    def _push(self, due_s: float, number: int, verdict: bytes, duplicate: bytes = b"") -> None:
         self._sequence += 1
-        heapq.heappush(self._waiting, (due_s, self._sequence, number, message, copy))
+        heapq.heappush(self._waiting, (due_s, self._sequence, number, verdict, duplicate))
 
     def _send_verdicts(self, verdicts: list[bytes]) -> None:
         for first in range(0, len(verdicts), VERDICTS_PER_CALL_MAX):
             self.socket.send(b"".join(verdicts[first : first + VERDICTS_PER_CALL_MAX]))
 
-    def _send_copy(self, packet: bytes) -> None:
+    def _send_duplicate(self, packet: bytes) -> None:
         checksummed = with_checksum(packet)
         if checksummed and self._raw_socket:
             with contextlib.suppress(OSError):  # a full buffer: then it is not duplicated
-                self._raw_socket.sendto(
-                    checksummed, (socket.inet_ntoa(packet[16:20]), 0)
-                )  # to its IPv4 destination
+                # Bytes 16 to 19 are the packet's IPv4 destination.
+                self._raw_socket.sendto(checksummed, (socket.inet_ntoa(packet[16:20]), 0))
 
     def _bind(self, number: int, *, needs_payload: bool) -> None:
         if number not in self._bound:
@@ -393,12 +394,11 @@ class Daemon:
 
     def __init__(self, random: Random) -> None:
         self._queue = Queue(random)
-        self._queue_numbers: dict[str, int] = {}
+        self._queue_numbers: dict[str, int] = {}  # by address, for every address that has ever had a rule
         self._pending = b""  # the incomplete last line of the input
         self._has_rules = False
-        self._jumps: set[tuple[str, str]] = (
-            set()
-        )  # each (iptables command, built-in chain) that jumps to ours
+        #: Each (iptables command, built-in chain) that jumps to our chain.
+        self._jumps: set[tuple[str, str]] = set()
         self._last_input_s = time.monotonic()
 
     def serve(self) -> None:
@@ -458,9 +458,9 @@ class Daemon:
 
         The chain and the jumps to it remain until the daemon exits, so that a later change takes only one command.
         """
-        for iptables in (
-            iptables_commands(self._queue_numbers) if self._has_rules else iptables_commands(queue_by_address)
-        ):
+        # IPv4 and IPv6 each have a chain. Include earlier addresses, so that a chain that loses all rules is emptied.
+        addresses = self._queue_numbers if self._has_rules else queue_by_address
+        for iptables in iptables_commands(addresses):
             family_queues = {
                 address: number
                 for address, number in queue_by_address.items()
@@ -468,13 +468,14 @@ class Daemon:
             }
             self._has_rules = True
             _run([f"{iptables}-restore", "-w", "--noflush"], chain(family_queues, client_port))
+            # Only the responses to clients are outgoing packets.
             for hook in ("PREROUTING", "POSTROUTING") if RESPONSES in family_queues else ("PREROUTING",):
                 if (iptables, hook) not in self._jumps:
-                    self._jump(iptables, hook)
+                    self._ensure_jump(iptables, hook)
                     self._jumps.add((iptables, hook))
 
     @staticmethod
-    def _jump(iptables: str, hook: str) -> None:
+    def _ensure_jump(iptables: str, hook: str) -> None:
         """Make a built-in chain, such as PREROUTING, jump to our chain, unless it already does."""
         jump = [hook, "-j", CHAIN]
         with contextlib.suppress(QueueError):  # -C fails if the jump is missing; then -A adds it

@@ -14,14 +14,15 @@ from __future__ import annotations
 TCP, UDP = 6, 17
 RST, ACK = 4, 16
 CHECKSUM_AT = {TCP: 16, UDP: 6}  # the offset of the checksum in each protocol's header
+_FRAGMENT_MASK = 0x3FFF  # the flag "more fragments" and the fragment offset; both are 0 in a whole packet
 
 
 def with_checksum(packet: bytes) -> bytes:
     """Return an IPv4 packet with its TCP or UDP checksum recomputed; empty for fragments and other protocols."""
-    if len(packet) < 20 or packet[0] >> 4 != 4:
+    if len(packet) < 20 or packet[0] >> 4 != 4:  # not IPv4
         return b""
     ip_header_bytes, protocol = (packet[0] & 15) * 4, packet[9]
-    is_fragment = int.from_bytes(packet[6:8], "big") & 0x3FFF
+    is_fragment = int.from_bytes(packet[6:8], "big") & _FRAGMENT_MASK
     offset = CHECKSUM_AT.get(protocol)
     if offset is None or is_fragment or len(packet) < ip_header_bytes + offset + 2:
         return b""
@@ -60,16 +61,16 @@ def as_reset(packet: bytes) -> bytes:
         not is_ipv4
         or packet[9] != TCP
         or len(packet) < ip_header_bytes + 20
-        or int.from_bytes(packet[6:8], "big") & 0x3FFF
+        or int.from_bytes(packet[6:8], "big") & _FRAGMENT_MASK
     ):
         return packet
+    # Keep only the two headers, and correct the IP header's total length and checksum.
     reset = bytearray(packet[: ip_header_bytes + 20])
     reset[2:4] = len(reset).to_bytes(2, "big")
     reset[10:12] = b"\0\0"
     reset[10:12] = internet_checksum(bytes(reset[:ip_header_bytes])).to_bytes(2, "big")
-    reset[ip_header_bytes + 12 : ip_header_bytes + 14] = bytes(
-        (5 << 4, RST | ACK)
-    )  # TCP's header length in words, and its flags
+    # Set TCP's header length (5 words, so no options) and its flags.
+    reset[ip_header_bytes + 12 : ip_header_bytes + 14] = bytes((5 << 4, RST | ACK))
     return with_checksum(bytes(reset))
 
 
@@ -79,11 +80,11 @@ def with_bit_flipped(packet: bytes, where: float) -> bytes:
     >>> with_bit_flipped(bytes.fromhex("4500001500000000ff110000010101010202020200"), 0.0)[-1]
     1
     """
-    ip_header_bytes = (packet[0] & 15) * 4 if packet and packet[0] >> 4 == 4 else 40
+    ip_header_bytes = (packet[0] & 15) * 4 if packet and packet[0] >> 4 == 4 else 40  # IPv4, or else IPv6
     body_bits = (len(packet) - ip_header_bytes) * 8
     if body_bits <= 0:
         return packet
     bit = min(int(where * body_bits), body_bits - 1)
     damaged = bytearray(packet)
-    damaged[ip_header_bytes + bit // 8] ^= 1 << bit % 8
+    damaged[ip_header_bytes + bit // 8] ^= 1 << (bit % 8)
     return bytes(damaged)

@@ -64,7 +64,8 @@ class Notes:
     """The shim's record of one file.
 
     Attributes:
-        size: its size at its last sync; None if it was never synced.
+        size: its size at its last sync. It is None if it was never synced, and a power loss then removes the file. A
+            sync of a directory turns None into 0, so that the file is left empty instead.
         is_new: it was created under the shim.
         changes: the writes and truncations since its last sync.
         modified_ns: its modification time at that sync.
@@ -134,7 +135,8 @@ def _discards(file: Path, name: str, notes: Notes, *, torn: bool) -> Iterator[Di
     """Describe what `_undo` will discard."""
     for number, (offset, length, _, at_ns) in enumerate(notes.changes):
         if length:
-            yield Discard(name, at_ns, offset + (length // 2 if torn and not number else 0), offset + length)
+            surviving_bytes = length // 2 if torn and number == 0 else 0  # rule 3
+            yield Discard(name, at_ns, offset + surviving_bytes, offset + length)
         else:
             yield Discard(name, at_ns, offset, kind="truncation")
     status = file.stat()
@@ -164,11 +166,10 @@ def _was_bypassed(file: Path, notes: Notes) -> bool:
     """Whether the file has writes that `lose` cannot undo. It can undo an append that it did not see."""
     status = file.stat()
     if notes == NO_NOTES:
-        return status.st_size > 0
-    is_overwritten = status.st_size <= (notes.size or 0) and notes.modified_ns not in (
-        None,
-        status.st_mtime_ns,
-    )
+        return status.st_size > 0  # it has content, but the shim never saw the file
+    # A file that was modified since its sync, and has not grown, was overwritten.
+    is_modified = notes.modified_ns not in (None, status.st_mtime_ns)
+    is_overwritten = is_modified and status.st_size <= (notes.size or 0)
     return is_overwritten and not notes.changes
 
 
@@ -177,26 +178,27 @@ def lose(directory: Path, synced: Path, *, torn: bool) -> dict[str, int]:
     notes_by_inode = _read_notes(synced)
     has_notes = bool(notes_by_inode)
     lost: dict[str, int] = {}
-    durable: list[str] = []
+    new_notes: list[str] = []  # the lines that replace the notes afterwards
     for file in _files(directory):
         inode = file.stat().st_ino
         # The pop makes sure that a file with several names is undone only once.
         if (notes := notes_by_inode.pop(inode, NO_NOTES)) == NO_NOTES:
             continue
         if notes.is_mapped:  # msync may have made any of it durable
-            durable.append(f"m {inode}\n")
+            new_notes.append(f"m {inode}\n")
             continue
         lost_bytes = 0
         if not _unseen_sync(file, notes):
-            lost_bytes = sum(change.length for change in notes.changes) - _undo(file, notes, torn=torn)
+            torn_bytes = _undo(file, notes, torn=torn)
+            lost_bytes = sum(change.length for change in notes.changes) - torn_bytes
         if file.exists():
-            durable.append(f"s {inode} {file.stat().st_size} {file.stat().st_mtime_ns}\n")
+            new_notes.append(f"s {inode} {file.stat().st_size} {file.stat().st_mtime_ns}\n")
         if lost_bytes > 0:
             lost[str(file.relative_to(directory))] = lost_bytes
     if has_notes:  # the surviving state is now durable, so the next power loss must keep it
         with synced.open("r+") as opened:
             opened.truncate(0)
-            opened.writelines(durable)
+            opened.writelines(new_notes)
     return lost
 
 
@@ -204,6 +206,7 @@ def _undo(file: Path, notes: Notes, *, torn: bool) -> int:
     """Restore a file to its last synced state, and return how many bytes of a torn write survive."""
     torn_bytes = b""
     with file.open("r+b") as opened:
+        # Undo the changes, newest first. With `torn`, save half of the oldest before undoing it, and write that back.
         for number in range(len(notes.changes) - 1, -1, -1):
             offset, length, old, _ = notes.changes[number]
             if torn and number == 0:
@@ -238,11 +241,12 @@ def _read_notes(synced: Path) -> dict[int, Notes]:
             created.append(notes_by_inode[int(subject)])
         elif tag == "d":
             for notes in created:
-                notes.size = notes.size or 0
+                notes.size = notes.size or 0  # its name is durable now; see `Notes.size`
             created.clear()
         # Writes count only for files that were created or synced under the shim. Of others, no synced state is known.
         elif tag in "sm" or int(subject) in notes_by_inode:
             _update(notes_by_inode.setdefault(int(subject), Notes()), tag, values)
+    # A `u` line names no file, so it casts doubt on all of them.
     for notes in notes_by_inode.values():
         notes.unseen_call = unseen_call
     return notes_by_inode
@@ -252,7 +256,7 @@ def _update(notes: Notes, tag: str, values: Sequence[str]) -> None:
     """Apply one line of the notes, with the letter `s`, `m`, `o` or `w`, to the record of its file."""
     if tag == "s":
         notes.size, *modified_ns = map(int, values)
-        notes.modified_ns = next(iter(modified_ns), None)
+        notes.modified_ns = modified_ns[0] if modified_ns else None
         notes.changes.clear()
     elif tag == "m":
         notes.is_mapped = True

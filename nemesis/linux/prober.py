@@ -27,11 +27,8 @@ import msgspec
 COUNT_MAX = 100
 SILENCE_S = 30.0
 BEAT_S = 5.0  # the interval of the harness's heartbeats
-_ANSWERED = (
-    0,
-    errno.ECONNREFUSED,
-    errno.ECONNRESET,
-)  # the results of `connect` that show a response from the peer
+#: The results of `connect` that show a response from the peer.
+_ANSWERED = (0, errno.ECONNREFUSED, errno.ECONNRESET)
 
 
 class ProbeRequest(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
@@ -47,9 +44,8 @@ class ProbeRequest(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 def probe(request: ProbeRequest) -> list[float | None]:
     """Return the milliseconds that each connection attempt took, or None for a timeout."""
     took_ms: list[float | None] = [None] * min(request.count, COUNT_MAX)
-    waiting: dict[
-        int, tuple[socket.socket, float, int]
-    ] = {}  # by descriptor: socket, start time, probe number
+    # Start all attempts. For those in progress, keep by descriptor: the socket, the start time and the probe's number.
+    waiting: dict[int, tuple[socket.socket, float, int]] = {}
     poll = select.poll()
     for number, address in itertools.product(range(len(took_ms)), (request.address, *request.aliases)):
         sock = socket.socket(socket.AF_INET6 if ":" in address else socket.AF_INET, socket.SOCK_STREAM)
@@ -63,6 +59,7 @@ def probe(request: ProbeRequest) -> list[float | None]:
             if error in _ANSWERED:
                 took_ms[number] = (time.monotonic() - start_s) * 1000
             sock.close()
+    # Collect the responses until the timeout.
     deadline_s = time.monotonic() + request.timeout_ms / 1000
     while waiting and (left_s := deadline_s - time.monotonic()) > 0:
         for descriptor, _ in poll.poll(left_s * 1000):

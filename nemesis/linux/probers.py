@@ -83,7 +83,7 @@ class Probers:
         results = await asyncio.gather(
             *(self.leave(node) for node in (*self._running,)), return_exceptions=True
         )
-        for error in filter(None, results):
+        for error in filter(None, results):  # raise the first error, if any
             raise error
 
 

@@ -30,17 +30,15 @@ from base64 import urlsafe_b64decode, urlsafe_b64encode
 from dataclasses import asdict, dataclass, field
 from pathlib import Path
 
-# The three variables repeat constants of `clock` and `disk`, because this file is run without the rest of its package.
-FELT_VARIABLE = (
-    "SPLITBRAIN_CLOCK_FELT"  # makes the clock shim record that the program has read a faulty clock
-)
+# These three environment variables are also defined in the modules `clock` and `disk`. They cannot be imported, because
+# this file is run without the rest of its package.
+FELT_VARIABLE = "SPLITBRAIN_CLOCK_FELT"  # makes the clock shim record reads of a faulty clock
 CLOCK_VARIABLE = "SPLITBRAIN_CLOCK_FILE"  # set if the run has clock faults
 DISK_VARIABLE = "SPLITBRAIN_DISK_DIR"  # set if the run has disk faults
 GO_MARK = b"\xff Go buildinf:"  # occurs in every Go executable
 ELF_HEAD_BYTES = 4096  # the name of the dynamic loader is within this many first bytes of an executable
-ENTRY_POINT = (
-    "<entry point>"  # as a program: the Docker image's entry point; `nemesis.linux.launcher` fills it in
-)
+# As the name of a program, this stands for the Docker image's entry point; `nemesis.linux.launcher` fills it in.
+ENTRY_POINT = "<entry point>"
 PREPARED = ".splitbrain-prepared"  # the marker file of rule 1
 PREPARE_TIMEOUT_S = 120.0
 RETRY_PAUSE_S = 0.3
@@ -109,14 +107,14 @@ def run(order: Order) -> int:
     if order.user and os.geteuid() == 0:
         _appear_as_user(order.user)
     if order.timeout_s:
-        _exec_one_off(order.commands[0], order.timeout_s)
+        _exec_one_off(order.commands[0], order.timeout_s)  # does not return
     if not Path(PREPARED).exists():
         _prepare(order)
     for file in map(Path, order.remove_if_empty):
         if file.is_file() and not file.stat().st_size:
             file.unlink()
     os.chdir(order.working_directory)
-    os.environ[FELT_VARIABLE] = "1"
+    os.environ[FELT_VARIABLE] = "1"  # only now, so that the `prepare` commands do not count
     if CLOCK_VARIABLE in os.environ:
         _trace_clock(order)
     if len(order.commands) == 1:
@@ -126,9 +124,8 @@ def run(order: Order) -> int:
 
 def _exec_one_off(command: list[str], timeout_s: float) -> None:
     """Replace this process with a one-off command, which is killed after its timeout."""
-    signal.alarm(
-        int(timeout_s) + 1
-    )  # the alarm survives exec, so the command ends even if the harness is gone
+    # The alarm survives exec, so the command ends even if the harness is gone.
+    signal.alarm(int(timeout_s) + 1)
     os.dup2(os.open(os.devnull, os.O_RDONLY), 0)
     try:
         os.execvp(command[0], command)  # noqa: S606 - the adapter's own command line
@@ -167,6 +164,7 @@ def _trace_clock(order: Order) -> None:
 
 
 def _prepare(order: Order) -> None:
+    """Write the files, run the `prepare` commands, and then create the marker file (rule 1)."""
     for name, text in order.files.items():
         Path(name).parent.mkdir(parents=True, exist_ok=True)
         Path(name).write_text(text, encoding="utf-8")
@@ -179,6 +177,7 @@ def _prepare(order: Order) -> None:
                 )
             sys.stderr.write(f"{command[0]} {RETRYING}\n")
             time.sleep(RETRY_PAUSE_S)
+    # Sync the marker last, so that it cannot survive a power loss without the files.
     if DISK_VARIABLE in os.environ:
         _sync([Path(), *Path().rglob("*")])
     Path(PREPARED).touch()

@@ -109,11 +109,13 @@ class Relay:
                 self._handle(connection_id, CLOSE, b"the relay has ended")
 
     def _handle(self, connection_id: int, kind: int, payload: bytes) -> None:
+        """Handle one frame. Both ends use this method."""
+        # The first frame for a connection that `dial` waits for is the response: OPEN, or CLOSE with an error.
         if (opened := self._opening.get(connection_id)) and not opened.done():
             opened.set_result(payload.decode())
-        if kind == OPEN and payload:
+        if kind == OPEN and payload:  # on the far end: a request to connect
             self._spawn(self._connect(connection_id, *payload.decode().split()))
-        elif connection_id not in self._writers:
+        elif connection_id not in self._writers:  # this end has already closed the connection
             if kind == OPEN:  # the caller has given up meanwhile
                 self._send(connection_id, CLOSE)
         elif kind == DATA:

@@ -61,10 +61,13 @@ class ShellReach(CommandReach):
         assert shell.stdin, "a pipe was asked for"
         assert shell.stdout, "a pipe was asked for"
         assert shell.stderr, "a pipe was asked for"
-        is_script = list(argv) == ["sh"]
+        is_script = list(argv) == [
+            "sh"
+        ]  # then `stdin` is a script, and a subshell saves starting another `sh`
         command = (
             f"(\n{stdin}\n) </dev/null" if is_script else f"{shlex.join(argv)} {self._stdin_redirect(stdin)}"
         )
+        # After the command, print the marker and the exit code on stdout, and the marker on stderr.
         trailer = (
             f"code=$?; printf '\\n%s %s\\n' {self._marker} $code; printf '\\n%s\\n' {self._marker} >&2\n"
         )
@@ -85,7 +88,8 @@ class ShellReach(CommandReach):
         """Return the redirection that feeds `stdin` to a command, as a here-document."""
         if not stdin:
             return "</dev/null"
-        return f"<<'{self._marker}'\n{stdin}{'' if stdin.endswith(chr(10)) else chr(10)}{self._marker}"
+        line_end = "" if stdin.endswith(chr(10)) else chr(10)  # the marker needs a line of its own
+        return f"<<'{self._marker}'\n{stdin}{line_end}{self._marker}"
 
     async def leave(self, node: str) -> None:
         """End a node's shell. The next command starts a new one, in the node's current namespace."""

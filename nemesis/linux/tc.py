@@ -1,5 +1,7 @@
 """Translates a `Ruleset` into `tc` commands for the sending node. `nemesis.linux.network` runs them.
 
+A *batch* is a list of such commands, as input for `tc -batch`. A *script* is a shell script that runs batches.
+
 The root qdisc is an htb without a default class. Each peer has a class (`5b:10` and up, in the order of the peers) and
 a u32 filter on its address; together these are the "skeleton". The leaf qdisc below the class implements the fault:
 
@@ -64,6 +66,8 @@ def needs_netem(rule: LinkRule) -> bool:
 def skeleton(node: str, peers: Peers, device: str) -> str:
     """Return the batch that sets up the root, classes and filters on a device that lacks them, with healthy links."""
     lines = [f"qdisc add dev {device} root handle {HANDLE} htb default 0"]
+    # If a peer has an IPv6 address, let neighbour discovery bypass the classes. Protocol 58 is ICMPv6, whose type is
+    # the first byte after the 40 bytes of the IPv6 header.
     if any(":" in str(target) for _, _, targets in _classes(node, peers) for target in targets):
         lines += [
             f"filter add dev {device} parent {HANDLE} protocol ipv6 prio 2 u32 match ip6 protocol 58 0xff "
@@ -175,9 +179,9 @@ class _QdiscStats(msgspec.Struct):
 
 
 def _classes(node: str, peers: Peers) -> Iterator[tuple[str, str, Sequence[str | int]]]:
-    """Yield the class id, name and addresses of each peer but the node itself. tc's class numbers are hexadecimal."""
+    """Yield the class id, the name, and the addresses and ports ("targets") of each peer but the node itself."""
     others = [(peer, address) for peer, address in peers.items() if peer != node]
-    for number, (peer, address) in enumerate(others, FIRST_CLASS):
+    for number, (peer, address) in enumerate(others, FIRST_CLASS):  # tc's class numbers are hexadecimal
         yield f"{HANDLE}{number:x}", peer, [address] if isinstance(address, str) else address
 
 

@@ -52,7 +52,7 @@ def _threads(pid: int) -> list[Path]:
 
 def send(pid: int, number: signal.Signals) -> None:
     """Send a signal to a process and its descendants, ignoring any that have exited."""
-    if number != signal.SIGCONT:
+    if number != signal.SIGCONT:  # first stop the whole tree (rule 1)
         stopped: set[int] = set()
         for _ in range(ROUNDS_MAX):
             new = [member for member in members(pid) if member not in stopped]
@@ -61,7 +61,7 @@ def send(pid: int, number: signal.Signals) -> None:
             for member in new:
                 _send(member, signal.SIGSTOP)
             stopped.update(new)
-    if number != signal.SIGSTOP:
+    if number != signal.SIGSTOP:  # then send the signal itself, children first
         for member in reversed(members(pid)):
             _send(member, number)
 

@@ -18,9 +18,8 @@ from splitbrain.nemesis.plan.trigger import Trigger
 from splitbrain.nemesis.sites import SITES_MAX, Visit
 
 CHANCE_MAX = 0.5  # with a higher probability, the first of several rare sites would take all the faults
-NEW_RECOVERY_SITE_CHANCE = (
-    0.15  # the probability that the first visit of a site during recovery triggers a fault
-)
+#: The probability that the first visit of a site during recovery triggers a fault.
+NEW_RECOVERY_SITE_CHANCE = 0.15
 #: A node already serves clients for a while before it is found ready, so normal code can appear to run during recovery.
 #: A site that has been visited this often outside recovery therefore never counts as recovery code.
 ORDINARY_VISITS = 10
@@ -58,7 +57,7 @@ class Census:
         key = visit.site, visit.callers
         if key not in self._visits and len(self._visits) >= SITES_MAX:
             return False
-        visit.is_recovering &= self._visits[key] < ORDINARY_VISITS
+        visit.is_recovering &= self._visits[key] < ORDINARY_VISITS  # a frequent site is not recovery code
         if visit.is_recovering:
             if key not in self._recovery_visits and not TEMPORARY.match(visit.site):
                 self._recovery_sites[visit.effect].append(key)
@@ -67,7 +66,9 @@ class Census:
             self._note_recent(key, visit.effect, now_ms)
             self._calls[visit.site_without_context] += 1
             self._calls_by_effect[visit.effect] += 1
+        # A visit during recovery adds 0, which still makes its site known.
         self._visits[key] += not visit.is_recovering
+        # Remember the position of this visit, for `replay_position`.
         last_ms, earlier_ms, count = self._latest.get((visit.node, visit.site), (-1, -1, 0))
         is_same_ms = last_ms == int(now_ms)
         self._latest[visit.node, visit.site] = (
@@ -87,13 +88,16 @@ class Census:
     def chance(self, visit: Visit, when: Trigger, now_ms: float) -> float:
         """Return the probability that a visit triggers a fault whose trigger, `when`, samples visits at `rate_hz`."""
         weight = TEMPORARY_WEIGHT if TEMPORARY.match(visit.site) else 1.0
-        if visit.is_recovering:
+        if (
+            visit.is_recovering
+        ):  # a site of a temporary file (weight below 1) always gets a small, fixed chance
             return self._recovery_chance(visit, when) if weight == 1 else weight * NEW_RECOVERY_SITE_CHANCE
         if (
             when.rare
             and RARE_RATIO * self._calls[visit.site_without_context] > self._calls_by_effect[visit.effect]
         ):
-            return 0.0
+            return 0.0  # the trigger takes only rare calls, and this one is frequent
+        # Count the recent sites that the trigger can match. Without `effects` it matches all.
         sites = sum(self._sites_by_effect[effect] for effect in when.effects or self._sites_by_effect)
         # Each of the sites should trigger `rate_hz / sites` faults per second, and this one is visited once per
         # `interval_s` on average.
@@ -109,7 +113,7 @@ class Census:
         key, sites = (visit.site, visit.callers), self._recovery_sites[visit.effect]
         if self._recovery_visits[key] == 1:
             return NEW_RECOVERY_SITE_CHANCE
-        return float(key == sites[when.seed % len(sites)])
+        return 1.0 if key == sites[when.seed % len(sites)] else 0.0
 
     def replay_position(self, visit: Visit) -> tuple[int, int]:
         """Return `(start_ms, skip)`, with which a replay can find this latest visit again without random choices.

@@ -70,6 +70,7 @@ class CustomDriver:
 
     async def _inject(self, injection: _Injection, arguments: dict[str, Any]) -> tuple[str, str]:
         """Inject a fault on one node, and return the outcome and its message."""
+        # Skip it if the same fault is still active on this node, or its undo is being retried on any node (rule 2).
         if any(
             other.name == injection.name and (other.node == injection.node or other in self._retries)
             for other in self._active
@@ -152,6 +153,7 @@ class CustomDriver:
                 task.cancel()
             self._retries.clear()
             remaining, self._active = list(self._active), {}
+        # Restart the nodes whose undo never succeeded, without wiping them (rule 3).
         for injection in remaining:
             if self._target.custom_traits(injection.name).stops:
                 await self._release(injection.node, False)

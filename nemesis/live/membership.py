@@ -134,7 +134,7 @@ class MembershipDriver:
         request = f"voters {' '.join(sorted(voters))}" + (
             f", learners {' '.join(learners)}" if learners else ""
         )
-        self.voters &= frozenset(voters)
+        self.voters &= frozenset(voters)  # even a request that raises may take effect
         try:
             await self._target.change_members(voters, learners)
         except Exception as error:  # noqa: BLE001 - retried until the timeout
@@ -154,10 +154,9 @@ class MembershipDriver:
         with contextlib.suppress(Exception):  # rule 4
             if self._shrinks_further:  # drop one voter, but not the leader
                 leader = await self._leader()
-                next_voters = sorted(voters, key=lambda node: (node != leader, node))[
-                    : max(1, len(voters) - 1)
-                ]
-            else:  # bring in all non-voters, and drop one more voter than that
+                leader_first = sorted(voters, key=lambda node: (node != leader, node))
+                next_voters = leader_first[: max(1, len(voters) - 1)]
+            else:  # add all k non-voters and remove k + 1 voters; if that leaves none, keep the voters
                 non_voters = [node for node in self._nodes if node not in voters]
                 next_voters = [*non_voters, *sorted(voters)[len(non_voters) + 1 :]] or list(voters)
             await self._target.change_members(next_voters, ())

@@ -6,6 +6,7 @@ every node with its known state, and asks the target for the difference, on all 
 action (a "verb", such as `kill`) the node's state is unknown, and the next reconciliation tries again.
 
 An *aspect* is a per-node setting besides the process state: disk, clock, speed or crash point (`nemesis.live.aspects`).
+A parameter `event: FaultEvent | None` only labels the errors of an action. With None, they are labelled `heal-all`.
 
 Invariants
     1. The desired state of the network, the processes and the membership is derived only from the set of active
@@ -68,9 +69,8 @@ _TRANSITIONS: Mapping[tuple[State, State], tuple[str, ...]] = {
     ("unknown", "paused"): ("start", "pause"),
     ("unknown", "down"): ("kill",),
 }
-_UNKNOWN: Any = (
-    object()
-)  # in place of an aspect's value; it differs from every desired value, so it is set again
+# Takes the place of an aspect's value. It differs from every desired value, so the aspect is set again.
+_UNKNOWN: Any = object()
 
 
 class NemesisError(msgspec.Struct, frozen=True):
@@ -134,9 +134,9 @@ class Nemesis:
                 target, target.nodes, self._wipe_and_restart, target.leader
             )
         self._unreported: list[NemesisError] = []  # errors of background tasks, which `heal_all` returns
-        self._held: list[str] = []  # nodes that user-defined faults keep down
+        self._kept_down: list[str] = []  # nodes that user-defined faults keep down
         self._custom_driver = (
-            CustomDriver(target, self._hold, self._release) if isinstance(target, CustomTarget) else None
+            CustomDriver(target, self._keep_down, self._release) if isinstance(target, CustomTarget) else None
         )
 
     @property
@@ -171,8 +171,9 @@ class Nemesis:
         return aspect.wanted(node, self._impacts())
 
     def _impacts(self) -> list[Impact]:
-        held = [Impact("", killed=tuple(self._held))] if self._held else []
-        return [impact for _, impact in self._active.values()] + held
+        """Return the impacts of the active faults, plus one for the nodes that user-defined faults keep down."""
+        custom_kills = [Impact("", killed=tuple(self._kept_down))] if self._kept_down else []
+        return [impact for _, impact in self._active.values()] + custom_kills
 
     async def inject(self, event: FaultEvent, *, trigger: str | None = None) -> Injected:
         """Inject a fault. Injecting one that is already active changes nothing.
@@ -181,20 +182,22 @@ class Nemesis:
             event: the fault.
             trigger: for a reactive fault, the node that triggered it.
         """
-        first_error = len(self.errors)
+        errors_before = len(self.errors)
+        # A graceful stop begins outside the lock, where other faults may record errors at the same time.
         stop_impact = await self._shut_down(event, trigger) if isinstance(event.fault, Stop) else None
-        stop_errors = tuple(error for error in self._errors_since(first_error) if error.event == event.id)
+        stop_errors = tuple(error for error in self._errors_since(errors_before) if error.event == event.id)
         async with self._lock:
-            first_error = len(self.errors)
+            errors_before = len(self.errors)
             is_new = event.id not in self._active
             try:
                 impact = stop_impact or await self._resolve(event, trigger)
             except FaultError as error:
                 self._record_error(event, "resolve", None, error)
                 return Injected(
-                    event.id, f"{name_of(event.fault)}: not injected", {}, self._errors_since(first_error)
+                    event.id, f"{name_of(event.fault)}: not injected", {}, self._errors_since(errors_before)
                 )
             self._active[event.id] = (event, impact)
+            # An upgrade chooses the version now, and `_reconcile` then kills the node. The heal starts the new version.
             for node, version in impact.versions.items() if is_new else ():
                 await self._attempt(
                     event, "set_version", node, functools.partial(self._set_version, node, version)
@@ -203,7 +206,7 @@ class Nemesis:
             details = dict(impact.details)
             if is_new:
                 details |= await self._act_once(event, impact)
-            errors = self._errors_since(first_error)
+            errors = self._errors_since(errors_before)
         if is_new and impact.custom and self._custom_driver:
             details |= await self._custom_driver.inject(event.id, impact)
         return Injected(event.id, impact.description, details, stop_errors + errors, impact)
@@ -211,17 +214,16 @@ class Nemesis:
     async def heal(self, event: FaultEvent) -> Injected:
         """Heal a fault, if it is active."""
         async with self._lock:
-            first_error = len(self.errors)
-            entry = self._active.get(event.id)
-            impact = entry[1] if entry else None
+            errors_before = len(self.errors)
+            _, impact = self._active.get(event.id, (None, None))
             if impact:
-                await self._kill_nodes(event, impact.dies_at_end)
+                await self._kill_nodes(event, impact.dies_at_end)  # a lying disk ends with a power loss
                 del self._active[event.id]
                 # The fault may have made these nodes exit (invariant 5), so they get a `start` in any case.
                 self._states |= dict.fromkeys(impact.touched, "unknown")
             await self._reconcile(event)
             description = impact.description if impact else name_of(event.fault)
-            errors = self._errors_since(first_error)
+            errors = self._errors_since(errors_before)
         if impact and impact.custom and self._custom_driver:
             await self._custom_driver.heal(event.id)
         return Injected(event.id, f"healed {description}", {}, errors)
@@ -229,7 +231,7 @@ class Nemesis:
     async def heal_all(self) -> tuple[NemesisError, ...]:
         """Restore the network, every process and the full membership, and return the actions that failed."""
         async with self._lock:
-            first_error = len(self.errors)
+            errors_before = len(self.errors)
             self._active.clear()
             self._network = None
             self._states = dict.fromkeys(self._target.nodes, "unknown")
@@ -237,6 +239,7 @@ class Nemesis:
                 if isinstance(self._target, aspect.protocol):
                     self._aspect_values |= {(aspect.verb, node): _UNKNOWN for node in self._target.nodes}
             await self._reconcile(None)
+        # Wait for the membership changes and user-defined faults that are still being undone (invariant 7).
         if self._membership_driver:
             error = await self._membership_driver.settle()
             if error:
@@ -245,8 +248,8 @@ class Nemesis:
             self._record_error(None, "undo", node, FaultError(message))
         unreported, self._unreported = self._unreported, []
         return (
-            *(error for error in unreported if error not in self._errors_since(first_error)),
-            *self._errors_since(first_error),
+            *(error for error in unreported if error not in self._errors_since(errors_before)),
+            *self._errors_since(errors_before),
         )
 
     async def _shut_down(self, event: FaultEvent, trigger: str | None) -> Impact | None:
@@ -277,24 +280,24 @@ class Nemesis:
             raise FaultError("this cluster cannot change the version of a node; remove the fault")
         await self._target.set_version(node, version)
 
-    async def _hold(self, node: str) -> None:
+    async def _keep_down(self, node: str) -> None:
         """Kill a node on behalf of a user-defined fault, and keep it down until `_release`."""
         async with self._lock:
-            first_error = len(self.errors)
-            self._held.append(node)
+            errors_before = len(self.errors)
+            self._kept_down.append(node)
             await self._reconcile(None)
-            self._unreported += self._errors_since(first_error)
+            self._unreported += self._errors_since(errors_before)
 
     async def _release(self, node: str, wipes: bool) -> None:  # noqa: FBT001 - a callback
-        """Let a node start again after `_hold`; with `wipes`, erase its disk first."""
+        """Let a node start again after `_keep_down`; with `wipes`, erase its disk first."""
         async with self._lock:
-            first_error, target = len(self.errors), self._target
+            errors_before, target = len(self.errors), self._target
             if wipes and isinstance(target, MembershipTarget):
                 await self._attempt(None, "wipe", node, lambda: target.wipe(node))
-            if node in self._held:
-                self._held.remove(node)
+            if node in self._kept_down:
+                self._kept_down.remove(node)
             await self._reconcile(None)
-            self._unreported += self._errors_since(first_error)
+            self._unreported += self._errors_since(errors_before)
 
     async def _resolve(self, event: FaultEvent, trigger: str | None) -> Impact:
         """Query the cluster for the facts that the fault depends on, and return its impact."""
@@ -313,6 +316,8 @@ class Nemesis:
             except Exception as error:  # noqa: BLE001 - the error is recorded, and the drawn nodes are hit instead
                 self._record_error(event, "leader", None, error)
         nodes = self._target.nodes
+        # An event may be restricted to some nodes. A leader outside them is ignored, and the aim "others" (all but the
+        # triggering node) chooses only among them.
         if event.targets:
             leader = leader if leader in event.targets else None
             primaries = tuple(node for node in primaries if node in event.targets)
@@ -375,11 +380,10 @@ class Nemesis:
             await asyncio.gather(*self._aspect_steps(event, aspect, impacts))
         rules = self.rules
         steps = [self._reconcile_network(event, rules)] if self._network != rules else []
-        steps += [
-            self._reconcile_node(event, node, verbs, state)
-            for node in self._target.nodes
-            if (verbs := _TRANSITIONS.get((self._states[node], state := desired_state(node, impacts)), ()))
-        ]
+        for node in self._target.nodes:
+            state = desired_state(node, impacts)
+            if verbs := _TRANSITIONS.get((self._states[node], state), ()):
+                steps.append(self._reconcile_node(event, node, verbs, state))
         for aspect in aspects.WITH_PROCESSES:
             steps += self._aspect_steps(event, aspect, impacts)
         await asyncio.gather(*steps)

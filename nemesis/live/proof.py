@@ -13,6 +13,10 @@ was not active and the run is not valid. `unproved`: there is no evidence either
 
 An `Impact` is a fault's concrete effect on the cluster. A link is *masked* for a fault if another fault blocks it.
 
+A `ProbeTarget` is a cluster that can be probed. Two of its methods return cumulative counters: `probe_met` has the
+packets that each link carried while it was faulty, and `probe_troubles` how often a node's disk faults and slowdowns
+took effect.
+
 >>> merge([Evidence("proved", ("n1 is down",)), Evidence("unproved", ("n2 was not looked at",))]).verdict
 'proved'
 """
@@ -88,7 +92,7 @@ class Evidence(msgspec.Struct, frozen=True):
     lines: tuple[str, ...] = ()
 
 
-NOTHING = Evidence("unproved")
+NOTHING = Evidence("unproved")  # no observation; merging it changes nothing
 
 
 def merge(evidence: Iterable[Evidence]) -> Evidence:
@@ -131,7 +135,7 @@ class PendingProof:
 
     @property
     def nodes(self) -> set[str]:
-        """The nodes that the fault has reached, if it is proved."""
+        """The nodes that the fault has affected. This is meaningful only if the fault is proved."""
         if self.impact.rules.links:
             return {node for link in self.used_links for node in link}
         return set(self.impact.details.get("hit", ()))
@@ -157,20 +161,22 @@ class Prover:
     ) -> None:
         self._needs_traffic = needs_traffic
         self._target = target
-        self._probes = target if isinstance(target, ProbeTarget) else None
+        self._probe_target = target if isinstance(target, ProbeTarget) else None
         self._nemesis = nemesis
         self._now_ms = now_ms
 
     def begin(self, impact: Impact) -> PendingProof:
         """Start probing a fault that was just injected, in the background."""
         proof = PendingProof(impact, self._now_ms(), masked=self._masked(impact))
-        if self._probes:
-            proof.probing = asyncio.get_running_loop().create_task(self._probe(self._probes, proof))
+        if self._probe_target:
+            proof.probing = asyncio.get_running_loop().create_task(
+                self._probe_after_injection(self._probe_target, proof)
+            )
         return proof
 
     async def before_heal(self, proof: PendingProof) -> None:
         """Briefly probe the effects that will disappear when the fault heals."""
-        if self._probes is None:
+        if self._probe_target is None:
             return
         if proof.probing is not None:
             proof.probing.cancel()
@@ -186,10 +192,11 @@ class Prover:
 
     async def after_heal(self, proof: PendingProof) -> Evidence:
         """Read the counters of the fault's effects, and return all its evidence merged."""
-        if self._probes is None:
+        if self._probe_target is None:
             return Evidence("unproved", ("this cluster cannot be probed",))
         if proof.impact.rules.links:
             traffic = await self._run_probe(lambda probes: self._probe_traffic(probes, proof))
+            # Rule 5: without traffic, successful probes of the links do not count.
             if self._needs_traffic and traffic.verdict != "proved":
                 return merge([traffic, *(piece for piece in proof.evidence if piece.verdict != "proved")])
             proof.evidence.append(traffic)
@@ -201,22 +208,22 @@ class Prover:
             if not rule.lose_unsynced:
                 continue
             doubt = await self._run_probe(functools.partial(_probe_incomplete_loss, node, rule))
-            if (
-                doubt.lines
-            ):  # the power loss was incomplete, so nothing proves it, but it can still be refuted
+            # If the power loss was incomplete, nothing proves it, but it can still be refuted.
+            if doubt.lines:
                 return merge([doubt, *(piece for piece in proof.evidence if piece.verdict == "refuted")])
         return merge(proof.evidence)
 
-    async def _probe(self, probes: ProbeTarget, proof: PendingProof) -> None:
+    async def _probe_after_injection(self, probes: ProbeTarget, proof: PendingProof) -> None:
         """Record the counters as a baseline, and run the probes that follow the injection."""
         impact = proof.impact
         for node in (*impact.disks, *impact.slowed):
             proof.fault_counts[node] = await probes.probe_troubles(node)
         if impact.rules.links:
             proof.packets_before = await probes.probe_met()
-        for link in _sample_links(
-            [link for link in impact.rules.links if link not in proof.masked and CLIENTS not in link]
-        ):
+        probeable_links = [
+            link for link in impact.rules.links if link not in proof.masked and CLIENTS not in link
+        ]
+        for link in _sample_links(probeable_links):
             proof.evidence.append(
                 await self._run_probe(functools.partial(self._probe_link, link=link, proof=proof))
             )
@@ -237,9 +244,9 @@ class Prover:
 
     async def _run_probe(self, probe: Probe) -> Evidence:
         """Run a probe, and turn an exception into `unproved` evidence."""
-        assert self._probes is not None, "nobody looks without probes"
+        assert self._probe_target is not None, "nobody looks without probes"
         try:
-            return await probe(self._probes)
+            return await probe(self._probe_target)
         except Exception as error:  # noqa: BLE001 - a failed probe proves nothing, and must not end the run
             return Evidence("unproved", (f"a probe failed: {str(error) or type(error).__name__}",))
 
@@ -264,6 +271,7 @@ class Prover:
             return Evidence("unproved", (f"another fault blocked the probe from {src} to {dst}",))
         count = _probe_count(forward, backward)
         result = await probes.probe_link(src, dst, count)
+        # Rule 2: the result counts only if the same rules were fully in place before and after the probe.
         if self._nemesis.rules.links != rules or not (was_written and self._nemesis.is_network_written):
             return Evidence(
                 "unproved",
@@ -278,11 +286,12 @@ class Prover:
     # -- processes and clocks ---------------------------------------------------------------------------------
 
     async def _probe_process(self, probes: ProbeTarget, *, node: str, expected: str) -> Evidence:
+        """Poll a process until it is in the `expected` state, `down` or `paused`. A kill overrides a pause."""
         for _ in range(STATE_POLLS_MAX):
             state = await probes.probe_process(node)
             if state == expected or (state == "down" and expected == "paused"):
                 return Evidence("proved", (f"{node} is {state}",))
-            if not self._nemesis.holds(node):
+            if not self._nemesis.holds(node):  # no fault keeps it down or paused any more
                 return Evidence("unproved", (f"{node} was healed during the probe",))
             await asyncio.sleep(STATE_PAUSE_S)  # a process in a system call stops when that ends
         return Evidence("refuted", (f"{node} should be {expected} but is {state}",))
@@ -306,7 +315,7 @@ class Prover:
             error_without_ms = abs(ahead_ms - wanted.offset_ms + rule.offset_ms)
             return Evidence("proved" if error_without_ms > max(error_ms, moved_ms) else "unproved", (line,))
         if moved_ms or self._nemesis.wanted(aspects.CLOCK, node) != wanted:
-            return NOTHING
+            return NOTHING  # a strobe, a drift or a changed rule may explain the mismatch
         return Evidence("refuted", (f"{line}, but its offset should be {wanted.offset_ms:g} ms",))
 
     async def _probe_strobe(
@@ -328,7 +337,7 @@ class Prover:
     def _final_probes(self, proof: PendingProof) -> Iterator[Probe]:
         """Yield the probes to run just before the heal."""
         impact = proof.impact
-        if not proof.evidence:  # the fault was too short for the first probes
+        if not proof.evidence:  # the fault was too short for the first probes; one node of each sort must do
             for expected, nodes in (("down", impact.killed), ("paused", impact.paused)):
                 for node in [name for name in nodes if name not in (*impact.damages, *impact.versions)][:1]:
                     yield functools.partial(self._probe_process, node=node, expected=expected)
@@ -362,8 +371,10 @@ class Prover:
         gained_ms = await probes.probe_clock(node) - wanted.offset_ms
         expected_ms = (self._now_ms() - proof.at_ms) * rule.drift_ppm / 1_000_000
         # Each change of a clock's rule restarts its drift, so it may have gained less than requested.
-        certain_ms = min(DRIFT_MS_CERTAIN, DRIFT_SHARE_MIN * abs(expected_ms)) + abs(wanted.strobe_ms)
-        is_seen = abs(expected_ms) >= 0.2 and gained_ms * expected_ms > 0 and abs(gained_ms) >= certain_ms
+        threshold_ms = min(DRIFT_MS_CERTAIN, DRIFT_SHARE_MIN * abs(expected_ms)) + abs(wanted.strobe_ms)
+        is_measurable = abs(expected_ms) >= 0.2
+        has_expected_sign = gained_ms * expected_ms > 0
+        is_seen = is_measurable and has_expected_sign and abs(gained_ms) >= threshold_ms
         line = f"the clock of {node} gained {gained_ms:.1f} ms, and should have gained {expected_ms:.1f} ms"
         return Evidence("proved" if is_seen else "unproved", (line,))
 

@@ -3,8 +3,9 @@
 Two kinds of event appear here. A `ClusterEvent` is something that happened in the system, such as an election. A
 `FaultEvent` is an entry of the plan: a fault, its period, and in `when` its `Trigger`.
 
-1. Cluster events arrive in order. Each triggers every matching armed fault that has injections left. Each injection is
-   a `FaultEvent` of its own, named after the planned one: `kill-in-snapshot-2.1`.
+1. Cluster events arrive in order. Each triggers every armed fault that it matches. A trigger ignores its first `skip`
+   matches, and fires at most `times` times. Each injection is a `FaultEvent` of its own, named after the planned one:
+   `kill-in-snapshot-2.1`.
 2. A triggered fault lasts for its trigger's `hold_ms`, but is healed at the latest when the armed period ends. With
    `until_next`, the next matching cluster event heals it, or cancels it if it is still waiting for its delay.
 3. The simulator delivers events instantly and deterministically, so a seed always triggers the same faults at the same
@@ -36,7 +37,7 @@ class SiteHit(NamedTuple):
     """The visit of a site that triggered a fault.
 
     Attributes:
-        pinned: a plan entry for replays, which exactly this visit would trigger, without random sampling.
+        pinned: a plan entry that repeats this injection in a replay: exactly this visit triggers it, not a random one.
         release: the future that holds the thread; cancelling it lets the thread continue.
     """
 
@@ -73,6 +74,7 @@ class Reactor:
         now_ms: returns the time since the start of the run.
 
     Attributes:
+        census: counts the visits of each site. From that it derives a visit's chance to trigger a fault.
         hits: the visits that have triggered faults, by the id of the triggered event.
     """
 
@@ -119,18 +121,19 @@ class Reactor:
         if not self.census.add(visit, now_ms):
             return None
         for armed in self._armed.values():
+            # Pass over a fault that has no injections left, or that does not wait for this visit.
             if armed.injection_count >= armed.when.times or not (
                 armed.event.may_hit(visit.node) and _matches(armed, visit)
             ):
                 continue
+            # A trigger with a rate takes only a random sample of the matching visits.
             if armed.random is not None and armed.random.random() >= self.census.chance(
                 visit, armed.when, now_ms
             ):
                 continue
             self._trigger(armed, visit.node)
-            if (
-                armed.match_count > armed.when.skip
-            ):  # the visit was not skipped, so `_trigger` started an injection
+            has_started_injection = armed.match_count > armed.when.skip
+            if has_started_injection:
                 pinned, release = self._pinned(armed, visit), asyncio.get_running_loop().create_future()
                 self.hits[pinned.id] = SiteHit(visit, pinned, release)
                 # However the injection's task ends, the thread must not stay held.
@@ -143,12 +146,14 @@ class Reactor:
         event, fault, when = armed.event, armed.event.fault, armed.when
         if not isinstance(fault, Partition) and fault.aim == "trigger" and len(fault.nodes) == 1:
             fault = msgspec.structs.replace(fault, aim="named", nodes=(visit.node,))
+        # Armed at `start_ms`, a trigger for this site must skip this many visits to reach the present one.
         start_ms, skip = self.census.replay_position(visit)
         return msgspec.structs.replace(
             event,
             id=f"{event.id}.{armed.injection_count}",
             fault=fault,
             start_ms=start_ms,
+            # It must stay armed until after the delay, with a margin for rounding.
             stop_ms=max(event.stop_ms, int(self._now_ms() + when.delay_ms) + 2),
             when=Trigger(on="site", site=visit.site, skip=skip, hold_ms=when.hold_ms, delay_ms=when.delay_ms),
         )
@@ -188,7 +193,7 @@ class Reactor:
         try:
             await self._inject(event, node)
             if event.id in self.hits and not isinstance(event.fault, Hold):
-                self.hits[event.id].release.cancel()
+                self.hits[event.id].release.cancel()  # the thread may continue (rule 4)
             if next_event is None:
                 await asyncio.sleep(when.hold_ms / 1000)
             else:
@@ -200,6 +205,7 @@ class Reactor:
 def _matches(armed: _Armed, visit: Visit) -> bool:
     """Return whether a visit counts for a trigger. A fault that names its nodes waits for one of those."""
     when, fault = armed.when, armed.event.fault
+    # `when.recovering` is None if it does not matter whether the node is recovering.
     if when.on != "site" or when.recovering not in (None, visit.is_recovering):
         return False
     if when.effects and visit.effect not in when.effects:

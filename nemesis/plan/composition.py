@@ -59,7 +59,7 @@ def parse(text: str, kinds: Mapping[str, FaultKind] | None = None) -> Compositio
 
 def names_in(texts: Iterable[str]) -> tuple[str, ...]:
     """Return the names in these compositions, each once, whether or not such kinds exist."""
-    return kinds_in(_parse(text, str) for text in texts)
+    return kinds_in(_parse(text, check_name=str) for text in texts)  # `str` accepts every name
 
 
 def _parse(text: str, check_name: Callable[[str], str]) -> Composition:
@@ -108,13 +108,13 @@ def _parse_tokens(tokens: list[str], text: str, depth: int, check_name: Callable
         return check_name(name)
     if name not in get_args(Operator):
         raise FaultError(f"fault {text!r}: {name!r} takes no parts; {_REMEDY}")
-    tokens.pop()
+    tokens.pop()  # the "("
     parts: list[Composition] = []
     while tokens and tokens[-1] != ")":
         if parts and _pop_token(tokens, text) != ",":
             raise FaultError(f"fault {text!r} lacks a comma between two parts; {_REMEDY}")
         parts.append(_parse_tokens(tokens, text, depth + 1, check_name))
-    _pop_token(tokens, text)
+    _pop_token(tokens, text)  # the ")"
     if name == "mix" and not (parts and all(isinstance(part, str) for part in parts)):
         raise FaultError(f"fault {text!r}: mix(...) takes kinds, at least one; write mix(kill,pause)")
     if name == "phases" and not parts:

@@ -29,7 +29,7 @@ _CLOCK_RESET = "the clock fault on {nodes} ends"
 
 #: For each kind of fault, the templates for its injection and its heal. `_describe` fills in the placeholders:
 #: {nodes} the nodes hit, {leader} " (the leader)" or nothing, {are} "is" or "are", {messages} the affected traffic,
-#: and {more} the result of `_optional_phrase`.
+#: and {more} the result of `_detail_phrase`.
 _PHRASES: Mapping[str, tuple[str, str]] = {
     "kill": ("{nodes}{leader} {are} killed", _RESTART),
     "stop": ("{nodes}{leader} {are} stopped gracefully", _RESTART),
@@ -173,6 +173,7 @@ def _describe(fault: Fault, details: Mapping[str, Any]) -> FaultText:
         return FaultText(
             _describe_partition(fault, hit, details.get("grudge", {})), "the partition ends", name
         )
+    # `variant` is the key in `_PHRASES`. It differs from the name for a fault that has several sets of sentences.
     variant, nodes, messages = name, ", ".join(hit), ""
     match fault:
         case faults.Membership():
@@ -185,7 +186,8 @@ def _describe(fault: Fault, details: Mapping[str, Any]) -> FaultText:
             peers = ", ".join(peer for peer in fault.peers if peer not in hit)
             messages = f"messages {_DIRECTIONS_WITH_PEERS[fault.direction].format(nodes, peers)}"
         case faults.Degrading():
-            messages = f"messages {_DIRECTIONS[fault.direction][fault.is_between].format(nodes)}"
+            all_links, links_to_others = _DIRECTIONS[fault.direction]
+            messages = f"messages {(links_to_others if fault.is_between else all_links).format(nodes)}"
     leader = " (the leader)" if fault.aim == "leader" and len(hit) == 1 else ""
     injection, heal = (
         phrase.format(
@@ -194,15 +196,15 @@ def _describe(fault: Fault, details: Mapping[str, Any]) -> FaultText:
             leader=leader,
             are=_are(hit),
             messages=messages,
-            more=_optional_phrase(fault),
+            more=_detail_phrase(fault),
         )
         for phrase in _PHRASES[variant]
     )
     return FaultText(injection, heal, name, frozenset(hit))
 
 
-def _optional_phrase(fault: Fault) -> str:
-    """Return the part of a phrase that depends on optional fields."""
+def _detail_phrase(fault: Fault) -> str:
+    """Return the text for the placeholder {more}: the details that a fixed template cannot express."""
     match fault:
         case faults.Crash():
             return _CRASH_POINTS[fault.point]
@@ -215,10 +217,10 @@ def _optional_phrase(fault: Fault) -> str:
             return ", and so do its timers"
         case faults.Custom() if fault.arguments:
             return f", with {', '.join(f'{name}={value}' for name, value in fault.arguments.items())}"
-    return _optional_disk_phrase(fault)
+    return _disk_detail_phrase(fault)
 
 
-def _optional_disk_phrase(fault: Fault) -> str:
+def _disk_detail_phrase(fault: Fault) -> str:
     match fault:
         case faults.Disk():
             effects = (
@@ -232,7 +234,7 @@ def _optional_disk_phrase(fault: Fault) -> str:
         case faults.PowerLoss():
             torn = f"; the first lost write is torn with probability {fault.torn_write:.0%}"
             sync = f"; power fails just before fsync number {fault.before_sync} of {fault.path or 'any file'}"
-            return torn * bool(fault.torn_write) + sync * bool(fault.before_sync)
+            return (torn if fault.torn_write else "") + (sync if fault.before_sync else "")
         case faults.DiskDamage(damage="bit-flip"):
             return "1 bit is flipped" if fault.amount == 1 else f"{fault.amount} bits are flipped"
         case faults.DiskDamage():
@@ -292,10 +294,14 @@ def describe_events(counts: Mapping[str, int]) -> str:
     >>> describe_events({"candidate": 2, "leader": 1, "other": 3})
     '2 elections started, 1 leader elected, 3 "other"'
     """
-    return ", ".join(
-        f"{count} {_EVENTS[kind][1 + (count != 1)]}" if kind in _EVENTS else f'{count} "{kind}"'
-        for kind, count in counts.items()
-    )
+    phrases = []
+    for kind, count in counts.items():
+        if kind in _EVENTS:
+            _, singular, plural = _EVENTS[kind]
+            phrases.append(f"{count} {singular if count == 1 else plural}")
+        else:
+            phrases.append(f'{count} "{kind}"')
+    return ", ".join(phrases)
 
 
 def describe_proof(proof: str, evidence: Sequence[str]) -> str:

@@ -2,7 +2,9 @@
 
 Such a call is a *site* (`nemesis.sites`), and a *visit* is a thread's arrival at one. These faults are reactive: while
 a fault is *armed*, a visit that matches its `Trigger` injects it. The trigger's `delay_ms` is how long the thread is
-held (suspended) before the injection, and its `hold_ms` is how long the fault then lasts.
+held (suspended) before the injection, and its `hold_ms` is how long the fault then lasts. A trigger samples visits at
+`rate_hz`, and fires at most `times` times. `effects` restricts it to some kinds of call, such as file changes, and
+`recovering` to visits during (True) or outside (False) a node's restart.
 
 A run is divided into consecutive *windows*, and the faults of a window are armed together. In a typical window, threads
 are held briefly at random sites, and one visit triggers a kill or a pause.
@@ -56,6 +58,7 @@ def draw_windows(
 
     Frequent kills prevent rare work such as snapshots. With `rare`, nodes are killed or paused only at rare calls.
     """
+    # Two templates for triggers: `at_site` for all, and `outage_trigger` for those that kill or pause a node.
     at_site = partial(Trigger, on="site", seed=integer(random, 0, 1 << 30), recovering=False)
     outage_trigger = partial(at_site, rare=rare, rate_hz=round(1000 * KILLS_PER_WINDOW / length_ms, 3))
     kill, holds = Kill(aim="trigger", nodes=(nodes[0],)), draw_holds(nodes, random)
@@ -67,6 +70,7 @@ def draw_windows(
         if action == "failover":
             yield _draw_failover(nodes, random, length_ms)
             continue
+        # A window has brief holds throughout, then its main action, and sometimes a kill during the restart.
         hold_count = 1 + round(HOLDS_HZ * length_ms / 1000)
         window: Window = [
             (next(holds), at_site(hold_ms=draw_ms(HOLDS_MS), rate_hz=HOLDS_HZ, times=hold_count))
@@ -78,7 +82,8 @@ def draw_windows(
         else:
             fault = Kill(aim="all", nodes=tuple(nodes)) if action == "kill all" else kill
             delay_ms = 0.0 if action == "kill" else draw_ms(HOLDS_MS)
-            kill_count = max(1, int(length_ms // KILL_INTERVAL_MS)) if fault is kill and len(nodes) > 2 else 1
+            keeps_majority = fault is kill and len(nodes) > 2  # only such kills may repeat
+            kill_count = max(1, int(length_ms // KILL_INTERVAL_MS)) if keeps_majority else 1
             trigger = outage_trigger(
                 hold_ms=draw_ms(DOWN_MS), delay_ms=delay_ms, effects=("file",), times=kill_count
             )
@@ -112,12 +117,11 @@ def _draw_failover(nodes: Sequence[str], random: Random, length_ms: float) -> Wi
 
 def draw_disk_windows(nodes: Sequence[str], random: Random, length_ms: float) -> Iterator[Window]:
     """Yield one power loss or disk error at a site for each window."""
-    placeholder, rate_hz = (nodes[0],), round(1000 * KILLS_PER_WINDOW / length_ms, 3)
+    placeholder = (nodes[0],)  # the triggering node replaces it at injection
+    rate_hz = round(1000 * KILLS_PER_WINDOW / length_ms, 3)
     at_site = partial(Trigger, on="site", seed=integer(random, 0, 1 << 30), recovering=False, rate_hz=rate_hz)
-    power_trigger, error_trigger = (
-        at_site(hold_ms=DOWN_MS[1], effects=("file", "sync")),
-        partial(at_site, hold_ms=ERROR_MS),
-    )
+    power_trigger = at_site(hold_ms=DOWN_MS[1], effects=("file", "sync"))
+    error_trigger = partial(at_site, hold_ms=ERROR_MS)
     choices: Window = [
         (PowerLoss(aim="all", nodes=tuple(nodes)), power_trigger),
         (PowerLoss(aim="all", nodes=tuple(nodes), torn_write=1.0), power_trigger),

@@ -8,8 +8,8 @@ Most faults extend `Aimed`, which has two fields: `nodes`, the nodes to hit, and
    field `fault` names its class. Stored plans contain all field names and literal values, so these cannot change.
 2. A fault contains all its random choices, including `nodes`.
 3. The leader and the triggering node are known only at injection. If a fault aims at such a node, that node replaces
-   the first of `nodes`, unless it is already among them or there is no such node. So the fault hits the same number
-   of nodes with and without a leader.
+   the first of `nodes`. If there is no leader, or it is already among them, `nodes` stay as drawn. So the fault always
+   hits the same number of nodes.
 
 >>> encode(Partition(topology="leader", nodes=("n2",)))
 '{"fault":"partition","topology":"leader","nodes":["n2"]}'
@@ -108,7 +108,8 @@ class Partition(AnyFault, frozen=True, kw_only=True, tag_field="fault", tag="par
     keeps_clients: bool = False
 
     def __post_init__(self) -> None:
-        if (self.topology == "custom") != (self.grudge is not None):
+        is_custom, has_grudge = self.topology == "custom", self.grudge is not None
+        if is_custom != has_grudge:
             raise FaultError(
                 f"partition {self.topology}: a grudge is required for the topology 'custom', and allowed only there; "
                 "set topology to 'custom' or remove the grudge"

@@ -34,7 +34,7 @@ def majority(count: int) -> int:
 
 def minority_third(count: int) -> int:
     """Return the largest integer strictly below a third of `count`, but at least 1."""
-    return max(1, -(-count // 3) - 1)
+    return max(1, -(-count // 3) - 1)  # -(-a // b) is a / b, rounded up
 
 
 def bisect(nodes: Sequence[str]) -> tuple[tuple[str, ...], tuple[str, ...]]:

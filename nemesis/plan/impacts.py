@@ -1,7 +1,8 @@
 """Resolution of a fault (`nemesis.plan.faults`) into an `Impact`: its concrete effect on the nodes of a cluster.
 
 `resolve` is pure. Facts that are known only at injection, such as the current leader, are passed in as `Now`.
-A fault's `nodes` were drawn in advance; `hit` (for a partition, `group`) are the nodes after that adjustment.
+A fault's `nodes` were drawn in advance, and its `aim` may ask for a node that only `Now` knows, such as the leader.
+`hit` (for a partition, `group`) are the nodes after that node has been substituted.
 As in Jepsen, a grudge maps each node to the nodes whose messages it drops.
 
 >>> from splitbrain.nemesis.plan.faults import Kill, Partition
@@ -187,6 +188,7 @@ def partition_grudge(fault: Partition, group: Sequence[str], cluster: Sequence[s
 def _resolve_partition(fault: Partition, cluster: Sequence[str], now: Now) -> Impact:
     label = f"partition {fault.topology}"
     check_names(label, (*fault.nodes, *names_of(fault)), cluster)
+    # A partition has no aim. Its topology serves as one, which matters for `primaries` and `trigger`.
     aim = "leader" if fault.topology in LEADER_TOPOLOGIES else fault.topology
     group = _resolve_nodes(aim, fault.nodes, cluster, now)
     if fault.topology in MEMBER_TOPOLOGIES and now.leader and now.leader in cluster and now.members:
@@ -198,8 +200,9 @@ def _resolve_partition(fault: Partition, cluster: Sequence[str], now: Now) -> Im
         backend_nodes = [node for node in cluster if node not in now.client_nodes]
         cluster = backend_nodes if len(backend_nodes) > len(group) else cluster
     grudge = partition_grudge(fault, group, cluster)
-    details: dict[str, Any] = {"grudge": grudge} | _aim_details(aim, now)
-    if len(details) > 1:  # the group depends on `now`, so the fault alone does not tell which nodes were hit
+    aim_details = _aim_details(aim, now)
+    details: dict[str, Any] = {"grudge": grudge} | aim_details
+    if aim_details:  # the group depends on `now`, so the fault alone does not tell which nodes were hit
         details["hit"] = group
     return Impact(
         description=f"{label}: {_describe_partition(fault, group, cluster)}",
@@ -215,7 +218,8 @@ def _leader_side(topology: str, leader: str, cluster: Sequence[str], members: Me
         return (leader, *(node for node in others if node not in members.voters))
     # "leader-with-new": a bare majority of the voters. `outgoing` are the old voters, so those are sorted last.
     new_first = sorted((node for node in others if node in members.voters), key=members.outgoing.__contains__)
-    return (leader, *new_first[: grudges.majority(len(members.voters)) - (leader in members.voters)])
+    voting_leaders = 1 if leader in members.voters else 0  # a leader that is being removed has no vote
+    return (leader, *new_first[: grudges.majority(len(members.voters)) - voting_leaders])
 
 
 def _describe_partition(fault: Partition, group: Sequence[str], cluster: Sequence[str]) -> str:
@@ -355,13 +359,14 @@ def _resolve_degrading(
     rule = fault.rule()
     links: dict[Link, LinkRule] = {}
     check_names(name_of(fault), names_of(fault), cluster)
-    peers, ends = fault.peers or cluster, dict.fromkeys((*cluster, *fault.peers))
-    for src in ends:
-        for dst in ends:
+    peers = fault.peers or cluster
+    endpoints = dict.fromkeys((*cluster, *fault.peers))  # the nodes, plus `CLIENTS` if it is among the peers
+    for src in endpoints:
+        for dst in endpoints:
             sends = src in hit and dst in peers and fault.direction != "in"
             receives = dst in hit and src in peers and fault.direction != "out"
-            is_within = fault.is_between and src in hit and dst in hit
-            if src != dst and (sends or receives) and not is_within:
+            is_exempt = fault.is_between and src in hit and dst in hit
+            if src != dst and (sends or receives) and not is_exempt:
                 links[src, dst] = rule
     scope = "" if fault.direction == "both" else f" ({fault.direction})"
     scope += " from the others" if fault.is_between else ""
@@ -389,11 +394,12 @@ def _link_amount(fault: LinkFault) -> str:
 def _resolve_nodes(aim: str, drawn: tuple[str, ...], cluster: Sequence[str], now: Now) -> tuple[str, ...]:
     """Return the drawn nodes, adjusted for the leader or the trigger as `nemesis.plan.faults` describes."""
     if aim == "primaries":
+        # A cluster that cannot list its primaries has at most one: the leader.
         primaries = tuple(
             node for node in now.primaries or (now.leader,) if node is not None and node in cluster
         )
         return primaries or drawn
-    if aim == "others" and now.trigger is not None:
+    if aim == "others" and now.trigger is not None:  # all but the triggering node
         return tuple(node for node in cluster if node != now.trigger) or drawn
     aimed_at = {"leader": now.leader, "trigger": now.trigger}.get(aim)
     if aimed_at is None or aimed_at in drawn or aimed_at not in cluster:
@@ -414,14 +420,14 @@ def _aim_details(aim: str, now: Now) -> dict[str, Any]:
             return {}
 
 
-def _names_in(fault: Partition) -> list[str]:
+def _partition_names(fault: Partition) -> list[str]:
     grudge = fault.grudge or {}
     return [*fault.nodes, *grudge, *(node for senders in grudge.values() for node in senders)]
 
 
 def names_of(fault: Fault) -> tuple[str, ...]:
     """Return all nodes that the fault names."""
-    names = _names_in(fault) if isinstance(fault, Partition) else fault.nodes
+    names = _partition_names(fault) if isinstance(fault, Partition) else fault.nodes
     peers = fault.peers if isinstance(fault, Degrading) else ()
     return tuple(name for name in dict.fromkeys((*names, *peers)) if name != CLIENTS)
 

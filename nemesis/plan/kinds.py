@@ -174,7 +174,7 @@ class FaultKind:
         nodes_min: the smallest cluster on which the fault is meaningful.
         category: the part of the system that it affects.
         survivable: whether a system with Raft's guarantees must stay linearizable under it.
-        only_flaps: whether every episode is a burst, or a storm if the kind has storms.
+        only_flaps: whether it has no single faults. Every episode is then a storm if the kind has one, else a burst.
         is_lasting: whether an episode takes most of a short run, so that other faults happen during it.
         draw_trigger: for a reactive kind, draws the event that triggers a fault while it is armed.
         only_with: the name of another kind that the run must have too, or this kind's trigger would never occur.
@@ -212,7 +212,7 @@ class FaultKind:
 
     @property
     def base_name(self) -> str:
-        """The name without its role selector: `kill` for `kill:worker`."""
+        """The name without the suffix that selects the nodes of one role: `kill` for `kill:worker`."""
         return self.name.partition(":")[0]
 
     @property
@@ -223,9 +223,10 @@ class FaultKind:
         ('#a4e4ea', '#eaa4b6')
         """
         siblings = [other.name for other in KINDS.values() if other.category == self.category]
-        first, last = HUES[self.category]
-        hue = first + (last - first) * (siblings.index(self.base_name) * GOLDEN_RATIO_STEP % 1)
-        lightness = LIGHTNESSES[siblings.index(self.base_name) % len(LIGHTNESSES)]
+        first_hue, last_hue = HUES[self.category]
+        position = siblings.index(self.base_name)
+        hue = first_hue + (last_hue - first_hue) * (position * GOLDEN_RATIO_STEP % 1)
+        lightness = LIGHTNESSES[position % len(LIGHTNESSES)]
         red, green, blue = colorsys.hls_to_rgb(hue / 360 % 1, lightness, SATURATION)
         return f"#{round(red * 255):02x}{round(green * 255):02x}{round(blue * 255):02x}"
 
@@ -243,16 +244,17 @@ def kind(name: str, kinds: Mapping[str, FaultKind] | None = None) -> FaultKind:
     kinds = kinds or KINDS
     if name in kinds:
         return kinds[name]
-    if ":" in name:
+    if ":" in name:  # a kind for one role, such as `kill:worker`
         return replace(kind(name.partition(":")[0], kinds), name=name)
-    family = name.partition("-")[0]  # the general kind is a better guess than an unlike variant of it
+    # The family of `clock-skew` is `clock`. If that is a kind, suggest it, unless another name matches very closely.
+    family = name.partition("-")[0]
     similar = difflib.get_close_matches(name, kinds, n=1, cutoff=0.85 if family in kinds else 0.6)
-    similar = similar or [family] * (family in kinds)
+    if not similar and family in kinds:
+        similar = [family]
     hint = f"did you mean {similar[0]!r}? See" if similar else "see"
     user_defined = ", ".join(other for other in kinds if other not in KINDS)
-    raise FaultError(
-        f"unknown fault {name!r}; {hint} `splitbrain faults`{user_defined and f'; the system adds {user_defined}'}"
-    )
+    additions = f"; the system adds {user_defined}" if user_defined else ""
+    raise FaultError(f"unknown fault {name!r}; {hint} `splitbrain faults`{additions}")
 
 
 def default_kinds(nodes: Nodes) -> tuple[str, ...]:
@@ -267,7 +269,10 @@ def _partition_kind(name: str, summary: str, topology: Topology, nodes_min: int)
 def _triggers(
     on: EventKind, times: tuple[int, int], hold_ms: tuple[float, float], delay_probability: float = 0.5
 ) -> Callable[[Random], Trigger]:
-    """Return a function that draws triggers from these ranges, some of them with a short delay."""
+    """Return a function that draws triggers for the cluster event `on`, some of them with a short delay.
+
+    `times` is the range of how often a trigger may fire, and `hold_ms` the range of how long each fault then lasts.
+    """
 
     def draw(random: Random) -> Trigger:
         return Trigger(
@@ -281,6 +286,7 @@ def _triggers(
 
 
 def _draw_membership_trigger(random: Random) -> Trigger:
+    """Draw a trigger that fires when a node enters joint consensus, or less often when it adopts a configuration."""
     draw = _triggers(
         pick(random, ("joint", "joint", "configured")), (1, 4), (300, 1_200), delay_probability=0.2
     )
@@ -614,7 +620,8 @@ UPGRADES: Mapping[str, FaultKind] = _registry(
         ),
     )
 )  # fmt: skip
-#: The three failpoint kinds need the `virtual` cluster, which traces the system calls of real programs.
+#: A *failpoint* is a fault that is injected just before a chosen system call. The three failpoint kinds need the
+#: `virtual` cluster, which traces the system calls of real programs.
 FAILPOINT = FaultKind(
     "failpoint", "just before a file change, sync or send, a thread is held, or nodes are killed or paused",
     failpoints.draw_holds, category="process", draw_windows=failpoints.draw_windows,

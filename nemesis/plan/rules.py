@@ -29,7 +29,7 @@ def combine(one: LinkRule, other: LinkRule) -> LinkRule:
         duplicate=probability_of_either(one.duplicate, other.duplicate),
         reorder=probability_of_either(one.reorder, other.reorder),
         corrupt=probability_of_either(one.corrupt, other.corrupt),
-        rate_kbit=min(filter(None, (one.rate_kbit, other.rate_kbit)), default=0.0),
+        rate_kbit=min(filter(None, (one.rate_kbit, other.rate_kbit)), default=0.0),  # 0 means no limit
         distribution=other.distribution if one.distribution == "uniform" else one.distribution,
         delay_correlation=max(one.delay_correlation, other.delay_correlation),
         loss_correlation=max(one.loss_correlation, other.loss_correlation),

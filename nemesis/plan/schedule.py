@@ -189,13 +189,14 @@ def draw(  # noqa: PLR0913 - options by keyword
     chosen = [parse(entry, catalogue) if isinstance(entry, str) else entry for entry in dict.fromkeys(kinds)]
     layout = layout or Layout({node: node for node in nodes})
     has_failover = timing is not None and timing.failover_ms > 0
+    # Restrict each kind to the nodes that it may hit, for example those of the role in `kill:worker`.
     fault_kinds = [
         aimed(kind(name, catalogue), layout, has_failover=has_failover) for name in kinds_in(chosen)
     ]
     _check_arguments(fault_kinds, nodes, duration_ms, interval_ms, intensity)
     end_ms = duration_ms - (quiet_at_end_ms(duration_ms) if quiet_ms is None else quiet_ms)
     drawer: _Drawer
-    if layout.is_application:
+    if layout.is_application:  # without a timing, `Timing(0, 0)` gives the minimum lengths
         drawer = _ApplicationDrawer(
             nodes, stream, interval_ms, intensity, timing or Timing(0, 0), fault_kinds
         )
@@ -206,9 +207,8 @@ def draw(  # noqa: PLR0913 - options by keyword
     drawer.length_ms = length_ms
     events = drawer.events(Combination("any", tuple(chosen)), 0.0, end_ms)
     ordered = sorted(events, key=lambda event: (event.start_ms, event.stop_ms, event.id))
-    return with_shared_victims(
-        ordered, nodes, damaged_nodes, [entry.base_name for entry in fault_kinds if not entry.survivable]
-    )
+    destructive_kinds = [entry.base_name for entry in fault_kinds if not entry.survivable]
+    return with_shared_victims(ordered, nodes, damaged_nodes, destructive_kinds)
 
 
 def with_shared_victims(
@@ -219,6 +219,7 @@ def with_shared_victims(
     `count` is the number of those nodes, and `custom` names the user-defined faults that destroy data. An event stays
     as it is if it may not hit the new nodes.
     """
+    # `confined` returns the same object for each fault that it does not move.
     faults = confined((event.fault for event in events), nodes, count, custom)
     return tuple(
         event
@@ -320,8 +321,15 @@ class _Episode(NamedTuple):
     windows: Iterator[Window] | None = None
 
 
+#: An endless source of episodes. Each comes with its kind, and with the random stream for its triggers.
+_Episodes = Iterator[tuple[FaultKind, _Episode, Random]]
+
+
 class _Drawer:
-    """The scheduler for the reference Raft: it draws each kind's episodes and places them on the timeline."""
+    """The scheduler for the reference Raft: it draws each kind's episodes and places them on the timeline.
+
+    In all schedulers, `span_ms` is the time available for faults: the run without its quiet end, or one phase of that.
+    """
 
     def __init__(
         self,
@@ -347,16 +355,16 @@ class _Drawer:
         if isinstance(composition, str):
             episodes = self._episodes_of(self._kinds[composition], span_ms)
             yield from self._place(episodes, start_ms, end_ms)
-        elif composition.operator == "any":
+        elif composition.operator == "any":  # the parts are scheduled independently, and may overlap
             for part in composition.parts:
                 yield from self.events(part, start_ms, end_ms)
-        elif composition.operator == "phases":
+        elif composition.operator == "phases":  # one part after another, each for an equal share of the time
             length_ms = (end_ms - start_ms) / len(composition.parts)
             for number, part in enumerate(composition.parts):
                 yield from self.events(
                     part, start_ms + number * length_ms, start_ms + (number + 1) * length_ms
                 )
-        else:  # "mix"
+        else:  # "mix": the parts take turns, one episode at a time
             yield from self._place(self._mixed_episodes(composition, span_ms), start_ms, end_ms)
 
     def _random(self, name: str) -> Random:
@@ -365,22 +373,19 @@ class _Drawer:
         number = self._stream_uses[name]
         return self._stream(f"nemesis/{name}" if number == 1 else f"nemesis/{name}#{number}")
 
-    def _mixed_episodes(
-        self, composition: Combination, span_ms: float
-    ) -> Iterator[tuple[FaultKind, _Episode, Random]]:
+    def _mixed_episodes(self, composition: Combination, span_ms: float) -> _Episodes:
         """Yield the episodes of the parts of a `mix`, in shuffled turns."""
         names = [str(part) for part in composition.parts]
         parts = [self._episodes_of(self._kinds[name], span_ms) for name in names]
         for turn in deck(self._random(str(composition)), range(len(parts))):
             yield next(parts[turn])
 
-    def _episodes(
-        self, fault_kind: FaultKind, span_ms: float
-    ) -> Iterator[tuple[FaultKind, _Episode, Random]]:
-        """Yield endless episodes of one kind, for a run or a phase of length `span_ms`."""
-        # In a short run the episodes move closer together, so that each kind still happens a few times.
+    def _drawn_episodes(self, fault_kind: FaultKind, span_ms: float) -> _Episodes:
+        """Yield endless episodes of one kind, with random forms and lengths."""
+        # The mean time between episodes. A short run reduces it, so that each kind still happens a few times.
         mean_ms = min(self._interval_ms, span_ms / 3) / self._intensity
         random = self._random(fault_kind.name)
+        # The source of faults for each form. A kind that lacks a form falls back to the next simpler one.
         singles = fault_kind.draw(self._nodes, random)
         flaps = fault_kind.draw_flap(self._nodes, random) if fault_kind.draw_flap else singles
         storms = fault_kind.storm.draw(self._nodes, random) if fault_kind.storm else flaps
@@ -394,7 +399,7 @@ class _Drawer:
                     random,
                 )
                 continue
-            if fault_kind.rolls:
+            if fault_kind.rolls:  # a rolling restart or upgrade
                 faults, times = singles, self._rolling_times(fault_kind, EPISODE_SHARE_MAX * span_ms)
             elif form == "storm" and fault_kind.storm:
                 faults, times = storms, _series_times(fault_kind.storm.series, random, mean_ms)
@@ -404,17 +409,16 @@ class _Drawer:
                 faults, times = singles, _single_times(random, mean_ms)
             yield fault_kind, _Episode(gap_ms, times, faults), random
 
-    def _episodes_of(
-        self, fault_kind: FaultKind, span_ms: float
-    ) -> Iterator[tuple[FaultKind, _Episode, Random]]:
+    def _episodes_of(self, fault_kind: FaultKind, span_ms: float) -> _Episodes:
         """Return the episodes of any kind: consecutive windows of failpoints, fixed lengths, or drawn lengths."""
         if fault_kind.draw_windows is None:
             length_ms = self._fixed_length_ms(fault_kind, span_ms)
             return (
                 self._fixed_episodes(fault_kind, length_ms, span_ms)
                 if length_ms
-                else self._episodes(fault_kind, span_ms)
+                else self._drawn_episodes(fault_kind, span_ms)
             )
+        # Divide the span into equal windows, without gaps. The same episode repeats, each time with the next window.
         count = max(1, round(span_ms / max(self._window_ms / self._intensity, WINDOW_MS_MIN)))
         random, length_ms = self._random(fault_kind.name), max(1, math.floor(span_ms / count))
         windows = fault_kind.draw_windows(self._nodes, random, length_ms)
@@ -435,26 +439,26 @@ class _Drawer:
 
     def _fixed_episodes(
         self, fault_kind: FaultKind, length_ms: float, span_ms: float, gap_ms_min: float = 0.0
-    ) -> Iterator[tuple[FaultKind, _Episode, Random]]:
+    ) -> _Episodes:
         """Yield single faults of one length, with gaps that leave the system at least as much fault-free time."""
         random = self._random(fault_kind.name)
         faults = fault_kind.draw(self._nodes, random)
-        mean_ms = (
+        # The mean gap is long enough for one fault of every kind in the run. The first gap lets one fault fit the span.
+        mean_gap_ms = (
             max(self._interval_ms - length_ms, length_ms * len(self._kinds), gap_ms_min) / self._intensity
         )
-        gap_ms = min(mean_ms, span_ms - length_ms) * uniform(random, 0.1, 0.9)
+        gap_ms = min(mean_gap_ms, span_ms - length_ms) * uniform(random, 0.1, 0.9)
         while True:
             yield fault_kind, _Episode(gap_ms, [(0.0, length_ms)], faults), random
-            gap_ms = mean_ms * uniform(random, 0.6, 1.4)
+            gap_ms = mean_gap_ms * uniform(random, 0.6, 1.4)
 
     def _rolling_times(self, fault_kind: FaultKind, length_ms: float) -> list[tuple[float, float]]:
         """Return the (gap, length) of each step of a rolling restart that takes `length_ms` in total."""
+        # One step restarts one node, and `rolls` is the number of passes over the nodes.
         steps = fault_kind.rolls * len(fault_kind.targets or self._nodes)
         return [((1 - DOWN_SHARE) * length_ms / steps, DOWN_SHARE * length_ms / steps)] * steps
 
-    def _place(
-        self, episodes: Iterator[tuple[FaultKind, _Episode, Random]], start_ms: float, end_ms: float
-    ) -> Iterator[FaultEvent]:
+    def _place(self, episodes: _Episodes, start_ms: float, end_ms: float) -> Iterator[FaultEvent]:
         """Place consecutive episodes on the timeline and yield their events, until one would pass `end_ms`."""
         now_ms = start_ms
         for fault_kind, episode, random in episodes:
@@ -470,12 +474,12 @@ class _Drawer:
                 if to_ms > end_ms:
                     return
                 stop_ms = max(int(to_ms), int(from_ms) + 1)
-                script = (
+                simultaneous = (
                     next(episode.windows)
                     if episode.windows
-                    else self._script(fault_kind, episode, random, length_ms)
+                    else self._faults_with_triggers(fault_kind, episode, random, length_ms)
                 )
-                for fault, when in script:
+                for fault, when in simultaneous:
                     self._event_counts[fault_kind.name] += 1
                     yield FaultEvent(
                         id=f"{fault_kind.name}-{self._event_counts[fault_kind.name]}",
@@ -488,7 +492,7 @@ class _Drawer:
                     )
                 now_ms = max(to_ms, float(stop_ms))  # whole milliseconds must not overlap either
 
-    def _script(
+    def _faults_with_triggers(
         self, fault_kind: FaultKind, episode: _Episode, random: Random, length_ms: float
     ) -> Iterable[tuple[Fault, Trigger | None]]:
         """Return the faults that are injected or armed together, each with its trigger."""
@@ -498,7 +502,11 @@ class _Drawer:
 
 
 class _TimedDrawer(_Drawer):
-    """A scheduler whose episodes fit the failover and restart times of a system."""
+    """A scheduler whose episodes fit the failover and restart times of a system.
+
+    Of its `Timing`, `length_ms` draws a length that outlasts a failover, `slot_ms` is the mean time for a fault, the
+    recovery and some service, and `scale` is how many times slower the system is than the reference Raft.
+    """
 
     def __init__(
         self,
@@ -515,15 +523,15 @@ class _TimedDrawer(_Drawer):
         #: The kinds that can make the system unavailable. Their first episodes are staggered in this order.
         self._disruptive_kinds = [fault_kind.name for fault_kind in kinds if is_disruptive(fault_kind)]
 
-    def _episodes(
-        self, fault_kind: FaultKind, span_ms: float
-    ) -> Iterator[tuple[FaultKind, _Episode, Random]]:
+    def _drawn_episodes(self, fault_kind: FaultKind, span_ms: float) -> _Episodes:
+        """Yield endless episodes of one kind. For each, choose the faults and their times, and then the gap."""
         random, timing = self._random(fault_kind.name), self._timing
         singles = fault_kind.draw(self._nodes, random)
         flaps = fault_kind.draw_flap(self._nodes, random) if fault_kind.draw_flap else singles
         storms = fault_kind.storm.draw(self._nodes, random) if fault_kind.storm else flaps
         first_faults = fault_kind.draw_first(self._nodes, random) if fault_kind.draw_first else flaps
-        mean_ms = min(self._interval_ms, span_ms) / self._intensity
+        mean_ms = min(self._interval_ms, span_ms) / self._intensity  # the mean time between episodes
+        # Where the first episode begins, as a fraction of that time: with three disruptive kinds 0, 1/3 and 2/3.
         start_fraction = (
             (self._disruptive_kinds.index(fault_kind.name) / len(self._disruptive_kinds))
             if fault_kind.name in self._disruptive_kinds
@@ -542,6 +550,7 @@ class _TimedDrawer(_Drawer):
             elif form == "storm" and fault_kind.storm:
                 faults, times = storms, self._series_times(fault_kind.storm.series, random)
             elif fault_kind.draw_restarts and form != "long" and len(self._nodes) > 2:
+                # All nodes restart twice, and each time a different minority stays down.
                 faults, times = fault_kind.draw_restarts(self._nodes, random), timing.quorum_restarts(random)
             elif form in ("burst", "storm") and fault_kind.draw_flap:
                 faults, times = flaps, self._series_times(FLAPS, random)
@@ -553,9 +562,9 @@ class _TimedDrawer(_Drawer):
                     [(0.0, timing.length_ms(random))],
                 )
             # If the episode is too long for this run, shrink it, so that each kind still happens once.
-            shrink_factor = min(1.0, EPISODE_SHARE_MAX * span_ms / sum(map(sum, times)))
+            shrink_factor = min(1.0, EPISODE_SHARE_MAX * span_ms / _total_ms(times))
             times = [(gap_ms * shrink_factor, length_ms * shrink_factor) for gap_ms, length_ms in times]
-            length_ms = sum(map(sum, times))
+            length_ms = _total_ms(times)
             if previous_ms is None:  # the first episode: start at the kind's place in the staggered order
                 gap_ms = (start_fraction + uniform(random, 0.05, 0.15)) * min(mean_ms, span_ms - length_ms)
                 gap_ms = min(gap_ms, 0.99 * (span_ms - length_ms))
@@ -567,18 +576,19 @@ class _TimedDrawer(_Drawer):
     def _series_times(self, series: Series | PartitionSeries, random: Random) -> list[tuple[float, float]]:
         """Draw the (gap, length) of each fault in a series, stretched to the system's failover time."""
         scale = self._timing.scale
+        # Partitions last a fraction of `mean_ms`. Other series only have it as a limit, which `shortened` replaces.
         mean_ms = self._timing.slot_ms / scale if isinstance(series, PartitionSeries) else math.inf
         times = _series_times(series, random, mean_ms)
         return self._timing.shortened([(gap_ms * scale, length_ms * scale) for gap_ms, length_ms in times])
 
-    def _script(
+    def _faults_with_triggers(
         self, fault_kind: FaultKind, episode: _Episode, random: Random, length_ms: float
     ) -> Iterable[tuple[Fault, Trigger | None]]:
         """Draw the faults as for the reference Raft, and stretch how long each triggered fault lasts."""
         scale = self._timing.scale
         return [
-            (fault, when and msgspec.structs.replace(when, hold_ms=round(when.hold_ms * scale)))
-            for fault, when in super()._script(fault_kind, episode, random, length_ms / scale)
+            (fault, msgspec.structs.replace(when, hold_ms=round(when.hold_ms * scale)) if when else None)
+            for fault, when in super()._faults_with_triggers(fault_kind, episode, random, length_ms / scale)
         ]
 
 
@@ -593,23 +603,23 @@ class _ApplicationDrawer(_TimedDrawer):
         outages = [part for part in parts if isinstance(part, str) and self._kinds[part].base_name in OUTAGES]
         others = tuple(part for part in parts if part not in outages)
         operator = "any" if isinstance(composition, str) else composition.operator
+        # Outages that may occur throughout this span share one timeline. The base class schedules all other parts.
         if outages and (operator == "any" or (operator == "mix" and not others)):
             yield from self._place(self._outages(outages, end_ms - start_ms), start_ms, end_ms)
             composition = Combination("any", others)
         yield from super().events(composition, start_ms, end_ms)
 
-    def _episodes(
-        self, fault_kind: FaultKind, span_ms: float
-    ) -> Iterator[tuple[FaultKind, _Episode, Random]]:
+    def _drawn_episodes(self, fault_kind: FaultKind, span_ms: float) -> _Episodes:
         """Keep the faults of links brief and rare, since they come on top of the outages."""
         if fault_kind.base_name not in DEGRADATIONS:
-            return super()._episodes(fault_kind, span_ms)
+            return super()._drawn_episodes(fault_kind, span_ms)
         length_ms = min(LINK_FAULT_MS, span_ms / 3)
         return self._fixed_episodes(fault_kind, length_ms, span_ms, gap_ms_min=self._timing.recovery_ms)
 
-    def _outages(self, names: Sequence[str], span_ms: float) -> Iterator[tuple[FaultKind, _Episode, Random]]:
+    def _outages(self, names: Sequence[str], span_ms: float) -> _Episodes:
         """Yield outages of the named kinds in turns. A short run shortens them, so that each kind has a turn."""
-        random, timing, turn_ms = self._random("outages"), self._timing, math.floor(span_ms / len(names)) - 1
+        random, timing = self._random("outages"), self._timing
+        turn_ms = math.floor(span_ms / len(names)) - 1  # one kind's equal share of the span
         kinds = [self._kinds[name] for name in names]
         faults = {
             fault_kind.name: fault_kind.draw(self._nodes, self._random(fault_kind.name))
@@ -619,18 +629,20 @@ class _ApplicationDrawer(_TimedDrawer):
             fault_kind.name: deck(random, OUTAGE_LENGTHS_MS[fault_kind.base_name]) for fault_kind in kinds
         }
         recovery_gap_ms, remaining_ms = timing.recovery_ms, span_ms - 1
+        # The first round has the kinds in order; later rounds are shuffled.
         for turn, fault_kind in enumerate(chain(kinds, deck(random, kinds))):
             fault = next(faults[fault_kind.name])
             is_failover = timing.failover_ms > 0 and wants_leader(fault)
+            # The length: from the kind's next range, and enough for a failover, but only as much as the run allows.
             length_ms = timing.length_ms(random) if is_failover else 0.0
             length_ms = max(length_ms, uniform(random, *next(length_ranges[fault_kind.name])))
             length_ms = max(1.0, min(length_ms, TURN_SHARE_MAX * turn_ms, OUTAGE_SHARE_MAX * span_ms))
-            gap_ms = max(recovery_gap_ms, self._interval_ms / len(kinds) - length_ms) * uniform(
-                random, 1.0, 1.3
-            )
-            gap_ms = max(
-                0.0, min(gap_ms / self._intensity, turn_ms - length_ms if turn < len(kinds) else span_ms)
-            )
+            # The gap: time to recover from the previous outage. In the first round, gap and outage must fit one turn.
+            gap_ms = max(recovery_gap_ms, self._interval_ms / len(kinds) - length_ms)
+            gap_ms *= uniform(random, 1.0, 1.3)
+            gap_ms_max = turn_ms - length_ms if turn < len(kinds) else span_ms
+            gap_ms = max(0.0, min(gap_ms / self._intensity, gap_ms_max))
+            # A length that the user has fixed wins. Otherwise shorten the last outage, if a useful part of it fits.
             if fixed_ms := self._fixed_length_ms(fault_kind, span_ms):
                 gap_ms, length_ms = min(gap_ms, 0.9 * (span_ms - fixed_ms)), fixed_ms
             elif remaining_ms - gap_ms >= UNIT_MS_MIN and not is_failover:
@@ -641,6 +653,11 @@ class _ApplicationDrawer(_TimedDrawer):
             recovery_gap_ms = max(
                 SERVING_FACTOR * max(timing.restart_ms, UNIT_MS_MIN), length_ms / (2 if is_failover else 3)
             )
+
+
+def _total_ms(times: Iterable[tuple[float, float]]) -> float:
+    """Return the length of an episode, given the (gap, length) of its faults."""
+    return sum(map(sum, times))
 
 
 def _single_times(random: Random, mean_ms: float) -> list[tuple[float, float]]:
@@ -654,7 +671,9 @@ def _series_times(
     """Draw the (gap, length) of each fault in a series."""
     if isinstance(series, PartitionSeries):
         return _partition_series_times(series, random, mean_ms)
-    if series.nested is not None:
+    if (
+        series.nested is not None
+    ):  # two faults that end together; the negative gap starts the second within the first
         length_ms = min(mean_ms, uniform(random, *series.lengths_ms))
         second_ms = length_ms * uniform(random, *series.nested)
         return [(0.0, length_ms), (-second_ms, second_ms)]

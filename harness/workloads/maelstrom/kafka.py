@@ -62,7 +62,7 @@ class Kafka(Workload):
                 return "send", keys.next(), next(messages)
             return "poll" if draw < 0.9 else "assign", None, keys.next_several(4)
 
-        ops = arrivals(config, streams, operation)
+        ops = arrivals(config, streams, operation)  # gives each operation a time and a worker
         final_ops: list[OpTuple] = []
         # Assigning {"keys": [...]} instead of a plain list marks the poll that follows as final.
         for _, worker, _, key, _ in finals(keys.used, config):
@@ -75,13 +75,16 @@ class Kafka(Workload):
             return [field(response, "offset", int), value]
         offsets: dict[str, int] = client.memory.setdefault("offsets", {})
         if f == "assign":
-            is_final = client.memory["whole"] = isinstance(value, dict)
+            is_final = isinstance(value, dict)  # see `plan`
+            client.memory["whole"] = is_final
             if is_final:
                 client.memory["offsets"] = dict.fromkeys(value["keys"], 0)
                 return None
             committed = await _committed_offsets(client, value)
             retained = {name: offsets[name] for name in value if name in offsets}
-            client.memory["offsets"] = committed | retained
+            client.memory["offsets"] = (
+                committed | retained
+            )  # in a log that it already follows, it keeps its place
             return {"committed": committed}
         # The operation is a poll, and `value` lists its logs.
         unassigned = [name for name in value if name not in offsets]
@@ -123,14 +126,14 @@ async def _poll(client: Client, offsets: dict[str, int]) -> Messages:
         for key, pairs in batch.items():
             polled.setdefault(key, []).extend(pairs)
             offsets[key] = max(offset for offset, _ in pairs) + 1
-    else:
+    else:  # no response was empty, which is normal for an ordinary poll
         if client.memory.get("whole"):
             raise TimeoutError  # the final poll reached `POLLS_MAX` before the end of the log, so it is incomplete
     client.memory["offsets"].update(offsets)
     if polled:
         try:
-            last = {key: offsets[key] - 1 for key in polled}
-            await client.rpc({"type": "commit_offsets", "offsets": last})
+            last_polled_offsets = {key: offsets[key] - 1 for key in polled}
+            await client.rpc({"type": "commit_offsets", "offsets": last_polled_offsets})
         except (RpcError, TimeoutError):
             pass  # the messages were polled, so the operation succeeds even if the commit fails
     return polled

@@ -41,12 +41,14 @@ class LinMutex(Workload):
         """Plan acquires, each followed by its release. The pairs of one worker do not overlap."""
         ops, final = super().plan(config, settings, streams)
         hold_us = int(settings["hold_ms"] * 1000)
-        free_us = [0] * config.concurrency  # for each worker, the time at which its latest pair has ended
+        idle_from_us = [
+            0
+        ] * config.concurrency  # for each worker, the time at which its latest pair has ended
         pairs: list[OpTuple] = []
         # Each acquire adds a release, so keep every second acquire to preserve the configured rate.
         for at_us, worker, f, key, value in ops[::2]:
-            start_us = max(at_us, free_us[worker])
-            free_us[worker] = start_us + hold_us + 1
+            start_us = max(at_us, idle_from_us[worker])
+            idle_from_us[worker] = start_us + hold_us + 1
             pairs += [
                 (start_us, worker, f, key, value),
                 (start_us + hold_us, worker, "release", key, value),

@@ -23,7 +23,7 @@ Step = list[Any]
 class _Transactions(Workload):
     """The base of both workloads. A subclass sets `checker`, and `write` to the name of its write step."""
 
-    reads = frozenset()
+    reads = frozenset()  # the names of read-only operations; a `txn` may write
     checker = ""
     write = ""
     own_options: Mapping[str, Option] = {
@@ -73,7 +73,7 @@ class _Transactions(Workload):
         def transaction() -> tuple[str, Any, Any]:
             return "txn", None, [step() for _ in range(shortest + below(rng, length_choices))]
 
-        ops = arrivals(config, streams, transaction)
+        ops = arrivals(config, streams, transaction)  # gives each transaction a time and a worker
         written = [key for key, count in write_counts.items() if count]
         finals = [
             (0, index % config.concurrency, "txn", None, [["r", key, None]])

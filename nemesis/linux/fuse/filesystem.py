@@ -3,6 +3,9 @@
 On the way, a `Gate` injects faults, and a `Journal` records how to undo each unsynced change. A `Sentinel` is a hidden
 file whose writeback reveals calls of `sync` and `syncfs`, which the kernel does not pass on to a FUSE server.
 
+`Gate.reach("snapshot")` marks a crash point: if a fault has armed it, the node crashes there. Every rename counts as
+that point, since systems publish a snapshot by renaming it.
+
 Paths arrive as `/name`. The working directory is the real directory, so `f".{path}"` is the real file. `info` is
 libfuse's `fuse_file_info`, and its file handle `fh` is a descriptor of the real file. The kernel keeps locks itself,
 and sends the dirty pages of a mapping as ordinary writes: on `msync`, on `fsync`, and when the mapping ends.
@@ -84,9 +87,8 @@ class FileSystem:
         #: The handles whose next sync must fail, because a sync of the same file failed through another handle.
         self._pending_sync_errors: set[int] = set()
         self._hidden = {SENTINEL: sentinel.descriptor}  # the descriptor behind each hidden name
-        self._last_hidden: dict[
-            int, NameChange
-        ] = {}  # by thread: the removal that it last made to hide a file
+        #: By thread: the removal that it last made to hide a file.
+        self._last_hidden: dict[int, NameChange] = {}
 
     def init(self, _path: str) -> None:
         """Enter the real directory, before any other call. It cannot be done earlier: libfuse changes to `/`."""
@@ -109,18 +111,19 @@ class FileSystem:
 
     def chown(self, path: str | None, uid: int, gid: int) -> None:
         target = self._real_file(path)
-        os.chown(target, uid, gid, follow_symlinks=isinstance(target, int))
+        is_descriptor = isinstance(target, int)  # Python rejects follow_symlinks=False for a descriptor
+        os.chown(target, uid, gid, follow_symlinks=is_descriptor)
 
     def utimens(self, path: str | None, times_ns: tuple[int, int] | None = None) -> None:
         target = self._real_file(path)
-        follows = isinstance(target, int)
+        is_descriptor = isinstance(target, int)
         if times_ns is None or _UTIME_NOW in times_ns:
-            os.utime(target, follow_symlinks=follows)
+            os.utime(target, follow_symlinks=is_descriptor)
             return
-        old = os.stat(target, follow_symlinks=follows)
+        old = os.stat(target, follow_symlinks=is_descriptor)
         accessed_ns = old.st_atime_ns if times_ns[0] == _UTIME_OMIT else times_ns[0]
         modified_ns = old.st_mtime_ns if times_ns[1] == _UTIME_OMIT else times_ns[1]
-        os.utime(target, ns=(accessed_ns, modified_ns), follow_symlinks=follows)
+        os.utime(target, ns=(accessed_ns, modified_ns), follow_symlinks=is_descriptor)
 
     def statfs(self, _path: str) -> dict[str, int]:
         space = os.statvfs(".")
@@ -205,21 +208,21 @@ class FileSystem:
 
     def rename(self, old: str, new: str) -> None:
         thread = threading.get_ident()
-        if os.path.basename(new).startswith(HIDDEN):
+        if os.path.basename(new).startswith(HIDDEN):  # libfuse is removing an open file
             with self.mutex:
                 self._hidden[os.path.basename(new)] = os.open(f".{old}", os.O_RDONLY | os.O_NOFOLLOW)
                 self._last_hidden[thread] = self._journal.remove(f".{old}")
             return
         # To replace an open file, libfuse hides it and then renames, both in one thread. The journal must treat the two
         # steps as one atomic rename, and the crash point must not fall between them.
-        hiding = self._last_hidden.pop(thread, None)
-        if hiding is not None and (hiding.path != f".{new}" or os.path.lexists(hiding.path)):
-            hiding = None
-        if hiding is None:
+        removal = self._last_hidden.pop(thread, None)
+        if removal is not None and (removal.path != f".{new}" or os.path.lexists(removal.path)):
+            removal = None  # that removal was not the first step of this rename
+        if removal is None:
             self._gate.reach("snapshot")
         with self.mutex:
-            self._journal.rename(f".{old}", f".{new}", after=hiding)
-        if hiding is not None:  # crash only now, since the old file was already gone before this call
+            self._journal.rename(f".{old}", f".{new}", after=removal)
+        if removal is not None:  # crash only now, since the old file was already gone before this call
             self._gate.reach("snapshot")
 
     # -- files ----------------------------------------------------------------------------------------------------
@@ -233,7 +236,7 @@ class FileSystem:
         if path == f"/{SENTINEL}":
             info.fh = self._sentinel.descriptor
             return
-        writes = info.flags & (os.O_ACCMODE | os.O_TRUNC) != os.O_RDONLY
+        writes = (info.flags & (os.O_ACCMODE | os.O_TRUNC)) != os.O_RDONLY  # for writing, or with O_TRUNC
         info.fh = self._open(path, os.O_RDWR if writes else os.O_RDONLY)
         status = os.fstat(info.fh)
         info.keep_cache = status.st_ino in self.cached and status.st_nlink == 1  # each name has its own pages
@@ -279,6 +282,7 @@ class FileSystem:
             os.close(descriptor)
 
     def fallocate(self, _path: None, mode: int, at: int, length: int, info: Any) -> None:
+        """Extend the file if `mode` is 0. With `_KEEP_SIZE`, only check for disk faults; no space is reserved."""
         if mode not in (0, _KEEP_SIZE):
             raise OSError(errno.EOPNOTSUPP, os.strerror(errno.EOPNOTSUPP))
         self._gate.before_write()

@@ -35,7 +35,7 @@ class Gate:
         self._caller = caller
         self._lock = threading.Lock()
         self._is_aborted = False
-        self._passes = 0  # calls of `let_pass`; a change ends the current waits
+        self._passes = 0  # counts the calls of `let_pass`; `_wait` ends when this changes
         self._syncs_until_hold: int | None = None  # a countdown during `hold`; otherwise None
         self._pattern = "*"  # the files whose syncs count for that
         self._is_holding = threading.Event()
@@ -84,7 +84,7 @@ class Gate:
         self.reach("after-sync")
 
     def reach(self, point: CrashPoint) -> None:
-        """Kill the calling process and fail its call, if this crash point is armed."""
+        """Mark a crash point, such as `before-sync`. If a fault has armed it, kill the caller and fail its call."""
         with self._lock:
             # The pid is 0 for the kernel's own writeback. `os.kill(0, ...)` would kill our own process group.
             if not self._rule.is_armed(point) or (pid := self._caller()) <= 0:
@@ -111,8 +111,9 @@ class Gate:
         self._wait(lambda: self._rule.read().stalled)
 
     def _wait(self, condition: Callable[[], bool]) -> None:
-        passes = self._passes
-        while condition() and passes == self._passes and not self._is_aborted:
+        """Wait while the condition holds, or until `let_pass` or `abort` is called."""
+        passes_before = self._passes
+        while condition() and passes_before == self._passes and not self._is_aborted:
             time.sleep(POLL_S)
 
     def _is_held(self, descriptor: int) -> bool:
@@ -130,7 +131,7 @@ class Gate:
 
     @property
     def is_holding(self) -> bool:
-        """Whether `hold` has blocked a sync of the node's latest incarnation."""
+        """Whether `hold` has blocked a sync since the last `reset`."""
         return self._is_holding.is_set()
 
     def hold(self, number: int, pattern: str, timeout_s: float) -> bool:
@@ -151,6 +152,6 @@ class Gate:
         self._is_aborted = True
 
     def reset(self) -> None:
-        """Serve the next incarnation of the node."""
+        """End `abort` and `hold`, so that the node can start again."""
         self._is_holding.clear()
         self._is_aborted = False

@@ -13,6 +13,8 @@ follows either the strict or the older "ordered" model of `nemesis.crash_model`.
 5. The journal is not thread-safe; callers hold a lock.
 6. Methods such as `write` make a change and record it. The context managers, such as `writing`, only record the change
    that the caller makes in their block, unless the block raises `OSError`.
+7. In the strict model, a failed sync *drops* the pending writes of its file, as on Linux. Programs still read them, but
+   no later sync stores them. `evict` finally undoes them, as if their pages had left the cache.
 """
 
 from __future__ import annotations
@@ -152,7 +154,7 @@ class Journal:
 
     def write(self, descriptor: int, at: int, data: bytes) -> int:
         """Write to a file that is open for reading and writing; return the number of bytes written."""
-        written = 0
+        written = 0  # the lambda is called after the block, and so returns the result of pwrite
         with self.writing(descriptor, at, len(data), lambda: written):
             written = os.pwrite(descriptor, data, at)
         return written
@@ -176,6 +178,7 @@ class Journal:
         """Record a change of a file's size to `size`. Pass None if the new size is unknown but cannot be smaller."""
         status = os.fstat(descriptor)
         cut_bytes = 0 if size is None else max(0, status.st_size - size)
+        # Trailing zeros need not be kept: the undo extends the file to its old size, which fills it with zeros.
         old = os.pread(descriptor, min(cut_bytes, PENDING_BYTES_MAX), size or 0).rstrip(b"\0")
         yield
         if (size := os.fstat(descriptor).st_size) != status.st_size:
@@ -193,12 +196,13 @@ class Journal:
         file = self._files.get(inode)
         if file is None or until_ns is None or file.changes[-1].at_ns <= until_ns:
             self._forget_undo(inode)
-        else:
+        else:  # only the first `count` changes become durable
             count = sum(change.at_ns <= until_ns for change in file.changes)
             freed = sum(map(_size_of, file.changes[:count], file.undo))
             del file.changes[:count], file.undo[:count]
             file.held_bytes -= freed
             self._held_bytes -= freed
+        # Find the latest pending change that gave this file a name.
         name_change = next((change for change in reversed(self._name_changes) if change.inode == inode), None)
         if name_change is not None and name_change.durable_ns is None:
             name_change.durable_ns = self._now_ns() + (NAME_DELAY_NS if self.is_strict else 0)
@@ -229,7 +233,9 @@ class Journal:
         for inode, (descriptor, dropped) in self._failed.items():
             for part, undo in reversed(dropped.parts()):
                 os.pwrite(descriptor, undo.replaced_by(part), part.at)
-                if inode not in self._files and undo.size < part.end == os.fstat(descriptor).st_size:
+                # If this part extended the file and is still its end, cut it off, unless later changes are pending.
+                was_append = undo.size < part.end
+                if inode not in self._files and was_append and part.end == os.fstat(descriptor).st_size:
                     os.ftruncate(descriptor, max(part.at, undo.size))
             discards += dropped.discarded(_name_of(descriptor, self._root))
             os.close(descriptor)
@@ -268,7 +274,8 @@ class Journal:
         for inode in [inode for inode, file in self._files.items() if not os.fstat(file.descriptor).st_nlink]:
             self._forget_undo(inode)
         while self._is_full():
-            self._forget_undo(next(iter(self._files)))
+            oldest_inode = next(iter(self._files))
+            self._forget_undo(oldest_inode)
 
     def _forget_undo(self, inode: int) -> None:
         """Forget a file's undo records, which makes its changes durable."""
@@ -278,61 +285,65 @@ class Journal:
 
     # -- names ----------------------------------------------------------------------------------------------------
 
-    def _real(self, path: str) -> str:
+    def _real_path(self, path: str) -> str:
         return os.path.join(self._root, path)
 
     def created(self, path: str) -> None:
         """Record an entry that the caller has just created."""
-        self._append(NameChange(path, os.lstat(self._real(path)).st_ino))
+        self._append(NameChange(path, os.lstat(self._real_path(path)).st_ino))
 
     def remove(self, path: str, *, is_directory: bool = False) -> NameChange:
         """Remove a name."""
         with self.removing(path):
-            (os.rmdir if is_directory else os.unlink)(self._real(path))
+            (os.rmdir if is_directory else os.unlink)(self._real_path(path))
         return self._name_changes[-1]
 
     @contextmanager
     def removing(self, path: str) -> Iterator[None]:
         """Record the removal of a name."""
-        with _replacing(self._real(path)) as removed:
+        with _replacing(self._real_path(path)) as removed:
             yield
         self._append(NameChange(path, removed=removed))
 
     def rename(self, source: str, path: str, *, after: NameChange | None = None) -> None:
-        """Rename an entry; `after` is an earlier removal of `path` that must be atomic with this."""
+        """Rename an entry.
+
+        libfuse replaces an open file in two steps: it removes `path`, and then renames. Pass that removal as `after`,
+        so that a power loss keeps both steps or neither.
+        """
         with self.renaming(source, path, after=after):
-            os.rename(self._real(source), self._real(path))
+            os.rename(self._real_path(source), self._real_path(path))
 
     @contextmanager
     def renaming(self, source: str, path: str, *, after: NameChange | None = None) -> Iterator[None]:
-        """Record a rename."""
-        inode = os.lstat(self._real(source)).st_ino
-        with _replacing(self._real(path)) as removed:
+        """Record a rename; see `rename` for `after`."""
+        inode = os.lstat(self._real_path(source)).st_ino
+        with _replacing(self._real_path(path)) as removed:
             yield
         if removed is not None and removed.status.st_ino == inode:  # two names of one file: POSIX leaves both
             _close(removed)
             return
         change = NameChange(path, inode, source, removed)
         # If the removal is already durable, the rename must become durable too. Otherwise merge the two changes.
-        is_half_durable = after is not None and after not in self._name_changes
-        if after is not None and not is_half_durable and self._is_movable(after):
+        is_removal_durable = after is not None and after not in self._name_changes
+        if after is not None and not is_removal_durable and self._is_movable(after):
             self._name_changes.remove(after)
             change.removed = after.removed
         self._append(change)
-        if is_half_durable:
+        if is_removal_durable:
             self.sync_names()
 
     def exchange(self, source: str, path: str) -> None:
         """Swap two entries atomically."""
-        _exchange(self._real(source), self._real(path))
+        _exchange(self._real_path(source), self._real_path(path))
         self.exchanged(source, path)
 
     def exchanged(self, source: str, path: str) -> None:
         """Record that two entries have just been swapped."""
-        self._append(NameChange(path, os.lstat(self._real(path)).st_ino, source, is_exchange=True))
+        self._append(NameChange(path, os.lstat(self._real_path(path)).st_ino, source, is_exchange=True))
 
     def _is_movable(self, change: NameChange) -> bool:
-        """Whether no later change concerns the same path, or a directory above it."""
+        """Whether a change can move to the end of the log: no later one concerns its path, or a directory above it."""
         later = self._name_changes[self._name_changes.index(change) + 1 :]
         return not any(
             f"{change.path}/".startswith(f"{path}/") for other in later for path in (other.path, other.source)
@@ -347,6 +358,7 @@ class Journal:
         if not self.is_strict:
             self.sync_names()
             return
+        # Spell it like the paths of name changes: "./a/b", or "." for the root.
         directory = f"./{_name_of(descriptor, self._root)}".removesuffix("/.")
         self._commit_due_names()
         self._commit_names(
@@ -369,6 +381,7 @@ class Journal:
             self._commit_names(range(PENDING_NAMES_MAX // 2))
 
     def _commit_names(self, positions: Container[int]) -> None:
+        """Make the name changes at these positions durable, by forgetting them."""
         changes, self._name_changes = self._name_changes, []
         for position, change in enumerate(changes):
             if position in positions:
@@ -390,29 +403,35 @@ class Journal:
         The first power loss discards all pending writes, which reliably exposes a node that never syncs. Later ones may
         keep some writes, in any order. So may the first, if it interrupts a sync (`is_sync_blocked`).
         """
-        reorders, self._has_lost_power = self._has_lost_power or is_sync_blocked, True
+        reorders = self._has_lost_power or is_sync_blocked
+        self._has_lost_power = True
         return self.lose_power(DiskRule(lose_unsynced=True, torn_write=torn_write), rng, reorders=reorders)
 
     def lose_power(self, rule: DiskRule, rng: RandomSource, *, reorders: bool = True) -> Discarded:
-        """Undo the changes that do not survive by `nemesis.crash_model`, while no process uses the files."""
+        """Undo the changes that do not survive by `nemesis.crash_model`, while no process uses the files.
+
+        With `reorders`, a write may survive although an earlier one is lost.
+        """
+        # First the contents of the files.
         discards: list[Discard] = []
         survivors = self._survivors(rule, rng, reorders=reorders and self.is_strict)
         for (inode, file), kept in zip(list(self._files.items()), survivors, strict=True):
-            _reset(file, kept)
+            _roll_back(file, kept)
             discards += crash_model.discarded(_name_of(file.descriptor, self._root), file.changes, kept)
             self._forget_undo(inode)
         discards += self.evict()
+        # Then the names: make the survivors durable, and undo the rest, newest first.
         self._commit_due_names()
         if self.is_strict:
             self._commit_names(crash_names.survivors([change.paths for change in self._name_changes], rng))
         else:
             self._commit_names(range(crash_model.surviving_names(len(self._name_changes), rng)))
-        names = [change.as_discard() for change in self._name_changes]
+        lost_names = [change.as_discard() for change in self._name_changes]
         for change in reversed(self._name_changes):
-            _undo_name_change(change, self._real)
-        self.sync_names()
+            _undo_name_change(change, self._real_path)
+        self.sync_names()  # this only forgets the changes that were just undone
         byte_count = sum(discard.end - discard.start for discard in discards if discard.end)
-        return Discarded(byte_count, len(names), summarize([*discards, *names]))
+        return Discarded(byte_count, len(lost_names), summarize([*discards, *lost_names]))
 
     def _survivors(self, rule: DiskRule, rng: RandomSource, *, reorders: bool) -> list[list[Change]]:
         files = [PendingFile(file.undo[0].size, file.changes) for file in self._files.values()]
@@ -428,7 +447,7 @@ def _size_of(change: Change, undo: _Undo) -> int:
     return RECORD_BYTES + len(undo.data) + (len(change.data) if isinstance(change, Write) else 0)
 
 
-def _reset(file: _DirtyFile, kept: list[Change]) -> None:
+def _roll_back(file: _DirtyFile, kept: list[Change]) -> None:
     """Reset a file to its last sync, and apply the changes that survive."""
     for at, data, size in reversed(file.undo):
         os.ftruncate(file.descriptor, size)

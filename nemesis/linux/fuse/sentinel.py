@@ -32,15 +32,15 @@ class Sentinel:
 
     def __init__(self, mountpoint: str) -> None:
         """Fork the child. The caller must have only one thread, and must not have opened the FUSE device yet."""
-        self._child_socket, parent = socket.socketpair()
+        self._socket_to_child, child_end = socket.socketpair()
         if os.fork() == 0:
-            self._child_socket.close()
-            _keep_dirty(f"{mountpoint}/{NAME}", parent)
-        parent.close()
+            self._socket_to_child.close()
+            _keep_dirty(f"{mountpoint}/{NAME}", child_end)
+        child_end.close()
         self.descriptor = os.memfd_create(NAME)
         os.ftruncate(self.descriptor, mmap.PAGESIZE)
         self._is_commit_due = threading.Event()
-        self._written_s = 0.0
+        self._written_s = 0.0  # when the kernel last wrote the page
         self._lock = threading.Lock()
         self._commit: Callable[[], None] = lambda: None
 
@@ -66,7 +66,7 @@ class Sentinel:
             self._dirty_page()  # waits for a write of the page that is in flight
             if self._is_commit_due.is_set():
                 self._is_commit_due.clear()
-                self._dirty_page()
+                self._dirty_page()  # so that the next sync is noticed; the commit covers any sync before this
                 self._commit()
 
     def _watch(self) -> None:
@@ -75,8 +75,8 @@ class Sentinel:
 
     def _dirty_page(self) -> None:
         """Ask the child to dirty the page, and wait until it has done so."""
-        self._child_socket.sendall(b".")
-        if not self._child_socket.recv(1):
+        self._socket_to_child.sendall(b".")
+        if not self._socket_to_child.recv(1):
             raise EOFError("the process that detects sync and syncfs has ended")
 
 

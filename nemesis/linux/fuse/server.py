@@ -3,8 +3,11 @@
     PID MOUNTPOINT DIRECTORY RULE_FILE SEED MODEL   serve DIRECTORY on MOUNTPOINT, in the mount namespace of PID
     --check                                         print what this machine lacks; nothing if a mount works
 
-RULE_FILE holds the desired disk faults (`nemesis.linux.disk`), and MODEL is `strict` or another name for the ordered
-model of `nemesis.crash_model`. The package's docstring shows how the file system, gate and journal fit together.
+RULE_FILE holds the desired disk faults (`nemesis.linux.disk`). MODEL selects a model of `nemesis.crash_model`: `strict`
+selects the strict one, and any other word the ordered one.
+
+The `FileSystem` serves the calls. On the way, the `Gate` delays or fails them, and the `Journal` records how to undo
+unsynced changes. The `Sentinel` detects `sync` and `syncfs`, which the kernel does not pass on to a FUSE server.
 
 The server prints `"ready"`. Then it reads one command a line, as a JSON list of a method of `Commands` and its
 arguments, and prints each result as JSON. It exits at the end of its standard input; the mount then fails all calls.
@@ -51,6 +54,7 @@ class Commands:
         self._journal = journal
         self._gate = gate
         self._rng = rng
+        # These four commands go straight to the gate.
         self.hold, self.let_pass, self.abort, self.reset = gate.hold, gate.let_pass, gate.abort, gate.reset
 
     def start(self) -> None:
@@ -58,6 +62,7 @@ class Commands:
         self._sentinel.start(self._write_back)
 
     def _write_back(self) -> None:
+        """Make everything durable, because the sentinel has seen the kernel write back the whole file system."""
         with self._files.mutex:
             self._journal.write_backs += 1
             self._journal.sync_all()
@@ -82,11 +87,11 @@ class Commands:
 
     def evict(self) -> Loss:
         """Discard the writes that failed syncs have dropped, as if they left the page cache. The node must be down."""
-        if is_visible := self.has_dropped_writes():
+        if changes_files := self.has_dropped_writes():
             self._wait_for_writers()
         with self._files.mutex:
             discards = self._journal.evict()
-        if is_visible:
+        if changes_files:
             self._expire_caches()
         return Loss(sum(discard.end - discard.start for discard in discards), discards=summarize(discards))
 
@@ -141,6 +146,7 @@ def serve(pid: int, mountpoint: str, directory: str, rule_file: Path, seed: str,
     resource.setrlimit(resource.RLIMIT_NOFILE, (min(limit, DESCRIPTORS), limit))
     sentinel = Sentinel(f"/proc/{pid}/root{mountpoint}")
     journal = Journal(is_strict=is_strict)
+    # `fuse_get_context` returns the uid, gid and pid of the process that made the current call.
     gate = Gate(MappedRule(rule_file), Random(f"{seed}/gate"), lambda: binding.fuse_get_context()[2])
     # This opens the real directory, which the mount may hide afterwards.
     files = FileSystem(directory, journal, gate, sentinel, binding.fuse_get_context)
@@ -156,6 +162,7 @@ def serve(pid: int, mountpoint: str, directory: str, rule_file: Path, seed: str,
         def rename_fuse_3(self, old: bytes, new: bytes, flags: int) -> None:
             files.rename_with_flags(os.fsdecode(old), os.fsdecode(new), flags)
 
+    # The constructor runs libfuse's main loop, until `_serve_commands` ends the process.
     Session(
         files, f"/dev/fd/{device}", raw_fi=True, foreground=True, use_ino=True, entry_timeout=CACHE_S,
         attr_timeout=CACHE_S,

@@ -42,7 +42,10 @@ def callers(stack: Stack, root: Path) -> tuple[str, ...]:
 
 
 def functions(stack: Stack, root: Path) -> list[str]:
-    """Return all frames that can be read, each as its function or else its file. This needs no symbol table in Go."""
+    """Return the function of each frame that can be read, or its file in parentheses if the name is unknown.
+
+    Go programs have names even without a symbol table.
+    """
     names: list[str] = []
     with contextlib.suppress(OSError, ValueError, LookupError, struct.error):
         names.extend(name or f"({file})" for file, name in _frames(stack, root))

@@ -46,6 +46,7 @@ def rule_at(binary: Binary, address: int) -> Rule:
     # The index has its number of rows at byte 8, and the rows from byte 12 on. A row is two 32-bit offsets, relative to
     # the index: of a function's code, and of its entry.
     rows = range(index.offset + 12, index.offset + 12 + 8 * binary.read("I", index.offset + 8)[0], 8)
+    # Find the last row whose function begins at or before the address.
     row = rows[bisect.bisect_right(rows, address - index.address, key=lambda at: binary.read("i", at)[0]) - 1]
     start, entry = binary.read("2i", row)
     entry += index.offset
@@ -62,23 +63,23 @@ def _interpret(program: io.BytesIO, distance: int) -> Rule:  # noqa: C901 - one 
     """Interpret a function's instructions up to this distance from its start, or raise `ValueError`."""
     rule, remembered = Rule(), list[Rule]()
     while distance >= 0 and (byte := program.read(1)):
-        code, operand = byte[0] & 0xC0 or byte[0], byte[0] & 0x3F
+        # The opcode is the top two bits, or the whole byte if those are 0.
+        code, operand = (byte[0] & 0xC0) or byte[0], byte[0] & 0x3F
         if code == _ADVANCE:
             distance -= operand
         elif code in _LONG_ADVANCES:
             distance -= int.from_bytes(program.read(_LONG_ADVANCES[code]), "little")
-        elif code in (_OFFSET, _RESTORE):
+        elif code in (_OFFSET, _RESTORE):  # the register `operand` is saved or restored; only rbp matters
             saved_at = -8 * _read_uleb128(program) if code == _OFFSET else 0
             rule = rule._replace(saved_rbp=saved_at) if operand == RBP else rule
         elif code == _REMEMBER:
             remembered.append(rule)
         elif code == _RECALL:
             rule = remembered.pop()
-        elif code in (_DEFINE, _DEFINE_REGISTER, _DEFINE_OFFSET):
+        elif code in (_DEFINE, _DEFINE_REGISTER, _DEFINE_OFFSET):  # these set both, or only one
             register = rule.register if code == _DEFINE_OFFSET else _read_uleb128(program)
-            rule = Rule(
-                register, rule.offset if code == _DEFINE_REGISTER else _read_uleb128(program), rule.saved_rbp
-            )
+            offset = rule.offset if code == _DEFINE_REGISTER else _read_uleb128(program)
+            rule = Rule(register, offset, rule.saved_rbp)
         elif code == _ARGUMENTS_SIZE:
             _read_uleb128(program)
         elif code != _NOP:

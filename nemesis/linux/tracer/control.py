@@ -26,8 +26,9 @@ import msgspec
 
 WAIT_US = 50_000  # the interval at which `Control.step` calls `on_wait`
 CHUNK_BYTES = 65_536  # the most data in one socket call
-#: The limits on the deferred calls in one message, on a socket's input that is sent ahead, and on a message's changes.
-DEFERRED_BYTES_MAX, PREVIEW_BYTES_MAX, CHANGES_BYTES_MAX = 16_384, 4096, 65_536
+DEFERRED_BYTES_MAX = 16_384  # the most bytes of deferred calls in one message
+PREVIEW_BYTES_MAX = 4096  # the most of a socket's input that the tracer gets before the program asks for it
+CHANGES_BYTES_MAX = 65_536  # the most bytes of changes in one message
 MESSAGE_BYTES_MAX = DEFERRED_BYTES_MAX + 2 * CHUNK_BYTES
 NEVER_NS = 1 << 62  # as `Reply.deadline_ns`: no timeout is pending
 RUNNING = -1  # as `Reply.exit_status`: the program has not exited
@@ -270,10 +271,17 @@ class Control:
     ) -> Reply | None:
         """Run the program until it is idle; return None if the tracer has ended.
 
-        `on_wait` is called every `WAIT_US` of a long step, and ends the wait by raising an exception.
-        The other arguments are the fields of `struct request`: the two clocks; a `signal` to send first; a held thread
-        that may continue; the `command` that gets the signal, or is started if there is none; whether to leave all
-        processes stopped for a debugger instead of running; and a new `seed`. For the optional ones, 0 means none.
+        The arguments other than `on_wait` are the fields of `struct request`. For the optional ones, 0 means none.
+
+        Args:
+            monotonic_ns: the time on the monotonic clock.
+            wall_offset_ns: how far the wall clock is ahead of that.
+            on_wait: called every `WAIT_US` of a long step; it can end the wait by raising an exception.
+            signal: a signal to send first.
+            released_tid: a held thread that may continue.
+            command: the number of a `Command`. With a `signal`, it gets the signal; without one, it is started.
+            detaches: whether to leave all processes stopped for a debugger, instead of running them.
+            seed: a new seed for the tracer.
         """
         try:
             self._send((monotonic_ns, wall_offset_ns, signal, released_tid, command, detaches, seed))
@@ -291,7 +299,10 @@ class Control:
             return None
 
     def _handle(self, message: bytes) -> Reply | None:
-        """Perform the deferred calls of a message, and respond to its last item unless that ends the step."""
+        """Handle a message, which is any number of deferred calls followed by one other item.
+
+        If that item ends the step, return it. Otherwise send its result to the tracer, and return None.
+        """
         at = 0
         while (kind := message[at]) == _IS_DEFERRED_CALL:
             _, at = self._perform(message, at)
@@ -301,8 +312,8 @@ class Control:
             result, _ = self._perform(message, at)
         elif kind == _IS_DISK_CALL:
             result = self._report_disk_call(message[at:])
-        else:
-            result = SocketResult(self._report_site(message[at:]))
+        else:  # the result's value says whether to hold the thread
+            result = SocketResult(self._report_site_or_stack(message[at:]))
         address, control = result.address, result.control
         self._send(
             (result.value, result.timeout_ns, result.flags, result.is_partial, len(address), len(control), 0),
@@ -313,31 +324,42 @@ class Control:
     def _perform(self, message: bytes, at: int) -> tuple[SocketResult, int]:
         """Perform the socket call at the offset `at` of a message; return its result and the next item's offset."""
         assert self._sockets is not None, "only a host has simulated sockets"
-        operation, inode, first, second, done, space, address_size, control_size, size = (
-            _SOCKET_CALL.unpack_from(message, at)
-        )
+        (
+            operation,
+            inode,
+            first,
+            second,
+            done_bytes,
+            control_space,
+            address_size,
+            control_size,
+            payload_size,
+        ) = _SOCKET_CALL.unpack_from(message, at)
         at += _SOCKET_CALL.size
         control_at = at + address_size
         payload_at = control_at + control_size
         parts = (
             message[at:control_at],
             message[control_at:payload_at],
-            message[payload_at : payload_at + size],
+            message[payload_at : payload_at + payload_size],
         )
-        return self._sockets.perform(
-            SocketCall(operation, inode, first, second, done, space, *parts)
-        ), payload_at + size
+        return (
+            self._sockets.perform(
+                SocketCall(operation, inode, first, second, done_bytes, control_space, *parts)
+            ),
+            payload_at + payload_size,
+        )
 
     def _report_disk_call(self, item: bytes) -> SocketResult:
         assert self.on_disk_call is not None, "the tracer was asked for them"
         *numbers, name = _DISK_CALL.unpack_from(item)
         paths = os.fsdecode(item[_DISK_CALL.size :]).split("\0")
         error, is_held = self.on_disk_call(DiskCall._make((*numbers, call_name(name), *paths)))
-        return SocketResult(
-            error, is_partial=is_held
-        )  # all results share one layout; here that field means "held"
+        # All results share one layout. For a disk call, the field `is_partial` means that the thread is held.
+        return SocketResult(error, is_partial=is_held)
 
-    def _report_site(self, item: bytes) -> bool:
+    def _report_site_or_stack(self, item: bytes) -> bool:
+        """Pass a site, or the stack of a held thread, on to `sites`. Return whether to hold a thread at the site."""
         assert self.sites is not None, "the tracer was asked for sites"
         if item[0] == _IS_SITE:
             return self.sites.visit(SiteCall._make((*_SITE.unpack_from(item), item[_SITE.size :])))

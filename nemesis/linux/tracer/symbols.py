@@ -13,7 +13,7 @@ from pathlib import Path
 from typing import NamedTuple
 
 NAME_CHARS_MAX = 200
-_FUNCTION = 2  # STT_FUNC
+_FUNCTION = 2  # STT_FUNC, a symbol type; the type is in the low four bits of st_info
 _GO_1_2, _GO_1_16 = 0xFFFFFFFB, 0xFFFFFFFA  # magic numbers of Go's table; later versions share a third layout
 
 
@@ -64,43 +64,44 @@ class Binary:
         if go_table is not None:
             return self._go_function_at(go_table.offset, address)
         table = self.sections.get(".symtab") or self.sections[".dynsym"]
-        for name, kind, start, size in struct.iter_unpack(
+        # From each symbol: st_name, st_info, st_value and st_size.
+        for name_offset, info, start, size in struct.iter_unpack(
             "<IB3xQQ", self.data[table.offset : table.offset + table.size]
         ):
-            if start <= address < start + size and kind & 0xF == _FUNCTION:
-                return demangled(self.text(self._headers[table.link].offset + name))
+            if start <= address < start + size and info & 0xF == _FUNCTION:
+                return demangled(self.text(self._headers[table.link].offset + name_offset))
         return ""
 
     def _go_function_at(self, table: int, address: int) -> str:
         """Look up an address in Go's function table (pclntab), which begins at the file offset `table`."""
-        # The header's layout depends on the version of Go. The branches extract, in this order: the struct format of
-        # a number in an entry; the address to which entries are relative; and three offsets within the table, those of
-        # the names, of the sorted (address, record offset) entries, and of the records of the functions.
+        # The table has three parts: the names, the sorted (address, record offset) entries, and one record for each
+        # function. The header, whose layout depends on the version of Go, gives their offsets within the table.
         version, count, *fields = self.read("I4x8Q", table)
         if version == _GO_1_2:
-            number_format, base, names, entries, records = "Q", 0, 0, 16, 0
+            number_format, base_address = "Q", 0
+            names_at, entries_at, records_at = 0, 16, 0
         elif version == _GO_1_16:
-            number_format, base, names, entries, records = "Q", 0, fields[1], fields[5], fields[5]
-        else:
-            number_format, base, names, entries, records = (
-                "I",
-                fields[1] or self.sections[".text"].address,
-                fields[2],
-                fields[6],
-                fields[6],
-            )
+            number_format, base_address = "Q", 0
+            names_at, entries_at, records_at = fields[1], fields[5], fields[5]
+        else:  # entries have 32-bit numbers, and addresses are relative to the start of the code
+            number_format, base_address = "I", fields[1] or self.sections[".text"].address
+            names_at, entries_at, records_at = fields[2], fields[6], fields[6]
         number_size = struct.calcsize(number_format)
 
         def entry(index: int) -> tuple[int, ...]:
-            return self.read(f"2{number_format}", table + entries + 2 * number_size * index)
+            return self.read(f"2{number_format}", table + entries_at + 2 * number_size * index)
 
-        index = bisect.bisect_right(range(count + 1), address - base, key=lambda index: entry(index)[0]) - 1
+        # Find the last entry that begins at or before the address. One extra entry marks the end of the last function.
+        index = (
+            bisect.bisect_right(range(count + 1), address - base_address, key=lambda index: entry(index)[0])
+            - 1
+        )
         if not 0 <= index < count:
             return ""
         # A function's record has its address, and then the offset of its name.
         _, record_offset = entry(index)
-        (name_offset,) = self.read("i", table + records + record_offset + number_size)
-        return self.text(table + names + name_offset)
+        (name_offset,) = self.read("i", table + records_at + record_offset + number_size)
+        return self.text(table + names_at + name_offset)
 
 
 def demangled(symbol: str) -> str:
