@@ -374,6 +374,7 @@ class Connection(asyncio.Protocol):
             f"{_STATUS_LINES[answer.status]}Content-Length: {len(answer.body)}\r\n{self._headers(answer)}\r\n"
         )
         self._send(head.encode("latin-1") + (b"" if self._head_only else answer.body))
+        self._head_only = False  # the next request may be rejected before its method is known
         if not self._keep_alive:
             self._transport.close()
 

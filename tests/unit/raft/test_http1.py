@@ -228,6 +228,13 @@ def test_head_gets_no_body():
     assert client.transport.closed
 
 
+def test_an_error_after_a_head_request_has_its_body():
+    client = Client()
+    client.send(b"HEAD /x HTTP/1.1\r\n\r\n")
+    head, _, body = client.send(b"nonsense\r\n\r\n").partition(b"\r\n\r\n")
+    assert b"Content-Length: %d\r\n" % len(body) in head
+
+
 def test_a_stream_ends_with_its_connection():
     async def run():
         client = Client()
