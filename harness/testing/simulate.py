@@ -124,6 +124,10 @@ def simulate(
     if "seed" in settings:
         raise ConfigError("splitbrain.simulate: a test runs many seeds; leave `seed` out, or give `seeds`")
     if system is not None:
+        if search is not None:
+            warnings.warn(
+                "splitbrain.simulate: `search` has no effect with a `system`; use `seeds`", stacklevel=2
+            )
         settings = _with_system(system, settings)
         seeds = seeds or 1
     elif search is not None:

@@ -132,3 +132,8 @@ def test_ctrl_c_ends_the_tests_and_not_only_this_one(tmp_path):
 def test_settings_are_of_a_system():
     with pytest.raises(splitbrain.ConfigError, match="nodes: only a test with a `system`"):
         splitbrain.simulate(nodes=3)
+
+
+def test_a_search_on_a_cluster_is_not_ignored_silently(tmp_path):
+    with pytest.warns(UserWarning, match="`search` has no effect"):
+        on_raft(tmp_path, search=2)
