@@ -176,9 +176,8 @@ def _with_ordered_sizes(size: int, parts: Iterator[tuple[Change, bool]]) -> Iter
             # Later writes beyond the truncated size went to newly allocated blocks, which are lost too.
             is_frozen, size = True, min(size, part.size)
         elif not is_stored:
-            is_frozen = (
-                is_frozen or part.end > size
-            )  # a lost append freezes the size; a lost overwrite does not
+            # A lost append freezes the size; a lost overwrite does not.
+            is_frozen = is_frozen or part.end > size
         elif part.at < size:  # stored, but the size is frozen
             yield part.within(0, size)
 

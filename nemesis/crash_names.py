@@ -51,9 +51,7 @@ def _with_dependencies(changes: Sequence[Paths], chosen: set[int]) -> set[int]:
         if position in chosen or any(
             dirname(path) in kept_parents  # it is in the same directory as a later, kept change
             or path in kept_ancestors  # it concerns a directory above one
-            or not kept_paths.isdisjoint(
-                _ancestors(path)
-            )  # it is below a directory that one moves or removes
+            or not kept_paths.isdisjoint(_ancestors(path))  # it is below a directory that one affects
             for path in changes[position]
         ):
             kept.add(position)

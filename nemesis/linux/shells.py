@@ -61,9 +61,8 @@ class ShellReach(CommandReach):
         assert shell.stdin, "a pipe was asked for"
         assert shell.stdout, "a pipe was asked for"
         assert shell.stderr, "a pipe was asked for"
-        is_script = list(argv) == [
-            "sh"
-        ]  # then `stdin` is a script, and a subshell saves starting another `sh`
+        # For a bare `sh`, `stdin` is a script, and a subshell saves starting another `sh`.
+        is_script = list(argv) == ["sh"]
         command = (
             f"(\n{stdin}\n) </dev/null" if is_script else f"{shlex.join(argv)} {self._stdin_redirect(stdin)}"
         )

@@ -88,9 +88,8 @@ class Census:
     def chance(self, visit: Visit, when: Trigger, now_ms: float) -> float:
         """Return the probability that a visit triggers a fault whose trigger, `when`, samples visits at `rate_hz`."""
         weight = TEMPORARY_WEIGHT if TEMPORARY.match(visit.site) else 1.0
-        if (
-            visit.is_recovering
-        ):  # a site of a temporary file (weight below 1) always gets a small, fixed chance
+        # A site of a temporary file (weight below 1) always gets a small, fixed chance.
+        if visit.is_recovering:
             return self._recovery_chance(visit, when) if weight == 1 else weight * NEW_RECOVERY_SITE_CHANCE
         if (
             when.rare

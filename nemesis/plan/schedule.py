@@ -671,9 +671,8 @@ def _series_times(
     """Draw the (gap, length) of each fault in a series."""
     if isinstance(series, PartitionSeries):
         return _partition_series_times(series, random, mean_ms)
-    if (
-        series.nested is not None
-    ):  # two faults that end together; the negative gap starts the second within the first
+    # Two faults that end together; the negative gap starts the second within the first.
+    if series.nested is not None:
         length_ms = min(mean_ms, uniform(random, *series.lengths_ms))
         second_ms = length_ms * uniform(random, *series.nested)
         return [(0.0, length_ms), (-second_ms, second_ms)]

@@ -82,9 +82,8 @@ class Kafka(Workload):
                 return None
             committed = await _committed_offsets(client, value)
             retained = {name: offsets[name] for name in value if name in offsets}
-            client.memory["offsets"] = (
-                committed | retained
-            )  # in a log that it already follows, it keeps its place
+            # In a log that it already follows, it keeps its place.
+            client.memory["offsets"] = committed | retained
             return {"committed": committed}
         # The operation is a poll, and `value` lists its logs.
         unassigned = [name for name in value if name not in offsets]
