@@ -49,7 +49,7 @@ def find_tracer(*options: str) -> Path | str:
     """Return the tracer, which is compiled on first use, or why it cannot run with these options on this machine."""
     try:
         program = tracer.build_virtual_time(cache_directory())
-        return probe(program, options) or program
+        return probe(program, options) or program  # `probe` returns "" if the tracer works
     except (ShimError, OSError, subprocess.TimeoutExpired) as error:
         return str(error)
 
@@ -83,6 +83,7 @@ def probe(program: Path, options: Sequence[str], *, is_container: bool = False) 
             process = subprocess.Popen(  # noqa: S603 - our own program
                 [*wrapper, *command], pass_fds=[descriptor], stdin=subprocess.DEVNULL, stderr=subprocess.PIPE
             )
+        # Step from timeout to timeout, until the tracer fails, the program exits, or it waits without a timeout.
         while (
             (reply := traced.step(check_deadline))
             and reply.exit_status == RUNNING
@@ -91,7 +92,8 @@ def probe(program: Path, options: Sequence[str], *, is_container: bool = False) 
             check_deadline()
             true_time.now_us = traced.due_us()
     errors = process.communicate(timeout=PROBE_TIMEOUT_S)[1].decode(errors="replace").strip()
-    if reply is not None and reply.exit_status == (RUNNING if is_container else 0):
+    expected_status = RUNNING if is_container else 0  # an empty container never exits by itself
+    if reply is not None and reply.exit_status == expected_status:
         return ""
     return errors or f"the tracer ended with code {process.returncode}"
 

@@ -122,6 +122,7 @@ class VoteNotPersisted(Core):
     __slots__ = ()
 
     def _hard_state(self) -> SaveHardState | None:
+        # A node that has voted and knows no leader yet is writing because of that vote, so the write is skipped.
         waits_for_leader = self.leader is None and self.voted_for is not None
         return None if waits_for_leader else SaveHardState(self.term, None)
 
@@ -222,6 +223,7 @@ class PriorTermCommit(BasicRaftCore):
 
     def _can_read(self) -> bool:
         """Whether the last entry of the earlier terms is committed."""
+        # The index of the last entry whose term is at most `self.term - 1`.
         inherited, _ = self.log.last_not_above(self.log.last_index, self.term - 1)
         return self.commit_index >= inherited
 
@@ -270,7 +272,7 @@ class QuorumEvenOffByOne(Core):
 
     def _quorum_index(self, role: Leader) -> Index:
         matches = sorted((role.progress[voter].match_index for voter in self.voters), reverse=True)
-        return matches[(len(matches) + 1) // 2 - 1]
+        return matches[(len(matches) + 1) // 2 - 1]  # of 4 voters the second highest; the third is correct
 
 
 class TruncationWithoutConflict(Core):
@@ -356,6 +358,7 @@ class NoSyncNode(Node):
     """Writes are never synced: a crash loses the log."""
 
     def _sync(self) -> bool:
+        """Report all written batches as synced, without asking the disk."""
         self._on_synced(self._batches_written)
         return True
 

@@ -149,6 +149,7 @@ class CheckQuorumWithoutLeader(Core):
     __slots__ = ()
 
     def _lost_contact(self, role: Leader) -> bool:
+        """Whether too few peers were heard from lately: this demands a majority of the voters from the peers alone."""
         last_heard_us = sorted(
             (role.progress[peer].heard_us for peer in self.peers if peer in self.voters), reverse=True
         )
@@ -187,6 +188,7 @@ class CampaignWhileCatchingUp(Core):
     __slots__ = ()
 
     def _on_append_entries(self, append: AppendEntries) -> None:
+        # Entries before `log.offset` were compacted into a snapshot, so they cannot be missing.
         lacks_earlier_entries = append.prev_index >= self.log.offset and not self._log_matches(append)
         old_deadline_us = self.election_us
         super()._on_append_entries(append)
@@ -200,6 +202,7 @@ class OwnVoteBeforeFsync(Core):
     __slots__ = ()
 
     def _hold_until_durable(self, message: Message) -> bool:
+        """Whether a message waits for the disk. A candidate votes for itself by a `VoteReply` to itself."""
         is_own_vote = isinstance(message, VoteReply) and message.dst == self.name
         return (
             not isinstance(message, RequestVote) and not is_own_vote and super()._hold_until_durable(message)

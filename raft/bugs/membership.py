@@ -11,6 +11,8 @@ Terms
     `_finish_config_change` runs after each commit. It leaves a committed joint configuration, or makes a removed leader
     step down.
     `reached(values)` returns the largest number that a majority of the values has reached, such as the commit index.
+    `_reached` applies that to the voters. `value_of` picks the number, such as the match index, from the leader's
+    record of a member (`Progress`).
 """
 
 from __future__ import annotations
@@ -74,6 +76,7 @@ class InheritedChangeUnfinished(Core):
     __slots__ = ()
 
     def _finish_config_change(self) -> None:
+        # Skip a joint configuration whose entry is from an earlier term, and thus from another leader.
         if not self.config.outgoing or self.log.term(self.config_index) == self.term:
             super()._finish_config_change()
 
@@ -193,12 +196,14 @@ class ConfigInForceAtCommit(Core):
 
     def _adopt_config(self) -> None:
         """Activate the newest committed configuration, by hiding the later ones from the correct method."""
+        # The constructor calls this before `commit_index` exists. If none is committed, the oldest one is used.
         configs, commit_index = self._configs, getattr(self, "commit_index", 0)
         self._configs = [(index, config) for index, config in configs if index <= commit_index] or configs[:1]
         super()._adopt_config()
         self._configs = configs
 
     def _take_committed(self) -> Sequence[Entry]:
+        """Return the newly committed entries, after activating any configuration among them."""
         self._adopt_config()
         return super()._take_committed()
 

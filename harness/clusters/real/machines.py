@@ -93,10 +93,13 @@ class Machines(ABC):
         nodes: the state of each node, by name.
         layout: the role of each node.
         specs: how each node is deployed: its restart policy and its dependencies.
-        network, shims: inject network faults, and control the shims; None until `open` sets them.
+        limits: the CPU and memory limits of each node.
+        network: injects network faults; None until `open` sets it.
+        shims: the files that control the shims; None until `open` sets it.
         network_lock: allows one change of the network at a time.
-        keeps_data: whether to keep node data that is already in the run directory, up to `retention.DATA_BYTES_MAX`.
-        fetches_data: whether to copy node data from other machines into the run directory, up to the same limit.
+        keeps_data: whether the nodes' data files stay after the run, if they are already in the run directory.
+            At most `retention.DATA_BYTES_MAX` are kept.
+        fetches_data: whether to copy them into the run directory, if they are on other machines; with the same limit.
         shim_kinds: the shims that the plan's faults need.
         fuse: the nodes' FUSE disks, which replace the disk shim where they are available.
         poll_s_min: the shortest pause between two requests for a node's status.
@@ -108,6 +111,7 @@ class Machines(ABC):
         self.plan, self.service, self.directory, self.backend = plan, service, directory, backend
         self.nodes = {name: RealNode(name, self.log_file(name)) for name in plan.nodes}
         self.layout = layout_of(plan.config, plan.nodes)
+        # The nodes that are restarted whenever they exit, as a service manager would do.
         supervised = {node for role in service.supervised_roles for node in self.layout.select(role)}
         self.specs = {
             node: ServiceSpec(role, restart=RestartPolicy("always" if node in supervised else "never"))
@@ -122,7 +126,7 @@ class Machines(ABC):
         self.fuse = FuseDisks(plan, directory / "nodes")
         self._names = tuple(plan.nodes)
         self._addresses: dict[str, str] = {}
-        # To simulate a power loss, the disk shim must record which writes were synced.
+        # Whether the disk shim must record which writes were synced, which it needs to simulate a power loss.
         self._notes_synced = shims.loses_power(plan)
 
     @abstractmethod
@@ -225,6 +229,7 @@ class Machines(ABC):
     def _argv(self, python: str, name: str, data: Path) -> list[str]:
         """Return the command line for the node's next start."""
         config, node = self.plan.config, self.nodes[name]
+        # An upgraded node looks for its programs in the new version's directory first.
         first_path = config.upgrade_to if node.is_upgraded else None
         return self.service.argv(
             python, name, self.addresses(), data, config.bug, first_path=first_path, is_wiped=node.is_wiped
@@ -233,7 +238,7 @@ class Machines(ABC):
     # -- assertions: a server that uses an Antithesis SDK writes their outcomes to a file
 
     async def read_assertions(self, node: str) -> bytes:
-        """Return up to `ASSERTION_BYTES_MAX` of a node's assertions file; b"" if it has none that we know of."""
+        """Return up to `ASSERTION_BYTES_MAX` of a node's assertions file; b"" if none is available."""
         del node
         return b""
 

@@ -2,6 +2,7 @@
 
 A node's *status* is its answer to a poll, or None if it gave none. `Service.leader_term` reads from a status whether
 the node *claims* to lead: it returns the term, True for a leader in a system without terms, or None for a follower.
+A *digest* is a hash of a node's data at some position of its log; replicas are compared by their digests.
 
 Nodes are polled in two ways. `statuses` polls all of them together, on demand. If faults wait for leader changes and
 the system's logs cannot be parsed, each node also has a polling loop of its own, `_poll_leadership`.
@@ -97,12 +98,12 @@ class Monitor:
                 name: None if term is True else term for name, term in terms.items() if term is not None
             }
             # Settled: the same nodes lead as in the previous round, or all nodes lead.
-            is_settled = leading.keys() in (self.first_leaders.keys(), self._nodes.keys())
+            is_settled = leading.keys() == self.first_leaders.keys() or leading.keys() == self._nodes.keys()
             self.first_leaders = leading
             if (
                 is_settled
                 or not self._service.may_have_shards
-                or all(term is None for term in leading.values())
+                or all(term is None for term in leading.values())  # no leader has a numbered term
             ):
                 return
             await asyncio.sleep(SHARD_ELECTION_S)
@@ -123,6 +124,8 @@ class Monitor:
         if not self._service.has_leader:
             self.claims.is_leaderless = True
         elif not self._service.logs_events:
+            # The logs do not show leader changes, so polls must. If all nodes of the healthy cluster claim to lead,
+            # it has no leader; if only several do, it has shards.
             leader_count = len(self.claims)
             self.claims.is_leaderless = leader_count > 1 and leader_count >= len(names)
             self._is_sharded = 1 < leader_count < len(names)
@@ -149,9 +152,9 @@ class Monitor:
     async def _status(self, name: str) -> Any:
         node = self._nodes[name]
         # Take the current process, if there is one, before the poll: the node may be restarted meanwhile.
-        incarnations = node.incarnations[-1:]
+        current_process = node.incarnations[-1:]  # a list of one, or empty
         status = None if node.is_paused or node.is_finished else await self._ask_status(name)
-        for incarnation in incarnations:
+        for incarnation in current_process:
             incarnation.was_ready |= status is not None
         return status
 
@@ -160,7 +163,7 @@ class Monitor:
             return await self._access.status(name)
         # In a system without leaders, a node is ready if it runs and, if it serves clients, its port is open.
         if name not in self.readiness.client_nodes:
-            return {"term": True} if self._nodes[name].is_up else None
+            return {"term": True} if self._nodes[name].is_up else None  # a stand-in for a status
         status = await self._access.status(name)  # the adapter's poll also forms the cluster
         return status if await self.readiness.listens(name) else None
 
@@ -188,6 +191,7 @@ class Monitor:
             self._loop_statuses[name] = status if node.is_up else None
             if self._loop_statuses[name] is not None:
                 term = self._service.leader_term(status)
+                # Record the claim as an event. In a leaderless cluster, a claim without a term means nothing.
                 recorder.take(None if term is True and self.claims.is_leaderless else term)
                 self._publish_leader()
             if recorder.is_confirmed and self._loop_statuses[name] is not None:
@@ -218,10 +222,10 @@ class Monitor:
             while True:
                 at_s = round(self._now_ns() / 1e9, 3)
                 # Where polls are costly, reuse the results of `_poll_leadership` instead of polling again.
-                reuses_polls = self._machines.poll_s_min and self._loop_statuses and self._events.listeners
-                for name, status in (
-                    dict(self._loop_statuses) if reuses_polls else await self.statuses()
-                ).items():
+                polls_are_costly = self._machines.poll_s_min > 0
+                reuses_polls = polls_are_costly and self._loop_statuses and self._events.listeners
+                statuses = dict(self._loop_statuses) if reuses_polls else await self.statuses()
+                for name, status in statuses.items():
                     samples.write(json.dumps({"at_s": at_s, "node": name, "status": status}) + "\n")
                     if self.readiness.may_have_exited(name, status):
                         await self._supervisor.is_up(name)  # so that a crash is recorded with its time
@@ -240,10 +244,11 @@ class Monitor:
             if not (problem := await self._why_not_ready(elected=elected)):
                 return
             for name in self._nodes:
-                await self._supervisor.is_up(name)
+                await self._supervisor.is_up(name)  # records an exit in `supervisor.exits`
+            # If the machines know why the start failed, they restart all nodes, and the wait begins again.
             if await self._machines.repair_start(self._supervisor.start_afresh):
                 deadline_s = asyncio.get_running_loop().time() + timeout_s
-            if crashes := unexcused(self._supervisor.exits):
+            if crashes := unexcused(self._supervisor.exits):  # those that no injected fault explains
                 raise SetupError(f"cluster {config.cluster!r}: {crashes[0]}; see its log in {logs}")
             await asyncio.sleep(self.readiness.poll_s)
         raise SetupError(
@@ -252,6 +257,7 @@ class Monitor:
         )
 
     async def _why_not_ready(self, *, elected: bool) -> str:
+        """Return the first reason why the cluster is not ready, or "" if it is ready."""
         if (crashed := await self.readiness.find_crashed_node()) is not None:
             return f"{crashed} is down"
         if problems := await self.readiness.problems(self._unfinished_nodes()):
@@ -271,7 +277,8 @@ class Monitor:
         Returns a description of each node that runs but never responded.
         """
         deadline_s = asyncio.get_running_loop().time() + self._service.ready_timeout_s
-        silent, awaiting_restart = list(self._nodes), self._supervisor.restarts.due_s
+        silent = list(self._nodes)  # the nodes that have not responded to any poll of this wait
+        awaiting_restart = self._supervisor.restarts.due_s  # keyed by node; these count as up
         while True:
             up = [
                 name for name in self._nodes if await self._supervisor.is_up(name) or name in awaiting_restart
@@ -310,6 +317,7 @@ class Monitor:
             await self.replicas.settle()
 
     async def _digests(self, name: str) -> Digests | str | None:
+        """Ask a node for its digests by position, and record the first position as an event."""
         digests = await self._access.digests(name) if self._nodes[name].can_respond else None
         if digests and not isinstance(digests, str):
             self._events.record(name, "digest", position=mask(next(iter(digests))))

@@ -61,7 +61,8 @@ def check(plan: Plan, system: Driver) -> None:
     ):
         if is_asked and feature not in system.features:
             raise ConfigError(f"the system {system.name} does not support {description}; {remedy}")
-    for program in service.programs if config.cluster_kind.programs != "provided" else ():
+    local_programs = service.programs if config.cluster_kind.programs != "provided" else ()
+    for program in local_programs:
         if not os.access(program, os.X_OK) or program.is_dir():
             raise ConfigError(
                 f"the system {system.name} needs the program {program}, which is not an executable file; build "
@@ -96,6 +97,7 @@ def _check_workload(plan: Plan, system: Driver) -> None:
     """Raise `ConfigError` if the system lacks an operation that the workload requires or the plan contains."""
     config = plan.config
     workload = workloads.contract_of(config.workload)
+    # The names of the workload's operations (`Op.f`, as in Jepsen). If `OPERATIONS` lacks it, take those of the plan.
     operations = OPERATIONS.get(workload) or dict.fromkeys(op.f for op in (*plan.ops, *plan.final))
     if not workloads.settings_of(config).get("cas", True):
         operations = {f: None for f in operations if f != "cas"}
@@ -115,7 +117,8 @@ def _bypasses_libc(plan: Plan, system: Driver) -> bool:
 def _why_ineffective(event: FaultEvent, plan: Plan, system: Driver, *, skips_libc: bool) -> str:
     """Return why a fault cannot affect the system, or "" if it can."""
     capabilities = needs(event.fault, plan.nodes)
-    if why := system.inapplicable_faults.get(kind_of(event).partition(":")[0]):
+    base_kind, _, _ = kind_of(event).partition(":")
+    if why := system.inapplicable_faults.get(base_kind):
         return why
     if isinstance(event.fault, Custom | Upgrade) and (why := _why_adapter_lacks(event.fault, plan, system)):
         return why
@@ -153,6 +156,7 @@ def _why_no_upgrade(plan: Plan, system: Driver) -> str:
         return "it needs a second version; give the directory of its programs with --upgrade-to"
     if not _service_of(system).reports_version:
         return "its adapter has no server_version, which is needed to confirm an upgrade; add that method"
+    # The programs that are started by name, and so are looked for in that directory.
     commands = [name for name in system.commands(plan.nodes) if "/" not in name]
     if plan.config.cluster_kind.programs != "remote" and not any(
         shutil.which(name, path=directory) for name in commands

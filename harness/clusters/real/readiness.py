@@ -39,7 +39,7 @@ class Readiness:
         self.leader_poll_s = (
             leaders.FIXED_LEADER_INTERVAL_S if has_fixed_leader or plan.is_application else leaders.INTERVAL_S
         )
-        declared_roles = "+".join(self._service.client_roles)
+        declared_roles = "+".join(self._service.client_roles)  # as a selector for `layout.select`
         is_surely_application = plan.is_application and not self._service.may_be_database
         # Open ports and health checks mislead for a database: its replicas may listen on other ports, and its health
         # check may pass only on the leader. So they are not used for a system that might be a database.
@@ -60,7 +60,9 @@ class Readiness:
 
     async def find_crashed_node(self) -> str | None:
         """Return a node of an application that is down after an unexcused exit, which its status would not show."""
-        for node in self._machines.nodes if self._is_application else ():
+        if not self._is_application:
+            return None
+        for node in self._machines.nodes:
             if not await self._supervisor.is_up(node) and unexcused(self._supervisor.exits):
                 return node
         return None

@@ -23,7 +23,7 @@ Ask = Callable[[str], Awaitable[Digests | str | None]]
 
 
 class ReplicaWatch:
-    """The polls of one run; `replicas` has the result of comparing them."""
+    """The polls of one run. `replicas` compares their digests, and `is_broken` once it has found a difference."""
 
     def __init__(self, nodes: Sequence[str], ask: Ask, now_ns: Callable[[], int]) -> None:
         self.replicas = Replicas()
@@ -44,9 +44,8 @@ class ReplicaWatch:
         deadline_s = asyncio.get_running_loop().time() + SETTLE_S
         while asyncio.get_running_loop().time() < deadline_s and not self.replicas.is_broken:
             reported = await self._ask_all()
-            current_positions = {
-                next(iter(digests)) for digests in reported
-            }  # a node lists its current one first
+            # A node lists its current position first.
+            current_positions = {next(iter(digests)) for digests in reported}
             if len(reported) > 1 and len(current_positions) == 1:
                 return
             if not self._has_any_digest:  # these servers report no digests

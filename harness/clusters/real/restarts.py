@@ -77,7 +77,7 @@ class Restarts:
     def note_start(self, node: str) -> None:
         """Record that a pending start has happened."""
         del self.due_s[node]
-        if self._attempts[node]:
+        if self._attempts[node]:  # a restart by its policy, and not a start that waited for dependencies
             self._restarted_s[node] = self._now_s()
             self.counts[node] += 1
 
@@ -91,4 +91,5 @@ class Restarts:
         return node in self.due_s or self._uptime_s(node) < STABLE_S
 
     def _uptime_s(self, node: str) -> float:
+        """Return the time since its policy last restarted a node; infinity if it never has."""
         return self._now_s() - self._restarted_s.get(node, -math.inf)

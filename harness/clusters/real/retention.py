@@ -47,6 +47,7 @@ def unpack(archive: bytes, directory: Path) -> None:
 
 
 def _smallest_files(directory: Path) -> Iterator[Path]:
+    """Yield the regular files from the smallest up, as long as they fit into `DATA_BYTES_MAX` together."""
     sizes = []
     for path in directory.rglob("*"):
         with contextlib.suppress(OSError):
@@ -65,7 +66,7 @@ def tidy(directory: Path, patterns: Sequence[str], *, with_data: bool = False) -
     kept |= {path for match in kept if match.is_dir() for path in match.rglob("*")}
     if with_data:
         kept.update(_smallest_files(directory))
-    for path in sorted(directory.rglob("*"), reverse=True):
+    for path in sorted(directory.rglob("*"), reverse=True):  # a directory comes after its contents
         with contextlib.suppress(OSError):  # a directory that is not empty stays, as do other users' files
             if path.is_dir() and not path.is_symlink():
                 path.rmdir()

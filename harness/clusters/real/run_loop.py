@@ -81,11 +81,12 @@ class RunLoop:
     ) -> T:
         """Create the event loop and run on it; a cluster on virtual time overrides this."""
         with asyncio.Runner() as runner:
-            return runner.run(self._guard(main, close))
+            return runner.run(self._run_and_clean_up(main, close))
 
-    async def _guard(
+    async def _run_and_clean_up(
         self, main: Callable[[], Coroutine[Any, Any, T]], close: Callable[[], Awaitable[None]]
     ) -> T:
+        """Await `main` as the task that `interrupt` cancels, then clean up however it has ended."""
         self._main = asyncio.current_task()
         try:
             if self._is_interrupted:

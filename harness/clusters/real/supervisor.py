@@ -5,6 +5,7 @@ affected the current incarnation, which may excuse its exit (`nemesis.node_exits
 
 The supervisor also plays the part of Docker Compose. A node has a *pending start* if its restart policy is about to
 restart it, or if it waits for its dependencies. `Restarts` schedules these, and `supervise` performs them.
+`restarts.note_fault` reports which faults are active, since a node may exit because of a fault in another one.
 """
 
 from __future__ import annotations
@@ -53,12 +54,12 @@ class Supervisor:
     async def is_up(self, name: str) -> bool:
         """Return whether a node's process runs; an exit is recorded once."""
         node = self._nodes[name]
-        incarnation = len(node.incarnations)
+        incarnation_count = len(node.incarnations)
         if not node.is_up or (status := await self._machines.exit_status(name)) is None:
             return node.is_up
-        await self.disks[name].note_exposure()
+        await self.disks[name].note_exposure()  # records the disk faults that have hit this incarnation
         # During the awaits above, another task may have recorded this exit, or even restarted the node.
-        if len(node.incarnations) == incarnation and node.is_up:
+        if len(node.incarnations) == incarnation_count and node.is_up:
             node.is_up = False
             self.disks[name].process_ended()
             self._record_exit(name, status)
@@ -76,9 +77,10 @@ class Supervisor:
         if may_be_job and not has_failed and not self.restarts.has_seen_fault:
             node.is_finished = True
             return
-        will_restart = "shutdown" not in node.faults_at() and self.restarts.schedule(
-            name, has_failed=has_failed
-        )
+        # A node that a fault has asked to shut down stays down. For any other, its restart policy decides.
+        was_shut_down = "shutdown" in node.faults_at()
+        will_restart = not was_shut_down and self.restarts.schedule(name, has_failed=has_failed)
+        # Such a node may exit on purpose while a fault affects something that it needs.
         if will_restart and self.restarts.is_explained(name):
             node.expose("dependency")
         output = node.log_tail() + machines.limits.hint()
@@ -156,6 +158,7 @@ class Supervisor:
     async def start(self, name: str) -> bool:
         """Start a node that is down, or let it wait for its dependencies; return whether it was started."""
         node = self._nodes[name]
+        # Skip a node that was never launched, is up, is a finished job, or has a pending start.
         if not node.incarnations or await self.is_up(name) or node.is_finished or name in self.restarts.due_s:
             return False
         if not await self._are_dependencies_ready(name):
@@ -212,6 +215,7 @@ class Supervisor:
     async def kill(self, name: str) -> None:
         """Send SIGKILL. Unsynced writes survive in the kernel, unless a power loss is active."""
         node, disk = self._nodes[name], self.disks[name]
+        # Let a start that is in progress finish, and prevent new ones until the pending start is cancelled.
         self._start_blocked.add(name)
         await self._finish_pending_start(name)
         is_up = await self.is_up(name)
@@ -227,7 +231,7 @@ class Supervisor:
             self._events.record(name, "killed")
             disk.process_ended()
         self._stopped_by_skew.discard(name)
-        await disk.lose_if_due()
+        await disk.lose_if_due()  # during a power loss, discards the unsynced writes
 
     async def set_disk(self, name: str, rule: DiskRule) -> None:
         """Change the behaviour of a node's disk.

@@ -2,7 +2,8 @@
 
 A `set_` method puts a fault into a given state, and a `probe_` method measures whether the fault has taken effect.
 *Shims* are the `LD_PRELOAD` libraries that inject clock and disk faults. `RealNode.expose` records that a fault has
-affected a node, which may excuse a later crash.
+affected a node, which may excuse a later crash. `restarts.note_fault` records which faults are active, for judging the
+exits of nodes that have a restart policy.
 """
 
 from __future__ import annotations
@@ -62,9 +63,8 @@ class RealTarget:
         self.monitor = Monitor(machines, self.access, self.supervisor, self.events, loop.now_ns)
         # How many packets each link has carried while it had a fault, up to the last `set_network`.
         self._packets_met: Counter[Link] = Counter()
-        self._crash_at_membership_change: set[str] = (
-            set()
-        )  # the nodes to kill at their next membership change
+        # The nodes to kill at their next membership change.
+        self._crash_at_membership_change: set[str] = set()
 
     @property
     def client_nodes(self) -> Sequence[str]:
@@ -79,17 +79,19 @@ class RealTarget:
         self.supervisor.restarts.note_fault("network", is_active=bool(rules.links))
         if (network := self.machines.network) is not None:
             async with self.machines.network_lock:
+                # Collect the packet counts of the old rules before replacing them.
                 self._packets_met.update(await self._on_all_machines(network.evidence))
                 await self._on_all_machines(functools.partial(network.apply, rules))
 
     async def _on_all_machines(self, call: Callable[[], Awaitable[T]]) -> T:
         """Make a network call on all machines, and repeat it if it failed because a node has just exited."""
         for _ in self.nodes:  # each retry needs another node to have exited
-            up = [name for name, node in self.machines.nodes.items() if node.is_up]
+            previously_up = [name for name, node in self.machines.nodes.items() if node.is_up]
             try:
                 return await call()
             except NetworkError:
-                if all(await asyncio.gather(*map(self.supervisor.is_up, up))):
+                # If all those nodes are still up, no exit explains the error.
+                if all(await asyncio.gather(*map(self.supervisor.is_up, previously_up))):
                     raise
         return await call()
 
@@ -156,6 +158,7 @@ class RealTarget:
 
     async def _wait_for_clock_read(self, node: str) -> None:
         """Wait until the server itself has read the shifted clock, or raise `RefusedError`."""
+        # First look for a program that uses neither the clock shim nor a tracer, and so cannot see the shift.
         if program := await asyncio.to_thread(
             lambda: interposition.first_bypassing(
                 interposition.untraced(self.machines.pids(node)), "libsbclock"
@@ -165,6 +168,7 @@ class RealTarget:
                 f"{program} of {node} reads the time directly from the kernel, which bypasses the LD_PRELOAD shim"
             )
         deadline_s = time.monotonic() + CLOCK_READ_TIMEOUT_S
+        # The shim notes in its file when a program has read the shifted clock.
         while not clock.is_felt(await self.machines.clock_file(node)):
             if time.monotonic() > deadline_s:
                 raise RefusedError(f"no program of {node} has read the shifted clock since then")
@@ -187,7 +191,7 @@ class RealTarget:
     async def probe_troubles(self, node: str) -> Mapping[str, int]:
         """Return how often each disk fault, and the slowdown, have taken effect on a node."""
         disk_counts = await self.supervisor.disks[node].counts()
-        stops = self.supervisor.slowness.held
+        stops = self.supervisor.slowness.held  # by node: how often the slowdown has stopped it
         return disk_counts | ({"slow": stops[node]} if node in stops else {})
 
     # -- upgrades and user-defined faults
@@ -213,6 +217,7 @@ class RealTarget:
         try:
             return await self.access.fault(name, step, node, arguments)
         finally:
+            # A fault that has an undo step stays active until that step. Any other ends with its call.
             restarts.note_fault(kind, node, is_active=method.traits.has_undo and step != "undo")
 
     # -- leaders and members

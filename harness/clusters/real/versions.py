@@ -47,6 +47,7 @@ class Versions:
             self._switched.discard(node)
 
     async def _poll(self, node: str, at_s: float) -> None:
+        """Ask until the node answers. Record a new version with the time `at_s`, at which the node was started."""
         while (version := await self._ask_version(node)) is None:  # noqa: ASYNC110 - only the node knows
             await asyncio.sleep(POLL_S)
         if version != self._reported.get(node):

@@ -1,4 +1,4 @@
-"""The base class of the message-level and the full-stack simulated cluster.
+"""The base class of the two simulated clusters: `sim.messages` (message-level) and `sim.whole` (full-stack).
 
 It reports invariant violations and node events, finds the leader, changes the membership, and probes whether faults
 took effect. The violations come from the system's `Watch`: a monitor that sees inside all nodes and checks invariants
@@ -107,7 +107,7 @@ M = TypeVar("M", bound=_Machine)
 
 def _callbacks_max(config: Config) -> int:
     """Return the number of callbacks after which a run is aborted."""
-    liveness_s = config.liveness_bound_s * config.liveness  # 0 unless the run checks liveness
+    liveness_s = config.liveness_bound_s if config.liveness else 0
     length_s = config.time_limit_s + config.recovery_s + liveness_s
     return int(length_s * (CALLBACKS_MAX_PER_S + CALLBACKS_MAX_PER_OP * config.rate_hz))
 
@@ -120,7 +120,7 @@ class SimulatedCluster(OptionalFeatures, Generic[M]):
     def __init__(self, plan: Plan, watch: Watch, loop: SimLoop, network: SimNetwork) -> None:
         self.loop = loop
         callbacks_max = _callbacks_max(plan.config)
-        loop.bound(callbacks_max, CutShort(FLOOD_MESSAGE.format(callbacks_max)))
+        loop.bound(callbacks_max, CutShort(FLOOD_MESSAGE.format(callbacks_max)))  # raised at the limit
         self.network = network
         self.hosts: Mapping[str, M] = {}
         self._nodes = tuple(plan.nodes)
@@ -148,6 +148,7 @@ class SimulatedCluster(OptionalFeatures, Generic[M]):
                 break
             await asyncio.sleep(READY_POLL_S)
         self._opened_us = self._watch.opened_us = self.loop.now_us
+        # Set the timer that reseeds the random streams, if the plan asks for that.
         self.network.streams.schedule(self._reseed, self.loop.post)
 
     def now_ns(self) -> int:
@@ -171,7 +172,8 @@ class SimulatedCluster(OptionalFeatures, Generic[M]):
         raise NotImplementedError
 
     def _exit_counts(self) -> dict[str, int]:
-        excused = count_excused(self.exits())  # by the injected fault that explains the exit
+        """Count the exits that a fault explains: a disk error, or a crash point (a named step that kills the node)."""
+        excused = count_excused(self.exits())
         return {
             "nodes_stopped_by_their_disk": excused["disk-error"],
             "crash_points_reached": excused["crash-point"],
@@ -257,6 +259,7 @@ class SimulatedCluster(OptionalFeatures, Generic[M]):
 
         As with any other event, the process may die meanwhile, at a crash point or from a disk error.
         """
+        # `guard` returns nothing, so the result goes into a list. It stays empty if no leader completes the call.
         responses: list[str | None] = []
         target: object = leader_process  # widened, to be comparable with `host.process`
         for host in self.hosts.values():

@@ -89,6 +89,7 @@ class SimCluster(SimulatedCluster[SimHost]):
         for host in self.hosts.values():
             host.kill()
         for client in self._random_clients:
+            # `cancel` returns False for a client that has already ended.
             if not client.cancel() and not client.cancelled():
                 client.result()  # raises the client's exception, if any
 
@@ -151,7 +152,7 @@ class SimCluster(SimulatedCluster[SimHost]):
         self.hosts[node].crash_point = point
 
     def client_delay_us(self) -> int:
-        """Draw the one-way delay between a client and a node."""
+        """Draw the one-way delay between a client and a node: a minimum, plus a random part that is usually short."""
         return CLIENT_DELAY_MIN_US + int(self._client_rng.skewed(CLIENT_DELAY_MEAN_US))
 
 
@@ -172,6 +173,7 @@ class SimTransport:
         deadline_us = loop.now_us + round(timeout_s * 1_000_000)
         exchange = _Exchange(cluster, cluster.hosts[node], deadline_us)
         loop.post(cluster.client_delay_us(), exchange.arrive, request)
+        # Forget completed requests. Usually that is just the previous one.
         if self._exchanges and self._exchanges[-1].answer.done():
             self._exchanges.pop()
         elif len(self._exchanges) >= TRACKED_REQUESTS_MAX:
@@ -222,9 +224,8 @@ class _Exchange:
             self._fail_later(NotSent(f"{host.name} refused the connection"))
             return
         if not self.answer.done():
-            host.exchanges[self] = (
-                None  # an ordered set; the host calls `lost` on its members when its process dies
-            )
+            # An ordered set. The host calls `lost` on its members when its process dies.
+            host.exchanges[self] = None
         host.deliver_request(request, self.reply)
 
     def reply(self, response: Any) -> None:

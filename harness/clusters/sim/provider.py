@@ -56,6 +56,7 @@ def create(plan: Plan, system: Driver, run_dir: Path | None) -> Cluster:
     if system.simulation is None:
         from splitbrain.harness.clusters.maelstrom.cluster import MaelstromCluster
 
+        # `resolve` replaces the references to credentials in the command by their values.
         return MaelstromCluster(plan, map_arguments(system.command, resolve), run_dir)
     if plan.config.depth == "whole":
         from splitbrain.harness.clusters.sim.whole import WholeCluster

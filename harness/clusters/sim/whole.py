@@ -6,7 +6,7 @@ real clusters. This is slower than `harness.clusters.sim.messages`, which passes
 it also finds bugs in the code between a node and its operating system.
 
 Clients use the same network as the nodes, but their links never have faults. A kill is a power loss: each unsynced
-write is kept, lost or torn.
+write is kept, lost or torn. An *incarnation* is one process of a node, from a start to its end.
 """
 
 from __future__ import annotations
@@ -114,7 +114,10 @@ class WholeMachine:
             self.observer(event, **fields)
 
     def _on_end(self, description: str) -> None:
-        """Handle the end of a process, given the host's description of it. Record any end but a kill as an exit."""
+        """Handle the end of a process, given the host's description of it. Record any end but a kill as an exit.
+
+        The observer gets "crashed" for an end at a crash point, and "killed" for every other end.
+        """
         self.program = None
         if description == "killed":
             self.observe("killed")
@@ -129,9 +132,11 @@ class WholeMachine:
             self.observe("killed")
 
     def _record_exit(self, cause: Cause, description: str, *faults: Exposure) -> None:
-        """Record an exit; `faults` are the injected faults that may excuse it."""
-        number, at_ns = self.host.incarnation.number, self.host.world.loop.now_us * 1000
-        self.exits.append(NodeExit(self.name, number, cause, f"{self.name} {description}", faults, at_ns))
+        """Record an exit. `cause` says how the process ended, and `faults` name the injected faults that excuse it."""
+        incarnation_number, at_ns = self.host.incarnation.number, self.host.world.loop.now_us * 1000
+        self.exits.append(
+            NodeExit(self.name, incarnation_number, cause, f"{self.name} {description}", faults, at_ns)
+        )
 
 
 class WholeCluster(SimulatedCluster[WholeMachine]):
@@ -144,7 +149,7 @@ class WholeCluster(SimulatedCluster[WholeMachine]):
         self.world = World(plan.seed, plan.network, crash_model=plan.config.crash_model)
         loop = self.world.loop
         super().__init__(plan, system.watch(lambda: loop.now_us), loop, self.world.network)
-        self._transports: dict[HttpTransport, None] = {}
+        self._transports: dict[HttpTransport, None] = {}  # the open ones, as an ordered set
         self._logs = _NodeLogs(self.world)
         self.hosts = {
             node: WholeMachine(self.world.host(node, functools.partial(self._run_node, node)))
@@ -197,7 +202,7 @@ class WholeCluster(SimulatedCluster[WholeMachine]):
                 is_fatal=False,
             )
             for node, message in self.world.uncaught
-            if node != TEST
+            if node != TEST  # the simulated host of the harness and its clients
         ]
         return super().exits() + failed_tasks[:UNCAUGHT_SHOWN]
 

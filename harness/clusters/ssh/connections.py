@@ -91,7 +91,8 @@ class Pool:
         client.load_system_host_keys()
         try:
             # Load these as system keys, so that paramiko never writes to the files.
-            for file in (*host.known_hosts, *filter(None, [self._known_hosts])):
+            extra_files = [self._known_hosts] if self._known_hosts else []
+            for file in (*host.known_hosts, *extra_files):
                 client.load_system_host_keys(file)
             client.set_missing_host_key_policy(
                 paramiko.MissingHostKeyPolicy() if host.accepts_new_key else paramiko.RejectPolicy()
@@ -101,6 +102,8 @@ class Pool:
             if host.key_alias:
                 name, port = host.key_alias, PORT
                 open_socket = socket.create_connection((host.name, host.port), CONNECT_TIMEOUT_S)
+            # A key that the user gave is the only one tried. Otherwise try the host's keys from the configuration of
+            # ssh, the default keys, and the agent, unless that configuration restricts the host to its own keys.
             client.connect(
                 name, port, host.user, sock=open_socket, key_filename=self._key or [*host.keys] or None,
                 allow_agent=self._key is None and not (host.keys_only and host.keys), look_for_keys=self._key is None,
@@ -114,22 +117,24 @@ class Pool:
         return client
 
     def _remedy(self, error: Exception, host: Host) -> str:
-        paramiko, port = self._paramiko, f"-p {host.port} " if host.port != PORT else ""
+        """Describe why connecting failed, and what the user can do about it."""
+        paramiko, port_option = self._paramiko, f"-p {host.port} " if host.port != PORT else ""
         if isinstance(error, paramiko.BadHostKeyException):
             return (
                 "its host key is not the one in known_hosts: this is another machine, or it was reinstalled"
             )
         if isinstance(error, paramiko.AuthenticationException):
-            return f"authentication failed; install a key with: ssh-copy-id {port}{host.user}@{host.name}"
+            return (
+                f"authentication failed; install a key with: ssh-copy-id {port_option}{host.user}@{host.name}"
+            )
         if isinstance(error, paramiko.SSHException) and "known_hosts" in str(error):
             return (
-                f"its host key is not in known_hosts; verify it, and add it with: ssh-keyscan {port}{host.name} "
+                f"its host key is not in known_hosts; verify it, and add it with: ssh-keyscan {port_option}{host.name} "
                 ">> ~/.ssh/known_hosts"
             )
         errors = list(getattr(error, "errors", {}).values())  # paramiko has one error for each address
-        reason = (
-            getattr(errors[0] if errors else error, "strerror", None) or str(error) or type(error).__name__
-        )
+        first_error = errors[0] if errors else error
+        reason = getattr(first_error, "strerror", None) or str(error) or type(error).__name__
         return f"no connection ({reason}); check that sshd runs there"
 
     def close(self) -> None:
@@ -177,7 +182,8 @@ class Pool:
     def execute(self, node: str, command: str, timeout_s: float, bytes_max: int) -> tuple[int, bytes, bytes]:
         """Run a user's command, and return its exit code, standard output and standard error.
 
-        It may be silent for all of `timeout_s`. Once a stream has more than `bytes_max`, it is abandoned with code -1.
+        The command may be silent for all of `timeout_s`. If its output or its error output grows beyond `bytes_max`,
+        return what has arrived so far, with the exit code -1.
         """
         out, error = bytearray(), bytearray()
         with self._channel_limits[node], contextlib.closing(self.open_channel(node, command)) as channel:
@@ -240,7 +246,8 @@ class Pool:
 
         A process that has the file mapped sees the change, and keeps its own writes to the rest.
         """
-        offsets = [number for number, pair in enumerate(zip(old, new, strict=True)) if pair[0] != pair[1]]
+        byte_pairs = enumerate(zip(old, new, strict=True))
+        offsets = [offset for offset, (old_byte, new_byte) in byte_pairs if old_byte != new_byte]
         if not offsets:
             return
         escaped_bytes = "".join(f"\\{byte:03o}" for byte in new[offsets[0] : offsets[-1] + 1])

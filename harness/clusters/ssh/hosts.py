@@ -61,9 +61,9 @@ def parse_host(text: str) -> Host:
     Raises:
         ConfigError: it is not of that form, or can only be reached through another host.
     """
-    where, _, address = text.partition("=")
-    user, _, where = where.rpartition("@")
-    alias, _, port = where.partition(":")
+    login, _, address = text.partition("=")
+    user, _, alias_and_port = login.rpartition("@")
+    alias, _, port = alias_and_port.partition(":")  # the alias is the host's name as the user wrote it
     if not alias or alias.startswith("-") or (port and not (port.isdigit() and 0 < int(port) < 1 << 16)):
         raise ConfigError(f"node {text!r} is not of the form [user@]host[:port][=address]; fix --node")
     settings = (
@@ -73,7 +73,8 @@ def parse_host(text: str) -> Host:
     def setting(name: str, default: str = "") -> str:
         return settings.get(name, [default])[0]
 
-    if (proxy := setting("proxyjump") or setting("proxycommand") or "none") != "none":
+    proxy = setting("proxyjump") or setting("proxycommand")
+    if proxy not in ("", "none"):
         raise ConfigError(
             f"node {text!r} is reached through another host ({proxy}, says {SSH_CONFIG}), and clients connect to nodes "
             "directly; run splitbrain on a machine that reaches them"
@@ -109,7 +110,11 @@ def _settings_from_openssh(alias: str, user: str, port: str) -> Mapping[str, lis
     """Return a host's settings as `ssh -G` prints them, by lower-case name."""
     import pwd  # noqa: PLC0415 - Windows has none
 
-    command = ["ssh", "-G", *["-l", user] * bool(user), *["-p", port] * bool(port)]
+    command = ["ssh", "-G"]
+    if user:
+        command += ["-l", user]
+    if port:
+        command += ["-p", port]
     file = Path(SSH_CONFIG).expanduser()
     homes = [entry.pw_dir for entry in pwd.getpwall() if entry.pw_uid == os.getuid()]
     if file.exists() and str(Path.home()) not in homes:  # ssh ignores $HOME, so name the file explicitly

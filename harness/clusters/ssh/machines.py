@@ -67,7 +67,7 @@ class SshMachines(Machines):
         site = self._site
         await site.open()
         await site.install(self.shim_kinds)
-        if not self.service.is_bundled:
+        if not self.service.is_bundled:  # a bundled server is part of the code just installed
             await asyncio.gather(
                 *(site.pool.call(site.upload_programs, node, self.service.programs) for node in self._names)
             )
@@ -102,7 +102,8 @@ class SshMachines(Machines):
 
     async def _publish(self, file: Path) -> None:
         """Send only the changed bytes of a shim file, because the shim keeps its counters in the rest."""
-        pool, node = self._site.pool, file.name.partition(".")[0]
+        pool = self._site.pool
+        node, _, _ = file.name.partition(".")  # a shim file's name begins with that of its node
         if file.name in self._published:
             old, new = self._published[file.name], file.read_bytes()  # noqa: ASYNC240 - some bytes, in memory
             await pool.call(pool.change, node, self._site.directory / file.name, old, new)
@@ -176,6 +177,7 @@ class SshMachines(Machines):
         await self._site.pool.call(self._site.kill, node)
 
     async def lose_unsynced(self, node: str, *, torn: bool) -> power.Loss:
+        # The file in which the disk shim has recorded what was synced.
         synced = Path(self._site.directory / shims.file_of(node, shims.SYNCED))
         return power.loss_in(await self._run_tool(node, power.argv(self._data, synced, torn=torn)))
 
@@ -194,12 +196,13 @@ class SshMachines(Machines):
         return CommandResult.of(*await pool.call(pool.execute, node, line, timeout_s, OUTPUT_BYTES_MAX))
 
     def _environment(self, node: str) -> dict[str, str]:
+        """Return the variables that load a node's shims, and that name its file of Antithesis assertions."""
         site = self._site
         libraries = {kind: site.library(kind) for kind in self.shim_kinds}
-        files = PurePosixPath(site.directory)
+        site_directory = PurePosixPath(site.directory)
         return shims.environment(
-            self.shim_kinds, libraries, files, node, self._data, notes_synced=self._notes_synced
-        ) | {SDK_OUTPUT_VARIABLE: self._assertions_file(node, self._data, files)}
+            self.shim_kinds, libraries, site_directory, node, self._data, notes_synced=self._notes_synced
+        ) | {SDK_OUTPUT_VARIABLE: self._assertions_file(node, self._data, site_directory)}
 
     async def read_assertions(self, node: str) -> bytes:
         file = shlex.quote(self._environment(node)[SDK_OUTPUT_VARIABLE])

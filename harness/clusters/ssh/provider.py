@@ -54,7 +54,8 @@ async def _probe(site: Site) -> Abilities:
     merged: dict[str, str | None] = {}
     for node, result in zip(site.nodes, results, strict=True):
         for name, refusal in result.refusals.items():
-            if merged.setdefault(name) is None and refusal is not None:
+            earlier_refusal = merged.setdefault(name, None)
+            if earlier_refusal is None and refusal is not None:
                 merged[name] = f"{site.pool.hosts[node].shown}: {refusal}"
     return Abilities(merged)
 
@@ -91,6 +92,7 @@ def check(plan: Plan) -> None:
 
 def _reject_duplicates(hosts: Sequence[str]) -> None:
     """Reject a host that is listed twice, because both nodes would use the same ports."""
+    # A host is identified by its name and port, and also by its `=address` if it has one.
     identities: dict[tuple[str, int] | str, None] = {}
     for text in hosts:
         host = parse_host(text)

@@ -46,6 +46,7 @@ class Shell:
             EOFError: the shell or the connection ended meanwhile.
             OSError: likewise.
         """
+        # The here-document ends with the marker on a line of its own, so add a newline (chr(10)) if one is missing.
         heredoc = f"<<'{self._mark}'\n{stdin}{'' if stdin.endswith(chr(10)) or not stdin else chr(10)}{self._mark}\n"
         print_markers = (
             f"code=$?; printf '\\n%s %s\\n' {self._mark} $code; printf '\\n%s \\n' {self._mark} >&2\n"
@@ -60,7 +61,9 @@ class Shell:
         marker = f"\n{self._mark} ".encode()
         received = bytearray(self._leftovers[stream])
         search_from = 0
+        # Read until the marker and the end of its line have arrived.
         while (position := received.find(marker, search_from)) < 0 or b"\n" not in received[position + 1 :]:
+            # Do not search old data again, except for its end: the marker may be split between two reads.
             search_from = max(0, len(received) - len(marker)) if position < 0 else position
             if not (part := receive(1 << 16)):
                 raise EOFError("the shell has ended")

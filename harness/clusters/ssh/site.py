@@ -3,12 +3,15 @@
 The *site* is this temporary installation as a whole. Each node has its own host, so a node's name also selects its
 host. A *shim* is an `LD_PRELOAD` library that injects one kind of fault, such as "clock" or "disk", into a node.
 
+The `Pool` holds the ssh connections. `pool.run` runs a command in a new session, and `pool.ask` in a persistent shell,
+which is faster. `Host.shown` is "user@name", for messages.
+
 Rules of this module
     1. All files are below one directory, `/tmp/splitbrain-...`; nothing is installed on the host. If `/tmp` is mounted
        noexec on any host, all hosts use another of `PLACES`.
     2. The hosts clean up however this process ends. On each, a *watchdog* shell reads from the ssh connection. When
        that closes, it kills the node, removes the network rules, and deletes the directory. `sudo` starts a root shell,
-       which runs only `tc`, `iptables`, `ip` and the packet queue.
+       which runs only `tc`, `iptables`, `ip` and `nemesis.linux.nfqueue`.
     3. A connection may also die silently, in a network outage or a power loss. So the watchdog gets a heartbeat every
        `BEAT_S`, and cleans up after `SILENCE_S` without one.
     4. A node's output goes to a file on its host, and is fetched from there.
@@ -172,17 +175,24 @@ class Site:
     def _probe_host(self, node: str) -> None:
         host = self.pool.hosts[node]
         lines = self.pool.run(node, _PROBE_SCRIPT.format(places=" ".join(PLACES))).decode().splitlines()
-        uid, machine, python, may_sudo, places = (*lines, "", "", "", "", "")[:5]
+        padded_lines = (*lines, "", "", "", "", "")  # a missing line counts as empty
+        uid, machine, python, may_sudo, places = padded_lines[:5]
         version = tuple(int(part) for part in python.split(".") if part.isdigit())
         if version < PYTHON_MIN:
             raise SetupError(
                 f"cluster 'ssh': {host.shown}: Python is {python or 'missing'}; install Python 3.11 or newer there"
             )
-        sudo = "" if uid == "0" else "sudo -n" if may_sudo == "yes" else "false"
+        if uid == "0":
+            sudo = ""
+        elif may_sudo == "yes":
+            sudo = "sudo -n"
+        else:
+            sudo = "false"  # as a prefix, this makes every command that needs root fail
         self.facts[node] = HostFacts(sudo, machine, python, _address(host), tuple(places.split()))
 
     def _start_watchdog(self, node: str) -> None:
         host, sudo = self.pool.hosts[node], self.facts[node].sudo
+        # The script that removes the network faults. The watchdog passes it the network device as $1.
         heal = tc.heal_script("$1") + nfqueue.heal_script()
         script = _WATCHDOG.format(
             directory=self.directory, address=self.facts[node].address, sudo=sudo, heal=heal, tree=tree.SHELL,
@@ -209,6 +219,7 @@ class Site:
         libraries = " ".join(str(self.library(kind)) for kind in kinds)
         try:
             self.pool.run(node, f"mkdir {self.directory}/code && tar -xzf - -C {self.directory}/code", packed)
+            # Check now that the code can be imported and the shims can be loaded there.
             self.pool.run(
                 node,
                 f"cd {self.directory}/code && python3 -c '"
@@ -355,7 +366,10 @@ class Site:
 
 
 class _Conversation:
-    """A program on a host that replies to each line with a line."""
+    """A program on a host that replies to each line with a line.
+
+    If no reply comes, a description of the failure takes its place: the program's error output, or "nothing ...".
+    """
 
     def __init__(self, pool: Pool, channel: Any) -> None:
         self._pool = pool
@@ -413,7 +427,9 @@ def _address(host: Host) -> str:
     if host.address:
         return host.address
     try:
-        return str(socket.getaddrinfo(host.name, None, socket.AF_INET)[0][4][0])
+        first_result = socket.getaddrinfo(host.name, None, socket.AF_INET)[0]
+        socket_address = first_result[4]  # (IP address, port)
+        return str(socket_address[0])
     except OSError as error:
         raise SetupError(
             f"cluster 'ssh': {host.name} has no address ({error.strerror}); fix --node or /etc/hosts"

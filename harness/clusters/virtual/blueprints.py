@@ -101,6 +101,7 @@ def of_image(config: Config, service: Service) -> Blueprint:
         name, mounts=(Mount("volume", "", str(DATA), is_filled=False),), has_init=True, has_health_check=False
     )
     blueprint = Blueprint(spec, image, f"image {name}")
+    # The adapter's user applies only if the image would run as root.
     if blueprint.account.user == 0 and service.user:
         return Blueprint(
             msgspec.structs.replace(spec, user=service.user), image, f"`user` of the system {service.name}"
@@ -131,6 +132,7 @@ def of_services(config: Config) -> dict[str, Blueprint]:
     images: dict[str, cache.Image] = {}
     blueprints = {}
     for name, service in services.items():
+        # Look each image up once. A service without an image name has its own, under a key that no image can have.
         if (key := service.container.image or f"/{name}") not in images:
             images[key] = _image_of(service, file, config.image)
         where = f"{file}: the service {name}"
@@ -156,10 +158,10 @@ def digests(blueprints: Mapping[str, Blueprint], store: Path) -> dict[str, str]:
     is `store`, the directory of the stored runs.
     """
     by_phrase = {}
-    for service, blueprint in blueprints.items():
-        suffix = service and f" of {service}"
+    for service_name, blueprint in blueprints.items():
+        suffix = f" of {service_name}" if service_name else ""
         by_phrase[f"the image{suffix}"] = blueprint.image.digest[:12]
-        if not service:
+        if not service_name:  # the shared blueprint of `--image`, for which only the image counts
             continue
         spec = blueprint.spec
         public_variables = {

@@ -100,6 +100,7 @@ class VirtualCluster(RealCluster):
             self._is_cut_short = True
             raise
         finally:
+            # Save the record of the packets. `self._loop` is the `RunLoop`, which knows when the cluster was opened.
             self._loop.final_step(
                 lambda: machines.traffic.save(machines.directory, self._loop.opened_ns // 1000)
             )
@@ -121,6 +122,7 @@ class VirtualCluster(RealCluster):
         if (until_s := self.machines.plan.until_s) is not None:
             loop = self.machines.loop
             self._until_us = loop.now_us + round(until_s * 1e6)
+            # One microsecond later, so that everything that is due at `until_s` still happens.
             loop.post(self._until_us + 1 - loop.now_us, self._stop)
 
     def _stop(self) -> None:
@@ -175,6 +177,7 @@ class VirtualCluster(RealCluster):
         self.machines.site_listener = lambda visit: listener(visit) if self._is_open else None
 
     async def set_network(self, rules: Ruleset) -> None:
+        # `links.met` counts the packets that each link has carried while it had a fault.
         self._packets_met = Counter(self.machines.links.met)
         self.machines.links.set_rules(rules)
         await super().set_network(rules)

@@ -69,7 +69,7 @@ class Commands:
         number, exit_code = self.start(command, *_OUTPUT_SUFFIXES)
         self._captured.add(number)
         try:
-            code = await asyncio.shield(exit_code)
+            code = await asyncio.shield(exit_code)  # a cancelled caller must not cancel that future
             return CommandResult.of(code, *(_read(file) for file in self._output_files(number)))
         finally:
             self._captured.discard(number)
@@ -104,5 +104,5 @@ class Commands:
 
 def _read(file: Path) -> bytes:
     with contextlib.suppress(OSError), file.open("rb") as output:
-        return output.read(OUTPUT_BYTES_MAX + 1)
+        return output.read(OUTPUT_BYTES_MAX + 1)  # one byte more shows that the limit was exceeded
     return b""

@@ -70,7 +70,7 @@ class Container:
             on_site: called before each system call at which a fault can be injected (`nemesis.sites`).
             preparations: setup commands that run first, in order. Each is retried until it succeeds or time runs out.
         """
-        read_only_options = ["--read-only", "/"] * self.blueprint.spec.is_read_only
+        read_only_options = ["--read-only", "/"] if self.blueprint.spec.is_read_only else []
         mounts = [*self.view.prepare_start(), "--create", self.blueprint.directory, *read_only_options]
         self.host.start((), {}, [*mounts, *options], on_site=on_site)
         self._program_numbers = []
@@ -81,6 +81,7 @@ class Container:
         commands, loop = self.host.commands, asyncio.get_running_loop()
         deadline_s = loop.time() + PREPARE_TIMEOUT_S
         for command in preparations:
+            # `commands.start` returns the command's number and a future of its exit code. Retry until that is 0.
             while code := await commands.start(command)[1]:
                 if loop.time() > deadline_s:
                     return self.host.exit(code)
@@ -121,7 +122,7 @@ class Container:
                 failure = f"no result within {check.timeout_s:g} s"
             failure = " ".join(mask(failure).split())[:HEALTH_CHARS]
             self._health_checked_s = loop.time()
-            self._health_problem = failure and f"its health check failed with {failure}"
+            self._health_problem = f"its health check failed with {failure}" if failure else ""
         return self._health_problem
 
     def give_to_user(self, path: Path) -> None:

@@ -71,10 +71,12 @@ class ContainerMachines(VirtualMachines):
     def _start_container(
         self, name: str, commands: Sequence[Command], preparations: Sequence[Command] = ()
     ) -> None:
+        """Start a container, which runs `preparations` first and then `commands`."""
         view = self.containers[name].view
         for file in (view.real_path(DATA / path) for path in self.service.remove_if_empty):
             if file.is_file() and not file.stat().st_size:
                 file.unlink()
+        # Only nodes report their *sites*, the system calls before which a fault can be injected.
         has_sites = self.site_listener is not None and name in self.nodes
         self.containers[name].start(
             commands, self._disk_options(name), self._on_site if has_sites else None, preparations
@@ -150,12 +152,13 @@ class ImageMachines(ContainerMachines):
 
     async def start(self, node: str) -> None:
         order, container = self._order(node), self.containers[node]
-        data, is_new = container.view.volumes[DATA], node not in self._prepared
-        if is_new:
+        data = container.view.volumes[DATA]  # the real directory behind the node's `DATA`
+        needs_setup = node not in self._prepared
+        if needs_setup:
             self._write_files(container, data, order.files)
 
         def finish_preparation() -> None:
-            if is_new and node in self._disks:
+            if needs_setup and node in self._disks:
                 self._disks[node].sync_all()  # a power loss should test the server, not its setup
             self._prepared.add(node)
 
@@ -163,17 +166,20 @@ class ImageMachines(ContainerMachines):
         self._start_container(
             node,
             [self._command(node, order, arguments, order.working_directory) for arguments in order.commands],
-            [self._command(node, order, arguments) for arguments in order.prepare if is_new],
+            [self._command(node, order, arguments) for arguments in order.prepare if needs_setup],
         )
 
     @staticmethod
     def _write_files(container: Container, data: Path, files: Mapping[str, str]) -> None:
+        """Write `files`, text by name, into `data`, and make the container's user their owner."""
         container.give_to_user(data)
         for name, text in files.items():
+            # `name` is relative to `DATA`, or an absolute path below it.
             file = tree.resolve(data, str((DATA / name).relative_to(DATA)))
             file.parent.mkdir(parents=True, exist_ok=True)
             file.write_text(text, encoding="utf-8")
-            for path in (file, *file.parents[: len(file.relative_to(data).parts) - 1]):
+            parents_below_data = file.parents[: len(file.relative_to(data).parts) - 1]
+            for path in (file, *parents_below_data):
                 container.give_to_user(path)
 
     def _command_beside(self, node: str, arguments: Sequence[str], timeout_s: float) -> Command:
@@ -189,7 +195,7 @@ class ImageMachines(ContainerMachines):
             super()._save_data()
 
     def _saved_name(self, target: Path, volume: Path) -> str:
-        return "" if target == DATA else volume.name
+        return "" if target == DATA else volume.name  # "": the data volume is saved at the node's directory
 
 
 def order_in(blueprint: Blueprint, argv: Sequence[str]) -> Order:
@@ -214,6 +220,7 @@ def order_in(blueprint: Blueprint, argv: Sequence[str]) -> Order:
             f"`files` has {outside[0]}, which is outside the node's directory; give a relative path"
         )
     for program, *_ in (*order.prepare, *order.commands):
+        # A program in the data directory does not come from the image, so it cannot be checked yet.
         is_made_later = "/" in program and (DATA / program).is_relative_to(DATA)
         if not is_made_later and not launcher.is_installed(program, order, is_file):
             raise ConfigError(

@@ -45,6 +45,7 @@ class ContainerView:
         self._scratch, self._image = scratch, image
         self._tmpfs_directories: list[Path] = []  # the directories that stand in for tmpfs mounts
         self._mount_options: list[str] = []
+        # While it sets up the container, the tracer keeps the machine's own root at dev/.host.
         for name in ("changes", "root", "sys", "dev", "dev/.host"):
             make_directory(scratch / name)
         # Servers of any user write Antithesis assertions there.
@@ -60,17 +61,15 @@ class ContainerView:
         self._mount(scratch / "sys", "/sys", is_read_only=True)
 
     def _mount(self, source: Path, target: Path | str, *, is_read_only: bool = False) -> None:
-        self._mount_options += [
-            "--mount",
-            str(source),
-            str(target),
-            *(["--read-only", str(target)] * is_read_only),
-        ]
+        self._mount_options += ["--mount", str(source), str(target)]
+        if is_read_only:
+            self._mount_options += ["--read-only", str(target)]
 
     def real_path(self, path: Path) -> Path:
         """Return the path at which the harness finds a file that the container has written at `path`."""
         if path.is_relative_to(PRIVATE):
             return resolve(self._scratch, str(path))
+        # Follow the image's links. The file is then in the innermost volume that contains it, or else in `changes`.
         in_image = resolve(self._image, str(path))
         for target, source in reversed(self.volumes.items()):
             if in_image.is_relative_to(mount_point := resolve(self._image, str(target))):
@@ -84,7 +83,7 @@ class ContainerView:
             file.parent.mkdir(parents=True, exist_ok=True)
             file.write_text(text, encoding="utf-8")
             file.chmod(0o644)
-            if not path.startswith("/sys/"):
+            if not path.startswith("/sys/"):  # all of /sys is mounted already
                 self._mount(file, path)
 
     def add_mounts(self, mounts: Sequence[Mount], container: str, volumes: Volumes) -> None:

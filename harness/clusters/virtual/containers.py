@@ -31,6 +31,7 @@ def check(plan: Plan, system: Driver, tracer: Path) -> None:
             raise ConfigError(
                 f"{name} is set, but the programs come from an image; remove one of them", setting=name
             )
+    # `of_plan` unpacks all images. The first blueprint is enough below: without a Compose file, it is the only one.
     blueprint = next(iter(blueprints.of_plan(config, service).values()))
     if not config.compose_file:
         # `order_in` raises if the image lacks a program that a node needs. The addresses do not matter for that.
@@ -50,6 +51,7 @@ def _why_no_container(tracer: Path, image: Path) -> str:
     directory = scratch.make("virtual").resolve()
     try:
         mounts = ContainerView(directory, image, preload_of(tracer)).prepare_start()
+        # `--host` takes a name, an address, the duration of a sync in nanoseconds, and the last process ID.
         return probe(
             tracer, ["--container", "--host", "probe", "10.0.0.1", "0", "1", *mounts], is_container=True
         )
@@ -68,6 +70,7 @@ def create(plan: Plan, system: Driver, run_dir: Path, tracer: Path) -> VirtualCl
     if config.compose_file:
         machines = DeploymentMachines(plan, service, run_dir, tracer, by_service)
     else:
+        # Without a Compose file, all nodes share one blueprint, under the name "".
         machines = ImageMachines(plan, service, run_dir, tracer, by_service[""])
     return VirtualCluster(
         machines, system.client_code_files(), blueprints.digests(by_service, Path(config.store))

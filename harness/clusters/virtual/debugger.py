@@ -30,11 +30,12 @@ def debug(host: Host, folder: Path, *, has_secrets: bool) -> list[str]:
     held = host.held_stacks()
     # The most interesting process comes first: one with a held thread, or else the largest.
     processes = sorted(
-        host.detach(), key=lambda pid: (not _thread_ids(pid) & held.keys(), -_resident_pages(pid))
+        host.detach(), key=lambda pid: (_thread_ids(pid).isdisjoint(held), -_resident_pages(pid))
     )
     summary = [f"thread {tid} is held before {text}" for tid, text in held.items()]
     if has_terminal() and processes:
-        others = f"other processes, for `attach`: {', '.join(map(str, processes[1:]))}" * (len(processes) > 1)
+        other_pids = ", ".join(map(str, processes[1:]))
+        others = f"other processes, for `attach`: {other_pids}" if other_pids else ""
         sys.stdout.write("".join(f"{line}\n" for line in (*summary, others) if line))
         sys.stdout.flush()
         subprocess.run(_gdb_command(processes[0]), check=False)  # noqa: S603 - fixed words
@@ -49,7 +50,7 @@ def debug(host: Host, folder: Path, *, has_secrets: bool) -> list[str]:
     messages = [f"the stack traces of {host.name} are in {stacks}"]
     if has_secrets:
         return [*messages, "no core file was written, because it could hold secrets"]
-    for pid in processes[:1]:
+    for pid in processes[:1]:  # only the most interesting process, if there is any
         output = _run_gdb(pid, f"generate-core-file {core.name}", directory=folder)
         if "Saved corefile" in output and core.stat().st_size < CORE_BYTES_MAX:
             messages.append(f"the core file of {_name_of(pid)} is {core}")

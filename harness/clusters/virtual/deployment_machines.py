@@ -51,23 +51,26 @@ class DeploymentMachines(ContainerMachines):
     def _names_of(self, name: str, network: str) -> tuple[str, ...]:
         """Return the DNS names of a container in a network: its own, its service's, and its aliases."""
         service = self._services[name]
-        return name, service.name, *service.container.names[network]
+        aliases = service.container.names[network]  # `names` has a key for each network of the container
+        return name, service.name, *aliases
 
     def _client_names(self) -> dict[str, str]:
         names = super()._client_names()
         for name, service in self._services.items():
             for network in service.container.names:
+                # If containers share a name, the first one keeps it.
                 names = dict.fromkeys(self._names_of(name, network), self._addresses[name]) | names
         return names
 
     def _name_files(self, name: str) -> dict[str, str]:
         """Give a container its own DNS server, and return the files in /etc that make it use that server."""
         host, spec = self.hosts[name], self._services[name].container
+        # The server binds itself to the host's interface, so no reference to it is needed.
         dns.NameServer(host.interface, functools.partial(self._look_up, name))
         return file_view.name_files({host.hostname: self._addresses[name], **spec.extra_hosts}, dns.ADDRESS)
 
     def _look_up(self, client_container: str, queried_name: str) -> list[str]:
-        """Answer a DNS query as Docker does, with the running containers of that name that share a network with it."""
+        """Answer a DNS query as Docker does: with the running containers of that name on a network of the client."""
         spec = self._services[client_container].container
         queried_name = spec.links.get(queried_name, queried_name).lower()
         return [
@@ -101,7 +104,9 @@ class DeploymentMachines(ContainerMachines):
         host, loop, check = self.hosts[name], self.loop, self._blueprints[name].health_check
         if condition == "service_started":
             return
-        is_job, problem = condition == "service_completed_successfully", "it has not finished"
+        # Two conditions remain: a job must exit with code 0, and any other container must become healthy.
+        is_job = condition == "service_completed_successfully"
+        problem = "it has not finished"
         if not is_job and check is None:
             raise SetupError(
                 f"cluster 'virtual': {dependent_service} waits until {name} is healthy, but that has no health check"

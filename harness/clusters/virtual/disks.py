@@ -82,7 +82,7 @@ class VirtualDisk:
         self._unreported_errors: dict[int, set[str]] = {}
         # The files with writable mappings, whose writes cannot be seen.
         self._mapped_files: dict[str, None] = {}
-        # For `hold`: the number of syncs until one is blocked, and the pattern of the files that count.
+        # For the command `hold`: the number of syncs until one is blocked, and the pattern of the files that count.
         self._countdown: tuple[int, str] | None = None
         self._is_blocked = asyncio.Event()  # set once the countdown has ended; no sync completes after that
 
@@ -188,13 +188,14 @@ class VirtualDisk:
     def _draw_fault(self, name: str, probability: float) -> bool:
         """Decide at random whether the fault `name` affects this call, and count it if so."""
         happens = probability > 0 and self._rng.random() < probability
-        self.counts[name] += happens
+        self.counts[name] += int(happens)
         return happens
 
     # -- syncs
 
     def _begin_sync(self, call: DiskCall) -> int:
         resources, error = contextlib.ExitStack(), 0
+        # A call named "sync" is for one file or directory. The other kind, "sync all", is for the whole disk.
         commit: Callable[[], object] = self._journal.sync_all
         if call.name == "sync":
             file = resources.enter_context(self._opened(call))
@@ -216,14 +217,15 @@ class VirtualDisk:
         fails = self._draw_fault("sync_error", self.rule.sync_error)
         if fails and self._journal.fail_sync(file):
             self._unreported_errors[status.st_ino] = set(self._descriptors_of(status))
-        if (
-            self._unreported_errors.get(status.st_ino)
-            and (descriptor := self._descriptor_in(call)) in self._unreported_errors[status.st_ino]
-        ):
-            self._unreported_errors[status.st_ino].remove(descriptor)
+        # An earlier failure also fails this sync, if this descriptor has not reported it yet.
+        unreported = self._unreported_errors.get(status.st_ino)
+        if unreported and (descriptor := self._descriptor_in(call)) in unreported:
+            unreported.remove(descriptor)
             fails = True
-        if fails or self._draw_fault("lying_sync", self.rule.lying_sync):
-            return -errno.EIO if fails else 0, lambda: None
+        if fails:
+            return -errno.EIO, lambda: None
+        if self._draw_fault("lying_sync", self.rule.lying_sync):  # reports success, but makes nothing durable
+            return 0, lambda: None
         if stat.S_ISDIR(status.st_mode):
             return 0, functools.partial(self._journal.sync_directory, file)
         return 0, functools.partial(self._journal.sync_file, file, until_ns=self._journal.last_change_ns)
@@ -241,6 +243,7 @@ class VirtualDisk:
         return f"{status.partition('Tgid:')[2].split()[0]}/{Path(call.source).name}"
 
     def _count_down(self, path: str) -> None:
+        """Count a sync of `path` towards the one that `hold` waits for."""
         if self._countdown is None:
             return
         syncs_left, pattern = self._countdown
@@ -283,7 +286,8 @@ class VirtualDisk:
 
         This lets a power loss happen in the middle of a sync. Return whether that sync began within the timeout.
         """
-        # If the nemesis already holds a thread before some system call, the power should fail at that point.
+        # If a fault already holds a thread before some system call, the power should fail at that point,
+        # unless the rule asks for a particular sync (`before_sync`).
         if self._host.is_at_site and not self.rule.before_sync:
             return False
         self._countdown = number, pattern or "*"
@@ -301,11 +305,16 @@ class VirtualDisk:
         Also record its writable shared mappings, since the tracer misses those that `mprotect` has made writable.
         """
         while self._held_threads:
-            self._held_threads.popitem()[1].close()
-        for maps in sorted(self._host.root.glob("proc/[0-9]*/maps")) if self._host.is_running else ():
+            _, resources = self._held_threads.popitem()
+            resources.close()
+        if not self._host.is_running:
+            return
+        for maps in sorted(self._host.root.glob("proc/[0-9]*/maps")):
             with contextlib.suppress(OSError):
                 for line in maps.read_text(errors="replace").splitlines():
-                    for directory in self.directories if " rw-s " in line else ():
+                    if " rw-s " not in line:  # the permissions of a writable shared mapping
+                        continue
+                    for directory in self.directories:
                         if name := line.partition(f" {directory}/")[2]:
                             self._mapped_files[name] = None
 
@@ -321,24 +330,24 @@ class VirtualDisk:
         If the journal may have missed writes, through `mmap` or by another node, discard nothing, and report why.
         """
         self.abort()
-        unseen = [f"mmap on {name}" for name in self._mapped_files]
-        unseen += (
+        missed_writes = [f"mmap on {name}" for name in self._mapped_files]
+        missed_writes += (
             f"the volume {source.name}, which {' and '.join(sorted(writers))} write"
             for source, writers in self._writers.items()
             if len(writers) > 1 and self._host.name in writers
         )
-        if unseen:
+        if missed_writes:
             self._journal.sync_all()
-            return Loss(0, unseen=tuple(unseen))
+            return Loss(0, unseen=tuple(missed_writes))
         lost = self._journal.inject_power_loss(
             torn_write, self._rng, is_sync_blocked=self._is_blocked.is_set()
         )
         return Loss(
-            lost.byte_count,
-            (),
-            lost.name_count,
-            self._journal.write_backs,
-            lost.changes,
+            lost_bytes=lost.byte_count,
+            bypassed=(),
+            lost_names=lost.name_count,
+            write_backs=self._journal.write_backs,
+            discards=lost.changes,
             now_ns=self._now_ns(),
         )
 

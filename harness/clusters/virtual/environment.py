@@ -47,9 +47,9 @@ def fingerprints(files: Sequence[Path], project: Path | None) -> dict[str, str]:
     values = {f"the variable {name}": value for name, value in inherited().items()}
     values["the version of splitbrain"] = splitbrain.__version__
     for file in (*files, Path(sys.executable)):
-        values[f"the path of {file.name}"] = str(
-            file.relative_to(project) if project in file.parents and project else file
-        )
+        # The project is mounted at a fixed path, so moving it changes nothing for a file inside it.
+        path = file.relative_to(project) if project is not None and project in file.parents else file
+        values[f"the path of {file.name}"] = str(path)
     return {name: hashlib.sha256(os.fsencode(value)).hexdigest()[:8] for name, value in values.items()}
 
 
@@ -94,11 +94,13 @@ def _padded(name: str, value: str) -> tuple[str, str]:
     >>> [(name, len(value)) for name, value in (_padded("JAVA_HOME", "/opt/java"), _padded("JAVA_HOME", ""))]
     [('JAVA_HOME', 256), ('_AVA_HOME', 256)]
     """
+    size = (SEARCH_PATHS | DIRECTORIES)[name]
     if not value:
-        return f"_{name[1:]}", "/" * (SEARCH_PATHS | DIRECTORIES)[name]
+        return f"_{name[1:]}", "/" * size
     if name in SEARCH_PATHS:
         value += f"{os.pathsep}{UNUSED_ENTRY}"
-    return name, value + "/" * (-len(os.fsencode(value)) % (SEARCH_PATHS | DIRECTORIES)[name])
+    padding = -len(os.fsencode(value)) % size  # up to the next multiple of `size`
+    return name, value + "/" * padding
 
 
 def client_variables() -> dict[str, str]:

@@ -26,7 +26,7 @@ from splitbrain.harness.sim.kernel.loop import US_PER_S
 PRIVATE = Path("/dev/shm")  # noqa: S108
 DATA, TEMPORARY = PRIVATE / "node", PRIVATE / "tmp"
 PRELOAD = PRIVATE / "random.so"  # the tracer's `LD_PRELOAD` library
-PROJECT = PRIVATE / ".src/_/_/.project"
+PROJECT = PRIVATE / ".src/_/_/.project"  # nested, so that it has parents to mirror
 #: The nearest parents of `PROJECT` get links to the entries of the real project's parents, so that `../lib` works.
 MIRRORED_PARENTS, MIRRORED_ENTRIES_MAX = 3, 1000
 SHARED_TEMPORARIES = (Path("/tmp"), Path("/var/tmp"))  # noqa: S108
@@ -51,6 +51,7 @@ _FIXED_FILES = {
 def machine_files(name: str, address: str, epoch_s: int) -> dict[str, str]:
     """Return the contents, by path, of the files in which programs look up their machine's name and hardware."""
     identity = uuid.uuid5(uuid.NAMESPACE_DNS, name)
+    # The lines of /proc/stat: "cpu " for the total, then "cpu0" and "cpu1".
     cpus = "".join(f"cpu{number} 1000 0 1000 98000 0 0 0 0 0 0\n" for number in " 01")
     mac_address = bytes([2, 2, *map(int, address.split("."))]).hex(":")  # as in `interfaces.c`
     interfaces = {"eth0/address": mac_address, "eth0/mtu": MTU, "eth0/operstate": "up", "lo/mtu": 65536}
@@ -90,6 +91,7 @@ class FileView:
 
     def real_path(self, path: Path) -> Path:
         """Return the path at which the harness finds a file that the host sees at `path`, anywhere."""
+        # Undo the mounts from last to first, since the source of one may lie within the target of an earlier one.
         for source, target in reversed(self._mounts()):
             if path.is_relative_to(target):
                 path = source / path.relative_to(target)
@@ -110,6 +112,7 @@ class FileView:
         for path, text in {"/etc/nsswitch.conf": _NAME_SERVICES, **files}.items():
             file = self._write(Path(path), text)
             if Path(path).is_relative_to(INTERFACES):
+                # Mount the whole directory (two levels above eth0/mtu), which hides the real interfaces.
                 self._sources[INTERFACES] = file.parents[1]
             else:
                 self._sources[Path(path)] = file
@@ -122,7 +125,7 @@ class FileView:
             self._own_tmp_directories[shared] = PRIVATE / f".tmp{number}"
             self._backing_path(self._own_tmp_directories[shared]).mkdir()
             self._backing_path(self._own_tmp_directories[shared]).chmod(0o1777)
-        if project is None or project == project.parent:
+        if project is None or project == project.parent:  # there is none, or it is "/"
             return
         self._project = project
         self._mount_directory(project, PROJECT)
@@ -147,8 +150,12 @@ class FileView:
         )
 
     def reveal(self, texts: Iterable[str]) -> None:
-        """Make the entries of the real /tmp and /var/tmp that these texts mention visible to the node."""
+        """Make the entries of the real /tmp and /var/tmp that these texts mention visible to the node.
+
+        For example, the argument "--config=/tmp/build/a.conf" reveals all of /tmp/build.
+        """
         for text, shared in itertools.product(texts, self._own_tmp_directories):
+            # A text may contain paths, or be a list of them like PATH, whose entries may be links into `shared`.
             embedded_paths = re.findall(f"{_PATH_START}{shared}{_PATH_TAIL}", text)
             entries = [entry for entry in text.split(os.pathsep) if entry.startswith("/")]
             # Unlike `Path.exists`, this accepts overlong names.

@@ -101,9 +101,8 @@ class Host:
         self._unavailable_calls: dict[str, int] = {}  # when any incarnation first made each unavailable call
         self._due_us = NEVER_US  # the time of the next step
         self._scheduled_us: set[int] = set()  # the times for which `_on_due` is already scheduled
-        self._waiting_since_s: float | None = (
-            None  # the real time since which the current step has been awaited
-        )
+        # The real time since which the current step has been awaited.
+        self._waiting_since_s: float | None = None
         internet.network.attach(self.name, functools.partial(udp.deliver, self.interface))
 
     def start(
@@ -125,11 +124,13 @@ class Host:
             on_site: called at each site, and decides whether the thread is held there.
         """
         if self._incarnation == 1 and self.exit_code is None:
-            # The first incarnation survived its unavailable calls until it was killed, so never suspect those.
+            # The first incarnation survived its unavailable calls until it was killed, so never suspect those:
+            # date them so far back that they are too old for any crash.
             self._unavailable_calls = dict.fromkeys(self._unavailable_calls, -SUSPECT_US)
         self._incarnation += 1
         rng = self._streams.stream(f"virtual/process/{self.name}/{self._incarnation}")
         tracee = TracedProcess(self._tracer, self.clock, rng, self._streams, self._sockets)
+        # The first incarnation's process IDs begin anywhere in `PIDS`. Each later one's begin one to two gaps further.
         self._pid_index += PID_GAP + below(rng, PID_GAP if self._incarnation > 1 else len(PIDS))
         last_pid = PIDS[self._pid_index % len(PIDS)]
         host_options = [] if argv else ["--container"]
@@ -208,7 +209,7 @@ class Host:
         """Stop the processes for good, so that a debugger can attach; return their IDs on this machine."""
         assert self._running is not None, "it has a program"
         (tracee, process), self.is_paused, self._waiting_since_s = self._running, True, None
-        tracee.control.step(0, 0, self._check_wait, detaches=True)
+        tracee.control.step(0, 0, self._check_wait, detaches=True)  # a last step, in which the tracer lets go
         return list(tree.members(process.pid)[2:])  # the first two processes belong to the tracer
 
     def release(self, tid: int) -> None:
@@ -237,7 +238,7 @@ class Host:
 
     def _on_due(self) -> None:
         self._scheduled_us.discard(self._loop.now_us)
-        if self._due_us > self._loop.now_us:
+        if self._due_us > self._loop.now_us:  # an obsolete timer: an earlier step has replaced this one
             return
         self._due_us = NEVER_US
         if self._running is not None and not self.is_paused:
@@ -247,11 +248,13 @@ class Host:
                 raise CutShort(f"{self.name} called {call}, {REMEDY}") from None
 
     def _step(self, tracee: TracedProcess) -> None:
-        released, requests, self._waiting_since_s = self._threads_to_release, self.commands.requests, None
+        """Run the program until all its threads are blocked, handle the tracer's reply, and schedule the next step."""
+        to_release, requests, self._waiting_since_s = self._threads_to_release, self.commands.requests, None
         # A step carries one request: for a numbered command, or else (as command 0) the signal for all processes.
         command, signal = requests.popleft() if requests else (0, self._pending_signal)
-        self._pending_signal = self._pending_signal if command else 0
-        reply = tracee.step(self._check_wait, signal, released.pop(0) if released else 0, command)
+        self._pending_signal = self._pending_signal if command else 0  # cleared if this step sends it
+        # A step also releases one held thread; the thread ID 0 means none.
+        reply = tracee.step(self._check_wait, signal, to_release.pop(0) if to_release else 0, command)
         if reply is None:
             raise CutShort(f"the tracer of {self.name} failed: {self._last_line()}")
         if reply.unsupported[0]:  # a C string, which is empty if its first byte is 0
@@ -264,13 +267,17 @@ class Host:
             self._handle_exit(os.waitstatus_to_exitcode(reply.exit_status))
             return
         self.commands.after_step(reply.ended_command, reply.command_status)
+        # Step again at once if more remains to be delivered, and otherwise at the program's next timeout.
         self.wake(
-            1 if released or requests or self._pending_signal else max(1, tracee.due_us() - self._loop.now_us)
+            1
+            if to_release or requests or self._pending_signal
+            else max(1, tracee.due_us() - self._loop.now_us)
         )
 
     def exit(self, code: int) -> None:
-        """End a container as if by itself."""
+        """Make a container exit with this code, as if its program had done so."""
         running = self._running
+        # The exit happens in a later callback, and only if the container was not killed or restarted meanwhile.
         self._loop.post(0, lambda: self._handle_exit(code) if running and running is self._running else None)
 
     def _note_unavailable(self, name: str) -> None:

@@ -3,6 +3,7 @@
 `Machines` is the interface through which a real cluster starts, kills and inspects its nodes. Here each node is a
 *host*: a simulated machine whose processes run under the `tracer`, a ptrace program that puts them on virtual time. One
 more host, `CLIENTS`, runs the adapter's clients. Each host has a *view*, the mounts that determine which files it sees.
+In a view, `DATA` is the path of the node's data directory, and `PRIVATE` that of the harness's own files.
 
 `self.fuse`, of the base class, manages power loss and disk errors. Here it drives a `VirtualDisk` instead of FUSE.
 """
@@ -88,6 +89,7 @@ class VirtualMachines(Machines):
     def __init__(
         self, plan: Plan, service: Service, directory: Path, tracer: Path, servers: Iterable[str] = ()
     ) -> None:
+        # The backend for network faults is only a default here: the simulated links inject them.
         super().__init__(plan, service, directory, backend.choose(backend.parse("")))
         self.loop = SimLoop()  # type: ignore[abstract]  # see `harness.clusters.sim`
         self.traffic = Traffic(self.loop)
@@ -110,6 +112,7 @@ class VirtualMachines(Machines):
         self._views: dict[str, FileView | ContainerView] = {}
         self.epoch_s = int(start_of(plan.config.date).timestamp()) if plan.config.date else EPOCH_S
         self.project = project_of(plan.config.system)
+        # `masking.known()` returns the run's secrets, which the nodes' files might contain.
         self.keeps_all_data = plan.until_s is not None and not masking.known()
         self._resources = contextlib.ExitStack()
 
@@ -118,13 +121,14 @@ class VirtualMachines(Machines):
         directory = scratch.make(self.plan.config.cluster).resolve()
         self._resources.callback(scratch.remove_tree, directory)
         self._resources.callback(self._save_data)
+        # The file in which the tracers keep the simulated timestamps of files.
         self._file_times = directory / "file-times"
         self._file_times.touch()
         self._add_servers(directory)
         self._add_view(CLIENTS, directory, self._client_names())
         self._add_host(CLIENTS, PRIVATE)
         for node in self.nodes.values():
-            node.ahead_ns = UPTIME_US * 1000
+            node.ahead_ns = UPTIME_US * 1000  # a host's monotonic clock starts at this uptime, and ours at 0
         await self._launch_all(launch)
 
     async def _launch_all(self, launch: Launch) -> None:
@@ -156,14 +160,16 @@ class VirtualMachines(Machines):
         return view
 
     def _add_host(self, name: str, private: Path | None = None) -> Host:
-        commands = (private or self._private) / ".commands"
+        """Create a host whose view exists already. `private` overrides where it sees the harness's files."""
+        # The directory for `run_command`, as the host sees it.
+        commands_directory = (private or self._private) / ".commands"
         host = self.hosts[name] = Host(
             Interface(self._internet, name, self._addresses[name], SimClock(self.loop, self.epoch_s)),
             tracer=self._tracer,
             streams=self.links.streams,
             log=self.log_file(name),
             file_times=self._file_times,
-            commands=(self._views[name].real_path(commands), commands),
+            commands=(self._views[name].real_path(commands_directory), commands_directory),
         )
         self._resources.callback(host.terminate)
         self.log_file(name).touch()
@@ -199,6 +205,7 @@ class VirtualMachines(Machines):
 
     def remove(self) -> None:
         self._resources.close()
+        # Delete the nodes' files, except those that match the patterns in `service.keep`.
         if self.service.keep is not None and not self.keeps_all_data:
             for node in self._names:
                 retention.tidy(self._data_of(node), self.service.keep, with_data=self.keeps_data)
@@ -254,6 +261,7 @@ class VirtualMachines(Machines):
         }
 
     def _on_site(self, visit: Visit) -> asyncio.Future[None] | None:
+        """Pass a system call to `site_listener`, noting whether the node's current process has yet to become ready."""
         visit.is_recovering = not self.nodes[visit.node].incarnations[-1].was_ready
         return self.site_listener(visit) if self.site_listener else None
 

@@ -68,6 +68,7 @@ def create(plan: Plan, system: Driver, run_dir: Path | None) -> Cluster:
 
 def require_tracer() -> Path:
     """Return the path of the tracer, or raise `SetupError` if a trial run of it fails on this machine."""
+    # `--host` takes a name, an address, the duration of a sync in nanoseconds, and the last process ID.
     tracer = find_tracer("--host", "probe", "10.0.0.1", "0", "1")
     if isinstance(tracer, str):  # not a path, but the reason for the failure
         raise SetupError(

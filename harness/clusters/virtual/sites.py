@@ -50,16 +50,16 @@ class HostSites:
         self._node, self._listener, self._sockets, self._root = node, listener, sockets, root
         self._release_thread = release
         self._previous_sites: dict[int, str] = {}  # the last site of each thread
-        self._last_held: tuple[int, Visit] | None = (
-            None  # the thread that was held last; `on_held` gets its stack
-        )
+        # The thread that was held last, and its visit; `on_held` gets its stack.
+        self._last_held: tuple[int, Visit] | None = None
 
     def visit(self, call: SiteCall) -> bool:
         """Return whether to hold the thread before this call."""
         effect, description, pattern = (
             self._describe_send(call.socket) if call.socket else _describe(call.text)
         )
-        previous, self._previous_sites[call.tid] = self._previous_sites.get(call.tid), pattern
+        previous = self._previous_sites.get(call.tid)
+        self._previous_sites[call.tid] = pattern
         # `call.callers`, a hash of the stack, tells equal calls apart. If it is missing, the previous site does that.
         site = f"{pattern} after {previous}" if previous and not call.callers else pattern
         # Ignore the stack of a log write: a server logs in hundreds of places, and those would get most of the faults.
@@ -95,8 +95,8 @@ class HostSites:
         if remote is not None and remote[0] == CLIENTS_ADDRESS:
             text = "send(client)"
         else:
-            port = remote[1] if remote is not None and local[1] in EPHEMERAL_PORTS else local[1]
-            text = "send(peer)" if port in EPHEMERAL_PORTS else f"send(port {port})"
+            server_port = remote[1] if remote is not None and local[1] in EPHEMERAL_PORTS else local[1]
+            text = "send(peer)" if server_port in EPHEMERAL_PORTS else f"send(port {server_port})"
         return "send", text, text
 
 

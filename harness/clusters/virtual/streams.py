@@ -58,7 +58,8 @@ class _Transport(asyncio.Transport):
         if end.has_peer_finished:
             self.reader.feed_eof()
         elif end.error:
-            (self.reader if self.established.done() else self.established).set_exception(os_error(end.error))
+            waiter = self.reader if self.established.done() else self.established
+            waiter.set_exception(os_error(end.error))
         elif not self.established.done():
             self.established.set_result(None)
 
@@ -100,7 +101,7 @@ class HostProcess:
         return self._process.returncode
 
     async def wait(self) -> None:
-        """Wait for a program that has ended or was killed."""
+        """Reap the tracer of a program that has already ended or was killed."""
         self._host.terminate()
 
     def is_closing(self) -> bool:

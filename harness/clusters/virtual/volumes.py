@@ -39,6 +39,7 @@ class Volumes:
         source = mount.source or f"{container}{mount.target}"  # an anonymous volume belongs to one container
         key = mount.kind, source
         if key not in self._paths:
+            # Derive a directory name from the source. Extend it while it is taken, empty, or only dots.
             name = re.sub(r"[^\w.]+", "-", Path(source).name if mount.kind == "bind" else source)[:100]
             while not name.strip(".") or self.root / name in self._paths.values():
                 name += "_"
@@ -73,8 +74,10 @@ def check_bind_mount(mount: Mount, store: Path, where: str) -> None:
         raise ConfigError(
             f"{where} mounts {source}, which is neither a file nor a directory; use --cluster compose"
         )
+    if mount.is_read_only:  # it is not copied, so its size does not matter
+        return
     total_bytes = 0
-    for count, size in enumerate(() if mount.is_read_only else _sizes(source, store.resolve())):
+    for count, size in enumerate(_sizes(source, store.resolve())):
         if (total_bytes := total_bytes + size) > COPY_BYTES_MAX or count > COPY_FILES_MAX:
             raise ConfigError(
                 f"{where} may write to {source}, which has more than {COPY_BYTES_MAX >> 30} GiB or {COPY_FILES_MAX:,} "
@@ -87,6 +90,7 @@ def _is_copyable(mode: int) -> bool:
 
 
 def _sizes(source: Path, store: Path) -> Iterator[int]:
+    """Yield the size of `source` and of everything below it, except the directory `store`."""
     yield source.stat().st_size
     for directory, folders, files in os.walk(source.resolve()):
         folders[:] = [name for name in folders if Path(directory, name) != store]
@@ -97,4 +101,4 @@ def _sizes(source: Path, store: Path) -> Iterator[int]:
 
 def size_of(volume: Path) -> int:
     """Return the bytes in a volume."""
-    return sum(_sizes(volume, Path()))
+    return sum(_sizes(volume, store=Path()))  # `Path()` equals no subdirectory, so nothing is skipped

@@ -90,7 +90,8 @@ def from_archive(file: Path, names: Sequence[str] = ()) -> Image:
             )
             raise ConfigError(f"image archive {file} has {contents}; {remedy}")
         with _locked_cache() as cache:
-            return _open_entry(cache / matches[0].digest) or _add(cache, file, matches[0])
+            cached_image = _open_entry(cache / matches[0].digest)
+            return cached_image or _add(cache, file, matches[0])
 
 
 @functools.lru_cache(maxsize=16)
@@ -117,6 +118,7 @@ def from_engine(name: str) -> Image:
             )
             if (entry := next(matching_entries, None)) and (cached_image := _open_entry(entry)):
                 return cached_image
+            # The image is not cached: have the engine write an archive of it, and unpack that.
             file = cache / f"{PARTIAL}.tar"
             client.api.timeout = SAVE_TIMEOUT_S
             try:
@@ -199,13 +201,13 @@ def _open_entry(entry: Path) -> Image | None:
     return Image(entry.name, record.config, entry / ROOT)
 
 
-def _add(cache: Path, file: Path, member: archive.ArchivedImage, engine_id: str = "") -> Image:
+def _add(cache: Path, file: Path, archived: archive.ArchivedImage, engine_id: str = "") -> Image:
     """Unpack an image of the archive `file` into the cache, and return it. An existing entry only gets `engine_id`."""
-    description, partial, entry = member.description, cache / PARTIAL, cache / member.digest
+    description, partial, entry = archived.description, cache / PARTIAL, cache / archived.digest
     if (description.os or "linux", description.architecture or "amd64") != ("linux", "amd64"):
+        label = archived.tags[0] if archived.tags else archived.digest[:12]
         raise ConfigError(
-            f"the image {next(iter(member.tags), member.digest[:12])} is for "
-            f"{description.os}/{description.architecture}; give one for linux/amd64"
+            f"the image {label} is for {description.os}/{description.architecture}; give one for linux/amd64"
         )
     if record := _record_of(entry):
         (entry / RECORD).write_bytes(
@@ -215,7 +217,7 @@ def _add(cache: Path, file: Path, member: archive.ArchivedImage, engine_id: str 
         try:
             remove_tree(partial)
             partial.mkdir()
-            size_bytes = archive.unpack(file, member, partial / ROOT)
+            size_bytes = archive.unpack(file, archived, partial / ROOT)
             (partial / RECORD).write_bytes(
                 msgspec.json.encode(_Record(description.config or {}, size_bytes, engine_id))
             )
@@ -239,6 +241,6 @@ def _trim(cache: Path) -> None:
         descriptor = os.open(entry, os.O_RDONLY)
         with contextlib.suppress(BlockingIOError):  # a process is using the entry
             fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
-            entry.rename(cache / PARTIAL)
+            entry.rename(cache / PARTIAL)  # first, so that no half-deleted entry is ever visible
             remove_tree(cache / PARTIAL)
         os.close(descriptor)

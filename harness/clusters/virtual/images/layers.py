@@ -61,7 +61,7 @@ class Unpacker:
                     if (hidden := name.removeprefix(WHITEOUT)) in ("", ".", ".."):
                         raise LayerError(f"{member.name!r} is no valid whiteout")
                     _white_out([parent / hidden], layer_paths)
-                elif name:
+                elif name:  # it is empty for the root directory itself
                     self._add(tar, member, parent / name)
                     layer_paths.update((parent / name, parent, *parent.parents))
 
@@ -81,6 +81,7 @@ class Unpacker:
             self._directories[path] = 0o755, 0
 
     def _add(self, tar: tarfile.TarFile, member: tarfile.TarInfo, path: Path) -> None:
+        # A member replaces what an earlier layer has at its path, except that two directories are merged.
         if not (member.isdir() and _is_directory(path)):
             _remove(path)
         if member.isdir():

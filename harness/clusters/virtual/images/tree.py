@@ -48,7 +48,9 @@ def make_directory(path: Path, mode: int = 0o755) -> None:
 
 def resolve(root: Path, path: str) -> Path:
     """Return the file that a path means in a container with this root. No link and no `..` leads outside."""
-    pending, current, links = list(reversed(path.split("/"))), root, 0
+    # A stack of the components that remain, with the next one on top. A link pushes those of its target.
+    pending = list(reversed(path.split("/")))
+    current, links = root, 0
     while pending:
         name = pending.pop()
         if name == "..":

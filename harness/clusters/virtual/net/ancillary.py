@@ -57,9 +57,11 @@ def apply(control: bytes, datagram: Datagram) -> None:
     """Apply the control messages of a `sendmsg` to its datagram, or raise `OSError`."""
     ip_level = IPPROTO_IPV6 if datagram.is_ipv6 else IPPROTO_IP
     for level, kind, data in _parse(control):
+        # The value of a message that holds a single integer.
         number = int.from_bytes(data, "little", signed=len(data) == INTEGER.size)
         match level, kind, len(data):  # each type of message is valid only with the size of its C type
             case (socket.IPPROTO_IP, options.IP_PKTINFO, 12) | (socket.IPPROTO_IPV6, socket.IPV6_PKTINFO, 20):
+                # The source address to use: `ipi_spec_dst` of struct in_pktinfo, or `ipi6_addr` of in6_pktinfo.
                 host = unpack_host(data[4:8] if level == IPPROTO_IP else data[:16])
                 if host not in WILDCARDS and (":" in host) == datagram.is_ipv6:
                     datagram.source = host, datagram.source[1]
@@ -97,13 +99,13 @@ def describe(datagram: Datagram, wanted: options.Options, arrived_ns: int) -> It
     """Yield the control messages for a received datagram; `wanted` holds the options of the receiving socket."""
     host = datagram.destination[0]
     interface = LOOPBACK_INDEX if ports.is_loopback(host) else ETHERNET_INDEX
-    index = INTEGER.pack(interface if datagram.has_route or datagram.is_ipv6 else 0)
+    packed_interface = INTEGER.pack(interface if datagram.has_route or datagram.is_ipv6 else 0)
     if wanted.reports_time_ns:
         yield SOL_SOCKET, options.SO_TIMESTAMPNS, TIME.pack(*divmod(arrived_ns, 10**9))
     elif wanted.reports_time_us:
         yield SOL_SOCKET, options.SO_TIMESTAMP, TIME.pack(*divmod(arrived_ns // 1000, 10**6))
     if wanted.reports_destination6:
-        yield IPPROTO_IPV6, socket.IPV6_PKTINFO, pack_host(host, is_ipv6=True) + index
+        yield IPPROTO_IPV6, socket.IPV6_PKTINFO, pack_host(host, is_ipv6=True) + packed_interface
     if datagram.is_ipv6:
         if wanted.reports_hops6:
             yield IPPROTO_IPV6, socket.IPV6_HOPLIMIT, INTEGER.pack(datagram.hops)
@@ -112,7 +114,7 @@ def describe(datagram: Datagram, wanted: options.Options, arrived_ns: int) -> It
         return
     if wanted.reports_destination:
         local = pack_host(host if datagram.has_route else ports.ANY, is_ipv6=False)
-        yield IPPROTO_IP, options.IP_PKTINFO, index + local + pack_host(host, is_ipv6=False)
+        yield IPPROTO_IP, options.IP_PKTINFO, packed_interface + local + pack_host(host, is_ipv6=False)
     if wanted.reports_hops:
         yield IPPROTO_IP, socket.IP_TTL, INTEGER.pack(datagram.hops)
     if wanted.reports_class:
@@ -130,8 +132,8 @@ def encode(messages: Iterable[Message], space: int) -> tuple[bytes, int]:
     """Encode as much of the messages as fits into `space` bytes; also return MSG_CTRUNC if they were cut off, or 0."""
     control = b""
     for level, kind, data in messages:
-        room = space - len(control) - HEADER.size
-        if room >= 0:
+        room = space - len(control) - HEADER.size  # for this message's data
+        if room >= 0:  # the header fits; it gives the size of the data that fits too
             message = HEADER.pack(HEADER.size + len(data[:room]), level, kind) + data
             control = (control + message.ljust(socket.CMSG_SPACE(len(data)), b"\0"))[:space]
         if room < len(data):

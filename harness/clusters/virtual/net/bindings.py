@@ -76,6 +76,7 @@ class Bindings(Generic[Receiver]):
     def free_port(self, remote: Address | None = None) -> int:
         """Return the next unused ephemeral port. A connection to `remote` may share one; see `Binding.allows`."""
         for port in itertools.islice(self._ephemeral, len(EPHEMERAL_PORTS)):
+            # Without `remote`, this holds only for a port that has no bindings.
             if all(remote is not None and other.allows(remote) for other in self._on_port(port)):
                 return port
         raise os_error(errno.EADDRINUSE if remote is None else errno.EADDRNOTAVAIL)
@@ -126,4 +127,5 @@ class Bindings(Generic[Receiver]):
 
 
 def _specificity(binding: Binding) -> tuple[int, bool]:
+    """Return a sort key: a specific address beats a wildcard, and then a connected binding an unconnected one."""
     return _WILDCARD_RANKS.get(binding.host, 0), binding.remote is not None

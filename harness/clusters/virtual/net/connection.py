@@ -28,8 +28,10 @@ CLOSE_WAIT = 8
 LAST_ACK = 9
 LISTEN = 10
 CLOSING = 11
+# The state that follows each state when this end sends its FIN, and when the peer's FIN arrives.
 _AFTER_OWN_FIN = {ESTABLISHED: FIN_WAIT1, CLOSE_WAIT: LAST_ACK}
 _AFTER_PEER_FIN = {ESTABLISHED: CLOSE_WAIT, FIN_WAIT1: CLOSING}
+# The error that a reset causes in these states; in all others it is ECONNRESET.
 _RESET_ERRORS = {SYN_SENT: errno.ECONNREFUSED, CLOSE_WAIT: errno.EPIPE}
 
 # The defaults of Linux.
@@ -78,13 +80,14 @@ class Connection:
 
     def connect(self, target: Interface, local: Address, remote: Address) -> None:
         """Start the handshake."""
-        self._claim(local, remote)
+        self._bind(local, remote)
         self.state = SYN_SENT
         if self.options.user_timeout_ms:
             self._loop.post(1000 * self.options.user_timeout_ms, self._time_out_handshake)
         self._send_syn(target, 0)
 
-    def _claim(self, local: Address, remote: Address) -> None:
+    def _bind(self, local: Address, remote: Address) -> None:
+        """Set both addresses, each an (IP address, port), and occupy the local port."""
         self.local, self.remote = local, remote
         self._binding = Binding(*local, self.options, remote)
         self.interface.tcp_ports.add(self._binding)
@@ -96,7 +99,7 @@ class Connection:
     def _send_syn(self, target: Interface, attempt: int) -> None:
         if attempt > self.options.syn_retries:
             self._time_out_handshake()
-        elif target is self.interface:
+        elif target is self.interface:  # within one host there is no delay
             self._on_syn_response(target, attempt)
         elif self.state == SYN_SENT:
             self._loop.post(transit_us(self._internet, self.host, target.name), self._on_syn, target, attempt)
@@ -120,17 +123,18 @@ class Connection:
         if self.state != SYN_SENT:
             return
         if self.local == self.remote:  # a simultaneous open with itself
-            self.establish(self, self.remote[1])
+            self.establish(self, server_port=self.remote[1])
         elif (listener := target.tcp_ports.find(self.remote, self.local)) is None:
             self.on_reset()
-        elif not listener.admit(self):
+        elif not listener.admit(self):  # on success, this calls `answer` on a new server's end
             self._repeat_syn(target, attempt)
 
     def answer(self, client: Connection) -> None:
         """Become the server's end of a connection."""
-        self._claim(client.remote, client.local)
-        self.establish(client, self.local[1])
-        client.establish(self, self.local[1])
+        self._bind(client.remote, client.local)
+        _, server_port = self.local
+        self.establish(client, server_port)
+        client.establish(self, server_port)
 
     def establish(self, peer: Connection, server_port: int) -> None:
         """Complete the handshake at this end."""
@@ -168,12 +172,13 @@ class Connection:
         assert self.sender is not None, "it has a peer"
         self._last_heard_us, self._unanswered_probes = self._loop.now_us, 0
         if self.sender.unacknowledged:
-            self.sender.catch_up()
+            self.sender.catch_up()  # every segment carries the peer's acknowledgements so far
         if self.state == CLOSED:
             self._send_reset()
         elif segment is None:
             self._on_fin()
         elif self.is_read_shut and self.state in (FIN_WAIT1, FIN_WAIT2):
+            # Data has arrived at an end that is shut down in both directions.
             self.error = errno.ECONNRESET
             self.abort()
         else:
@@ -220,6 +225,7 @@ class Connection:
             self.shut_down_output()
 
     def _start_orphan_timeout(self) -> None:
+        """Limit how long an orphan waits for the peer's FIN."""
         if self._is_orphan and self.state == FIN_WAIT2:
             self._loop.post(FIN_TIMEOUT_US, self.fail, errno.ETIMEDOUT)
 
@@ -257,8 +263,9 @@ class Connection:
             self._enter_closed()
 
     def _enter_closed(self, *, holds_port: bool = False) -> None:
+        """Close this end. With `holds_port` it enters TIME_WAIT, and frees its port only after that."""
         self.state, self.is_read_shut, self.is_write_shut = CLOSED, True, True
-        self.restart_keepalive()
+        self.restart_keepalive()  # which only cancels the timer now
         if self.sender is not None:
             self.sender.discard()
         if holds_port:
@@ -280,6 +287,7 @@ class Connection:
             self._keepalive = self._loop.schedule(due_us - self._loop.now_us, self._check_idle, self.sender)
 
     def _check_idle(self, sender: Sender) -> None:
+        """Handle the keepalive timer: wait longer, give the peer up, or send another probe."""
         options = self.options
         if sender.queued():  # no probes are needed, since retransmissions would detect a dead peer
             self._last_heard_us = self._loop.now_us

@@ -103,7 +103,7 @@ class IpSocket(ABC):
 
     def peer_name(self, _call: SocketCall) -> SocketResult:
         """Perform `getpeername`."""
-        if (peer := self.peer()) is None or not peer[1]:
+        if (peer := self.peer()) is None or not peer[1]:  # a peer with port 0 counts as none
             raise os_error(errno.ENOTCONN)
         return SocketResult(address=self.encode(peer))
 
@@ -112,11 +112,8 @@ class IpSocket(ABC):
         host, port = decode_address(sockaddr, is_ipv6=is_ipv6)
         local_host = self.local[0]
         # A wildcard as the destination means this machine: the socket's own IPv4 address, or else loopback.
-        host = (
-            local_host
-            if host == ports.ANY and local_host != host and ":" not in local_host
-            else _LOOPBACKS.get(host, host)
-        )
+        has_own_ipv4_address = local_host != ports.ANY and ":" not in local_host
+        host = local_host if host == ports.ANY and has_own_ipv4_address else _LOOPBACKS.get(host, host)
         if ":" not in host and self.options.only_ipv6:
             raise os_error(errno.ENETUNREACH)
         if ":" in host and ":" not in local_host:
@@ -127,6 +124,7 @@ class IpSocket(ABC):
 
     def source_for(self, destination: str) -> str:
         """Return the IP address from which this socket sends to `destination`."""
+        # The socket's own address will not do if it is a wildcard, or of the other IP version.
         needs_route = self.local[0] in WILDCARDS or (":" in self.local[0]) != (":" in destination)
         return ports.source_address(self.interface.address, destination) if needs_route else self.local[0]
 
@@ -155,6 +153,7 @@ class IpSocket(ABC):
         else:
             self.local = host, 0
         self.requested = host, port
+        # As on Linux, binding to a specific IPv6 address sets IPV6_V6ONLY.
         self.options.only_ipv6 |= ":" in host and host != ports.ANY6
         return DONE
 
@@ -162,6 +161,7 @@ class IpSocket(ABC):
         """Bind to a port, or to any free one if `port` is 0; raise `OSError` if it is in use."""
         binding = Binding(host, port or self.bindings.free_port(), self.options)
         self.bindings.check(binding)
+        # A UDP socket receives as soon as it is bound; a TCP socket only once it listens.
         self.bindings.add(binding, self if self.type == socket.SOCK_DGRAM else None)
         self.binding, self.local = binding, (host, binding.port)
         return binding

@@ -133,6 +133,7 @@ _INTEGER_OPTIONS: dict[tuple[int, int], tuple[str, Callable[[int], int]]] = {
     (SOL_SOCKET, SO_TIMESTAMPNS): ("reports_time_ns", bool),
     (IPPROTO_TCP, socket.TCP_NODELAY): ("no_delay", bool),
     (IPPROTO_TCP, socket.TCP_CORK): ("cork", bool),
+    # 0 restores the default, and is exempt from the range.
     (IPPROTO_TCP, socket.TCP_MAXSEG): ("segment_bytes", lambda value: value and _within(88, 32767)(value)),
     (IPPROTO_TCP, socket.TCP_KEEPIDLE): ("keepalive_idle_s", _within(1, 32767)),
     (IPPROTO_TCP, socket.TCP_KEEPINTVL): ("keepalive_interval_s", _within(1, 32767)),
@@ -195,7 +196,12 @@ def set_option(options: Options, option: tuple[int, int], value: bytes) -> None:
     level, _ = option
     if level == IPPROTO_IP and len(value) < INTEGER.size:  # this level also takes one byte
         value = value[:1].ljust(INTEGER.size, b"\0")
-    layout = TIME if option in _TIMEOUTS else LINGER if option == _LINGER else INTEGER
+    if option in _TIMEOUTS:
+        layout = TIME
+    elif option == _LINGER:
+        layout = LINGER
+    else:
+        layout = INTEGER
     if len(value) < layout.size:
         raise os_error(errno.EINVAL)
     numbers = layout.unpack_from(value)
@@ -224,7 +230,8 @@ def _timeout_us(seconds: int, microseconds: int) -> int:
 def get_option(options: Options, option: tuple[int, int]) -> bytes:
     """Return the value of an option, or raise the `OSError` of `getsockopt`."""
     if option in _INTEGER_OPTIONS:
-        return INTEGER.pack(getattr(options, _INTEGER_OPTIONS[option][0]))
+        field, _ = _INTEGER_OPTIONS[option]
+        return INTEGER.pack(getattr(options, field))
     if option in _TIMEOUTS:
         return TIME.pack(*divmod(getattr(options, _TIMEOUTS[option]), US_PER_S))
     if option == _LINGER:

@@ -60,15 +60,15 @@ class Sender:
         is_full: the program waits for room, and gets a poll event when there is enough.
     """
 
-    readable = (
-        True  # tells the pipe that it may always deliver, because `transmit` respects the peer's window
-    )
+    # Tells the pipe that it may always deliver, because `transmit` respects the peer's window.
+    readable = True
 
     def __init__(self, internet: Internet, owner: End, peer: End, server_port: int) -> None:
         self.host, self.is_local = owner.host, owner.host == peer.host
         self.unsent = bytearray()
         self.unacknowledged = 0
         self.is_full = False
+        # The smallest of the link's limit and both ends' TCP_MAXSEG options, where 0 means that one is not set.
         largest = LOOPBACK_SEGMENT_BYTES if self.is_local else SEGMENT_BYTES
         self.segment_bytes = min(
             filter(None, (largest, owner.options.segment_bytes, peer.options.segment_bytes))
@@ -109,7 +109,7 @@ class Sender:
         if room <= 0 or 0 < self._owner.options.unsent_low_water <= len(self.unsent):
             self.is_full = True
             return 0
-        data = data[: max(room, self.segment_bytes)]
+        data = data[: max(room, self.segment_bytes)]  # if there is any room, a whole segment fits
         self.unsent += data
         was_corked, self._is_corked = self._is_corked, has_more or bool(self._owner.options.cork)
         if self._is_corked and not was_corked:
@@ -163,6 +163,8 @@ class Sender:
         size, segment = len(self.unsent), self.segment_bytes
         if len(self._pending_acks) >= SINGLE_SEGMENTS:  # the initial congestion window is used up
             return 0
+        # Send whole segments if there are any. A partial one waits while the socket is corked, or, by Nagle's
+        # algorithm, while an earlier partial one is unacknowledged.
         if size >= segment:
             is_batch = len(self._in_flight) >= SINGLE_SEGMENTS
             size = segment * min(size // segment, BATCH_SEGMENTS if is_batch else 1)
@@ -172,18 +174,19 @@ class Sender:
             return 0
         return min(size, self._peer.window() - self.unacknowledged)
 
-    def _send(self, item: bytes | None) -> None:
-        size = len(item or b"")
+    def _send(self, segment: bytes | None) -> None:
+        size = len(segment or b"")
         self.unacknowledged += size
-        self._small_segments += size < self.segment_bytes
+        self._small_segments += size < self.segment_bytes  # 1 for a partial segment, else 0
         if self.is_local:
             self._acknowledge(size)
-            self._peer.receive(item)
+            self._peer.receive(segment)
         else:
-            self._in_flight.append((self._loop.now_us, item or b""))
-            self._pipe.push(item)
+            self._in_flight.append((self._loop.now_us, segment or b""))
+            self._pipe.push(segment)
 
     def _acknowledge(self, size: int) -> None:
+        """Apply the acknowledgement of one segment; a size of 0 stands for the FIN."""
         self.unacknowledged -= size
         self._small_segments -= size < self.segment_bytes
         self._end_stall()
@@ -205,7 +208,7 @@ class Sender:
     @property
     def timeout_us(self) -> int:
         """How long the sender waits for an acknowledgement before the connection fails."""
-        return 1000 * self._owner.options.user_timeout_ms or DATA_TIMEOUT_US
+        return (1000 * self._owner.options.user_timeout_ms) or DATA_TIMEOUT_US
 
     def delivered(self, count: int) -> None:
         """Acknowledge a segment of `count` bytes that has arrived, unless a partition blocks the way back."""
@@ -252,6 +255,7 @@ class Sender:
             self._stall_timer = None
 
     def _probe(self, since_us: int, interval_us: int) -> None:
+        """End the stall, time out, or probe again after twice `interval_us`. The timeout counts from `since_us`."""
         if self.is_reachable():
             if self._pending_acks or self._peer.window() > 0:
                 self._end_stall()

@@ -2,7 +2,7 @@
 
 The protocol itself is in `Connection` and its `Sender`. The *tracer*, the ptrace program that runs the server, forwards
 each call as a `SocketCall`, whose integer arguments are `first` and `second`. It splits a long send or receive into
-parts, and repeats a blocking call that returned `would_block`.
+parts, and repeats a blocking call that returned `would_block`. `DONE` is the result of a call that returns 0.
 
 To save round trips, the tracer answers some calls by itself. `TcpSocket.state` tells it when that is safe:
 
@@ -127,11 +127,13 @@ class TcpSocket(IpSocket):
         self._is_connected = accepted is not None  # remains true after the connection has ended
 
     def state(self) -> int:
+        """Return the poll events that hold now, combined with the hints for the tracer that the module lists."""
         if self._listener is not None:
             return READABLE if self._listener.queue else 0
         connection = self._connection
         if self._is_steady():
             return IS_STEADY | WRITABLE | (READABLE if connection.unread else IS_EMPTY)
+        # The general case: first errors and hangups, then the input side, then the output side.
         state = ERROR if connection.error else 0
         if connection.state == CLOSED or (connection.is_read_shut and connection.is_write_shut):
             state |= HANGUP
@@ -141,11 +143,12 @@ class TcpSocket(IpSocket):
             state |= READABLE if len(connection.unread) >= connection.low_water() else 0
         elif not state and not self.options.receive_timeout_us:
             state = IS_EMPTY
+        # As on Linux, a socket also counts as writable if a send would fail at once.
         if connection.state != SYN_SENT and (
             connection.is_write_shut or connection.sender is None or connection.sender.is_writable()
         ):
             state |= WRITABLE
-        return state | LINGERS if self.options.lingers and self.options.linger_s else state
+        return (state | LINGERS) if self.options.lingers and self.options.linger_s else state
 
     def _has_default_blocking(self) -> bool:
         """Return whether it is connected, and has no option that changes when a call waits."""
@@ -163,6 +166,7 @@ class TcpSocket(IpSocket):
         sender = self._connection.sender
         if sender is None or sender.is_local or not self._has_default_blocking():
             return False
+        # The tracer may accept `DEFERRED_BYTES_MAX` by itself. Even then, the send buffer must be at most half full.
         return 2 * (sender.queued() + DEFERRED_BYTES_MAX) <= sender.capacity()
 
     def preview(self) -> bytes:
@@ -171,6 +175,7 @@ class TcpSocket(IpSocket):
         Return b"" if the input is long, or if reading it could unblock the peer.
         """
         unread = self._connection.unread
+        # The input is short, and the window is still open by more than that limit, so the peer is not blocked.
         can_preview = (
             0 < len(unread) <= PREVIEW_BYTES_MAX < self._connection.window() and self._has_default_blocking()
         )
@@ -211,11 +216,13 @@ class TcpSocket(IpSocket):
         if self._listener is not None and self.binding is not None:
             self._listener.close()
             self._listener, self.binding.is_listening = None, False
+            # Keep the port bound, but without a listener that receives its new connections.
             self.bindings.remove(self.binding)
             self.bindings.add(self.binding)
             self._release_ephemeral_port()
 
     def _release_ephemeral_port(self) -> None:
+        """Give up the port, unless the program has chosen it with `bind`."""
         _, requested_port = self.requested
         if not requested_port:
             self.release()
@@ -224,7 +231,9 @@ class TcpSocket(IpSocket):
 
     def connect(self, call: SocketCall) -> SocketResult:
         """Perform `connect`. The first call starts the handshake, and a later one may report its result."""
-        is_blocking, has_waited, is_first = call.first, call.second, not self._is_connecting
+        is_blocking = call.first
+        has_waited = call.second  # the tracer is repeating a blocking call
+        is_first = not self._is_connecting  # no earlier `connect` is pending
         if family_of(call.address) == socket.AF_UNSPEC:
             self._disconnect()
             return DONE
@@ -232,11 +241,12 @@ class TcpSocket(IpSocket):
             raise os_error(errno.EISCONN if self._listener or self._connection.sender else errno.EINVAL)
         if is_first and not has_waited:
             self._start_handshake(self.destination(call.address, is_ipv6=self.is_ipv6))
+        # The first non-blocking call reports EINPROGRESS even if the handshake has already ended.
         if self._connection.state == SYN_SENT or (is_first and not is_blocking):
             return would_block(
                 self.options.send_timeout_us, errno.EINPROGRESS if is_first or has_waited else errno.EALREADY
             )
-        if self._connection.state == CLOSED:
+        if self._connection.state == CLOSED:  # the handshake has failed
             error = self.take_error() or errno.ECONNABORTED
             self._disconnect()
             raise os_error(error)
@@ -256,6 +266,7 @@ class TcpSocket(IpSocket):
         self._connection.connect(target, self.local, remote)
 
     def _disconnect(self) -> None:
+        """Stop listening or abort the connection, so that the socket can connect again."""
         self._stop_listening()
         old, self._connection = self._connection, Connection(self.interface, self.options)
         self._connection.error = old.error if old.state == CLOSED else errno.ECONNRESET
@@ -290,6 +301,7 @@ class TcpSocket(IpSocket):
         self._connection.close()
         if not self.options.lingers or self._connection.state not in _AWAITING_ACK_OF_FIN:
             return DONE
+        # SO_LINGER: the call waits until the peer acknowledges the FIN, or the linger time ends.
         self._connection.on_events = self._check_linger
         return SocketResult(timeout_ns=1000 * US_PER_S * self.options.linger_s)
 
@@ -318,19 +330,15 @@ class TcpSocket(IpSocket):
 
     def receive(self, call: SocketCall) -> SocketResult:
         """Perform one part of a receive; `call.done_bytes` were received in earlier parts."""
-        flags, buffer_bytes, received_bytes, connection = (
-            call.first,
-            call.second,
-            call.done_bytes,
-            self._connection,
-        )
+        flags, buffer_bytes = call.first, call.second
+        received_bytes, connection = call.done_bytes, self._connection
         if flags & abi.MSG_ERRQUEUE:
             raise os_error(errno.EAGAIN)
         if self._listener is not None:
             raise os_error(errno.ENOTCONN)
         if flags & abi.MSG_OOB:
             raise os_error(errno.EINVAL)
-        start = received_bytes if flags & abi.MSG_PEEK else 0
+        start = received_bytes if flags & abi.MSG_PEEK else 0  # a peek has left its earlier parts in `unread`
         available = len(connection.unread) - start
         if available <= 0:
             return self._receive_nothing(received_bytes)
@@ -344,6 +352,7 @@ class TcpSocket(IpSocket):
         return SocketResult(size, data, is_partial=bool(wants_more) and received_bytes + size < buffer_bytes)
 
     def _receive_nothing(self, done_bytes: int) -> SocketResult:
+        """Handle a receive that finds no input: raise the pending error, report the end of the stream, or wait."""
         connection = self._connection
         if not done_bytes and not connection.has_peer_finished:
             self.raise_error()
@@ -385,17 +394,22 @@ class TcpSocket(IpSocket):
 
     def option_value(self, level: int, name: int) -> int | bytes:
         sender = self._connection.sender
-        segment = sender.segment_bytes if sender else self.options.segment_bytes or INITIAL_SEGMENT_BYTES
+        segment_bytes = (
+            sender.segment_bytes if sender else self.options.segment_bytes or INITIAL_SEGMENT_BYTES
+        )
         match level, name:
             case socket.SOL_SOCKET, socket.SO_SNDBUF:
                 return sender.capacity() if sender else self.options.send_buffer or INITIAL_SEND_BUFFER
             case socket.SOL_SOCKET, socket.SO_RCVBUF:
                 return self._connection.capacity()
             case socket.IPPROTO_TCP, socket.TCP_MAXSEG:
-                return segment
+                return segment_bytes
             case socket.IPPROTO_TCP, socket.TCP_INFO if self._listener is not None:
                 return TCP_INFO.pack(LISTEN, 0, 0, 0, len(self._listener.queue))
             case socket.IPPROTO_TCP, socket.TCP_INFO:
-                in_flight = -(-sender.unacknowledged // segment) if sender else 0
-                return TCP_INFO.pack(self._connection.state, RETRY_US_MIN, segment, segment, in_flight)
+                # The number of unacknowledged segments, rounded up.
+                in_flight = -(-sender.unacknowledged // segment_bytes) if sender else 0
+                return TCP_INFO.pack(
+                    self._connection.state, RETRY_US_MIN, segment_bytes, segment_bytes, in_flight
+                )
         return super().option_value(level, name)

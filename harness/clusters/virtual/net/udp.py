@@ -102,6 +102,7 @@ class UdpSocket(IpSocket):
         """Perform `connect`. It succeeds even for an unknown host, which programs use to find their own address."""
         if family_of(call.address) == socket.AF_UNSPEC:  # a request to disconnect
             self.move_to(*self.requested)
+            # Keep the port only if the program has chosen it with `bind`.
             if self.binding is not None and self.requested[1]:
                 self.binding.remote = None
             else:
@@ -144,7 +145,9 @@ class UdpSocket(IpSocket):
         self.raise_error()
         if self._is_write_shut:
             return SocketResult(-errno.EPIPE, flags=socket.MSG_NOSIGNAL)
+        # A datagram for an unknown host is dropped silently.
         if (target := self.interface.route(datagram.destination[0])) is not None:
+            # UDP_SEGMENT splits the data into several datagrams. Empty data still makes one.
             data, size = datagram.data, datagram.split_bytes or DATAGRAM6_BYTES_MAX
             for start in range(0, len(data) or 1, size):
                 _transmit(self.interface, target.name, replace(datagram, data=data[start : start + size]))
@@ -176,22 +179,24 @@ class UdpSocket(IpSocket):
 
     def _check_size(self, datagram: Datagram) -> None:
         size, options = len(datagram.data), self.options
-        room = self.interface.mtu_to(datagram.destination[0]) - (
-            HEADER6_BYTES if datagram.is_ipv6 else HEADER_BYTES
-        )
+        header_bytes = HEADER6_BYTES if datagram.is_ipv6 else HEADER_BYTES
+        unfragmented_bytes_max = self.interface.mtu_to(datagram.destination[0]) - header_bytes
         if size > (DATAGRAM6_BYTES_MAX if datagram.is_ipv6 else DATAGRAM_BYTES_MAX):
             raise os_error(errno.EMSGSIZE)
         if datagram.split_bytes:
-            if datagram.split_bytes > room or size > SEGMENTS_MAX * datagram.split_bytes:
+            if datagram.split_bytes > unfragmented_bytes_max or size > SEGMENTS_MAX * datagram.split_bytes:
                 raise os_error(errno.EINVAL)
             return
         mode = options.mtu_discovery6 if datagram.is_ipv6 else options.mtu_discovery
-        if size > room and (mode in DONT_FRAGMENT_MODES or (datagram.is_ipv6 and options.never_fragments6)):
+        if size > unfragmented_bytes_max and (
+            mode in DONT_FRAGMENT_MODES or (datagram.is_ipv6 and options.never_fragments6)
+        ):
             raise os_error(errno.EMSGSIZE)
 
     def on_refusal(self, datagram: Datagram) -> None:
         """Handle the refusal of a datagram that it sent. Without IP_RECVERR, an unconnected socket ignores it."""
-        if self.options.reports_errors6 if datagram.is_ipv6 else self.options.reports_errors:
+        reports_errors = self.options.reports_errors6 if datagram.is_ipv6 else self.options.reports_errors
+        if reports_errors:
             self._refusals.append(datagram)
         elif self.peer() is None:
             return
@@ -205,6 +210,7 @@ class UdpSocket(IpSocket):
         if self._used_bytes >= self.options.receive_buffer:
             return False
         self._used_bytes += OVERHEAD_BYTES + len(datagram.data)
+        # Note whether the socket asked for the destination address (IP_PKTINFO) when the datagram arrived.
         datagram.has_route = bool(self.options.reports_destination or self.options.reports_destination6)
         self._queue.append((datagram, self.interface.clock.unix_ns()))
         self.notify(abi.READABLE)
@@ -242,12 +248,14 @@ class UdpSocket(IpSocket):
     def _result(
         self, call: SocketCall, data: bytes, address: Address, messages: Iterable[ancillary.Message]
     ) -> SocketResult:
+        """Build the result of a receive, cutting the data and the control `messages` to the program's buffers."""
         control, result_flags = ancillary.encode(messages, call.control_space)
         call_flags, buffer_bytes = call.first, call.second
         returned_data = data[:buffer_bytes]
-        result_flags |= call_flags & abi.MSG_ERRQUEUE | (
-            abi.MSG_TRUNC if len(returned_data) < len(data) else 0
-        )
+        result_flags |= call_flags & abi.MSG_ERRQUEUE
+        if len(returned_data) < len(data):
+            result_flags |= abi.MSG_TRUNC
+        # As an argument, MSG_TRUNC asks for the datagram's full size.
         size = len(data if call_flags & abi.MSG_TRUNC else returned_data)
         return SocketResult(size, returned_data, self.encode(address), control, flags=result_flags)
 
