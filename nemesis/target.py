@@ -86,7 +86,7 @@ class DiskRule:
         lying_sync: the probability that an fsync reports success without making anything durable.
         lose_unsynced: when the process dies, unsynced data is lost as in a power failure; see `nemesis.crash_model`.
         torn_write: the probability that the beginning of the first lost write survives.
-        before_sync: the process is killed just before the sync with this number, counted from 1; 0 for any time.
+        before_sync: the process is killed just before its Nth sync, counted from 1; 0 if no particular sync is chosen.
         sync_path: only syncs of files that match this pattern are counted; empty for all.
     """
 
@@ -103,7 +103,7 @@ class DiskRule:
 
 
 HEALTHY_DISK = DiskRule()
-# Keys of the counters that `ProbeTarget.probe_troubles` returns, on the clusters that count them.
+# Keys of the counters of fault effects that `ProbeTarget.probe_troubles` returns. Not every cluster counts all of them.
 POWER_LOSSES, BYTES_LOST = "power losses", "bytes lost"
 NAMES_LOST = "name changes lost"  # the creations, renames and removals that power losses undid
 WRITE_BACKS = "early write-backs"  # how often unsynced data became durable without an fsync
@@ -367,7 +367,7 @@ class CustomTraits(NamedTuple):
         has_undo: whether it has a method that reverses it, which is called when the fault heals.
         has_probe: whether it has a method that checks that the fault took effect.
         stops: whether the node is kept down from the injection until the undo has succeeded.
-        wipes: whether such a node also loses its files before it restarts.
+        wipes: with `stops`, whether the node also loses its files before it restarts.
     """
 
     has_undo: bool = False
@@ -407,9 +407,9 @@ class ProbeTarget(Protocol):
         """Return how often each fault of a node has taken effect, keyed by the field of `DiskRule` or by `slow`."""
 
     async def probe_met(self) -> Mapping[Link, int]:
-        """Return, for each link, how many packets or messages it has carried while it had a fault, not counting probes.
+        """Return, for each link, how many packets or messages have *met* a fault: were sent while the link had one.
 
-        The counts are cumulative. Traffic since the last `set_network` may not be included yet.
+        The counts are cumulative, and exclude probes. Traffic since the last `set_network` may not be included yet.
         """
 
 

@@ -39,7 +39,7 @@ class Mount(msgspec.Struct, frozen=True):
 
     Attributes:
         source: the path of a bind mount, or the name of a volume; "" for an anonymous one.
-        is_filled: a new volume gets the image's files at the target.
+        is_filled: whether a new volume starts as a copy of the image's files at `target` (no `nocopy`).
     """
 
     kind: Literal["bind", "volume", "tmpfs"]
@@ -86,7 +86,7 @@ def container_of(entry: Mapping[str, Any], document: Mapping[str, Any]) -> Conta
         name for name, value in entry.items() if value and name not in _KNOWN and not name.startswith("x-")
     ]
     networks = _as_mapping(entry.get("networks") or ["default"])
-    unsupported += [
+    unsupported += [  # static addresses, such as `ipv4_address`
         f"networks.{key}"
         for network in networks.values()
         for key in network or ()
@@ -118,6 +118,7 @@ def container_of(entry: Mapping[str, Any], document: Mapping[str, Any]) -> Conta
         names={
             name: (*own_names, *((network or {}).get("aliases") or ())) for name, network in networks.items()
         },
+        # A link is "SERVICE:ALIAS", or just "SERVICE", which is then its own alias.
         links={text.rpartition(":")[2]: text.partition(":")[0] for text in entry.get("links") or ()},
         extra_hosts=_extra_hosts(entry.get("extra_hosts") or ()),
         mounts=tuple(mounts),
@@ -142,9 +143,8 @@ def _as_mapping(value: Any) -> dict[str, Any]:
     """Accept a list of `NAME` or `NAME=VALUE` in place of a mapping."""
     if isinstance(value, Mapping):
         return dict(value)
-    return {
-        name: text if equals else None for name, equals, text in (pair.partition("=") for pair in value or ())
-    }
+    pairs = (pair.partition("=") for pair in value or ())
+    return {name: text if separator else None for name, separator, text in pairs}
 
 
 def _parse_command(value: Any, name: str, unsupported: list[str]) -> tuple[str, ...] | None:
@@ -161,6 +161,7 @@ def _parse_command(value: Any, name: str, unsupported: list[str]) -> tuple[str, 
 
 
 def _extra_hosts(value: Any) -> dict[str, str]:
+    """Return the address of each host name, from a mapping or from a list of `NAME=ADDRESS` or `NAME:ADDRESS`."""
     if isinstance(value, Mapping):
         return {name: str(address) for name, address in value.items()}
     pairs = (text.partition("=" if "=" in text else ":") for text in value)
@@ -193,7 +194,7 @@ def _long_form(text: str) -> dict[str, Any]:
     """Convert a volume from Compose's short syntax, `SOURCE:TARGET:MODES`, to its long one."""
     parts = text.split(":")
     if len(parts) == 1 or not parts[1].startswith("/"):
-        parts.insert(0, "")
+        parts.insert(0, "")  # `TARGET` or `TARGET:MODES`: an anonymous volume, without a source
     source, target, modes = parts[0], parts[1], ",".join(parts[2:]).split(",")
     kind = "bind" if source.startswith("/") else "volume"
     return {
@@ -213,7 +214,8 @@ def _secret_and_config_mounts(
         for given in entry.get(section) or ():
             reference = {"source": given} if isinstance(given, str) else given
             target = reference.get("target") or reference["source"]
-            if file := ((document.get(section) or {}).get(reference["source"]) or {}).get("file"):
+            definition = (document.get(section) or {}).get(reference["source"]) or {}
+            if file := definition.get("file"):
                 yield Mount(
                     "bind", file, target if target.startswith("/") else folder + target, is_read_only=True
                 )

@@ -47,9 +47,10 @@ class RestartPolicy(msgspec.Struct, frozen=True):
         return cls("always" if name in ("always", "unless-stopped", "any") else "never")
 
     def restarts(self, *, has_failed: bool, attempts: int) -> bool:
-        """Return whether an exit is followed by a restart, after so many earlier ones."""
+        """Return whether an exit is followed by a restart, given that there were `attempts` restarts before."""
         is_covered = self.condition == "always" or (self.condition == "on-failure" and has_failed)
-        return is_covered and not 0 < self.attempts_max <= attempts
+        is_exhausted = self.attempts_max > 0 and attempts >= self.attempts_max
+        return is_covered and not is_exhausted
 
 
 class HealthCheck(msgspec.Struct, frozen=True):
@@ -136,16 +137,16 @@ def from_compose(document: Mapping[str, Any], profiles: Collection[str] | None =
         for name, entry in (document.get("services") or {}).items()
         if profiles is None or not entry.get("profiles") or not set(entry["profiles"]).isdisjoint(profiles)
     }
-    needs = {name: _dependencies(entry, entries) for name, entry in entries.items()}
+    dependencies = {name: _dependencies(entry, entries) for name, entry in entries.items()}
     jobs = {
         name
-        for conditions in needs.values()
+        for conditions in dependencies.values()
         for name in conditions
         if conditions[name] == "service_completed_successfully"
     }
     return Deployment(
         {
-            name: _service(name, entries[name], needs[name], document, is_job=name in jobs)
+            name: _service(name, entries[name], dependencies[name], document, is_job=name in jobs)
             for name in sorted(entries, key=_natural_sort_key)
         }
     )
@@ -154,12 +155,13 @@ def from_compose(document: Mapping[str, Any], profiles: Collection[str] | None =
 def _dependencies(entry: Mapping[str, Any], services: Collection[str]) -> dict[str, Condition]:
     """Return the declared dependencies, and those that links, shared volumes and shared namespaces imply."""
     declared = entry.get("depends_on") or {}
-    shared = [
+    shared_namespaces = [
         mode for key in ("network_mode", "pid", "ipc") if (mode := entry.get(key, "")).startswith("service:")
     ]
-    references = (*declared, *entry.get("links", ()), *entry.get("volumes_from", ()), *shared)
+    # A reference is "db", "db:alias" (a link), "db:ro" (volumes) or "service:db" (a namespace).
+    references = (*declared, *entry.get("links", ()), *entry.get("volumes_from", ()), *shared_namespaces)
     names = (reference.removeprefix("service:").partition(":")[0] for reference in references)
-    options = declared if isinstance(declared, Mapping) else {}
+    options = declared if isinstance(declared, Mapping) else {}  # the list form has no conditions
     return {
         name: options.get(name, {}).get("condition", "service_started") for name in names if name in services
     }
@@ -193,7 +195,8 @@ def _service(
 
 
 def _health_check(entry: Mapping[str, Any]) -> HealthCheck | None:
-    test = entry.get("test") or ["CMD"]
+    """Parse a `healthcheck` entry; return None if it is empty or disabled."""
+    test = entry.get("test") or ["CMD"]  # without a test, the command is empty, which stands for the image's
     test_kind, *arguments = ["CMD-SHELL", test] if isinstance(test, str) else test
     if not entry or entry.get("disable") or test_kind == "NONE":
         return None
@@ -238,4 +241,5 @@ def _seconds(text: str | None, default_s: float) -> float:
 
 def _natural_sort_key(name: str) -> list[int | str]:
     """Return a sort key that puts n2 before n10."""
-    return [int(part) if index % 2 else part for index, part in enumerate(re.split("([0-9]+)", name))]
+    parts = re.split("([0-9]+)", name)  # text and numbers alternate, so the numbers have the odd indexes
+    return [int(part) if index % 2 else part for index, part in enumerate(parts)]

@@ -95,8 +95,11 @@ def _fuse() -> Fact:
 
 def _control_groups() -> Fact:
     root = Path("/sys/fs/cgroup")
-    version = "2" if (root / "cgroup.controllers").exists() else "1" if (root / "cpu").exists() else ""
-    if not version:
+    if (root / "cgroup.controllers").exists():
+        version = "2"
+    elif (root / "cpu").exists():
+        version = "1"
+    else:
         return Fact("none", "mount them at /sys/fs/cgroup for --node-cpus and --node-memory")
     if scopes.is_needed(root):
         return Fact("version 2, by systemd")

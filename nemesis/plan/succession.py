@@ -6,9 +6,11 @@ Here each election starts a turn: its winner is cut off, at once or after a dela
 is elected. So every majority is minimal, and includes a node with an old term and entries that no other node has. Twins
 (Bano and others 2021) similarly draws a partition for each round of a protocol.
 
-A script is a list of ordinary reactive faults. Each waits for its own election (`Trigger.skip`), so removing one from a
-plan does not affect the others. Each partition leaves a majority of all nodes connected. If no election follows, it
-ends after `CUT_SHARE_MAX` of the episode, which is the period during which the script is armed.
+A script is a list of *reactive* faults: faults that wait for an event, as their `Trigger` specifies. In them, "trigger"
+stands for the node that won the election, and "others" for all other nodes. Each fault waits for its own election
+(`Trigger.skip`), so removing one from a plan does not affect the others. Each partition leaves a majority of all nodes
+connected. If no election follows, it ends after `CUT_SHARE_MAX` of the *episode*, the period in which the script is
+armed.
 """
 
 from __future__ import annotations
@@ -78,9 +80,9 @@ def _delay_ms(random: Random, no_delay_probability: float, range_ms: tuple[float
 
 def cuts(nodes: Nodes, random: Random, episode_ms: float) -> Script:
     """Cut off each new leader, so that logs diverge repeatedly, as in Figure 8 of the Raft paper."""
-    pace = pick(random, PACES)
+    no_delay_probability, range_ms = pick(random, PACES)
     for turn in _turns(nodes, random, episode_ms):
-        yield turn.cut(random), turn.after(_delay_ms(random, *pace))
+        yield turn.cut(random), turn.after(_delay_ms(random, no_delay_probability, range_ms))
 
 
 def restarts(nodes: Nodes, random: Random, episode_ms: float) -> Script:
@@ -118,6 +120,7 @@ def unnoticed(nodes: Nodes, random: Random, episode_ms: float) -> Script:
             yield Pause(aim="trigger", nodes=leader), turn.after(delay_ms, uniform(random, 200, 400))
             continue
         latency_ms = round(uniform(random, *((100, 240) if variant == "mute" else (30, 70))), 1)
+        # The delay lasts for 450 ms. The partition of `unheard` lasts as long, and is followed at once by a full cut.
         yield (
             Latency(aim="trigger", nodes=leader, delay_ms=latency_ms, direction="in"),
             turn.after(delay_ms, 450.0),

@@ -86,8 +86,11 @@ class Layout:
 
 
 def aimed(kind: FaultKind, layout: Layout, *, has_failover: bool = False) -> FaultKind:
-    """Return a copy of the kind that hits only the selected nodes that are not spared, or raise `FaultError`."""
-    has_selector = kind.name != kind.base_name
+    """Return a copy of the kind that hits only the selected nodes that are not spared, or raise `FaultError`.
+
+    `has_failover` means that the system is known to replace a failed leader, so that aiming at the leader is useful.
+    """
+    has_selector = kind.name != kind.base_name  # "kill:worker" has the base name "kill"
     if not (has_selector or layout.spared or layout.is_application):
         return kind
     targets, peers = _targets_and_peers(kind, layout)
@@ -96,12 +99,16 @@ def aimed(kind: FaultKind, layout: Layout, *, has_failover: bool = False) -> Fau
         raise FaultError(
             f"fault {kind.name!r} names a link; name one role, or take one of {', '.join(LINK_KINDS)}"
         )
+    # In a `FaultKind`, empty `targets` stand for all nodes.
     kind = dataclasses.replace(kind, targets=targets if len(targets) < len(layout.roles) else ())
+    # Outages and link faults that concern roles hit one role after another. They lose their rapid series of faults
+    # (`draw_flap` and `storm`).
     if is_built_in and kind.base_name in (*OUTAGES, *LINK_KINDS) and (has_selector or layout.is_application):
         draw = _role_by_role(kind.draw, layout.by_role(targets), peers, has_leader=has_failover and not peers)
         return dataclasses.replace(
             kind, draw=draw, draw_flap=None, storm=None, nodes_min=1 if peers else kind.nodes_min
         )
+    # Any other kind keeps its own draw functions, which see only the targets, as if those were the whole cluster.
     if not kind.targets:
         return kind
     if len(targets) < kind.nodes_min and kind.base_name not in DEGRADATIONS:
@@ -112,9 +119,9 @@ def aimed(kind: FaultKind, layout: Layout, *, has_failover: bool = False) -> Fau
     draws: dict[str, Any] = {
         name: _among(getattr(kind, name), targets) for name in _DRAW_FIELDS if getattr(kind, name)
     }
-    if len(targets) < 3:  # these restarts keep a minority down, and fewer nodes have none
+    if len(targets) < 3:  # `draw_restarts` keeps a minority down, and fewer than three nodes have no minority
         draws["draw_restarts"] = None
-    storm = kind.storm and kind.storm._replace(draw=_among(kind.storm.draw, targets))
+    storm = kind.storm._replace(draw=_among(kind.storm.draw, targets)) if kind.storm else None
     return dataclasses.replace(kind, storm=storm, **draws)
 
 
@@ -130,11 +137,13 @@ def _targets_and_peers(kind: FaultKind, layout: Layout) -> tuple[tuple[str, ...]
     """Return the nodes that a kind may hit, and the other ends of its links if it names them."""
     _, has_selector, selector = kind.name.partition(":")
     target_names, is_link, peer_names = selector.partition("/")
-    if target_names == CLIENTS and is_link:
+    if target_names == CLIENTS and is_link:  # "clients/api" means "api/clients"
         target_names, peer_names = peer_names, target_names
     try:
         chosen = layout.select(target_names) if has_selector else tuple(layout.roles)
-        peers = () if not is_link else (CLIENTS,) if peer_names == CLIENTS else layout.select(peer_names)
+        peers: tuple[str, ...] = ()
+        if is_link:
+            peers = (CLIENTS,) if peer_names == CLIENTS else layout.select(peer_names)
     except FaultError as error:
         raise FaultError(f"fault {kind.name!r}: {error}") from None
     try:
@@ -170,12 +179,14 @@ def _role_by_role(
         # cannot be drawn for a single node, so such a cluster is padded with a second name.
         for number, fault in enumerate(base(nodes if len(nodes) > 1 else (*nodes, CLIENTS), random)):
             if has_leader and number % 2 == 0:
-                yield _at_leader(
-                    fault, pick(random, pick(random, groups)), is_first=not number, random=random
-                )
+                any_group = pick(random, groups)
+                fallback = pick(random, any_group)
+                yield _at_leader(fault, fallback, is_first=number == 0, random=random)
                 continue
             group = next(turns)
-            is_whole = chance(random, WHOLE_ROLE_PROBABILITY) and not set(peers or nodes) <= set(group)
+            # The whole group may be hit only if that leaves a peer, or without peers any node, outside it.
+            has_outsider = not set(peers or nodes) <= set(group)
+            is_whole = chance(random, WHOLE_ROLE_PROBABILITY) and has_outsider
             yield _at_nodes(fault, group if is_whole else (pick(random, group),), peers, random)
 
     return draw
@@ -193,12 +204,13 @@ def _at_leader(fault: Fault, fallback: str, *, is_first: bool, random: Random) -
 def _at_nodes(fault: Fault, nodes: tuple[str, ...], peers: tuple[str, ...], random: Random) -> Fault:
     """Aim a fault at these nodes; with `peers`, only at their links to those peers."""
     if isinstance(fault, Partition) and peers:
+        # A node that is both a target and a peer goes to one side only. A *grudge* lists the blocked links.
         others = [peer for peer in peers if peer not in nodes] or list(peers)
         sides = [node for node in nodes if node not in others], others
         return Partition(topology="custom", grudge=dict(grudges.complete(sides)))
     if isinstance(fault, Partition):
         return Partition(
-            topology="halves" if nodes[1:] else "one", nodes=nodes, hearing=pick(random, _HEARINGS)
+            topology="halves" if len(nodes) > 1 else "one", nodes=nodes, hearing=pick(random, _HEARINGS)
         )
     if isinstance(fault, Degrading) and peers:
         return replace(fault, aim="named", nodes=nodes, peers=peers)

@@ -21,13 +21,10 @@ from splitbrain.nemesis.plan.kinds import FaultKind
 
 REFERENCE_FAILOVER_MS = 200.0
 UNIT_MS_MIN = 1_000.0  # on real nodes, injecting and healing alone take tens of milliseconds
-FAULT_LENGTH_FACTORS = (
-    1.5,
-    2.5,
-)  # the length of a fault, in failovers: the new leader also needs time to accept writes
-SERVING_FACTOR = (
-    1.5  # the time in which clients are served between two episodes, as a multiple of the recovery time
-)
+#: The range of a fault's length, in failovers. It exceeds 1, since the new leader also needs time to accept writes.
+FAULT_LENGTH_FACTORS = (1.5, 2.5)
+#: The time in which clients are served between two episodes, as a multiple of the recovery time.
+SERVING_FACTOR = 1.5
 SERIES_FACTOR_MAX = 4.0  # the longest series of short faults, as a multiple of the recovery time
 
 _BRIEF, _OVER_5_S, _OVER_10_S, _OVER_30_S = (1_500, 2_500), (6_000, 9_000), (11_000, 17_000), (31_000, 34_000)
@@ -87,7 +84,11 @@ class Timing(NamedTuple):
         """Draw the (gap, length) of four kills, which restart all nodes twice, each time with one minority kept down.
 
         A gap counts from the end of the previous kill, so a negative gap makes two kills overlap. The first minority
-        returns only with the second restart, so that it has no leader to catch up from.
+        returns only with the second restart, so that it has no leader to catch up from. With `#` for down:
+
+            all nodes        ##      ##
+            first minority   ##########
+            second minority          ########
         """
         down_ms, up_ms = self.unit_ms / 2, self.recovery_ms + self.length_ms(random)
         return [
@@ -103,6 +104,7 @@ class Timing(NamedTuple):
         total_ms = 0.0
         for gap_ms, length_ms in times_ms:
             total_ms += gap_ms + length_ms
+            # A fault with a negative gap overlaps the previous one, so the series is never cut before it.
             if len(kept) >= 2 and gap_ms >= 0 and total_ms > SERIES_FACTOR_MAX * self.recovery_ms:
                 break
             kept.append((gap_ms, length_ms))

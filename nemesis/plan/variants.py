@@ -1,13 +1,14 @@
 """The generators that draw the faults of each kind in `nemesis.plan.kinds`.
 
-A `DrawFaults` takes the nodes and a seeded random number generator, and yields faults endlessly. Functions that take
-options instead return a `DrawFaults`. An *aim* is a target selector, such as `leader` or `minority`. A partition's
-*hearing* makes it one-way: `deaf` nodes receive nothing from the others, and `mute` nodes cannot send to them.
+A *kind* is a name that `--fault` accepts, such as `kill`. A `DrawFaults` takes the nodes and a seeded random number
+generator, and yields faults endlessly. Functions that take options instead return a `DrawFaults`. An *aim* says which
+nodes a fault hits, such as `leader` or `minority`. A partition's *hearing* makes it one-way: `deaf` nodes receive
+nothing from the others, and `mute` nodes cannot send to them.
 
 1. A kind deals its variants from a shuffled `deck`, so that a run of a few minutes visits all of them. A variant that
    is listed twice is dealt twice as often.
-2. Node names are drawn here. Only the leader and the node that triggers a reactive fault are resolved at injection
-   (see `nemesis.plan.faults`).
+2. Node names are drawn here. Only the leader, and the node whose event triggers a reactive fault, are resolved at
+   injection (see `nemesis.plan.faults`). Such a fault still gets a random node here, which is replaced then.
 3. A kind that destroys synced data always hits the same minority; `nemesis.plan.victims` makes all such kinds of a run
    share one.
 """
@@ -62,8 +63,9 @@ TOPOLOGIES: tuple[Topology, ...] = ("halves", "one", "minority-third", "majoriti
 # `leader` appears twice, because most data that can be lost was acknowledged by a leader.
 KILL_AIMS: tuple[Aim, ...] = ("leader", "one", "leader", "minority", "majority", "all")
 STORM_AIMS: tuple[Aim, ...] = ("majority", "all", "minority", "majority")  # for a rapid series of kills
+# `PAUSE_AIMS` also serves the other faults that leave a node alive: those of clocks, disks and speed.
 PAUSE_AIMS: tuple[Aim, ...] = ("leader", "one", "leader", "minority", "majority")
-LINK_AIMS: tuple[Aim, ...] = ("all", "one", "leader", "minority")
+LINK_AIMS: tuple[Aim, ...] = ("all", "one", "leader", "minority")  # for delays, losses and the like
 
 
 CRASH_POINTS: tuple[CrashPoint, ...] = get_args(CrashPoint)
@@ -102,7 +104,7 @@ def _group(topology: Topology, order: tuple[str, ...], random: Random) -> tuple[
         case "majorities-ring":
             return order
         case "bridge":
-            return (order[0], *bisect(order[1:])[0])
+            return (order[0], *bisect(order[1:])[0])  # the bridge node, followed by one of the two sides
         case "leader":
             # Sometimes add a follower, if the two remain a minority, so that the leader's entries reach another node.
             with_follower = len(order) >= 5 and chance(random, 0.5)
@@ -112,7 +114,7 @@ def _group(topology: Topology, order: tuple[str, ...], random: Random) -> tuple[
 
 
 def _draw_aim(aim: Aim, nodes: Nodes, random: Random) -> tuple[str, ...]:
-    """Draw as many random nodes as the aim selects."""
+    """Draw as many random nodes as the aim selects: one, unless it names a share of the cluster."""
     count = len(nodes)
     sizes = {
         "minority-third": minority_third(count),
@@ -163,14 +165,15 @@ def draw_disks(nodes: Nodes, random: Random) -> Iterator[Fault]:
     """Draw disks that are slow, fail to sync or are full."""
     variants = deck(random, ("slow", "failing", "full"))
     for aim in deck(random, PAUSE_AIMS):
-        hit, variant = _draw_aim(aim, nodes, random), next(variants)
+        targets, variant = _draw_aim(aim, nodes, random), next(variants)
         severity = uniform(random, 0, 1)
         if variant == "slow":
-            yield Disk(aim=aim, nodes=hit, sync_delay_ms=round(5 * 100**severity, 1))
+            # From 5 ms to 500 ms, on a logarithmic scale.
+            yield Disk(aim=aim, nodes=targets, sync_delay_ms=round(5 * 100**severity, 1))
         elif variant == "failing":
-            yield Disk(aim=aim, nodes=hit, sync_error=round(0.05 + 0.95 * severity, 2))
+            yield Disk(aim=aim, nodes=targets, sync_error=round(0.05 + 0.95 * severity, 2))
         else:
-            yield Disk(aim=aim, nodes=hit, write_error=1.0)
+            yield Disk(aim=aim, nodes=targets, write_error=1.0)
 
 
 def draw_reorderings(nodes: Nodes, random: Random) -> Iterator[Fault]:
@@ -281,8 +284,8 @@ def draw_strobes(nodes: Nodes, random: Random) -> Iterator[Fault]:
         delta_ms = round(log_uniform(random, 4, 262_144))
         sign = 1 if chance(random, 0.5) else -1
         period_ms = round(log_uniform(random, 1, 1_000), 1)
-        hit = _draw_aim(aim, nodes, random)
-        yield ClockStrobe(aim=aim, nodes=hit, delta_ms=sign * delta_ms, period_ms=period_ms)
+        targets = _draw_aim(aim, nodes, random)
+        yield ClockStrobe(aim=aim, nodes=targets, delta_ms=sign * delta_ms, period_ms=period_ms)
 
 
 def draw_drifts(nodes: Nodes, random: Random) -> Iterator[Fault]:
@@ -337,8 +340,8 @@ def draw_bit_flips(nodes: Nodes, random: Random) -> Iterator[Fault]:
     victims = _draw_aim("minority", nodes, random)
     while True:
         places = tuple(round(random.random(), 6) for _ in range(integer(random, 1, 16)))
-        hit = (pick(random, victims),)
-        yield DiskDamage(aim="one", nodes=hit, damage="bit-flip", amount=len(places), places=places)
+        targets = (pick(random, victims),)
+        yield DiskDamage(aim="one", nodes=targets, damage="bit-flip", amount=len(places), places=places)
 
 
 def draw_truncations(nodes: Nodes, random: Random) -> Iterator[Fault]:
@@ -369,25 +372,26 @@ def draw_hasty_changes(nodes: Nodes, random: Random) -> Iterator[Fault]:
     changes: tuple[Change, ...] = ("remove", "remove", "replace")
     for change in deck(random, changes):
         aim: Aim = pick(random, ("minority", "minority", "minority", "one"))
-        hit = _draw_aim(aim, nodes, random)
-        yield Membership(aim=aim, nodes=hit, change=change, is_hasty=chance(random, 0.7))
+        targets = _draw_aim(aim, nodes, random)
+        yield Membership(aim=aim, nodes=targets, change=change, is_hasty=chance(random, 0.7))
 
 
 def draw_distances(nodes: Nodes, random: Random) -> Iterator[Fault]:
     """Draw wide-area delays, between all nodes or between two regions.
 
-    Messages then take about as long as the election timeouts differ. So several candidates run at once, votes are
-    split, and responses arrive too late.
+    The delays are comparable to the differences between the nodes' election timeouts. So several candidates run at
+    once, votes are split, and responses arrive too late.
     """
     while True:
+        # With `is_between` there are two regions, and only the links between `targets` and the rest are slow.
         is_between = chance(random, 0.7)
-        hit = bisect(shuffled(random, nodes))[0] if is_between else tuple(nodes)
+        targets = bisect(shuffled(random, nodes))[0] if is_between else tuple(nodes)
         # Longer delays are allowed if the other region has a majority, and so can elect a leader by itself.
-        has_majority_region = is_between and len(nodes) - len(hit) >= majority(len(nodes))
+        has_majority_region = is_between and len(nodes) - len(targets) >= majority(len(nodes))
         delay_ms = round(log_uniform(random, 8, 90 if has_majority_region else 35), 1)
         jitter_ms = round(delay_ms * uniform(random, 0, 1), 1)
         aim: Aim = "named" if is_between else "all"
-        yield Latency(aim=aim, nodes=hit, delay_ms=delay_ms, jitter_ms=jitter_ms, is_between=is_between)
+        yield Latency(aim=aim, nodes=targets, delay_ms=delay_ms, jitter_ms=jitter_ms, is_between=is_between)
 
 
 def draw_delays_then_cuts(nodes: Nodes, random: Random) -> Iterator[Fault]:
@@ -405,9 +409,11 @@ def draw_delays_then_cuts(nodes: Nodes, random: Random) -> Iterator[Fault]:
         delay_ms = round(log_uniform(random, *((10, 80) if is_partial else (50, 250))), 1)
         yield Latency(aim="leader", nodes=order[:1], delay_ms=delay_ms, direction=direction)
         if is_partial:
+            # The group is the leader and some, but not all, of its followers. These no longer receive its messages.
             yield Partition(topology="leader-unheard", nodes=order[: integer(random, 2, len(order) - 1)])
             continue
-        hearing: Hearing = "none" if chance(random, 0.2) else "mute" if direction == "in" else "deaf"
+        other_direction: Hearing = "mute" if direction == "in" else "deaf"
+        hearing: Hearing = "none" if chance(random, 0.2) else other_direction
         yield Partition(topology="leader", nodes=order[:1], hearing=hearing)
 
 
@@ -420,6 +426,7 @@ def draw_moving_majorities(nodes: Nodes, random: Random) -> Iterator[Fault]:
     group = shuffled(random, nodes)[: majority(len(nodes))]
     while True:
         outsiders = shuffled(random, [node for node in nodes if node not in group])
+        # The next majority is one node of this one and all outsiders, filled up from this one if that is too few.
         next_group = (group[-1], *outsiders, *group[:-1])[: len(group)]
         overlap = tuple(node for node in group if node in next_group)
         yield Partition(topology="halves", nodes=group)

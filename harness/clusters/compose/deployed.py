@@ -72,12 +72,12 @@ class Deployed:
         }
         self._pause_locks = {node: threading.Lock() for node in containers}
         self._can_pause = can_pause(client)
-        members = Counter(name for node in containers for name in self._addresses_by_network(node))
-        self.networks = [name for name, _ in members.most_common()]
+        nodes_per_network = Counter(name for node in containers for name in self._addresses_by_network(node))
+        self.networks = [name for name, _ in nodes_per_network.most_common()]
         self.addresses = {node: self._address(node) for node in containers}
 
     def _addresses_by_network(self, node: str) -> dict[str, str]:
-        """Return a node's address in each network. A container that is down has only those that were fixed."""
+        """Return a node's address in each network. A container that is down has only its static addresses."""
         endpoints = self._containers[node].attrs["NetworkSettings"]["Networks"]
         return {
             name: address
@@ -92,6 +92,7 @@ class Deployed:
                 f"{node} is {self._containers[node].status} and has no IPv4 address; give it a network, or name the "
                 "other nodes with --node"
             )
+        # Prefer the most widely shared network. The node's own come last, in case it has joined another one since.
         return next(addresses[name] for name in (*self.networks, *addresses) if name in addresses)
 
     def has_local_bridge(self) -> bool:
@@ -100,6 +101,7 @@ class Deployed:
         bridge = (network.attrs["Options"] or {}).get(
             "com.docker.network.bridge.name", f"br-{id_of(network)[:12]}"
         )
+        # Take a running container if there is one; a stopped one has the PID 0.
         container = min(self._containers.values(), key=lambda candidate: not candidate.attrs["State"]["Pid"])
         try:  # another engine's bridge may have the same name, so a container must be one of our processes too
             mounts = Path(f"/proc/{container.attrs['State']['Pid']}/mountinfo").read_text(encoding="utf-8")
@@ -118,7 +120,10 @@ class Deployed:
         """Freeze or thaw a container that runs."""
         with self._pause_locks[node], self._unless_exited(node):
             if self._can_pause and self.state(node) == ("running" if is_paused else "paused"):
-                (self._containers[node].pause if is_paused else self._containers[node].unpause)()
+                if is_paused:
+                    self._containers[node].pause()
+                else:
+                    self._containers[node].unpause()
 
     @contextlib.contextmanager
     def _unless_exited(self, node: str) -> Iterator[None]:
@@ -151,7 +156,7 @@ class Deployed:
         output = (
             " ".join(mask(health["Log"][-1]["Output"]).split())[-HEALTH_CHARS:] if health.get("Log") else ""
         )
-        return f"its health check reports {health['Status']}" + (output and f": {output}")
+        return f"its health check reports {health['Status']}" + (f": {output}" if output else "")
 
     def kill(self, node: str) -> None:
         """Send SIGKILL and wait for the container to stop; Docker does not restart it by itself after that."""
@@ -231,8 +236,8 @@ class Deployed:
 
     def hosts_lines(self) -> str:
         """Return the names by which the containers of these networks know each other, as lines of /etc/hosts."""
-        lines = {}
-        for network in reversed(self.networks):
+        lines = {}  # by container ID
+        for network in reversed(self.networks):  # the most widely shared one comes last, so its line wins
             for container in self._client.containers.list(filters={"network": network}, ignore_removed=True):
                 endpoint = container.attrs["NetworkSettings"]["Networks"].get(network) or {}
                 names = [

@@ -49,7 +49,7 @@ def fix_addresses(
             container,
             # Compose 1 reconnects a container that lacks its short ID as an alias.
             aliases=[*(endpoint.get("Aliases") or ()), id_of(container)[:12]],
-            # A link is (target, alias); Docker reports an existing one as "target:alias".
+            # Keep the existing links, turning each "target:alias" into (target, alias); or else set those of the file.
             links=[link.partition(":")[::2] for link in endpoint.get("Links") or ()]
             or [(service, alias) for alias, service in containers[container].items() if alias != service],
             ipv4_address=configured[container].get("IPv4Address") or next(free, None),
@@ -61,6 +61,7 @@ def fix_addresses(
 
 
 def _with_explicit_subnet(client: Engine, network: Network) -> Network:
+    """Replace a network by a copy that explicitly asks for the subnet which Docker chose for the original."""
     attrs = network.attrs
     options = {
         name.lower(): attrs[name] for name in ("Driver", "Options", "Internal", "Labels", "Attachable")
@@ -70,12 +71,13 @@ def _with_explicit_subnet(client: Engine, network: Network) -> Network:
         network.remove()
         try:
             return client.networks.create(str(network.name), ipam=network.attrs["IPAM"], **options)
-        except APIError:  # another project has just taken the subnet
+        except APIError:  # another project has just taken the subnet: let Docker choose a new one, and retry
             network = client.networks.create(str(network.name), **options)
     raise SetupError(f"no subnet could be reserved for the network {network.name}")
 
 
 def _ipv4_pool(network: Network) -> Mapping[str, Any]:
+    """Return the network's IPv4 address pool, which is the one whose subnet has dots; empty if it has none."""
     return next((pool for pool in network.attrs["IPAM"]["Config"] or () if "." in pool.get("Subnet", "")), {})
 
 
@@ -83,5 +85,6 @@ def _free_addresses(pool: Mapping[str, Any], taken: set[str | None]) -> Iterator
     """Yield the highest addresses first, since Docker gives the lowest to the clients' container."""
     subnet = ipaddress.ip_network(pool.get("IPRange") or pool["Subnet"], strict=False)
     reserved = {*taken, pool.get("Gateway"), *(pool.get("AuxiliaryAddresses") or {}).values()}
+    # Skip the broadcast address at the top, and the network's own and the usual gateway at the bottom.
     addresses = (str(subnet[index]) for index in range(subnet.num_addresses - 2, 1, -1))
     return (address for address in addresses if address not in reserved)

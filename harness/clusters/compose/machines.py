@@ -5,7 +5,11 @@ the containers are already running, and are restored at the end. `Deployed` cont
 
 A *helper* is a sidecar container that injects network faults into a node's network namespace. The adapter's clients run
 on this machine if they can reach the nodes from here, and otherwise in a `ClientContainer`. The *supervisor* is the
-part of the harness that notices when a node exits, and applies its restart policy.
+part of the harness that notices when a node exits, and applies its restart policy. Each start of a node is an
+*incarnation*.
+
+`real.machines.Machines` documents the public methods. Its `network` writes the rules of network faults:
+`network.leave(node)` makes it skip a node that is down, and `network.refresh(node)` gives a restarted node its rules.
 """
 
 from __future__ import annotations
@@ -80,7 +84,7 @@ class ComposeMachines(Machines):
         self._deployed: Deployed | None = None
         self._scratch = scratch.make(plan.config.cluster)
         self._changes_begun = self._changes_done = 0  # counts of kills and starts, for `probe_link`
-        self._inspected_s: dict[str, float] = {}
+        self._inspected_s: dict[str, float] = {}  # when `exit_status` last asked the engine about each node
         self._key_prefix = (
             f"sb{uuid.uuid4().hex[:8]}-"  # for the clients' keys, so that old data cannot interfere
         )
@@ -115,7 +119,7 @@ class ComposeMachines(Machines):
         await self.network.heal()
         await self.network.open()
         for node in self._names:
-            await launch(node)
+            await launch(node)  # the containers already run; this puts them under the supervisor
 
     async def _deploy(self, project: Project) -> None:
         """Start the run's own copy of the file."""
@@ -132,6 +136,7 @@ class ComposeMachines(Machines):
         await self._call("the restart policies could not be changed", self._take_over_restarts)
 
     def _fix_addresses(self, project: Project) -> None:
+        """Give the project's containers static addresses, which survive restarts."""
         for network in self._client.networks.list(filters={"label": f"{LABEL}={project.name}"}):
             services = self._deployment.services
             links = {
@@ -213,7 +218,7 @@ class ComposeMachines(Machines):
                     )
 
     def _containers(self) -> dict[str, Container]:
-        """Return the containers by the names of their logs, including jobs and other services that are no nodes."""
+        """Return all containers by node name, including those that are not nodes of the test, such as one-shot jobs."""
         if self._project is None:
             return find_containers(self._client, self._names)
         containers = sorted(
@@ -287,14 +292,15 @@ class ComposeMachines(Machines):
         ):
             return None
         self._inspected_s[node] = time.monotonic()
-        incarnation = len(self.nodes[node].incarnations)
+        incarnations_before = len(self.nodes[node].incarnations)
         if await self.state(node) != "down":
             return None
         status = await self._call(
             f"{node} could not be inspected", lambda: self._deployed_nodes.how_it_ended(node)
         )
         await asyncio.to_thread(self._outputs.drain, node)
-        if self.network is not None and incarnation == len(self.nodes[node].incarnations):
+        # If the node was restarted during the waits above, it has a new namespace, which must keep its rules.
+        if self.network is not None and incarnations_before == len(self.nodes[node].incarnations):
             await self.network.leave(node)
         return status
 
@@ -315,10 +321,11 @@ class ComposeMachines(Machines):
         self._changes_done += 1
 
     async def start(self, node: str) -> None:
+        """Start a node's container. On the node's first start it usually runs already, and we only attach to it."""
         is_down = await self.state(node) == "down"
         if is_down and len(self.nodes[node].incarnations) == 1:
             return  # Compose has started it, and the supervisor will judge its exit
-        if is_down:
+        if is_down:  # Docker may be about to restart it by itself
             await self._call(f"{node} was not started", lambda: self._deployed_nodes.cancel_restart(node))
         if is_down or not self._outputs.is_attached(node):  # a restart policy may have applied during `up`
             await self._call(
@@ -327,6 +334,7 @@ class ComposeMachines(Machines):
             )
         if not is_down:
             return
+        # Start it paused, and let it run only when it has the rules of the current network faults.
         old_address = self._deployed_nodes.addresses[node]
         self._changes_begun += 1
         await self._call(f"{node} was not started", lambda: self._deployed_nodes.start_paused(node))
@@ -343,6 +351,7 @@ class ComposeMachines(Machines):
         """Probe a link. Fail if a kill or start overlapped the probe, since a node then lacks its network rules."""
         done_before = self._changes_done
         probe = await super().probe_link(src, dst, count)
+        # The counts are equal only if no change was in progress before the probe, and none has begun since.
         if self._changes_begun != done_before:
             raise NetworkError("a container was killed or started during the probe")
         return probe

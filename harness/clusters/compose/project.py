@@ -50,9 +50,10 @@ def compose_command() -> tuple[str, ...]:
     """Return the command of the installed Compose, or raise `SetupError`."""
     for command in (("docker", "compose"), ("docker-compose",)):
         with contextlib.suppress(OSError, subprocess.TimeoutExpired):
-            if not subprocess.run(  # noqa: S603 - fixed words
+            result = subprocess.run(  # noqa: S603 - fixed words
                 [*command, "version"], capture_output=True, check=False, timeout=QUERY_TIMEOUT_S
-            ).returncode:
+            )
+            if not result.returncode:
                 # docker-compose 1 ignores DOCKER_CONTEXT.
                 context = context_name()
                 return command if context == "default" else (command[0], "--context", context, *command[1:])
@@ -107,7 +108,11 @@ def _resolved(file: Path, _inputs: object) -> Any:
 
 
 def built_names(file: Path, service: str) -> list[str]:
-    """Return the names that Compose 2 and Compose 1 give the image which they build for the user's own project."""
+    """Return the two names that an image built for the user's own project may have.
+
+    They are `PROJECT-SERVICE` (Compose 2) and `PROJECT_SERVICE` (Compose 1). By default, the project is named after
+    the file's directory.
+    """
     name = os.environ.get("COMPOSE_PROJECT_NAME") or re.sub(
         r"[^a-z0-9_-]", "", file.resolve().parent.name.lower()
     )
@@ -118,7 +123,7 @@ def built_image(file: Path, service: str, names: Sequence[str]) -> str:
     """Return which of these names the image of a service has. Like `compose up`, build it only if it is missing."""
     with contextlib.closing(connect_engine()) as client:
         if not any(map(client.images.list, names)):
-            user_project = built_names(file, "")[0].removesuffix("-")
+            user_project = built_names(file, "")[0].removesuffix("-")  # "PROJECT-" without the dash
             _run(
                 file,
                 "--project-name",
@@ -127,7 +132,8 @@ def built_image(file: Path, service: str, names: Sequence[str]) -> str:
                 service,
                 timeout_s=UP_TIMEOUT_S,
             )
-        return next(filter(client.images.list, names), names[0])
+        existing_names = filter(client.images.list, names)
+        return next(existing_names, names[0])
 
 
 def _run(file: Path, *arguments: str, timeout_s: float) -> str:
@@ -153,7 +159,7 @@ def _host_prefix() -> str:
 
 
 class Project:
-    """The Compose project of one run."""
+    """The Compose project of one run, named `splitbrain-HOST-PID-STARTED-NUMBER`; `is_leftover` parses that."""
 
     def __init__(self, file: Path) -> None:
         owner = owners.identity(os.getpid()).replace(":", "-")

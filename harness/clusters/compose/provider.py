@@ -51,7 +51,9 @@ NO_FREEZER = dict.fromkeys(
 
 
 def with_nodes(config: Config) -> Config:
-    """Return the configuration with the name of each node's service or container.
+    """Return the configuration with `hosts` set to the names of all nodes, and `nodes` to their number.
+
+    With a Compose file, a service's name is expanded to its replicas, and no names at all stand for all services.
 
     Raises:
         ConfigError: there is no such service, or nothing is named.
@@ -59,15 +61,18 @@ def with_nodes(config: Config) -> Config:
     names = config.hosts
     if config.compose_file:
         deployment = deployment_of(Path(config.compose_file))
-        nodes = deployment.nodes
-        nodes_by_name = {name: [node for node in nodes if name in (node, nodes[node].name)] for name in names}
+        services_by_node = deployment.nodes  # node name -> its service; one-shot jobs are not nodes
+        nodes_by_name = {
+            name: [node for node in services_by_node if name in (node, services_by_node[node].name)]
+            for name in names
+        }
         if unknown := next((name for name in names if not nodes_by_name[name]), None):
             problem = "only a job called" if unknown in deployment.services else "no service"
             raise ConfigError(
-                f"{config.compose_file} has {problem} {unknown!r}; it has {', '.join(nodes)}: name each "
-                "service that is a node with --node"
+                f"{config.compose_file} has {problem} {unknown!r}; it has {', '.join(services_by_node)}: "
+                "name each service that is a node with --node"
             )
-        names = tuple(node for name in names for node in nodes_by_name[name]) or tuple(nodes)
+        names = tuple(node for name in names for node in nodes_by_name[name]) or tuple(services_by_node)
     if not names:
         raise ConfigError(
             "cluster 'compose' needs containers; give --file compose.yaml, or name each running container with "
@@ -123,7 +128,10 @@ def sweep() -> list[str]:
     with contextlib.closing(client):
         for kind, resource in leftovers_of(client):
             try:
-                resource.remove(force=True, v=True) if isinstance(resource, Container) else resource.remove()
+                if isinstance(resource, Container):
+                    resource.remove(force=True, v=True)
+                else:
+                    resource.remove()
                 messages.append(f"removed {kind} {resource.name}")
             except STEP_ERRORS as error:
                 messages.append(f"could not remove {kind} {resource.name}: {error_summary(error)}")

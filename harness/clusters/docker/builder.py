@@ -164,9 +164,8 @@ class _FallbackBuild:
         """Perform COPY: of a file to a path or into a folder, or of a folder's contents into another."""
         source, destination = arguments.split()
         path = self._context / source
-        target = PurePosixPath(destination) / (
-            path.name if destination.endswith("/") and path.is_file() else ""
-        )
+        is_into_folder = destination.endswith("/") and path.is_file()
+        target = PurePosixPath(destination) / path.name if is_into_folder else PurePosixPath(destination)
         packed = io.BytesIO()
         with tarfile.open(fileobj=packed, mode="w") as tar:
             tar.add(path, str(target.relative_to("/")), filter=owned_by_root)

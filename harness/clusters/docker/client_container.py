@@ -77,7 +77,8 @@ class ClientContainer:
             "the clients' container was not started",
             lambda: self._start(networks, address),
         )
-        # Applications and leaderless systems need the relay for the check that a node's port is open.
+        # Without a leader to ask for, as in an application of different services, a node counts as ready only when its
+        # port is open. That check needs the relay too.
         checks_ports = machines.plan.is_application or not machines.service.has_leader
         if machines.service.access == "http" or checks_ports:
             process = await machines.start_clients([sys.executable, "-m", relay.__name__])
@@ -86,6 +87,7 @@ class ClientContainer:
             self._relay = relay.Relay(process.stdout, process.stdin.write)
 
     def _start(self, networks: Sequence[str], address: str | None) -> None:
+        # Only an adapter's clients need files and variables.
         archive, environment = (
             self._pack_client_files() if self._machines.service.access == "adapter" else (b"", {})
         )
@@ -114,7 +116,8 @@ class ClientContainer:
             tarfile.open(fileobj=packed, mode="w", dereference=True) as tar,
         ):
             libraries = Path(folder)
-            imports = _imports_of(service.serving_argv()[-1], libraries / "imports.json")
+            system_spec = service.serving_argv()[-1]  # tells the clients' process which system to load
+            imports = _imports_of(system_spec, libraries / "imports.json")
             bundle.add_libraries(libraries, imports.requirements, *images.platform_of(self._client))
             # Maps each path in the container to the local file that is copied there.
             files = {Path(images.ROOT, file.relative_to(libraries)): file for file in _files_in([libraries])}

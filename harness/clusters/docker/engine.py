@@ -155,7 +155,7 @@ def responds(client: Engine) -> bool:
 
 def exec_in(container: str, argv: Sequence[str], user: str = "") -> list[str]:
     """Return the command line that runs a command in a container; by default as the container's user."""
-    if shutil.which("docker") is None:
+    if shutil.which("docker") is None:  # inside.py does the work of `docker exec` through the SDK
         return [sys.executable, str(Path(__file__).with_name("inside.py")), container, user, *argv]
     return ["docker", "exec", "-i", "-u", user, container, *argv]
 

@@ -98,7 +98,8 @@ def shims_of(client: Engine) -> tuple[str, ...]:
 
 def ensure(client: Engine, log: Log, *, balancer: bool = False) -> None:
     """Build the images that are missing or outdated, or raise `SetupError`."""
-    for image in (node_image(), LB_IMAGE) if balancer else (node_image(),):
+    needed = (node_image(), LB_IMAGE) if balancer else (node_image(),)
+    for image in needed:
         if (why := why_unusable(client, image)) is not None:
             log(f"{why}; building it")
             base = find_base(client, None, log)
@@ -182,7 +183,9 @@ def get_or_pull(client: Engine, name: str, log: Log, remedy: str = "build it fir
 def _load_archive(client: Engine, archive: str) -> Image:
     try:
         with Path(archive).open("rb") as file:
-            (image,) = {candidate.id: candidate for candidate in client.images.load(file)}.values()
+            # An image with several tags is listed several times.
+            images_by_id = {candidate.id: candidate for candidate in client.images.load(file)}
+            (image,) = images_by_id.values()  # any other number raises `ValueError`, one of `STEP_ERRORS`
     except STEP_ERRORS as error:
         raise SetupError(
             f"image archive {archive}: {error_summary(error)}; give one of `docker save` with a single image"
@@ -216,7 +219,7 @@ def build(client: Engine, image: str, base: str) -> None:
     labels = {NAME_LABEL: name}
     if image == node_image():
         labels[PYTHON_LABEL] = _python_of(client, base)
-    with _context(image, labels, _architecture(client)) as context:
+    with _context(image, labels, _architecture(client)) as context:  # this may add to `labels`
         try:
             built = builder.build(client, context, image, {"BASE": base}, labels)
         except builder.BuildError as error:

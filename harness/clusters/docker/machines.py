@@ -3,7 +3,10 @@
 `real.machines.Machines` documents the methods. A node's container keeps running when the node is killed: a shell
 script in it, the *keeper*, starts the node again on request (`docker.node`). With a user's image (`--image`), each node
 also has a *helper*, a sidecar container with our tools (`user_image`). *Shims* are the `LD_PRELOAD` libraries that
-inject clock and disk faults.
+inject clock and disk faults; `self.fuse` is the alternative for disk faults, a FUSE file system over the node's data.
+
+In a container, `DATA` is the node's data directory, `CONTROL` has the keeper's files, and `SHIM_FILES` has the files
+that control the shims. The inherited `_argv(python, node, data)` returns the command line for a node's next start.
 """
 
 from __future__ import annotations
@@ -122,12 +125,15 @@ class DockerMachines(Machines):
     async def repair_start(self, restart: Restart) -> bool:
         """If a node of the user's image refuses to run as root, restart all nodes as an ordinary user."""
         image = self._image
-        refusing_node = next(filter(image.refuses_root, self.nodes.values()), None) if image else None
-        if image is None or refusing_node is None:
+        if image is None:
+            return False
+        refusing_node = next(filter(image.refuses_root, self.nodes.values()), None)
+        if refusing_node is None:
             return False
         image.give_up_root(f"{refusing_node.name} did not start as root ({refusing_node.log_tail()})")
 
         async def reset(node: str) -> None:
+            """Erase the traces of a node's failed start, and prepare its container for the ordinary user."""
             await self.wipe(node)
             await asyncio.to_thread(self._outputs.drain, node)
             # The refusal may be logged as a panic, which must not be reported as a finding.
@@ -211,8 +217,11 @@ class DockerMachines(Machines):
                 self._client.close()
 
     def _fetch_kept_files(self) -> None:
+        """Copy into the run directory the files that match the adapter's `keep` patterns, and if wanted all data."""
         keep = self.service.keep or ()
-        for node in self._names if keep or self.fetches_data else ():
+        if not (keep or self.fetches_data):
+            return
+        for node in self._names:
             with contextlib.suppress(*STEP_ERRORS):  # no verdict depends on them, and the cleanup must go on
                 script = retention.archive_script(PurePosixPath(DATA), keep, with_data=self.fetches_data)
                 self._containers.run(node, f"{script} >{KEPT_ARCHIVE}")
@@ -257,8 +266,8 @@ class DockerMachines(Machines):
             assert self.shims is not None, "the cluster is open"
             data = Path(f"/proc/{containers.pid(node)}/root{DATA}")
             return await asyncio.to_thread(power.cut, data, self.shims.synced(node), torn=torn)
-        synced = Path(SHIM_FILES / shims.file_of(node, shims.SYNCED))
-        script = shlex.join(power.argv(DATA, synced, torn=torn))
+        sync_record = Path(SHIM_FILES / shims.file_of(node, shims.SYNCED))
+        script = shlex.join(power.argv(DATA, sync_record, torn=torn))
         return power.loss_in(
             await self._call(f"cannot inject data loss on {node}", lambda: containers.run(node, script))
         )
@@ -292,14 +301,15 @@ class DockerMachines(Machines):
                 *launcher.tool("sh"),
                 "-c",
                 f'cd {CONTROL} && exec "$@"',
-                "command",
+                "command",  # the shell's $0
                 *launcher.COMMAND,
-                argv[-1],
+                argv[-1],  # encodes what to run, and as which user
             ]
         return await run_process(exec_in(id_of(self._containers.container(node)), argv))
 
     async def _update_command_line(self, node: str) -> None:
         """Have the keeper append the arguments that have changed, since a container's own command line is fixed."""
+        # An upgrade or a wipe, for example, changes a node's command line.
         pairs = itertools.zip_longest(self._argv("python3", node, DATA), self._first_argv[node])
         options = [argument for argument, original in pairs if argument != original]
         if options != self._options.get(node, []):

@@ -91,7 +91,7 @@ def kill(containers: RunContainers, node: str) -> None:
 def send(containers: RunContainers, node: str, number: signal.Signals) -> None:
     """Send a signal to the node's process and all its descendants."""
     if containers.has_direct_access:
-        for keeper_pid in _children(containers.pid(node)):
+        for keeper_pid in _children(containers.pid(node)):  # `pid` is that of Docker's init
             for pid in _children(keeper_pid):
                 tree.send(pid, number)
     else:

@@ -1,7 +1,8 @@
 """The entry points of `--cluster docker`, as `harness.clusters.registry.Provider` specifies them.
 
 They validate a plan, find out which faults work here, and create the cluster. A *shim* is an `LD_PRELOAD` library that
-injects faults; there are two kinds, "clock" and "disk".
+injects faults; there are two kinds, "clock" and "disk". An *ability* is the name of something that a cluster can inject
+(`nemesis.abilities`). The *backend* is the choice of Linux tools for network faults, among those that `probe` finds.
 """
 
 from __future__ import annotations
@@ -89,11 +90,11 @@ async def _probe_container(containers: RunContainers) -> Abilities:
     """
     await asyncio.to_thread(containers.create, "probe", images.node_image(), ["sleep", "60"])
     await asyncio.to_thread(containers.start, "probe")
-    reach = containers.reach()
+    shells = containers.reach()
     try:
-        return backends.parse(await reach.run("probe", ["sh"], backends.probe_script(containers.python)))
+        return backends.parse(await shells.run("probe", ["sh"], backends.probe_script(containers.python)))
     finally:
-        await reach.leave_all()
+        await shells.leave_all()  # ends the shells through which it ran commands
 
 
 def libraries() -> tuple[str, ...]:
@@ -119,7 +120,7 @@ def check(plan: Plan) -> None:
             unusable_shims = UserImage(client, service, plan).check()
         system_image.ensure(client, service, _log)
         system_image.check_programs(client, system_of(plan.config), plan.nodes)
-        for folder in installations(plan):
+        for folder in installations(plan):  # the local directories with the system's programs
             if not _can_mount(client, folder):
                 raise ConfigError(
                     f"binaries are mounted from {folder}, which the Docker engine does not see; give --image instead"
@@ -135,6 +136,7 @@ def check(plan: Plan) -> None:
     unusable_shims |= dict.fromkeys(set(shims.KINDS) - set(libraries()), NO_SHIM)
     if fuse_disks.is_used(plan):
         unusable_shims.pop("disk", None)  # a FUSE disk replaces the disk shim
+    # An ability is unsupported if it needs a shim (`library_of`; None if it needs none), and that shim is unusable.
     why_unsupported = {
         ability: reason
         for ability in abilities.DOCKER
@@ -181,6 +183,7 @@ def examine(config: Config) -> Examination:
     del config
     network, built_shims = probe(), libraries()
     missing = {kind: NO_SHIM for kind in shims.KINDS if kind not in built_shims}
+    # `with_fuse` returns its two tables, adjusted so that FUSE replaces the disk shim if it works here.
     return Examination(network, *with_fuse("docker", abilities.DOCKER, missing))
 
 

@@ -96,9 +96,9 @@ class RunContainers:
         self._labels = {RUN_LABEL: self.name, **owner_labels(client)}
         self._containers: dict[str, Container] = {}
         self._helpers: dict[str, Container] = {}
-        self._pids: dict[str, int] = {}
-        self._may_have_resources = False
-        self._subnet = ""  # the first three numbers of a /24
+        self._pids: dict[str, int] = {}  # of each container's first process
+        self._may_have_resources = False  # we have asked the engine to create something
+        self._subnet = ""  # a /24 without its last byte, such as "10.92.0"
         self._has_joined = False  # the harness runs in a container, which was connected to the run's network
 
     @property
@@ -110,7 +110,7 @@ class RunContainers:
         """
         deadline = time.monotonic() + VISIBLE_TIMEOUT_S
         while self._has_direct_access is None and self._pids:
-            pid = next(iter(self._pids.values()))
+            pid = next(iter(self._pids.values()))  # of the container that was started first
             if f"{RUN_VARIABLE}={self.name}".encode() in _environ(pid):
                 self._has_direct_access = True
             elif time.monotonic() > deadline:
@@ -144,8 +144,9 @@ class RunContainers:
         self._may_have_resources = True
         last_error = "all overlap routes of this machine"
         free_subnets = [*addresses.free(addresses.routes(addresses.read_routing_table()))]
-        # The bridge's name is random, so concurrent runs usually try different subnets first.
-        first = int(self.bridge.partition("-")[2], 16) % max(1, len(free_subnets))
+        # Start the search at a random place, so that concurrent runs usually try different subnets first.
+        random_run_id = int(self.bridge.partition("-")[2], 16)
+        first = random_run_id % max(1, len(free_subnets))
         for subnet in free_subnets[first:] + free_subnets[:first]:
             pool = IPAMPool(subnet=f"{subnet}.0/24", gateway=f"{subnet}.254")
             try:
@@ -316,14 +317,15 @@ class RunContainers:
 
     def get(self, node: str, path: PurePosixPath, size_max_bytes: int = 64 << 20) -> bytes:
         """Return a file or a directory of a container, running or not, as a tar archive."""
-        packed = bytearray()
-        for part in self._command_container(node).get_archive(str(path))[0]:
-            packed += part
-            if len(packed) > size_max_bytes:
+        archive = bytearray()
+        chunks, _stat = self._command_container(node).get_archive(str(path))
+        for chunk in chunks:
+            archive += chunk
+            if len(archive) > size_max_bytes:
                 raise SetupError(
                     f"{path} of {node} is larger than {size_max_bytes} bytes; copy it with docker cp"
                 )
-        return bytes(packed)
+        return bytes(archive)
 
     def read(self, node: str, path: str) -> bytes:
         """Return the contents of a container's file; nothing if it has none."""
@@ -331,9 +333,9 @@ class RunContainers:
             archive = self.get(node, PurePosixPath(path))
         except NotFound:
             return b""
-        with tarfile.open(fileobj=io.BytesIO(archive)) as packed:
-            member = packed.next()
-            file = packed.extractfile(member) if member is not None and member.isfile() else None
+        with tarfile.open(fileobj=io.BytesIO(archive)) as tar:
+            member = tar.next()
+            file = tar.extractfile(member) if member is not None and member.isfile() else None
             return file.read() if file is not None else b""
 
     def reach(self) -> ShellReach:
@@ -359,18 +361,19 @@ class RunContainers:
         label = f"{RUN_LABEL}={self.name}"
         try:
             containers = self._client.containers.list(all=True, filters={"label": label}, ignore_removed=True)
+            # Each outcome is an error text, or "" on success. Helpers go first: they use their nodes' volumes.
             with ThreadPoolExecutor(8) as threads:
-                failures = [
+                outcomes = [
                     text for group in split_helpers(containers) for text in threads.map(_try_removing, group)
                 ]
-            failures += map(_try_removing, self._client.networks.list(filters={"label": label}))
+            outcomes += map(_try_removing, self._client.networks.list(filters={"label": label}))
         except ENGINE_ERRORS as error:
-            failures = (
+            outcomes = (
                 [f"all that is named {self.name} ({error_summary(error)})"]
                 if self._may_have_resources
                 else []
             )
-        if left := [text for text in failures if text]:
+        if left := [text for text in outcomes if text]:
             raise SetupError(
                 f"cluster 'docker': the engine did not remove {', '.join(left)}; `splitbrain doctor --heal` removes it "
                 "once the engine answers"

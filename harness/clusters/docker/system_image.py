@@ -60,6 +60,7 @@ def image_of(service: Service | None) -> str:
 
 
 def _dockerfile(service: Service) -> str:
+    """Return the Dockerfile that adds the service's programs to the node image; 10001 is the nodes' user ID."""
     copies = "".join(f"COPY {program.name} /usr/local/bin/\n" for program in service.programs)
     base = f"FROM {images.node_image()}\nUSER root\n"
     return (

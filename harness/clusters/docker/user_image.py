@@ -71,7 +71,8 @@ class UserImage:
         self._user = self._config.get("User") or ""
         self._may_give_up_root = False  # the nodes run as root only because no other user was chosen
         self._gives_up_root = False  # the launcher must switch from root to an ordinary user
-        if self._user.partition(":")[0] in ROOT_USERS:
+        # An image that names an ordinary user keeps it. In one that runs as root, the adapter's `user` decides.
+        if self._user.partition(":")[0] in ROOT_USERS:  # the format is USER[:GROUP]
             wanted_user = service.user.partition(":")[0]
             if not wanted_user:
                 self._may_give_up_root = True
@@ -115,9 +116,15 @@ class UserImage:
             container.put_archive(str(images.ROOT), archive)
 
     def _inspect(self, plan: Plan) -> dict[str, Any]:
-        """Run the launcher's `--inspect` in the image, and return its report on what the plan's nodes would lack."""
+        """Run the launcher's `--inspect` in the image, and return its report on what the plan's nodes would lack.
+
+        The report has these keys: `missing` (programs that the nodes need), `lacks_python`, `users` (those of the
+        image), `shims` (for each kind, why it cannot be loaded, if so) and `bypasses_libc` (whether the server does).
+        """
+        # No server is started, so any address will do.
         service, addresses = self._service, dict.fromkeys(plan.nodes, "10.0.0.1")
         faults = (event.fault for event in plan.faults)
+        # A wiped node may be started by other programs, so if the plan wipes nodes, inspect those too.
         wipes = any(isinstance(fault, Custom) and service.faults[fault.name].traits.wipes for fault in faults)
         # The last argument of a node's command line is its encoded `nemesis.linux.programs.Order`: what to start.
         orders = [
@@ -179,7 +186,7 @@ class UserImage:
             # Libraries that the image preloads must not be loaded into the launcher.
             environment={"LD_PRELOAD": "", **environment},
             user=self._user,
-            mounts=[Mount(str(path), None) for path in (DATA, CONTROL)],
+            mounts=[Mount(str(path), None) for path in (DATA, CONTROL)],  # anonymous volumes
             healthcheck={"test": ["NONE"]},
             cap_add=[],
             **options,

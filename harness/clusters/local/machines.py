@@ -156,10 +156,11 @@ class LocalMachines(Machines):
         return describe_exit(self._processes[node].poll())
 
     async def kill(self, node: str) -> None:
-        tree.send(self._processes[node].pid, signal.SIGKILL)
+        tree.send(self._processes[node].pid, signal.SIGKILL)  # to the process and its descendants
         await asyncio.to_thread(self._processes[node].wait, KILL_TIMEOUT_S)
 
     async def lose_unsynced(self, node: str, *, torn: bool) -> power.Loss:
+        """Cut the node's files back to what the disk shim has recorded as synced."""
         assert self.shims is not None, "the cluster is open"
         return await asyncio.to_thread(power.cut, self._data_of(node), self.shims.synced(node), torn=torn)
 
@@ -198,6 +199,7 @@ class LocalMachines(Machines):
         variables = shims.environment(
             self.shim_kinds, self._libraries, control_directory, node, data, notes_synced=self._notes_synced
         )
+        # This variable tells the system under test where to write the outcomes of its own assertions.
         variables[SDK_OUTPUT_VARIABLE] = self._assertions_file(node, data, control_directory)
         return dict(os.environ) | variables | self.fuse.environment(data)
 

@@ -116,10 +116,11 @@ class MaelstromCluster(SimulatedCluster[Any]):
         self._command = command
         self._run_dir = run_dir
         self._scratch: tempfile.TemporaryDirectory[str] | None = None
-        self._guard = Guard()
+        self._guard = Guard()  # kills the nodes if the harness itself is killed
         self._listeners: list[Listener] = []
         self.journal = Journal(loop, run_dir)
-        network.wire, network.observer = self.journal, self.journal.lost
+        network.wire = self.journal  # sees each message when it is sent and when it arrives
+        network.observer = self.journal.lost  # is called for each lost message
         tracer = tracer_of(plan)
         self.pace: Pace = (
             RealTimePace(loop, self._route, tracer)
@@ -157,23 +158,24 @@ class MaelstromCluster(SimulatedCluster[Any]):
         await self._start_nodes([*self.machines.values()])
         for node, body in self._workload.begin(self._nodes, self.settings):
             try:
-                answer = await self.ask("c0", node, body, SETUP_TIMEOUT_S)
+                response = await self.ask("c0", node, body, SETUP_TIMEOUT_S)
             except TimeoutError:
                 raise SetupError(
                     f'{node} did not answer the request "{body["type"]}" within {SETUP_TIMEOUT_S:g} s; the protocol '
                     f'requires the type "{body["type"]}_ok", with the msg_id of the request, a whole number, as '
                     '"in_reply_to"'
                 ) from None
-            if answer["type"] != f"{body['type']}_ok":
+            if response["type"] != f"{body['type']}_ok":
                 raise SetupError(
-                    f'{node} answered the request "{body["type"]}" with {format_body(answer)}; the protocol requires '
+                    f'{node} answered the request "{body["type"]}" with {format_body(response)}; the protocol requires '
                     f'the type "{body["type"]}_ok"'
                 )
+        # The setup is over, and the run proper begins now. `_watch` is the base class's invariant monitor.
         self._opened_us = self._watch.opened_us = self.loop.now_us
         self.journal.opened_us, self.journal.has_begun = self._opened_us, True
 
     async def close(self) -> None:
-        """Kill all nodes."""
+        """Let the nodes handle their pending input, and then kill them all."""
         self.pace.settle()
         self._shut_down()
 
@@ -222,20 +224,22 @@ class MaelstromCluster(SimulatedCluster[Any]):
             }
             new_process.write(encode(Message("c0", machine.name, body)))
             waiting.append(machine)
-        started = {machine: machine.live_process for machine in machines}
-        early_lines: list[tuple[Machine, bytes]] = []
+        # A fault may kill or replace a process during the wait, so remember which ones this call has started.
+        started_processes = {machine: machine.live_process for machine in machines}
+        early_lines: list[tuple[Machine, bytes]] = []  # messages that are held back until the wait is over
         while waiting:
-            timed_out = await self.pace.await_output(waiting)
+            overdue = await self.pace.await_output(waiting)  # a machine whose `INIT_S` has passed, or None
             waiting = [
                 machine
                 for machine in waiting
-                if machine.live_process is started[machine] and not self._is_ready(machine, early_lines)
+                if machine.live_process is started_processes[machine]
+                and not self._is_ready(machine, early_lines)
             ]
-            if timed_out in waiting:
-                self._raise_init_timeout(timed_out)
-        for machine, process in started.items():
+            if overdue in waiting:  # its last output had no "init_ok" either
+                self._raise_init_timeout(overdue)
+        for machine, process in started_processes.items():
             if machine.live_process is process:  # otherwise a fault has killed it meanwhile
-                self.pace.add(machine)
+                self.pace.add(machine)  # from now on, messages are delivered to it
         for machine, line in early_lines:
             self._route(machine, line)
 
@@ -255,8 +259,8 @@ class MaelstromCluster(SimulatedCluster[Any]):
                     )
                 is_ready = True
             elif message.dest in self._services:  # allowed before init_ok; the response is instant
-                answer = serve(self._services[message.dest], machine.name, message.body)
-                process.write(encode(Message(message.dest, machine.name, answer)))
+                response = serve(self._services[message.dest], machine.name, message.body)
+                process.write(encode(Message(message.dest, machine.name, response)))
             else:
                 early_lines.append((machine, line))
         if has_ended and not is_ready:
@@ -314,13 +318,13 @@ class MaelstromCluster(SimulatedCluster[Any]):
                 f'{machine.name} answered a client with {quote_line(line)}, which has no "in_reply_to"; put the '
                 "msg_id of the request there, so that the client can match the reply"
             )
-        response = (
-            self._pending_requests.pop((message.dest, msg_id), None) if isinstance(msg_id, int) else None
-        )
-        if response is not None:
+        future = self._pending_requests.pop((message.dest, msg_id), None) if isinstance(msg_id, int) else None
+        if future is not None:
             self._stray_responses.pop(message.dest, None)
-            self.loop.post(self.network.answer_us(message.dest, msg_id), _resolve, response, message.body)
+            delay_us = self.network.answer_us(message.dest, msg_id)
+            self.loop.post(delay_us, _resolve, future, message.body)
         elif type(msg_id) is not int or not 0 < msg_id <= self._last_msg_ids.get(message.dest, 0):
+            # The client never used this msg_id, so this is not just a late or repeated response. See `_expire`.
             self._stray_responses[message.dest] = machine, line
 
     def _node_receiver(self, machine: Machine) -> Callable[[str, Message], None]:
@@ -346,21 +350,22 @@ class MaelstromCluster(SimulatedCluster[Any]):
             raise NotSent(f"{node} is down")
         msg_id = self._next_msg_id(client)
         message = Message(client, node, {**body, "msg_id": msg_id})
-        answer: asyncio.Future[Body] = self.loop.create_future()
-        self._pending_requests[client, msg_id] = answer
+        future: asyncio.Future[Body] = self.loop.create_future()
+        self._pending_requests[client, msg_id] = future
         timer = self.loop.schedule(int(timeout_s * 1_000_000), self._expire, client, msg_id)
         self.journal.log_client_message(message)
         self.pace.deliver(machine, encode(message))
         try:
-            return await answer
+            return await future
         finally:
             timer.cancel()
 
     def _expire(self, client: str, msg_id: int) -> None:
-        response = self._pending_requests.pop((client, msg_id), None)
-        if response is None or response.done():
+        """Time out a request that is still pending. If the client got a stray response instead, end the run."""
+        future = self._pending_requests.pop((client, msg_id), None)
+        if future is None or future.done():
             return
-        response.set_exception(TimeoutError())
+        future.set_exception(TimeoutError())
         if client in self._stray_responses:  # a stray response is an error only if the right one never comes
             machine, line = self._stray_responses[client]
             problem = (
@@ -392,6 +397,7 @@ class MaelstromCluster(SimulatedCluster[Any]):
             "messages_per_op": round(self.network.sent / max(1, self.journal.requests), 2),
             **self.pace.facts(),
         }
+        # "timers_lost_s" is how far the nodes' timers have run ahead of simulated time.
         if facts["timers_lost_s"] > DRIFT_SHARE_MAX * self.now_ns() / 1e9:
             facts["messages_per_op"] = None
         return facts
@@ -452,9 +458,9 @@ class MaelstromCluster(SimulatedCluster[Any]):
         return {}
 
 
-def _resolve(waiting: asyncio.Future[Body], answer: Body) -> None:
-    if not waiting.done():
-        waiting.set_result(answer)
+def _resolve(future: asyncio.Future[Body], response: Body) -> None:
+    if not future.done():
+        future.set_result(response)
 
 
 class MaelstromTransport:

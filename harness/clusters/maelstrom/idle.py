@@ -1,4 +1,6 @@
-"""Detects whether a node on real time is idle: whether all its threads and children are blocked, and any has a timer.
+"""Detects whether a Maelstrom node that runs on real time is idle, and if so, whether it has a timer pending.
+
+A node is *idle* when all threads of its process and of that process's descendants are blocked.
 
 Linux shows whether each thread sleeps (``/proc/PID/task/TID/stat``), and in which system call with which arguments
 (``syscall``). Writing to a pipe wakes its reader before the write returns, so a node that was just sent input is never
@@ -12,8 +14,8 @@ children do the work, so each poll ends with a check for new children.
 A thread has a timer if it waits with a timeout shorter than `HOUSEKEEPING_S`. Longer timeouts belong to the periodic
 work of runtimes, such as Go's garbage collector, and are ignored. So are some JVM threads, which are known by name.
 
-Without this information (on another system, or without permission), `node` treats a process as idle after a short
-silence, and always as having a timer.
+Without this information (on another system, or without permission), `NodeProcess.state` treats a process as idle after
+a short silence, and always as having a timer.
 """
 
 from __future__ import annotations
@@ -115,31 +117,35 @@ class _Thread:
         if self.is_housekeeper:
             return State.WAITS
         fields = call_line.split()  # the number of the call, and then its arguments in hexadecimal
-        index, kind = _BLOCKING_CALLS.get(int(fields[0]), (0, "unknown"))
-        if not kind:
+        timeout_index, timeout_form = _BLOCKING_CALLS.get(int(fields[0]), (0, "unknown"))
+        if not timeout_form:  # the call takes no timeout
             return State.WAITS
-        if kind == "unknown":
+        if timeout_form == "unknown":
             return State.TIMED
-        timeout = int(fields[1 + index], 16)
-        if kind == "ms":
-            ms = timeout & 0xFFFFFFFF
+        timeout = int(fields[1 + timeout_index], 16)
+        if timeout_form == "ms":
+            ms = timeout & 0xFFFFFFFF  # a C int: from 1 << 31 on it is negative, which means no timeout
             return State.WAITS if ms >= 1 << 31 or ms > HOUSEKEEPING_S * 1000 else State.TIMED
-        if timeout == 0:
+        if timeout == 0:  # in the remaining forms it is a pointer, and null means no timeout
             return State.WAITS
-        futex_operation = int(fields[2], 16)
-        return State.WAITS if self._left_s(timeout, futex_operation, kind) > HOUSEKEEPING_S else State.TIMED
+        futex_operation = int(fields[2], 16)  # meaningless for other calls, where `_left_s` ignores it
+        return (
+            State.WAITS
+            if self._left_s(timeout, futex_operation, timeout_form) > HOUSEKEEPING_S
+            else State.TIMED
+        )
 
     def _is_dead(self) -> bool:
         """Whether the thread is a zombie or has exited."""
         return Path(f"{self.path}/stat").read_text(errors="replace").rpartition(")")[2][1:2] in "ZX"
 
-    def _left_s(self, at: int, operation: int, kind: str) -> float:
-        """Read a timeout from the address `at` of the process, and return its length in seconds; 0 if unreadable."""
+    def _left_s(self, address: int, operation: int, timeout_form: str) -> float:
+        """Read a timeout from this address in the process, and return its length in seconds; 0 if unreadable."""
         try:
-            seconds, nanoseconds = struct.unpack("qq", os.pread(self.mem, 16, at))
+            seconds, nanoseconds = struct.unpack("qq", os.pread(self.mem, 16, address))
         except (OSError, struct.error):
             return 0.0
-        if kind == "futex" and operation & 0x7F == _FUTEX_BITSET:
+        if timeout_form == "futex" and operation & 0x7F == _FUTEX_BITSET:  # the higher bits are flags
             now = time.time() if operation & _FUTEX_REALTIME else time.monotonic()
             return float(seconds - now)
         return float(seconds + nanoseconds / 1e9)
@@ -232,7 +238,7 @@ class IdleMonitor:
             try:
                 state = thread.state()
             except OSError:  # it has ended
-                self._scanned_ns = 0
+                self._scanned_ns = 0  # forces a scan at the next poll
                 return State.BUSY
             if state is State.BUSY:
                 self._last_busy = thread
@@ -253,7 +259,7 @@ class IdleMonitor:
         self._scanned_ns = time.monotonic_ns()
         live_threads: set[tuple[int, int]] = set()
         pids = [self._pid]
-        for pid in pids:
+        for pid in pids:  # a breadth-first search: the loop appends the children that it finds
             try:
                 tids = os.listdir(f"/proc/{pid}/task")  # noqa: PTH208 - a hot path
             except OSError:

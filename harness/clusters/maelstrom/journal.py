@@ -99,7 +99,8 @@ class Journal:
 
     def log_client_message(self, message: Message) -> None:
         """Log a client's request or response, as arriving instantly."""
-        self.requests += "in_reply_to" not in message.body and self.has_begun
+        if "in_reply_to" not in message.body and self.has_begun:
+            self.requests += 1
         self._sent_us[id(message)] = self._loop.now_us
         if self.shows_sent:
             self._show("sent", message)
@@ -107,7 +108,7 @@ class Journal:
 
     def _log(self, message: Message, *, lost: bool) -> None:
         sent_us = self._sent_us.pop(id(message), None)
-        if sent_us is None:
+        if sent_us is None:  # a duplicate of a message that is logged already
             return
         if self.shows_arrived and not lost:
             self._show("arrived", message)

@@ -66,7 +66,7 @@ class MessageNetwork(SimNetwork):
         content = _encode({name: body[name] for name in body if name not in _ID_FIELDS})
         digest = zlib.crc32(content, zlib.crc32(f"{src}>{dst}".encode()))
         nth = self._send_counts[digest] = self._send_counts.get(digest, 0) + 1
-        self._identity.now_us = (digest << 24) + nth
+        self._identity.now_us = (digest << 24) + nth  # packs both into the one number that seeds the draws
         super().send(src, dst, message)
 
     def answer_us(self, client: str, number: int) -> int:
@@ -85,7 +85,7 @@ class MessageNetwork(SimNetwork):
             link.rng = self.streams.timed_stream(f"network/{src}->{dst}", self._identity)
             if src in self.reliable or dst in self.reliable:
                 link.own_loss = link.own_duplicate = 0.0
-                link.set_rule(link.rule)
+                link.set_rule(link.rule)  # so that the new rates take effect
         return link
 
     def _delay_us(self, link: Any) -> int:

@@ -35,7 +35,10 @@ EXIT_TIMEOUT_S = 5.0
 
 
 class NodeProcess:
-    """A node's process. It runs under `wrapper`, if that is given, which inherits the descriptor `wrapper_fd`.
+    """A node's process.
+
+    `wrapper` is an optional prefix of the command line, such as the tracer that puts the node on virtual time. It
+    inherits the descriptor `wrapper_fd`.
 
     Attributes:
         input_bytes: the number of bytes written to its standard input.
@@ -57,8 +60,8 @@ class NodeProcess:
         self.input_bytes = 0
         self.log = log
         self.last_line = b""
-        self._unread = bytearray()
-        self._unwritten = bytearray()
+        self._unread = bytearray()  # its output that `lines` has not returned yet
+        self._unwritten = bytearray()  # its input that has not fitted into the pipe yet
         self._monitor: IdleMonitor | None = None
         self._polls = 0
         self._last_io_s = time.monotonic()
@@ -92,7 +95,7 @@ class NodeProcess:
         return True
 
     def read_output(self) -> int:
-        """Empty the pipe of its standard output into a buffer for `lines`; return how many bytes that were."""
+        """Empty the pipe of its standard output into a buffer for `lines`, and return the number of bytes read."""
         before = len(self._unread)
         with contextlib.suppress(BlockingIOError):
             while len(self._unread) <= LINE_BYTES_MAX:
@@ -107,7 +110,7 @@ class NodeProcess:
     def lines(self) -> list[bytes]:
         """Return the whole lines that it has written since the last call; an overlong one is returned cut off."""
         self.read_output()
-        end = self._unread.rfind(b"\n") + 1
+        end = self._unread.rfind(b"\n") + 1  # the end of the last whole line; 0 if there is none
         if not end and len(self._unread) > LINE_BYTES_MAX:
             end = len(self._unread)
         lines = [line for line in bytes(self._unread[:end]).split(b"\n") if line.strip()]
@@ -201,7 +204,9 @@ class NodeProcess:
 def _spawn(
     name: str, command: Sequence[str], log: Path, wrapper: Sequence[str], wrapper_fd: int | None
 ) -> subprocess.Popen[bytes]:
-    if _shebang(Path(command[0])).endswith(b"\r"):  # some interpreters would read it as part of an option
+    # Reject a `#!` line with a Windows line ending at once: some interpreters would start, and read the \r as part of
+    # an option. The error only stands in for the one that the others cause.
+    if _shebang(Path(command[0])).endswith(b"\r"):
         raise ConfigError(why_not_started(name, command, OSError(errno.ENOENT, "")))
     try:
         with log.open("ab") as errors:

@@ -65,7 +65,7 @@ class Pace(ABC):
         self._members: dict[str, Machine] = {}  # the live nodes that have answered "init"
         self._busy: dict[str, Machine] = {}  # the nodes that must run before time moves
         self.is_interrupted = False
-        loop.pop = self.pop
+        loop.pop = self.pop  # the simulator now takes its events through us
 
     @abstractmethod
     def start(self, machine: Machine, command: Sequence[str], log: Path) -> NodeProcess:

@@ -25,11 +25,11 @@ from splitbrain.harness.clusters.maelstrom.pace import INIT_S, Machine, Pace
 from splitbrain.harness.errors import Interrupted
 from splitbrain.harness.sim.kernel.loop import SimLoop
 
-CREDIT_NS = 1_000_000_000
+CREDIT_NS = 1_000_000_000  # the most lag behind real time that simulated time may catch up
 SPINS = 8  # polls without a pause: most nodes reply within that, if they get a CPU
 NAPS, NAP_S = 20, 40e-6  # further polls after short sleeps, since a node that writes nothing does not wake us
-POLL_MS = 1
-POLLING_S = 1.0
+POLL_MS = 1  # after the spins and naps, each further poll waits this long for output
+POLLING_S = 1.0  # a node that stays busy this long is taken to be in a busy loop
 
 
 class RealTimePace(Pace):
@@ -112,7 +112,7 @@ class RealTimePace(Pace):
         if self._anchor_ns is not None:
             drift_ns = max(0, time.monotonic_ns() - self._anchor_ns - self._loop.now_us * 1000 - credit_ns)
             self._drift_ns += drift_ns
-            self._anchor_ns += drift_ns
+            self._anchor_ns += drift_ns  # so that this lag is neither caught up nor counted again
 
     def _run_until_idle(self, machines: Sequence[Machine]) -> dict[str, list[bytes]]:
         for machine in machines:
@@ -140,26 +140,31 @@ class RealTimePace(Pace):
         """Return whether a node has handled all its input. Once it is blocked, append its new lines to `output`."""
         process = machine.process
         is_sent = process.flush()
-        state = process.state()
+        state = process.state()  # WAITS: blocked without a timer; TIMED: blocked with one; GONE: exited
         if state is State.WAITS:
             self._polling.discard(machine.name)
         if state is State.BUSY:
             if machine.name not in self._polling:
                 return False
             state = State.TIMED
-        before = len(output)
+        lines_before = len(output)
         output += process.lines()
         if state is State.GONE:
             raise machine.crash()
         if not is_sent and not process.flush():  # some input still does not fit into its pipe
-            if len(output) > before or state is not State.TIMED:
+            # Keep waiting, unless the node is silent and sleeps on a timer: it may read only after that has fired.
+            if len(output) > lines_before or state is not State.TIMED:
                 return False
-        elif sum(map(len, output[before:])) > select.PIPE_BUF:
+        elif sum(map(len, output[lines_before:])) > select.PIPE_BUF:
             return False  # it may have waited for room in its pipe
         self._set_timed(machine, is_timed=state is State.TIMED)
         return True
 
     def _advance(self, at_us: int) -> bool:
+        """Wait for the real time that corresponds to `at_us`; return False earlier if a node must run first.
+
+        If no node has a timer, none can act by itself, so there is no wait.
+        """
         if not self._timed:
             return True
         now_us = self._loop.now_us
@@ -170,6 +175,7 @@ class RealTimePace(Pace):
         while True:
             left_ns = anchor_ns + at_us * 1000 - time.monotonic_ns()
             ready = self._poll.poll(min(POLL_MS, left_ns / 1e6) if left_ns > 0 else 0)
+            # Simulated time follows real time, but neither goes back nor passes `at_us`.
             self._loop.now_us = max(now_us, min(at_us, (time.monotonic_ns() - anchor_ns) // 1000))
             for stdout, _ in ready:
                 self._wake(self._by_stdout[stdout])
@@ -177,6 +183,7 @@ class RealTimePace(Pace):
                 return not ready
             if self.is_interrupted:
                 raise Interrupted("interrupted")
+            # One node with a timer is enough to keep us waiting, so it suffices to check that one still has it.
             machine = next(iter(self._timed.values()))
             machine.process.trim_log()
             if machine.process.state() is State.WAITS:  # its timer has ended, and it may just have written

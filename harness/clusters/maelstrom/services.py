@@ -133,6 +133,7 @@ class LwwKv:
         self._merge(below(self._rng, REPLICAS), below(self._rng, REPLICAS))
         number = below(self._rng, REPLICAS)
         replica = self._replicas[number]
+        # A write does not depend on the state, so the copy is saved then.
         state = {key: value for key, (_, _, value) in replica.items()} if body["type"] != "write" else {}
         if body["type"] == "read":
             return _read(state, body)
@@ -144,7 +145,7 @@ class LwwKv:
     def _merge(self, first: int, second: int) -> None:
         merged = dict(self._replicas[first])
         for key, entry in self._replicas[second].items():
-            if key not in merged or entry[:2] > merged[key][:2]:
+            if key not in merged or entry[:2] > merged[key][:2]:  # by time, and then by replica
                 merged[key] = entry
         self._replicas[first], self._replicas[second] = merged, dict(merged)
 

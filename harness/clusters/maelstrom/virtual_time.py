@@ -63,9 +63,9 @@ class VirtualTimePace(Pace):
         self._streams = streams
         self._start_counts: dict[str, int] = {}
         self._tracees: dict[str, _Tracee] = {}
-        self._external: dict[str, None] = {}  # nodes that have ever connected a socket
-        self._preemptions = 0
-        self._cpu = current_cpu()
+        self._external: dict[str, None] = {}  # an ordered set: the nodes that have ever connected a socket
+        self._preemptions = 0  # the thread switches that the seed did not determine
+        self._cpu = current_cpu()  # all nodes are pinned to this CPU
 
     def start(self, machine: Machine, command: Sequence[str], log: Path) -> NodeProcess:
         """Start the tracer, which starts the program in its first step."""
@@ -83,6 +83,7 @@ class VirtualTimePace(Pace):
         """Run the nodes that can; if none can, sleep until the first of their timeouts."""
         now_us = self._loop.now_us
         runnable = [node for node in starting if not node.paused]
+        # A node is due for a step if it has been sent input since its last one, or if a timeout has ended.
         due = [
             node
             for node in runnable
@@ -90,10 +91,10 @@ class VirtualTimePace(Pace):
             or self._due_us(node) <= now_us
         ]
         if not due:
-            first = min(starting, key=lambda node: self._tracees[node.name].started_us)
-            left_us = self._tracees[first.name].started_us + int(INIT_S * US_PER_S) - now_us
-            if left_us <= 0:
-                return first
+            oldest = min(starting, key=lambda node: self._tracees[node.name].started_us)
+            left_us = self._tracees[oldest.name].started_us + int(INIT_S * US_PER_S) - now_us
+            if left_us <= 0:  # it has not answered "init" within `INIT_S`
+                return oldest
             wait_us = min(left_us, *(self._due_us(node) - now_us for node in runnable), US_PER_S)
             if any(self._tracees[node.name].is_external for node in starting):
                 wait_us = min(wait_us, EXTERNAL_STEP_US)
@@ -137,10 +138,10 @@ class VirtualTimePace(Pace):
         """Run a node until it is idle. Its pipes are served only between steps, so this may take several steps."""
         process, tracee = machine.process, self._tracees[machine.name]
         check_wait = functools.partial(self._check_wait, [machine], time.monotonic())
-        preemptions = tracee.preemptions
+        preemptions_before = tracee.preemptions
         while True:
-            sent = process.input_bytes
-            reply = tracee.step(check_wait)
+            input_bytes_before = process.input_bytes
+            reply = tracee.step(check_wait)  # the tracer's report; None if the tracer is gone
             if reply is not None and reply.exec_errno:
                 error = OSError(reply.exec_errno, os.strerror(reply.exec_errno))
                 raise ConfigError(why_not_started(machine.name, tracee.command, error))
@@ -150,12 +151,13 @@ class VirtualTimePace(Pace):
                 raise CutShort(
                     f"{machine.name} called {name}, which virtual time cannot simulate; give --clock real"
                 )
+            # The node is idle unless it may be blocked on its output, or has just been sent more input.
             process.flush()
-            if process.read_output() < FULL_PIPE_BYTES and process.input_bytes == sent:
+            if process.read_output() < FULL_PIPE_BYTES and process.input_bytes == input_bytes_before:
                 break
             check_wait()
-        tracee.stepped_input = sent
-        self._preemptions += tracee.preemptions - preemptions
+        tracee.stepped_input = input_bytes_before
+        self._preemptions += tracee.preemptions - preemptions_before
         if reply.connections:
             tracee.is_external = True
             self._external[machine.name] = None
@@ -164,9 +166,11 @@ class VirtualTimePace(Pace):
         return self._tracees[machine.name].due_us()
 
     def _advance(self, at_us: int) -> bool:
+        """Return True if no node's timeout ends by `at_us`; else jump to the first, wake its nodes and return False."""
         now_us = self._loop.now_us
         due = {node: self._due_us(node) for node in self._members.values() if not node.paused}
         if external := [node for node in due if self._tracees[node.name].is_external]:
+            # External nodes are also due at each multiple of `EXTERNAL_STEP_US`, and real time must pass until then.
             step_us = (now_us // EXTERNAL_STEP_US + 1) * EXTERNAL_STEP_US
             due |= {node: min(due[node], step_us) for node in external}
             time.sleep(max(0, min(at_us, *due.values()) - now_us) / US_PER_S)

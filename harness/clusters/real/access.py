@@ -146,6 +146,7 @@ class AdapterAccess(NodeAccess):
         return await self.clients.status(node)
 
     def why_silent(self, nodes: Sequence[str]) -> str:
+        # An empty error means that the status poll succeeded, so it must be the port check that failed.
         why = (
             self.clients.errors.get(nodes[0], "it was not asked")
             or f"port {self._service.client_port} is closed"

@@ -57,6 +57,7 @@ class ServerAssertions:
 
     async def collect(self, node: str) -> None:
         """Add what a node has written so far. Reading a line again changes nothing."""
+        # Skip a server that comes with splitbrain, and a node that was never started.
         if self._machines.service.is_bundled or not self._machines.nodes[node].incarnations:
             return
         try:
@@ -77,7 +78,9 @@ class ServerAssertions:
         name = mask(assertion.message)[:TEXT_CHARS_MAX]
         is_reachability = assertion.assert_type == "reachability"
         if assertion.assert_type == "sometimes" or (is_reachability and assertion.must_hit):
+            # "Sometimes" or "reachable": record that it exists, and whether this line satisfies it.
             self.outcomes.sometimes(assertion.hit and (is_reachability or bool(assertion.condition)), name)
         elif assertion.hit and (is_reachability or not assertion.condition):
+            # An "unreachable" was reached, or an "always" was false.
             details = mask(json.dumps(assertion.details))[:TEXT_CHARS_MAX] if assertion.details else ""
             self.outcomes.add_failure(node, name, details)

@@ -43,7 +43,8 @@ class Clients:
     """The clients' process of the cluster on these machines."""
 
     def __init__(self, machines: Machines) -> None:
-        self._machines, self._service, self._addresses = machines, machines.service, machines.addresses
+        self._machines, self._service = machines, machines.service
+        self._addresses = machines.addresses  # a method, which returns the nodes' current addresses
         self._log = machines.log_file("clients")
         self._process: PipedProcess | None = None
         self._reader: asyncio.Task[None] | None = None
@@ -86,7 +87,7 @@ class Clients:
         return None if self.errors[node] else response
 
     async def digests(self, node: str) -> Digests | str:
-        """Return the digests of a node's data, or the adapter's error message."""
+        """Return the hashes of a node's data, by which replicas are compared, or the adapter's error message."""
         response = await self._poll("digests", node, POLL_TIMEOUT_S)
         digests: Digests = response.get("digests", {})
         return response.get("error") or digests
@@ -104,7 +105,7 @@ class Clients:
     async def version(self, node: str) -> str | None:
         """Return the version that a node reports; None if it does not answer."""
         version: str | None = (await self._poll("version", node, POLL_TIMEOUT_S)).get("version")
-        return version and version[:VERSION_CHARS]
+        return version[:VERSION_CHARS] if version else version
 
     async def fault(self, name: str, step: str, node: str, arguments: Mapping[str, Any]) -> bool:
         """Call a method of a user-defined fault; raise `RefusedError` if it raises or times out."""
@@ -132,7 +133,7 @@ class Clients:
         return response
 
     def node(self, name: str) -> list[Any]:
-        """Return the adapter's `Node` as a request has it: name, address, an empty data directory, all addresses."""
+        """Encode the adapter's `Node` for a request: [name, address, data directory (left empty), all addresses]."""
         addresses = self._addresses()
         return [name, addresses[name], "", addresses]
 

@@ -5,7 +5,11 @@ parts that are used here: `machines` (processes, files and network), `supervisor
 `access` (requests to nodes) and `events`.
 
 A cluster is ready when every node responds and one of them leads. Whatever ends a run, `Machines.remove` is called
-last, outside the event loop, and leaves nothing behind.
+last, outside the event loop, and leaves nothing behind. `RunLoop.close_step` and `final_step` each run one step of the
+cleanup, and record its error as a *problem* of the run instead of raising it.
+
+A node's exit or panic is *excused* if a fault to which the node was *exposed* explains it, such as a failed write.
+`note_exposure` records which disk faults have affected a node so far.
 """
 
 from __future__ import annotations
@@ -120,6 +124,7 @@ class RealCluster(RealTarget, OptionalFeatures):
     async def recover(self) -> Recovery:
         await self.supervisor.restart_after_skew()
         unready = await self.monitor.wait_for_recovery()
+        # `faults_at()`, without a log offset, returns the faults to which a node has been exposed up to now.
         damaged = [name for name, node in self.machines.nodes.items() if "damaged-data" in node.faults_at()]
         return Recovery(self.machines.service.ready_timeout_s, unready, tuple(damaged))
 
@@ -208,6 +213,7 @@ class RealCluster(RealTarget, OptionalFeatures):
 
     @functools.cached_property
     def _log_matches(self) -> list[LogMatch] | str | None:
+        """The panics in the logs; an error message if a log cannot be searched; None without log patterns."""
         return self._patterns.search()
 
     async def committed(self, leader: str | None) -> CommittedRequests | str:
@@ -234,6 +240,7 @@ class RealCluster(RealTarget, OptionalFeatures):
             "assumes_shards": self.monitor.assumes_shards,
             "network_backend": msgspec.to_builtins(machines.backend),
             "disk_backend": "fuse" if machines.fuse.is_used else shim_backend,
+            # A packet has "met" a fault if it was sent on a link that had one.
             "packets_met_by_faults": self._packets_met.total(),
             "packets_met_by_link": {
                 f"{src}->{dst}": n for (src, dst), n in sorted(self._packets_met.items())
@@ -246,6 +253,7 @@ class RealCluster(RealTarget, OptionalFeatures):
         }
 
     def _application_facts(self) -> dict[str, Any]:
+        """Return the facts of a deployment of different services. A *job* is a service that runs once and exits."""
         jobs = self.finished_jobs()
         return {
             "client_nodes": list(self.client_nodes),

@@ -56,9 +56,10 @@ class EventStream:
         self.listeners: list[Listener] = []
         self.role_changes: deque[NodeEvent] = deque(maxlen=ROLE_CHANGES_MAX)
         self._service, self._nodes, self._loop = service, nodes, loop
+        # These turn the events that a node logs into the `ClusterEvent`s that listeners get.
         self._translators = {name: NodeEvents(name, loop.now_ns) for name in nodes}
         self._observed: list[NodeEvent] = []  # from `record`, with times on our monotonic clock
-        self._growth = {name: [_LogSample(0, 0, 0)] for name in nodes}
+        self._growth = {name: [_LogSample(0, 0, 0)] for name in nodes}  # each log's samples, oldest first
 
     def record(self, node: str, event: str, **fields: Any) -> None:
         """Store an event that the harness has observed."""
@@ -97,9 +98,8 @@ class EventStream:
                 data = _read_from(node.log, offsets[name])
                 offsets[name] += len(data)
                 *lines, partial_lines[name] = (partial_lines[name] + data).split(b"\n")
-                for _, event, fields in filter(
-                    None, (self._service.event(line.decode(errors="replace")) for line in lines)
-                ):
+                parsed_lines = (self._service.event(line.decode(errors="replace")) for line in lines)
+                for _, event, fields in filter(None, parsed_lines):  # None for a line that is not an event
                     if event == "configured":
                         await on_configured(name)
                     self._note_role(name, event, fields)
@@ -120,8 +120,11 @@ class EventStream:
         return (growth[index].at_ns if index < len(growth) else self._loop.now_ns()) / 1e9
 
     def log_times(self) -> LogTimes:
-        """Return when the lines of each log appeared; those that were not seen yet get the current time."""
-        now_ms = self._loop.now_ns() // 1000 / 1000
+        """Return for each log the pairs (number of lines, milliseconds at which the log had that many).
+
+        A last pair gives the current time to the lines that were not seen yet.
+        """
+        now_ms = self._loop.now_ns() // 1000 / 1000  # truncated to whole microseconds
         return {
             name: [
                 *((lines, at_ns // 1000 / 1000) for _, at_ns, lines in growth),

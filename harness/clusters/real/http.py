@@ -28,7 +28,7 @@ BODY_BYTES_MAX = 16 << 20
 
 
 class Connection(NamedTuple):
-    """Both ends of a stream."""
+    """An open connection, as asyncio's reader and writer."""
 
     reader: asyncio.StreamReader
     writer: asyncio.StreamWriter

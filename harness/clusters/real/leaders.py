@@ -74,7 +74,7 @@ class ClaimRecorder:
         return self._claim is not None and self._streak > 1
 
     def take(self, term: int | None) -> None:
-        """Record a response: the term that the node leads, True if it has no number, or None from a follower."""
+        """Record a response: a leader's term, True for the leader of a system without terms, or None for a follower."""
         name = self._node.name
         claim = None if term is None else (len(self._node.incarnations), term)
         self._streak = self._streak + 1 if claim == self._claim else 1

@@ -99,7 +99,7 @@ class LogFollower:
             part = await self._fetch_part(node, after)
             if part is None or not part.entries:
                 return
-            for entry in part.entries[: len(self._entries) - part.after]:
+            for entry in part.entries[: len(self._entries) - part.after]:  # those that the copy also has
                 if entry != self._entries[entry.place - 1]:
                     self._problem = (
                         f"two nodes reported different entries at index {entry.place}, so "

@@ -37,7 +37,9 @@ class LogPatterns:
     def search_new(self) -> list[LogMatch]:
         """Return the matches in the lines that were completed since the last call; line numbers count from there."""
         matches: list[LogMatch] = []
-        for name, node in self._nodes.items() if self._patterns else ():
+        if not self._patterns:
+            return matches
+        for name, node in self._nodes.items():
             with contextlib.suppress(OSError), node.log.open("rb") as file:  # `search` reports the error
                 base = file.seek(self._searched[name])
                 data = file.read(POLL_BYTES_MAX)
@@ -57,7 +59,7 @@ class LogPatterns:
         if not self._patterns:
             return None
         matches: list[LogMatch] = []
-        gaps = [
+        log_errors = [
             f"the log of {name} is incomplete: {node.log_error}"
             for name, node in self._nodes.items()
             if node.log_error
@@ -67,8 +69,8 @@ class LogPatterns:
                 with node.log.open("rb") as file:
                     matches += self._matches(name, file)
             except OSError as error:
-                gaps.append(f"{node.log} cannot be searched: {error.strerror}")
-        return gaps[0] if gaps and all(match.is_excused for match in matches) else matches
+                log_errors.append(f"{node.log} cannot be searched: {error.strerror}")
+        return log_errors[0] if log_errors and all(match.is_excused for match in matches) else matches
 
     def _matches(self, node: str, file: BinaryIO, base: int = 0) -> Iterator[LogMatch]:
         """Yield the matches in `file`, which holds the node's log from the byte offset `base` on."""
@@ -82,10 +84,11 @@ class LogPatterns:
                 masked = mask(line)
                 # Masking secrets can change the line's length, so find where the match begins in the masked line.
                 start = len(os.path.commonprefix([masked, mask(line[: match.start()])]))  # noqa: RUF071 - no paths
+                # `shown` is the line around the match, and `message` is the line from the match on.
                 shown = masked[max(0, start - SHOWN_CHARS // 2) :][:SHOWN_CHARS]
                 message = masked[start:][:SHOWN_CHARS]
                 yield LogMatch(node, line_number, message, (shown, *_peek(file)), is_excused, offset)
-            if counts[False] == MATCHES_MAX:
+            if counts[False] == MATCHES_MAX:  # enough unexcused matches
                 return
 
     def _candidates(self, file: BinaryIO) -> Iterator[tuple[int, bytes]]:
@@ -103,7 +106,7 @@ class LogPatterns:
             file.seek(end - len(block))
             while file.tell() < end and (raw_line := file.readline(LINE_BYTES_MAX)):
                 yield line_number, raw_line
-                line_number += raw_line.endswith(b"\n")
+                line_number += raw_line.endswith(b"\n")  # the pieces of an overlong line share one number
 
     def is_excused(self, node: str, offset: int) -> bool:
         """Return whether a fault excuses a panic at this offset of a node's log."""

@@ -53,15 +53,14 @@ class Disk:
         self.rule = HEALTHY_DISK
         self._is_loss_due = False  # the process ended during a power loss
         self._losses: list[power.Loss] = []
-        self._counts: Mapping[
-            str, int
-        ] = {}  # the calls that each fault had affected at the last `note_exposure`
+        # How many calls each fault had affected at the last `note_exposure`.
+        self._counts: Mapping[str, int] = {}
         self._lying_from: int | None = None  # the log offset when syncs first began to report false success
 
     async def set_rule(self, rule: DiskRule, is_up: Callable[[str], Awaitable[bool]]) -> None:
-        """Make the disk behave exactly like this."""
+        """Replace the disk's faults by those of this rule. A rule with `lose_unsynced` begins a power loss."""
         if self._machines.shims is None and self._name not in self._fuse:
-            return
+            return  # the node has neither backend
         was_power_loss, self.rule = self.rule.lose_unsynced, rule
         if rule.before_sync and not was_power_loss:
             self._fuse.missed_sync.add(self._name)  # `block_sync` removes it when the node reaches that sync
@@ -85,7 +84,7 @@ class Disk:
             self._lying_from = self._node.log_size()
 
     async def note_exposure(self) -> None:
-        """Expose the latest incarnation to each fault that has affected a system call since the last check."""
+        """Record with `RealNode.expose` each fault that has affected a system call of the node since the last check."""
         if not self._node.incarnations:
             return
         counts = await self._machines.disk_counts(self._name)
@@ -102,12 +101,13 @@ class Disk:
         """Prepare for a new incarnation."""
         await self.lose_if_due()
         if self._name in self._fuse and self._counts.get("sync_error"):
+            # Writes that a failed sync has dropped stay readable, as from a page cache, until this restart.
             self._record("restart", await self._fuse.evict(self._name))
         self._note_rule()
         await self._fuse.starting(self._name)
 
     async def before_kill(self) -> None:
-        """Kill a node if it has a FUSE disk.
+        """Perform the special steps that killing a node with a FUSE disk requires, including the SIGKILL itself.
 
         In a power loss, usually wait until the node is inside a sync. After SIGKILL, fail its pending file operations,
         because a process cannot die while it waits for a FUSE server.

@@ -3,6 +3,9 @@
 A *FUSE disk* is a file system that is mounted over a node's data directory. Its server (`nemesis.linux.fuse`), one
 process for each node, journals unsynced changes, so that it can fail calls and simulate a power loss. The alternative
 is the *shim*, an `LD_PRELOAD` library, which misses programs that bypass libc. By default FUSE is used where it works.
+
+A *virtual* cluster runs real programs on simulated time, under a system call tracer. It keeps the same journal without
+a mount, behind the same `DiskServer` interface.
 """
 
 from __future__ import annotations
@@ -64,7 +67,9 @@ def why_unavailable(cluster: str) -> str:
         )
     except (OSError, subprocess.TimeoutExpired) as error:
         return f"a trial mount failed: {error}"
-    return f"a trial mount failed: {_last_line(result.stderr)}" if result.returncode else result.stdout
+    if result.returncode:
+        return f"a trial mount failed: {_last_line(result.stderr)}"
+    return result.stdout  # `--check` prints why a mount is impossible, or nothing
 
 
 def _is_engine_here() -> bool:
@@ -91,6 +96,7 @@ def is_used(plan: Plan) -> bool:
 
 
 def _capabilities(plan: Plan) -> set[str]:
+    """Return the names (`nemesis.abilities`) of all that the plan's faults require of a cluster."""
     return {need for event in plan.faults for need in backends.needs(event.fault, plan.nodes)}
 
 
@@ -129,7 +135,7 @@ class _Server:
 
     Args:
         node: the name of the node.
-        command: `SERVER` and its arguments, behind whatever enters the node's user namespace.
+        command: `SERVER` and its arguments, prefixed if necessary by a command that enters the node's user namespace.
         log: the file for the server's errors; it is removed if there are none.
     """
 
@@ -237,17 +243,19 @@ class FuseDisks:
         await self._ask(node, "reset")
 
     async def paused(self, node: str) -> None:
-        """Complete the calls that keep a node from stopping after its SIGSTOP."""
+        """Complete the node's stalled or delayed file system calls; its SIGSTOP takes effect only when they return."""
         await self._ask(node, "let_pass")
 
     async def killed(self, node: str) -> None:
-        """Fail the calls that keep a node from dying after its SIGKILL."""
+        """Fail the node's blocked file system calls; its SIGKILL takes effect only when they return."""
         await self._ask(node, "abort")
 
     async def block_sync(self, node: str, rule: DiskRule) -> None:
         """Wait for the node's next sync, or for the one that the rule chooses, and block it until the node is dead."""
         timeout_s = CHOSEN_SYNC_TIMEOUT_S if rule.before_sync else NEXT_SYNC_TIMEOUT_S
-        if await self._ask(node, "hold", rule.before_sync or 1, rule.sync_path, timeout_s):
+        sync_number = rule.before_sync or 1  # 1 is the next sync
+        is_blocked = await self._ask(node, "hold", sync_number, rule.sync_path, timeout_s)
+        if is_blocked:
             self.missed_sync.discard(node)
             await asyncio.sleep(BLOCKED_SYNC_S)
 

@@ -117,6 +117,7 @@ def _copy_installed(directory: Path, requirement: str, *, can_run_our_binaries: 
         listed = importlib.metadata.files(re.split("[>=]", requirement)[0]) or []
     except importlib.metadata.PackageNotFoundError:
         return False
+    # Leave out what is installed outside site-packages, such as scripts.
     files = [file for file in listed if file.parts[0] not in ("..", "/") and file.suffix != ".pyc"]
     files = [file for file in files if Path(file.locate()).is_file()]
     suffixes = {file.suffix for file in files}

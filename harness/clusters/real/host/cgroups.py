@@ -64,9 +64,8 @@ class Groups:
         self._paths: dict[str, list[Path]] = {}
         wanted = {"cpu": limits.cpus is not None, "memory": limits.memory_mb is not None}
         controllers = [name for name, is_wanted in wanted.items() if is_wanted]
-        self._systemd_limits: Limits | None = (
-            None  # the limits, if systemd applies them instead of our groups
-        )
+        # The limits, if systemd applies them instead of our groups.
+        self._systemd_limits: Limits | None = None
         if not controllers:
             return
         if scopes.is_needed(ROOT):
@@ -93,8 +92,8 @@ class Groups:
             return scopes.command(*self._systemd_limits, argv)
         if not self._paths:
             return list(argv)
-        entries = "; ".join(f"echo $$ >{path}/cgroup.procs" for path in self._paths[node])
-        return ["sh", "-ec", f'{entries}; exec "$@"', "sb-cgroup", *argv]
+        join_groups = "; ".join(f"echo $$ >{path}/cgroup.procs" for path in self._paths[node])
+        return ["sh", "-ec", f'{join_groups}; exec "$@"', "sb-cgroup", *argv]
 
     def remove(self) -> None:
         """Remove the groups; call it after their processes have exited."""
@@ -106,7 +105,7 @@ class Groups:
 
 def _trees(controllers: Sequence[str]) -> list[Path]:
     """Return the directories in which groups with these controllers are created."""
-    if not (ROOT / "cgroup.controllers").exists():
+    if not (ROOT / "cgroup.controllers").exists():  # version 1
         return [ROOT / name for name in controllers]
     enabled = (ROOT / "cgroup.subtree_control").read_text(encoding="ascii").split()
     for name in controllers:

@@ -50,8 +50,9 @@ def check(cpus: float | None, memory_mb: int | None) -> None:
     leave_out = "or leave --node-cpus and --node-memory out"
     if shutil.which("systemd-run") is None:
         raise SetupError(f"limits for nodes: systemd-run not found; install systemd's own tools, {leave_out}")
-    files = ["cpu.max"] * (cpus is not None) + ["memory.max"] * (memory_mb is not None)
-    trial = command(cpus, memory_mb, ["sh", "-c", _VERIFY_LIMITS, "sb-limits", *files])
+    limit_files = [] if cpus is None else ["cpu.max"]
+    limit_files += [] if memory_mb is None else ["memory.max"]
+    trial = command(cpus, memory_mb, ["sh", "-c", _VERIFY_LIMITS, "sb-limits", *limit_files])
     try:
         result = subprocess.run(trial, capture_output=True, text=True, check=False, timeout=TRIAL_TIMEOUT_S)  # noqa: S603
     except subprocess.TimeoutExpired:

@@ -20,7 +20,7 @@ END_TIMEOUT_S = 5.0
 
 
 class _Watcher:
-    """The state of this process's watcher."""
+    """The state of this process's watcher, as class attributes; `is_needed` is set by `request_cleanup`."""
 
     process: subprocess.Popen[bytes] | None = None
     is_needed = False
