@@ -93,7 +93,7 @@ def changed_digests(old: Mapping[str, str], after: Results) -> list[str]:
     return [
         f"{name} has changed (sha256 {old[name]}, now {new[name]})"
         for name in old
-        if new.get(name, old[name]) != old[name]
+        if name in new and new[name] != old[name]
     ]
 
 
@@ -111,17 +111,18 @@ def _changed_environment(before: Results, after: Results) -> list[str]:
     old, new = before.facts.get("environment"), after.facts.get("environment") or {}
     if old is None:  # release 0.4.0 recorded none, and had another tracer
         return ["the version of splitbrain"] if new else []
-    return [name for name in old if new.get(name, old[name]) != old[name]]
+    return [name for name in old if name in new and new[name] != old[name]]
 
 
 def explain(first: Path, second: Path) -> list[str]:
     """Describe the first divergence in the traffic of two virtual runs, and its likely source."""
-    lines, source = (
-        [],
-        f"the adapter's clients, or a node, read something that the seed does not control: {_UNCONTROLLED}",
+    # Each block below that applies replaces `source` with a more specific one.
+    lines = []
+    source = (
+        f"the adapter's clients, or a node, read something that the seed does not control: {_UNCONTROLLED}"
     )
     if (segments := _first_different_segments(first, second)) is not None:
-        segment = min(segments, key=lambda one: one.ended_us)
+        segment = min(segments, key=lambda candidate: candidate.ended_us)
         only_body_differs = msgspec.structs.replace(segments[0], body=segments[1].body) == segments[1]
         deviation = "sent different bytes" if only_body_differs else "sent something in only one run"
         at_s = segment.sent_us / 1e6
@@ -129,8 +130,8 @@ def explain(first: Path, second: Path) -> list[str]:
             f"first divergence: at {at_s:.6f} s {segment.src} {deviation}, to {segment.dst} ({segment.kind})"
         )
         source = f"{segment.src} read something that the seed does not control: {_UNCONTROLLED}"
-    results = [one for one in map(find_results, (first, second)) if one is not None]
-    if preempted := sorted({host for one in results for host in one.facts.get("preempted_hosts", ())}):
+    results = [result for result in map(find_results, (first, second)) if result is not None]
+    if preempted := sorted({host for result in results for host in result.facts.get("preempted_hosts", ())}):
         source = f"a thread of {', '.join(preempted)} made no system call for 3 s, and was preempted"
     if len(results) == 2 and (changes := _changed_environment(*results)):
         source = f"a change of {', '.join(changes)}"

@@ -42,7 +42,7 @@ class FaultRecord:
         leader: the last known leader at the time of the injection.
         hit_leader: it separated the leader from a running majority, so a failover should follow.
         killed: the nodes that it killed.
-        pinned: if it was injected at a site, the event that repeats just this injection.
+        pinned: for a fault that was injected at a site, a planned event that would repeat only this injection.
         reached: the nodes that it targeted, or whose traffic it affected.
     """
 
@@ -142,7 +142,7 @@ class RunRecord:
         performed: the operations that a generator chose during the run, in the form of planned operations.
         is_test_driven: the user's async test made the operations.
         interrupted: the user ended the run early.
-        stopped: the run was configured to end at the first broken invariant, and did.
+        stopped: the run was configured to end at the first broken invariant, and did; compare `early_stop`.
         end_ns: the time at which the run ended.
         violations: the invariants of the system that its nodes broke; None if invariants could not be monitored.
         violated_ns: when the first invariant was broken.
@@ -154,7 +154,7 @@ class RunRecord:
         leader_changes: how often another node became the leader; None if no leader was ever seen.
         events: what the nodes did, from all sources.
         replicas: the comparison of the nodes' data; None if the system reports no digests of its data.
-        early_stop: None if the load ran to its time limit.
+        early_stop: when and why a check during the run ended the load; None if the load ran to its time limit.
         positions: on real nodes, the position in `Plan.ops` of each invocation, by its index in the history.
         recovery: None in the simulator, and for a run that ended early.
         log_matches: panics in the nodes' output, or why it could not be searched; None if there are no patterns.
@@ -192,5 +192,5 @@ class RunRecord:
 
     @property
     def crashes(self) -> list[str]:
-        """The messages of the exits that no fault excuses."""
+        """The messages of the node exits that no injected fault explains."""
         return unexcused(self.exits)

@@ -1,7 +1,8 @@
 """Reads what earlier releases stored. Their messages are parsed only here.
 
-Version 0.1.0 wrote 5 where a fault has 5.0, gave one time to all that happened in one microsecond, and recorded
-revisions of registers only. Up to 0.3.0, results had no findings and no sentences for faults.
+Version 0.1.0 wrote a fault's parameters without a fraction (5 for 5.0), gave the same time to all events in one
+microsecond, and recorded revisions of registers only. Up to 0.3.0, results had no findings (the structured form of
+what a check found), and no sentence that describes each fault (`StoredFault.text`).
 """
 
 from __future__ import annotations
@@ -39,6 +40,7 @@ def upgraded(results: Results, run_dir: Path) -> Results:
             }
     lacks_text = any(fault.start_s is not None and not fault.text for fault in results.fault_events)
     texts = _fault_texts(run_dir) if lacks_text else {}
+    # An armed fault waits for a trigger, which old results name only in the description, after " on ".
     faults = tuple(
         replace(fault, trigger=fault.trigger or fault.description.partition(" on ")[2])
         if fault.is_armed
@@ -85,14 +87,16 @@ def node_failures(results: Results, ops: Sequence[Op]) -> list[Failure]:
     if not ops:
         return []
     end = ops[-1]
+    # `wrong_s` is the time of the earliest failure, rounded to a microsecond. Add one, so as not to fall before it.
     time_ns = round(results.wrong_s * 1e9) + 1_000 if results.wrong_s else end.time_ns
     failures = []
     for name, check in results.checks.items():
-        what = next((INVARIANT + one.invariant for one in check.violations()), name)
+        # The first violated invariant, or else the name of the check.
+        what = next((INVARIANT + violation.invariant for violation in check.violations()), name)
         if name in NODE_CHECKS and check.valid is False:
             at_ns = end.time_ns if name == "recovery" else time_ns
             failures.append(Failure(None, end.index, at_ns, what, check.anomaly, name))
-    if (harness := results.checks.get("harness")) and harness.anomaly:
+    if (harness := results.checks.get("harness")) and harness.anomaly:  # this check's anomaly is a crash
         failures.append(Failure(None, end.index, time_ns, CRASH, harness.anomaly, "harness"))
     return failures
 

@@ -22,6 +22,7 @@ import msgspec
 from splitbrain.nemesis.target import ClusterEvent
 
 EVENTS_MAX = 200_000  # of each source, and when a file is read
+#: Events that end a node's period as leader. A new `leader` event ends the old period and starts another.
 ENDS_LEADERSHIP = frozenset(
     {
         "leader",
@@ -86,7 +87,8 @@ def leaderships(events: Iterable[NodeEvent]) -> list[Leadership]:
 def has_election(first_leaders: Mapping[str, int | None], events: Iterable[NodeEvent]) -> bool:
     """Return whether an election took place: a new node led, or an initial leader led a higher term.
 
-    `first_leaders` maps each node that led before the load began to its term.
+    `first_leaders` maps each node that led before the load began to its term. A new leader counts only if a second poll
+    confirmed it.
 
     >>> [has_election({"n1": 3}, [NodeEvent(1, "n1", "leader", {"term": term})]) for term in (3, 4)]
     [False, True]
@@ -101,6 +103,7 @@ def has_election(first_leaders: Mapping[str, int | None], events: Iterable[NodeE
 
 def of_simulation(events: Sequence[ClusterEvent]) -> Iterator[NodeEvent]:
     """Convert what simulated nodes reported. The clock restarts when the cluster is ready; earlier events get 0."""
+    # The restart of the clock is the last place where time goes backwards.
     first_after_ready = next(
         (n for n in range(len(events) - 1, 0, -1) if events[n].at_ms < events[n - 1].at_ms), 0
     )

@@ -62,14 +62,17 @@ def performed(plan: Plan, run_dir: Path) -> Plan:
     performance = read_performance(run_dir)
     stopped_ms = performance.stopped_ms
     if stopped_ms is not None:
-        # An operation may have begun within the millisecond of the stop.
+        # An operation may have begun within the millisecond of the stop, so end after the last one that began.
         begun = plan.ops[: max(performance.positions.values(), default=-1) + 1]
         stopped_ms = max([stopped_ms, *(op.at_us // 1000 + 1 for op in begun[-1:])])
         plan = _prefix(plan, stopped_ms)
     faults = _pinned_faults(records.values(), stopped_ms, has_leader=has_leader)
     for event in plan.faults:
-        record = records.get(event.id, StoredFault(id=event.id, kind=""))
+        record = records.get(
+            event.id, StoredFault(id=event.id, kind="")
+        )  # blank if the results lack the fault
         is_after_stop = stopped_ms is not None and not record.requested_ms
+        # Skip failpoints, which the pinned events replace, and faults that were left out as late or by the stop.
         if event.is_at_site or record.is_late or is_after_stop:
             continue
         start_ms, stop_ms = record.requested_ms or (event.start_ms, event.stop_ms)
@@ -117,4 +120,5 @@ def final_of_used_keys(plan: Plan, invoked: Iterable[Op | PlannedOp]) -> tuple[P
     unused = {key for op in plan.ops for key in keys_of(op.f, op.key, op.value)}
     for op in invoked:
         unused -= keys_of(op.f, op.key, op.value)
+    # Keep an operation that has no keys, or at least one key that is not among the unused.
     return tuple(op for op in plan.final if not (keys := keys_of(op.f, op.key, op.value)) or keys - unused)

@@ -27,7 +27,7 @@ class Recorder:
 
     Attributes:
         ops: all events so far.
-        outcomes: the number of client completions for each (f, type).
+        outcomes: the number of client completions by kind of operation and type, such as ("read", "ok").
         unanswered_ns: the start of the current wait for an answer; None if no client is waiting. An answer is a success
             or a "mismatch", that is, a condition (as of a `cas`) that did not hold. Other failures do not end the wait.
         online: the checker that examines the history while it is recorded, if there is one.
@@ -113,7 +113,7 @@ class Recorder:
 
     def count(self, type_: str) -> int:
         """Return how many client operations completed with this type: `ok`, `fail` or `info`."""
-        return sum(n for (_, t), n in self.outcomes.items() if t == type_)
+        return sum(count for (_, outcome), count in self.outcomes.items() if outcome == type_)
 
     @property
     def sha256(self) -> str:

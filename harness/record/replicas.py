@@ -65,10 +65,12 @@ class Replicas:
             if node in by_node:
                 if self.is_broken or by_node[node] == digest:
                     continue
+                # The node contradicts itself. Keep its old digest as if another node had reported it.
                 by_node[f"{node} (earlier)"] = by_node[node]
             # Digests may be large, and most are equal, so equal ones share one object.
             by_node[node] = next((other for other in by_node.values() if other == digest), digest)
-            self.compared += len(by_node) == 2
+            if len(by_node) == 2:  # count a position once, at its second report
+                self.compared += 1
             if self._first_difference is None and any(other != digest for other in by_node.values()):
                 self._first_difference = position, by_node, at_ns
         for old in list(self._digests)[:-POSITIONS_MAX]:
@@ -119,13 +121,14 @@ def _difference(position: str, by_node: Mapping[str, Digest], at_ns: int) -> Dif
             group_nodes.append(node)
     groups.sort(key=lambda group: -len(group[1]))
     (majority_digest, majority), *others = groups
+    runner_up_digest, _ = others[0]
     dissenters = [node for _, nodes in others for node in nodes]
     return Difference(
         tuple(dissenters),
         tuple(majority),
         position,
         at_ns / 1e9,
-        tuple(_differing_parts(majority_digest, others[0][0])),
+        tuple(_differing_parts(majority_digest, runner_up_digest)),
     )
 
 

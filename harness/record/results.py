@@ -1,6 +1,9 @@
 """`results.json` as a typed value, `Results`, with its one reader; and `Run`, its view in the Python API.
 
 The reader takes the files of every release. A missing field gets its default, and an unknown one is ignored.
+
+A signature is a short text that identifies a failure across runs. A finding is the structured form of a problem that a
+check found.
 """
 
 from __future__ import annotations
@@ -102,7 +105,7 @@ class StoredCheck(msgspec.Struct, frozen=True):
     figure: dict[str, Any] | None = None
 
     def __post_init__(self) -> None:
-        self.violations()  # raises for a damaged one
+        self.violations()  # fail now if a finding is malformed
 
     @property
     def verdict(self) -> Valid:
@@ -131,7 +134,7 @@ class Results(msgspec.Struct, kw_only=True, dict=True):
         signature: None if an early release stored the run; see `harness.verdict.stored`.
         details: the field `checks`, with all figures of each check.
         wrong_s: the time of the earliest failure; None if there is none, and unset if an early release stored the run.
-        failures: those of all checks, with that of the signature first; unset up to release 0.4.0.
+        failures: the failures of all checks; the first is the one that the signature names. Unset up to release 0.4.0.
     """
 
     valid: bool | Literal["unknown"]
@@ -183,11 +186,11 @@ class Results(msgspec.Struct, kw_only=True, dict=True):
 
 def read_results(run_dir: Path) -> Results:
     """Read the results of a run, or raise `ConfigError` if they are missing or damaged."""
-    links.require_contained(run_dir)
+    links.require_contained(run_dir)  # refuse pipes, devices, and links that lead out of the directory
     file = run_dir / files.RESULTS
     try:
         results = msgspec.json.decode(read_document(stored(file), str(file), _FILE_BYTES_MAX), type=Results)
-        _ = results.checks  # raises for a damaged one
+        _ = results.checks  # converted lazily, so fail now if a check is malformed
     except OSError as error:
         raise ConfigError(
             f"{file}: {error.strerror}; give the directory of a run that has finished"

@@ -84,8 +84,8 @@ def unwritable(store: Path, error: OSError) -> SetupError:
 def create(store: Path, plan: Plan, *, digest: str | None = None) -> Path:
     """Make the run's directory and save the plan in it.
 
-    The name begins with the time. With a `digest` of the whole run it has that instead, so that repeating the run
-    reuses its directory.
+    The directory's name begins with the time. If a `digest` of the whole run is given, the name ends with the digest
+    and has no time, so that repeating the run reuses its directory.
 
     Raises:
         SetupError: the store cannot be written.
@@ -156,7 +156,7 @@ def save(run_dir: Path, name: str, content: bytes | str) -> None:
     """
     try:
         (run_dir / name).parent.mkdir(exist_ok=True)
-        links.detach(run_dir / name)
+        links.detach(run_dir / name)  # do not write through a link
         (run_dir / name).write_bytes(
             content.encode("utf-8", "replace") if isinstance(content, str) else content
         )

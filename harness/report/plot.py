@@ -116,9 +116,9 @@ class _Picture:
         yield label(12, self.rate_top + 12, "completions per second")
 
     def _points(self) -> Iterator[str]:
-        stride = -(-len(self.spans) // POINTS_MAX) or 1
+        stride = -(-len(self.spans) // POINTS_MAX) or 1  # the quotient rounded up, and at least 1
         for outcome, (colour, _) in OUTCOMES.items():
-            dots = [
+            dots = [  # a line of length 0 (`h0`) with round caps is a dot
                 f"M{self.time.x(span.invoked_ns / NS_PER_S):.1f},{self._y_of(span):.1f}h0"
                 for span in self.spans[::stride]
                 if span.outcome == outcome
@@ -176,7 +176,8 @@ def save(run_dir: Path, result: Results, file: Path) -> None:
     """
     picture = of_run(run_dir / store.HISTORY, result)
     try:
-        if file.name == store.PLOT:  # any other name is the user's choice, such as /dev/stdout
+        # Do not write through a link in a run directory. Any other name is the user's choice, such as /dev/stdout.
+        if file.name == store.PLOT:
             links.detach(file)
         file.write_text(picture, encoding="utf-8")
     except OSError as error:

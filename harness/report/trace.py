@@ -1,4 +1,4 @@
-"""The last messages before a failure, saved as trace.json so that making a page runs nothing.
+"""The last messages before a failure, saved as trace.json so that the HTML report can be made without running code.
 
 A simulated run is deterministic, so it records no messages. A failing plan is run again with an observer, up to the
 failure. The result is used only if that run is quick and repeats the stored history.
@@ -48,6 +48,7 @@ class _StoppingRecorder(MemoryRecorder):
         self.too_slow = False
 
     def _save(self, _op: Op) -> None:
+        # Called for each event. Nothing is written; this only decides whether to stop.
         self.too_slow = self.too_slow or time.monotonic() > self._deadline_s
         if self.too_slow or self._now_ns() > self.until_ns:
             self._end()
@@ -74,12 +75,13 @@ def trace(plan: Plan, history: Path, wrong_s: float | None, seconds: float = SEC
             return Trace()
         if wrong_s is None:
             cluster.end_when_violated()
-        until_ns = int(wrong_s * 1e9) + AFTER_NS if wrong_s is not None else 1 << 62
+        until_ns = int(wrong_s * 1e9) + AFTER_NS if wrong_s is not None else 1 << 62  # or no limit
         observer = ClusterObserver(nodes=False)
         observer.attach(cluster)
         recorder = _StoppingRecorder(cluster.now_ns, until_ns, seconds, cluster.interrupt)
         runner.run(plan, cluster, components, recorder, QuietProgress())
         if wrong_s is None:
+            # Now the time of the failure is known: compare and keep only what precedes it.
             recorder.until_ns = cluster.violated_ns() or until_ns
         if recorder.too_slow or not recorder.is_prefix_of(history):
             return Trace()
@@ -93,18 +95,18 @@ def trace(plan: Plan, history: Path, wrong_s: float | None, seconds: float = SEC
 
 
 def recorded(run_dir: Path, wrong_s: float | None) -> list[Message]:
-    """Read the last messages before the failure from a run that recorded all; the first ones if it did not fail."""
+    """Read the last messages before the failure at `wrong_s` from messages.jsonl; the first ones if that is None."""
     until_us = None if wrong_s is None else int(wrong_s * 1e6) + AFTER_NS // 1000
-    kept: deque[Message] = deque(maxlen=MESSAGES_MAX)
+    messages: deque[Message] = deque(maxlen=MESSAGES_MAX)
     with open_lines(run_dir / files.MESSAGES) as lines:
         for line in lines:
             sent_us, arrived_us, src, dst, kind, text, lost = msgspec.json.decode(line)
-            if until_us is None and len(kept) == MESSAGES_MAX:
+            if until_us is None and len(messages) == MESSAGES_MAX:
                 break
             if until_us is not None and arrived_us > until_us:
                 break
-            kept.append(Message(sent_us, arrived_us, src, dst, kind, truncate(text), lost))
-    return sorted(kept)
+            messages.append(Message(sent_us, arrived_us, src, dst, kind, truncate(text), lost))
+    return sorted(messages)
 
 
 def save(run_dir: Path, plan: Plan, result: Results) -> None:
@@ -126,6 +128,7 @@ def save_again(run_dir: Path, plan: Plan, result: Results) -> None:
     if result.failures is not msgspec.UNSET:
         save(run_dir, plan, result)
         return
+    # The release stored no failures. Take the first that a check of the history finds, or else one inside the nodes.
     ops = read_history(stored(run_dir / files.HISTORY)).lines
     checks = [check for check in judge.check_workload(ops, resolve(plan.config)) if check.valid == "invalid"]
     failure = next(filter(None, (check.failure for check in checks)), None)

@@ -35,7 +35,9 @@ LONG_NS = 2_000_000_000  # an outage is long from here on; a shorter one may be 
 OUTAGE_S_MIN = 5.0  # less outage than this is accepted, whatever its share
 FAULTS_NAMED = 5  # in the message about an outage
 OTHER_READS = ("look", "watch", "poll", "assign")  # count as reads, beside those of `PlannedOp.is_read`
-KIND_OPERATIONS_MIN = 20  # the gaps between fewer would look like outages
+KIND_OPERATIONS_MIN = (
+    20  # reads or writes are measured separately only if there are this many; gaps mislead otherwise
+)
 Outage = tuple[int, int]  # from when to when, in nanoseconds of the run
 
 
@@ -67,6 +69,7 @@ def reads_and_writes(spans: Sequence[Span], ops: Sequence[Op], end_ns: int) -> d
     for span in spans:
         if span.invoked_ns < end_ns and span.error != "mismatch":
             op = ops[span.invoke_index]
+            # The `PlannedOp` is built only to classify the operation, so its first two fields are placeholders.
             is_read = op.f in OTHER_READS or PlannedOp(0, 0, op.f, op.key, op.value).is_read
             kinds["read" if is_read else "write"].append(span)
     return {kind: kind_spans for kind, kind_spans in kinds.items() if len(kind_spans) >= KIND_OPERATIONS_MIN}
@@ -125,14 +128,14 @@ def explain_excessive_outages(
         return []
     shares = {fault.event.id: _active_ns(fault, excessive) / sum(map(_length, excessive)) for fault in faults}
     names = {fault.event.id: fault.text or fault.kind for fault in faults}
-    worst = sorted(
+    longest_active = sorted(
         (fault_id for fault_id in shares if shares[fault_id] > 0), key=lambda fault_id: -shares[fault_id]
     )[:FAULTS_NAMED]
     return [
         headline,
         *(
             f"fault {fault_id} was active during {shares[fault_id]:.0%} of the outage: {names[fault_id]}"
-            for fault_id in worst
+            for fault_id in longest_active
         ),
         "if the system was only slow to recover, use fewer kinds of faults, or a longer --fault-interval",
     ]
@@ -162,6 +165,7 @@ def outages_of(spans: Sequence[Span], end_ns: int) -> list[Outage]:
     completions_ns = sorted(span.completed_ns for span in under_load)
     outages = []
     for answer_ns, next_answer_ns in pairwise([0, *(at_ns for at_ns in answers if at_ns < end_ns), end_ns]):
+        # An operation is in flight if more have been invoked than have completed.
         has_in_flight = bisect_left(invocations_ns, answer_ns) > bisect_right(completions_ns, answer_ns)
         next_invocation = bisect_left(invocations_ns, answer_ns)
         if has_in_flight:

@@ -80,6 +80,7 @@ class Overlaps:
         if fault.started_ns is None:
             return 0
         stop_ns = NEVER_NS if fault.stopped_ns is None else fault.stopped_ns
+        # Those that began before the fault ended, minus those that ended before it began.
         return bisect_right(self._starts, stop_ns) - bisect_left(self._ends, fault.started_ns)
 
     def of(self, fault: FaultRecord) -> Overlap:
@@ -111,7 +112,8 @@ def without_effect(
     """Return the kinds that had no effect, each with the reason.
 
     A user's test may wait while a fault is active, and look afterwards at what is left. So in a run that a test drives,
-    a fault counts as active until the end. A scenario need not record operations, and has no `overlaps`.
+    a fault counts as active until the end. `overlaps` is None for a scenario, a simulated test that need not record
+    operations; every injected fault then counts as overlapped.
     """
     missing: dict[str, FaultWithoutEffect] = {}
     for kind in kinds:
@@ -135,7 +137,7 @@ def without_effect(
 
 
 def _why_not_injected(faults: Sequence[FaultRecord]) -> Reason:
-    if all(fault.event.when is not None for fault in faults):
+    if all(fault.event.when is not None for fault in faults):  # `when` is a trigger, such as an election
         return "not-triggered"
     return "too-late" if all(fault.is_late for fault in faults) else "not-injected"
 

@@ -1,7 +1,7 @@
 """The figures of what a run exercised: leader changes, restarts, answers by node, contention and outage.
 
 A fault can be active and still test nothing. If the leader is cut off again and again and no other node ever takes
-over, the code that a partition test is about has not run. The figures of several runs add up, so that a sweep or a
+over, the system's failover code has not run. The figures of several runs add up, so that a sweep over many seeds or a
 nightly run is judged as a whole.
 
 >>> run = Exercise(leader_hits=12, leader_changes=0)
@@ -36,7 +36,7 @@ class Exercise(msgspec.Struct, frozen=True, omit_defaults=True):
     """The figures of one run, or the sum of several.
 
     Attributes:
-        failover_s: the failover time for which the faults were drawn; 0 for a system without one, None if unknown.
+        failover_s: the failover time on which the faults' durations are based; 0 without failover, None if unknown.
         leader_changes: how often another node became the leader; None if the system has no single leader.
         leader_hits: how many faults separated the leader from a running majority.
         restarts: how often a fault killed a node.
@@ -103,6 +103,7 @@ class Exercise(msgspec.Struct, frozen=True, omit_defaults=True):
             )
         failover_s = self.failover_s
         hits_min = LEADER_HITS_MIN if failover_s is None else 1
+        # No gap if the system has no failover, has no single leader (None), did fail over, or was hit too rarely.
         if failover_s == 0 or self.leader_changes != 0 or self.leader_hits < hits_min:
             return ""
         remedy = (

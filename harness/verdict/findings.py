@@ -74,7 +74,10 @@ class NodeCrashed(_Finding, frozen=True, tag="node-crashed"):
 
 
 class ReplicasDiffer(_Finding, frozen=True, tag="replicas-differ"):
-    """At one position of the log, `nodes` hold other data than the largest group, `others`; `parts` says where."""
+    """At one position of the log, the data of `nodes` differs from that of the largest group of nodes, `others`.
+
+    `parts` names the parts of the data that differ.
+    """
 
     nodes: tuple[str, ...]
     others: tuple[str, ...]

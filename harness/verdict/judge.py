@@ -18,10 +18,14 @@
     harness        faults were injected and healed, the final reads were made, no node crashed, and the run was not
                    interrupted
     disk           the disk backend saw how the nodes sync; after a failure, it lists what was discarded
-    faults         every kind of fault had an effect; unknown otherwise, if `config.requirements` requires it
+    faults         every kind of fault had an effect; a kind without one makes this unknown only if
+                   `config.requirements` demands an effect
 
 The run's verdict is the worst of these: invalid, else unknown, else valid. A checker that raises gives ``unknown``.
 A function that returns a tuple of checks returns an empty one if its check does not apply to the run.
+
+`Components` are the model, checkers and other objects that a configuration names. `RunRecord` is what the harness
+observed apart from the history. A `Span` is one operation, from its invocation to its completion.
 """
 
 from __future__ import annotations
@@ -82,8 +86,9 @@ def check_run(
     """Run all checks of a run. `confirm` selects which keys a second, independent checker decides again."""
     config = components.config
     spans = effect.spans_of(ops)
+    workload_checks = check_workload(ops, components, confirm=confirm)
     checks = [
-        *(workload_checks := check_workload(ops, components, confirm=confirm)),
+        *workload_checks,
         *check_invariants(record),
         *check_replicas(record),
         *check_node_logs(record),
@@ -92,7 +97,10 @@ def check_run(
         check_harness(record),
         *check_online(recorder, config),
         *check_log(ops, components, record, confirm=confirm),
-        availability_check := check_availability(spans, config, record, ops),
+    ]
+    availability_check = check_availability(spans, config, record, ops)
+    checks += [
+        availability_check,
         check_exercise(ops, config, record, availability.Availability(**availability_check.details)),
     ]
     if record.assumed_settle_s and merged(workload_checks) == "invalid":
@@ -142,7 +150,7 @@ def check_workload(
         load_end_ns = int(components.config.time_limit_s * 1e9)
         checks.append(check_model(ops, components.model, confirm=confirm, load_end_ns=load_end_ns))
     for call in components.checkers:
-        is_requested = call.name in components.requested
+        is_requested = call.name in components.requested  # by the workload or the user
         if not is_requested and all(op.revision is None for op in ops):
             continue  # the unrequested check `revisions` has nothing to examine
         check = check_with(ops, call, confirm=confirm)
@@ -159,6 +167,8 @@ def check_with(ops: Sequence[Op], call: CheckerCall, *, confirm: ConfirmationSco
     except Exception as error:  # noqa: BLE001 - any exception in a checker makes the verdict unknown
         return crashed(call.name, error)
     if is_own(call.name):
+        # A user's checker may give only text. Then search for a few operations that produce its first message. Its
+        # text may also contain credentials, which are masked.
         cites_operations = verdict.proof or verdict.at or verdict.figure
         if verdict.valid == "invalid" and verdict.evidence and not cites_operations:
             verdict = replace(verdict, proof=find_proof(ops, call, verdict.evidence))
@@ -180,6 +190,7 @@ def log_of(record: RunRecord) -> tuple[LoggedRequest, ...] | str:
     """Return each request with its place in the system's committed log; or a message why the log is missing."""
     if isinstance(record.log, str):
         return record.log
+    # `place` is None for a request that is not in the log; `LoggedRequest` then keeps its defaults.
     places = ((op, client, seq, record.log.get((client, seq))) for op, client, seq in record.requests)
     return tuple(LoggedRequest(op, client, seq, *(place or ())) for op, client, seq, place in places)
 
@@ -238,8 +249,10 @@ def check_replicas(record: RunRecord) -> tuple[Check, ...]:
 def check_node_logs(record: RunRecord) -> tuple[Check, ...]:
     """Check that no node logged a panic, if the system has patterns for them. The first panic is quoted in full."""
     matches = record.log_matches
-    if matches is None or isinstance(matches, str):
-        return () if matches is None else (Check("logs", "unknown", (matches,)),)
+    if matches is None:
+        return ()
+    if isinstance(matches, str):  # why the logs could not be searched
+        return (Check("logs", "unknown", (matches,)),)
     findings = [match for match in matches if not match.is_excused]
     if not findings:
         notes = {
@@ -247,7 +260,7 @@ def check_node_logs(record: RunRecord) -> tuple[Check, ...]:
                 f"{match.node} logged a panic, which is excused because a disk fault was injected on it: "
                 f"{match.message}"
             )
-            for match in matches[::-1]
+            for match in matches[::-1]  # reversed, so that each node's first match wins
         }
         return (Check("logs", "valid", tuple(sorted(notes.values()))),)
     first, *others = findings
@@ -277,6 +290,7 @@ def check_availability(
         for kind, kind_spans in availability.reads_and_writes(spans, ops, load_ns).items():
             by_kind[kind] = availability.measure(kind_spans, record.faults, load_ns)
             outages = availability.outages_of(kind_spans, load_ns)
+            # Explain only the first problem: that of all operations, else of reads, else of writes.
             lines = lines or tuple(
                 availability.explain_excessive_outages(by_kind[kind], outages, record.faults, load_ns, kind)
             )
@@ -290,7 +304,10 @@ def check_availability(
 def check_exercise(
     ops: Sequence[Op], config: Config, record: RunRecord, available: availability.Availability
 ) -> Check:
-    """Check that faults on the leader caused a failover. In one seed of a campaign, a missing one is only a note."""
+    """Check that faults on the leader caused a failover.
+
+    In a run that is one of many seeds, such as in a sweep, a missing failover is only a note.
+    """
     figures = exercise_of(ops, config, record, available)
     failover_gap = figures.failover_gap()
     valid: Valid = "unknown" if failover_gap and Requirements.of_run(config).failover else "valid"
@@ -327,7 +344,10 @@ def _check_liveness_of(config: Config, record: RunRecord) -> tuple[Check, ...]:
 
 
 def check_liveness(record: LivenessRecord) -> Check:
-    """Check that the healthy majority (`plan.core`) answered its clients in time."""
+    """Check that the healthy majority (`plan.core`) answered its clients in time.
+
+    `record.stuck` holds the clients that completed too few operations; `NoProgress` describes the other figures.
+    """
     if not record.stuck:
         return Check("liveness", "valid", (), liveness.details(record))
     plan = record.plan

@@ -2,7 +2,8 @@
 
 The verdict comes from `checkers.judge`, as for `splitbrain check`. A verdict's `figure` is the drawing of its
 counterexample, with a box for each operation. `configurations` limits the states that the linearizability search
-visits, and `confirm` selects which keys a second, independent checker decides again.
+visits, and `confirm` selects which keys a second, independent checker decides again. `load_end_ns` is when the load
+ended and the final reads began. An anomaly is the name of a kind of violation, such as "stale read".
 """
 
 from __future__ import annotations
@@ -37,7 +38,7 @@ CLASSIFIED_KEYS_MAX = 100  # failing or undecided keys that are searched for an 
 
 
 def details(verdict: Verdict) -> dict[str, Any]:
-    """Return a verdict as JSON, with the figure that the page draws and the anomaly that the signature names."""
+    """Return a verdict as JSON, with its figure for the HTML report, and the anomaly that identifies the failure."""
     drawn = {} if verdict.figure is None else {"figure": msgspec.to_builtins(abridged(verdict.figure))}
     named = [
         name for name in verdict.named_anomalies if name in verdict.anomalies and verdict.valid == "invalid"
@@ -103,18 +104,23 @@ def check_model(
         return Check("linearizable", verdict.valid, tuple(verdict.lines()), details(verdict))
     from splitbrain.checkers.judge.hints import hints  # noqa: PLC0415 - slow to load
 
-    suspicions = tuple(hints(History.of(ops), None))
-    verdict = replace(verdict, notes=(*verdict.notes, *suspicions))
+    # The history is invalid. Add hints at possible causes, then find and name the first violation.
+    cause_hints = tuple(hints(History.of(ops), None))
+    verdict = replace(verdict, notes=(*verdict.notes, *cause_hints))
     failures, anomalies = model_failures(
         ops, history or History.of(ops), model, verdict, CONFIGURATIONS_MAX, load_end_ns
     )
-    if not failures:
+    if not failures:  # no anomaly could be named
         failure = replace(checker_failure(ops, "linearizable", verdict), what=model.name)
         return Check("linearizable", "invalid", tuple(verdict.lines()), details(verdict), failure=failure)
+    # Keep the place and the anomaly of that violation, and take its proof from a counterexample that shows it.
     verdict = _with_evidence_for(failures[0], verdict, ops, model, confirm)
-    proved = checker_failure(ops, "linearizable", verdict)
+    from_counterexample = checker_failure(ops, "linearizable", verdict)
     failure = replace(
-        failures[0], operations=proved.operations, cause_ns=proved.cause_ns, reason=proved.reason
+        failures[0],
+        operations=from_counterexample.operations,
+        cause_ns=from_counterexample.cause_ns,
+        reason=from_counterexample.reason,
     )
     lines = tuple(with_names(verdict, anomalies).lines())
     return Check(
@@ -123,7 +129,7 @@ def check_model(
         lines,
         details(verdict) | {"anomaly": failure.anomaly},
         failure=failure,
-        hints=suspicions,
+        hints=cause_hints,
     )
 
 
@@ -142,6 +148,7 @@ def model_failures(
     """
     if verdict.valid == "valid":
         return (), []
+    # None searches the whole history.
     keys = (*verdict.failing_keys, *verdict.unknown_keys)[:CLASSIFIED_KEYS_MAX] if verdict.keys > 1 else None
     anomalies = find_anomalies(
         history, model, configurations=configurations, load_end_ns=load_end_ns, keys=keys
@@ -187,6 +194,7 @@ def _with_evidence_for(
         [ops[index] for index in indexes], model, confirm="none" if confirm == "none" else "counterexample"
     )
     if prefix_verdict.valid != "invalid":
+        # Keep the original evidence, unless two checkers contradicted each other, which must be reported.
         return prefix_verdict if prefix_verdict.has_disagreement else verdict
     return replace(verdict, evidence=prefix_verdict.evidence, figure=prefix_verdict.figure)
 
@@ -194,6 +202,8 @@ def _with_evidence_for(
 def checker_failure(ops: Sequence[Op], name: str, verdict: Verdict) -> Failure:
     """Return the failure that an invalid verdict shows. If it names no operation, it is at the end of the history."""
     boxes = verdict.figure.boxes if verdict.figure else ()
+    # Use the best that the verdict has: its proof, the operations in its figure, or the first completion that reveals a
+    # violation (`verdict.at`).
     cited_indexes = (*verdict.proof,) or (*(box.index for box in boxes),) or verdict.at[:1]
     operations = sorted({_invocation(ops, index) for index in cited_indexes if 0 <= index < len(ops)})
     completions = [ops[_completion(ops, index)] for index in operations]
@@ -216,7 +226,9 @@ def checker_failure(ops: Sequence[Op], name: str, verdict: Verdict) -> Failure:
         check=name,
         operations=tuple(operations),
         cause_ns=ops[operations[0]].time_ns if operations else None,
-        reason=next(filter(None, reasons), "").strip().partition("\n")[0],
+        reason=next(filter(None, reasons), "")
+        .strip()
+        .partition("\n")[0],  # line 1 of the first non-empty text
     )
 
 

@@ -1,4 +1,9 @@
-"""Builds a run's `Results` (results.json) and its text report (report.txt): the verdict, the evidence, the figures."""
+"""Builds a run's `Results` (results.json) and its text report (report.txt): the verdict, the evidence, the figures.
+
+A finding is the structured form of a problem that a check found. The signature is a short text that identifies a
+failure across runs. `facts` are what the cluster reports about itself. An armed fault (`is_armed`) waits for a
+trigger, such as an election; `set_off` counts how often that fired, and each injection is listed as a separate fault.
+"""
 
 from __future__ import annotations
 
@@ -91,7 +96,7 @@ def results(
 
 
 def stored_check(check: Check) -> dict[str, Any]:
-    """Return a check's entry in the results. One that is not valid always has a finding."""
+    """Return a check's entry in the results. An invalid or unknown check without findings gets a generic one."""
     findings = msgspec.to_builtins(check.findings)
     if not findings and check.valid == "invalid":
         findings = [{"code": "anomaly", "name": anomaly_of(check)}]
@@ -106,6 +111,7 @@ def stored_check(check: Check) -> dict[str, Any]:
 
 
 def _by_f(recorder: Recorder) -> dict[str, dict[str, int]]:
+    """Count the outcomes for each kind of operation (`f`, as in Jepsen), such as `read`."""
     table: dict[str, dict[str, int]] = {}
     for (f, type_), count in sorted(recorder.outcomes.items()):
         table.setdefault(f, {"ok": 0, "fail": 0, "info": 0})[type_] = count
@@ -113,6 +119,7 @@ def _by_f(recorder: Recorder) -> dict[str, dict[str, int]]:
 
 
 def _latency(spans: Sequence[Span]) -> dict[str, float]:
+    """Return the percentiles and the maximum of the latency of successful operations, in milliseconds."""
     times = sorted((span.completed_ns - span.invoked_ns) / 1e6 for span in spans if span.outcome == "ok")
     if not times:
         return {}
@@ -129,7 +136,7 @@ def check_lines(check: Check) -> list[str]:
     >>> check_lines(Check("faults", "valid", ("fault loss had no effect",)))
     ['note: fault loss had no effect']
     """
-    # Escape the text, so that neither a terminal nor a CI runner interprets it.
+    # Escape the text for a terminal (`one_message`) and for a CI runner (`disarmed`), so that neither interprets it.
     lines = [disarmed(one_message(line)) for line in explanation(check)]
     if not lines or lines[0].startswith(f"{check.valid}: "):
         return lines
@@ -147,7 +154,7 @@ def lines_in_run(check: Check, verdict: Valid) -> list[str]:
     ['valid: counter check passed, 5 operations']
     """
     lines, prefix = check_lines(check), f"{check.valid}: "
-    if verdict == "invalid" != check.valid and lines and lines[0].startswith(prefix):
+    if verdict == "invalid" and check.valid != "invalid" and lines and lines[0].startswith(prefix):
         outcome = "" if check.valid == "valid" else f' ("{check.name}") was inconclusive'
         lines[0] = f"a separate check{outcome}: {lines[0].removeprefix(prefix)}"
     return lines
@@ -175,19 +182,19 @@ def confirmed_fault_lines(result: Results) -> list[str]:
 def coverage(result: Results, checks: Sequence[Check]) -> list[str]:
     """Return lines on what was tested: the version of the server, and what the run exercised."""
     version, figures = result.facts.get("server_version"), exercise.of_checks(checks)
-    changes = ", ".join(
+    version_changes = ", ".join(
         f"{change['node']} to {change['version']} at {change['at_s']:.1f} s"
         for change in result.facts.get("node_versions", ())
-        if change["at_s"]
+        if change["at_s"]  # an entry at time 0 is no change during the run
     )
     roles = ", ".join(f"{node} {role}" for node, role in result.facts.get("roles", {}).items())
     jobs = ", ".join(result.facts.get("finished_jobs", ()))
     restarts = ", ".join(
         f"{node}={count}" for node, count in result.facts.get("restarts_by_policy", {}).items()
     )
-    lines = [
+    lines = [  # an entry that does not apply is falsy, and is dropped below
         version and f"server version: {version}",
-        changes and f"version changes: {changes}",
+        version_changes and f"version changes: {version_changes}",
         roles and f"roles: {roles}",
         jobs and f"finished as one-shot jobs: {jobs}",
         restarts and f"restarts by a restart policy: {restarts}",
@@ -200,7 +207,10 @@ def coverage(result: Results, checks: Sequence[Check]) -> list[str]:
 
 
 def exactness(facts: dict[str, Any]) -> list[str]:
-    """For a failure on a virtual cluster: return lines on whether a second run had the same history."""
+    """Return lines on whether a second run of the plan had the same history.
+
+    Only a failure on a virtual cluster (real programs on virtual time) has this fact.
+    """
     if "is_exact" not in facts:
         return []
     if facts["is_exact"]:
@@ -219,7 +229,7 @@ def node_clock_lines(facts: dict[str, Any]) -> list[str]:
             "  the seed controls operations, faults and the network",
             "  the seed does not control the nodes' timers, random numbers or threads",
         ]
-        if facts["messages_per_op"] is None:
+        if facts["messages_per_op"] is None:  # the cluster withholds this figure if it is unreliable
             lines.append(
                 f"warning: the nodes' timers ran {facts['timers_lost_s']:.1f} s ahead of simulated time, "
                 "which stops while a node computes; message counts and latencies are unreliable. Use "
@@ -253,7 +263,8 @@ def explanation(check: Check) -> list[str]:
         if isinstance(finding, InvariantViolation)
         for step in finding.preceding
     ]
-    return [*check.lines[:1], *["preceding events:"] * bool(steps), *steps, *check.lines[1:]]
+    heading = ["preceding events:"] if steps else []
+    return [*check.lines[:1], *heading, *steps, *check.lines[1:]]
 
 
 def text(result: Results, checks: Sequence[Check]) -> str:
@@ -264,7 +275,8 @@ def text(result: Results, checks: Sequence[Check]) -> str:
     for check in checks:
         if check.lines:
             is_note = check.valid == "valid" and not check.lines[0].startswith("valid: ")
-            shown = (f"{'note: ' * is_note}{line}" for line in explanation(check))
+            prefix = "note: " if is_note else ""
+            shown = (f"{prefix}{line}" for line in explanation(check))
             lines += [f'check "{check.name}": {check.valid}', *(f"  {line}" for line in shown), ""]
         else:
             purpose = f" (the rule: {_PURPOSES[check.name]})" if check.name in _PURPOSES else ""
@@ -321,6 +333,7 @@ def _figures(result: Results) -> list[str]:
 
 
 def _fault_lines(events: Sequence[StoredFault]) -> list[str]:
+    """List the faults: first a total for each kind and trigger of the armed ones, then the others one by one."""
     if not events:
         return ["faults: none"]
     lines = ["faults:"]
@@ -345,7 +358,7 @@ def _fault_lines(events: Sequence[StoredFault]) -> list[str]:
                 f"{counted(event.overlapped_ops, 'operation')} overlapped the fault"
             ),
         ]
-        if event.caused:
+        if event.caused:  # counts of cluster events, such as elections
             lines.append(
                 f"    cluster events during and shortly after the fault: {describe_events(event.caused)}"
             )

@@ -25,8 +25,13 @@ from splitbrain.harness.verdict.checks import Check
 
 ANOMALY_CHARS = 160
 
-_OUTCOMES = {"linearizable": UNCLASSIFIED, "invariants": "violated invariant"}
+_OUTCOMES = {
+    "linearizable": UNCLASSIFIED,
+    "invariants": "violated invariant",
+}  # how `describe` words a failed check
+#: The directories of an absolute path, such as `/tmp/run/`, `~/run/` or `C:\run\`.
 _FOLDERS = re.compile(r"(?<![\w/])(?:[A-Za-z]:\\|~?/)(?:[^\s/\\'\"]+[/\\])+")
+#: A hexadecimal address, a hash or UUID, or a number with any dots (1.5, 10.0.0.1).
 _NUMBERS = re.compile(r"\b0x[0-9a-f]+\b|\b(?=[0-9a-f-]*\d)[0-9a-f][0-9a-f-]{7,}\b|\d+(?:\.\d+)*")
 
 
@@ -121,8 +126,9 @@ def anomaly_of(check: Check) -> str:
     if "anomaly" in details:
         return str(details["anomaly"])
     evidence: Sequence[str] = details.get("evidence", ())
-    if check.valid == "invalid" and details.get("model"):
+    if check.valid == "invalid" and details.get("model"):  # a violation of a model that has no specific name
         return UNCLASSIFIED
+    # Fall back on the first text that the check has, or else on its verdict.
     return normalize(next(filter(None, (details.get("cause"), *evidence, *check.lines)), check.valid))
 
 

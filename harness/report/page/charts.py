@@ -69,7 +69,7 @@ class _Charts:
                 continue
             point = f"{command}{self.time.x((slot + 0.5) * self.width_s):.1f},{top + HEIGHT * (1 - y):.1f}"
             # In an SVG path, M starts a new segment and L continues one. "h0" makes an isolated point visible.
-            steps.append(point + "h0" * (command == "M"))
+            steps.append(point + ("h0" if command == "M" else ""))
             command = "L"
         return (
             f'<path d="{"".join(steps)}" stroke="{colour}" stroke-width="1.6" fill="none" stroke-linecap="round">'
@@ -97,8 +97,8 @@ class _Charts:
 
     def _rate(self, top: float) -> Iterator[str]:
         peak_count = max((sum(counts) for counts in self.slots.outcome_counts), default=0) or 1
-        half_hz = round_step(peak_count / self.width_s / 2)
-        axis_count = 2 * half_hz * self.width_s
+        half_hz = round_step(peak_count / self.width_s / 2)  # the rate at the middle tick
+        axis_count = 2 * half_hz * self.width_s  # the operations in a slot whose bar has the full height
         yield from self._frame(
             top, "Completed operations per second", ("0", f"{half_hz:g}", f"{2 * half_hz:g}")
         )

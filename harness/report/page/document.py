@@ -1,7 +1,7 @@
-"""Renders a `Source` as the HTML document of a run or a history; see `harness.report.page`.
+"""Renders a `Source`, the data of a run or a history, as one HTML document; see `harness.report.page`.
 
-Each private function yields one section. `details` describes each operation that a check refers to, by the index of
-its invocation. Multiplying a string by a condition includes it only if the condition holds.
+`_parts` gives the order of the sections, and each section has a generator of HTML fragments. `details` describes each
+operation that a check refers to, by the index of its invocation.
 """
 
 from __future__ import annotations
@@ -40,6 +40,7 @@ def _static(name: str) -> str:
 
 
 def _hash(text: str) -> str:
+    """Return the Content-Security-Policy source that allows this inline style or script."""
     return f"'sha256-{base64.b64encode(hashlib.sha256(text.encode()).digest()).decode()}'"
 
 
@@ -114,9 +115,10 @@ def _parts(run: Source, details: Mapping[int, evidence.OperationDetails]) -> Ite
         part
         for name, check in run.checks(valid=False)
         for part in _finding(
-            name, check, run.figures.get(name), details, _leaders(run) * (name == "invariants")
+            name, check, run.figures.get(name), details, _leaders(run) if name == "invariants" else ""
         )
     )
+    # Open with the failure's events from cause to symptom if they are known, and otherwise with the failed checks.
     if run.failure is not None and run.excerpt is not None and not run.is_changed:
         yield from (*_cause_to_symptom(run, run.failure, run.excerpt), *_time_axis(run), *findings)
     else:
@@ -154,13 +156,15 @@ def _cause_to_symptom(run: Source, failure: Failure, excerpt: Excerpt) -> Iterat
         '<div class="wide"><table>'
     )
     for time_ns, source, text, kind in excerpt.events:
-        style = "lost" if text.endswith(VIOLATION_MARK) else "cause" * (kind is Kind.OPERATION)
+        style = "cause" if kind is Kind.OPERATION else ""
+        if text.endswith(VIOLATION_MARK):
+            style = "lost"  # the symptom is highlighted with the CSS class of lost messages
         cells = (f"{time_ns / 1e9:.6f} s", source, text)
         yield f'<tr class="{style}">{"".join(f"<td>{escape(cell)}</td>" for cell in cells)}</tr>'
     yield "</table></div>"
     if excerpt.omitted:
         yield f'<p class="hint">The time axis below has {counted(excerpt.omitted, "more event")} of this interval.</p>'
-    if (result := run.inevitability) is not None:
+    if (result := run.inevitability) is not None:  # `splitbrain bisect` found when the failure became certain
         counts = "".join(f"<li>{escape(str(sample))}</li>" for sample in result.samples)
         yield (
             f'<details id="inevitable"><summary>With new randomness, {escape(result.sentence())}.</summary>'
@@ -177,7 +181,7 @@ def _leaders(run: Source) -> str:
         f"<td>{period.start_us / 1e6:.3f} s .. {period.stop_us / 1e6:.3f} s</td></tr>"
         for period in earlier[-LEADERS_SHOWN:]
     )
-    return f"<h3>Leaders before the failure</h3><table>{rows}</table>" * bool(rows)
+    return f"<h3>Leaders before the failure</h3><table>{rows}</table>" if rows else ""
 
 
 def _title_of(name: str) -> str:
@@ -205,8 +209,9 @@ def _finding(
     check: StoredCheck,
     figure: drawing.Figure | None,
     details: Mapping[int, evidence.OperationDetails],
-    beside: str,
+    side_html: str,
 ) -> Iterator[str]:
+    """Yield the section of a check that did not pass. `side_html` is shown beside its evidence, and may be empty."""
     verdict = "violated" if check.valid is False else "inconclusive"
     yield f'<section class="finding {verdict}"><h2>{escape(_title_of(name))}: {verdict}</h2>'
     if figure is not None and figure.summary:
@@ -216,7 +221,7 @@ def _finding(
     yield f'<div class="pair"><div class="words">{evidence.to_html(check, figure, details)}</div>'
     if figure is not None:
         yield f'<figure class="drawn">{drawing.svg(replace(figure, title="", endings=()))}</figure>'
-    yield f'<div class="beside">{beside}</div></div></section>' if beside else "</div></section>"
+    yield f'<div class="beside">{side_html}</div></div></section>' if side_html else "</div></section>"
 
 
 def _time_axis(run: Source) -> Iterator[str]:
@@ -225,12 +230,12 @@ def _time_axis(run: Source) -> Iterator[str]:
         return
     data = base64.b64encode(zlib.compress(msgspec.json.encode(payload(run)), 3)).decode()
     shown, total = len(run.operations.rows), run.operations.total
-    part = (
+    window_note = (
         ""
         if shown == total
         else f"{shown:,} of {total:,} operations are drawn, around the failure if there is one. "
     )
-    hint = part + HINT + CLIENTS_HINT * bool(run.clients) + UNTIMED_HINT * (not run.is_timed)
+    hint = window_note + HINT + (CLIENTS_HINT if run.clients else "") + ("" if run.is_timed else UNTIMED_HINT)
     yield (
         '<section id="time" hidden><h2>Operations over time</h2><div id="tools"></div><div id="stage"></div>'
         f'<output id="chosen"></output><p class="hint">{hint}</p>'
@@ -258,7 +263,7 @@ def _messages(run: Source) -> Iterator[str]:
     for sent, arrived, src, dst, _, text, is_lost in last:
         cells = (f"{sent / 1e6:.6f} s", "lost" if is_lost else f"{arrived / 1e6:.6f} s", src, dst, text)
         row = "".join(f"<td>{escape(cell)}</td>" for cell in cells)
-        yield f"<tr{' class=lost' * is_lost}>{row}</tr>"
+        yield f"<tr{' class=lost' if is_lost else ''}>{row}</tr>"
     yield "</table></div></details></section>"
 
 
@@ -266,15 +271,16 @@ def _diagram(run: Source) -> Iterator[str]:
     """Yield the sequence diagram of the last messages before the failure, or of the first ones if there is none."""
     has_failure = run.failure_us is not None
     shown = run.messages[-lamport.SHOWN_MAX :] if has_failure else run.messages[: lamport.SHOWN_MAX]
-    part = "last messages before the failure" if has_failure else "first messages"
+    selection = "last messages before the failure" if has_failure else "first messages"
     yield (
-        f"<section><details open><summary><h2>Message sequence diagram</h2></summary><p>The {len(shown)} {part}, "
+        f"<section><details open><summary><h2>Message sequence diagram</h2></summary><p>The {len(shown)} {selection}, "
         'from top to bottom; hover over one to read it.</p><div class="wide tall">'
         f"{lamport.draw(shown, run.nodes)}</div></details></section>"
     )
 
 
 def _story(run: Source) -> Iterator[str]:
+    """Yield the text timeline that `splitbrain shrink` wrote, if there is one."""
     if run.story:
         yield f'<section><h2>Timeline</h2><div class="wide"><pre>{escape(run.story)}</pre></div></section>'
 
@@ -317,7 +323,7 @@ def _faults(faults: Sequence[StoredFault]) -> Iterator[str]:
 def _passed_checks(run: Source, details: Mapping[int, evidence.OperationDetails]) -> Iterator[str]:
     passed = list(run.checks(valid=True))
     if passed:
-        before = " before the history was modified" * run.is_changed
+        before = " before the history was modified" if run.is_changed else ""
         yield f"<section><h2>Checks that passed{before}</h2><ul>"
         for name, check in passed:
             explanation = (

@@ -48,13 +48,14 @@ def mentioned(lines: Iterable[str]) -> set[int]:
 def to_html(check: StoredCheck, figure: Figure | None, details: Mapping[int, OperationDetails]) -> str:
     """Render the explanation of a check. The operations of its figure take the place of their table in the text."""
     violations = check.violations()
+    # The text begins with one line for each violated invariant; `_invariant` renders those instead. Each other line is
+    # paired with its box if it is a row of the table of operations, and with None if it is prose.
     lines = [(line, _box_of(line, figure)) for line in check.lines[len(violations) :]]
-    rows = {box.index: box.text for _, box in lines if box is not None}
-    names = _Names(
-        {index: operation.text for index, operation in details.items() if len(operation.text) <= NAME_CHARS}
-        | rows,
-        rows,
-    )
+    table_texts = {box.index: box.text for _, box in lines if box is not None}
+    short_texts = {
+        index: operation.text for index, operation in details.items() if len(operation.text) <= NAME_CHARS
+    }
+    names = _Names(texts=short_texts | table_texts, rows=table_texts)
     # Some lines only explain the notation. Their examples look like references, but get no links.
     legend = notation(check.evidence or check.lines)
     parts = [*map(_invariant, violations)]
@@ -92,7 +93,7 @@ def _paragraph(line: str, names: _Names | None) -> str:
 
     def link(match: re.Match[str]) -> str:
         index = int(match[1])
-        if match[2] is None and index not in names.rows:
+        if match[2] is None and index not in names.rows:  # `[12]`, without `..`
             return match[0]  # not a reference, but a value: a list of one number
         description = escape(names.texts.get(index, ""))
         before, after = match.string[: match.start()], match.string[match.end() :]

@@ -1,6 +1,7 @@
-"""Builds the page's `Source` for a history that `splitbrain check` examined without a run directory.
+"""Builds a `Source`, the data of the HTML report, for a history that `splitbrain check` read without a run directory.
 
-Any tool may have recorded the history. If it has no usable times, its events are spaced `EVENT_US` apart.
+Any tool may have recorded the history. If it has no usable times, its events are spaced `EVENT_US` apart. The process
+of a client is an int; other lines belong to the nemesis. A verdict of several checkers has a part for each.
 """
 
 from __future__ import annotations
@@ -48,6 +49,7 @@ def source_of(
     failure_us = _failure_us(history, verdict, times_ns)
     client_lines = Counter(op.type for op in history.lines if type(op.process) is int)
     total = client_lines["invoke"]
+    # The reader of the table takes a file, so write the lines as they are to be displayed.
     with tempfile.TemporaryFile() as file:
         file.writelines(map(_encoded, _displayed(history, times_ns, model)))
         file.seek(0)
@@ -83,12 +85,12 @@ def source_of(
 def _real_times(history: History) -> list[int] | None:
     """Return the time of each line since the first; None if the times are absent, out of order or mere counters."""
     times = [op.time_ns for op in history.lines]
-    of_clients = [op.time_ns for op in history.lines if type(op.process) is int]
-    if not of_clients or of_clients != sorted(of_clients):
+    client_times = [op.time_ns for op in history.lines if type(op.process) is int]
+    if not client_times or client_times != sorted(client_times):
         return None
-    if of_clients[-1] - of_clients[0] < _NS_PER_US * len(of_clients):
+    if client_times[-1] - client_times[0] < _NS_PER_US * len(client_times):  # under 1 us per line: a counter
         return None
-    return [max(0, time - of_clients[0]) for time in times]
+    return [max(0, time - client_times[0]) for time in times]
 
 
 def _leaves(verdict: Verdict) -> Iterator[Verdict]:
@@ -123,13 +125,17 @@ def _failure_us(history: History, verdict: Verdict, times_ns: Sequence[int]) -> 
                 processes.remove(op.process)
                 last_ns = time_ns if op.type == "ok" else last_ns
         return None if last_ns is None else last_ns // _NS_PER_US
+    # `at` holds the index of each completion that reveals a violation.
     first = min((index for part in _leaves(verdict) for index in part.at), default=None)
     times = [time for op, time in zip(history.lines, times_ns, strict=True) if op.index == first]
     return times[-1] // _NS_PER_US if times else None
 
 
 def _descriptions(history: History, model: Model) -> dict[int, str]:
-    """Return the model's text for each operation by its index, with the next state in a linearization."""
+    """Return the model's description of each operation, by the index of its invocation.
+
+    If the model also describes states, an operation of a linearization is followed by the state that it leads to.
+    """
     texts: dict[int, str] = {}
     with suppress(ModelError):  # the verdict reports it
         with interrupting_hung_calls(model, _DESCRIPTION_BUDGET.seconds):
@@ -147,15 +153,17 @@ def _descriptions(history: History, model: Model) -> dict[int, str]:
 
 def _displayed(history: History, times_ns: Sequence[int], model: Model | None) -> Iterator[Op]:
     """Yield the lines of clients with the page's times, and with descriptions for etcd or from a user-defined model."""
-    overrides: dict[int, dict[str, Any]] = {}
+    overrides: dict[int, dict[str, Any]] = {}  # the fields to replace, by the index of the line
     if model is not None and (describes_states(model) or hasattr(model, "describe_operation")):
         # `operations.read_lines` takes the value of a line with an empty `f` as a finished description.
         overrides = {index: {"f": "", "value": text} for index, text in _descriptions(history, model).items()}
+        # A completion gets the description of its invocation.
         completions = ((operation.complete_index, operation.invoke_index) for operation in history.operations)
         overrides |= {
             end: overrides[start] for end, start in completions if end is not None and start in overrides
         }
     if any(call.name == etcd.CHECKER for call in history.checkers):
+        # Show the text of an etcd request as `f`, and the text of its response as the result.
         requests, watches = operations_of(history)
         records: list[Operation | Watch] = [*requests, *watches]
         for operation in records:

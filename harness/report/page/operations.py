@@ -4,6 +4,9 @@ Memory is bounded whatever the history's length. If it has more than `OPERATIONS
 those in a window of time around the failure. The statistics cover all operations, in at most `SLOTS_MAX` intervals.
 
 Reading stops at the first malformed line, since a run may have been killed while writing it.
+
+As in Jepsen, `f` is the kind of an operation. The process of a client is an int; that of the nemesis is a string, and
+its lines are skipped.
 """
 
 from __future__ import annotations
@@ -147,8 +150,11 @@ def read(history: Path, estimated_ops: int, *, middle_us: int | None, length_us:
 
 
 def read_lines(file: IO[bytes], estimated_ops: int, *, middle_us: int | None, length_us: int) -> Operations:
-    """Like `read`, from an open file. If a line's `f` is empty, its value is the finished text of the operation."""
-    from_us, to_us = 0, 1 << 62
+    """Like `read`, from an open file.
+
+    A line with an empty `f` carries a ready-made description of its operation as its value, which is shown as it is.
+    """
+    from_us, to_us = 0, 1 << 62  # the window is unbounded, unless there are too many operations
     if estimated_ops > OPERATIONS_MAX:
         span_us = length_us * OPERATIONS_MAX // estimated_ops
         from_us = max(0, (middle_us or 0) - span_us // 2)
@@ -162,11 +168,11 @@ def read_lines(file: IO[bytes], estimated_ops: int, *, middle_us: int | None, le
         for line in lines:
             if line.type == "invoke":
                 pending[line.process] = line
-            elif (call := pending.pop(line.process, None)) is not None and type(line.process) is int:
-                _add_operation(table, call, line, from_us, to_us)
-    for process, call in pending.items():
+            elif (invocation := pending.pop(line.process, None)) is not None and type(line.process) is int:
+                _add_operation(table, invocation, line, from_us, to_us)
+    for process, invocation in pending.items():  # operations that never completed
         if type(process) is int:
-            _add_operation(table, call, None, from_us, to_us)
+            _add_operation(table, invocation, None, from_us, to_us)
     return table
 
 
@@ -182,6 +188,7 @@ def _lines(
             block = block.partition(b"\n")[2]
         is_first = False
         try:
+            # Lines are in order of time, so the first and the last tell whether the block misses the window.
             last_line = block[block.rfind(b"\n", 0, -1) + 1 :]
             first_line = block[: block.find(b"\n") + 1] or block
             is_outside = bool(block) and (
@@ -190,6 +197,7 @@ def _lines(
             )
             yield (brief_decoder if is_outside else full_decoder).decode_lines(block), is_outside
         except (msgspec.DecodeError, UnicodeDecodeError):
+            # Decode the block line by line, to keep what precedes the malformed one.
             lines: list[_BriefLine] = []
             for line in block.splitlines():
                 try:
@@ -211,15 +219,15 @@ def _count_only(table: Operations, pending: dict[int | str, _BriefLine], lines: 
             pending[line.process] = line
             continue
         process, at_ns = line.process, line.time_ns
-        call = pending.pop(process, None)
-        if call is None or process.__class__ is str:
+        invocation = pending.pop(process, None)
+        if invocation is None or process.__class__ is str:
             continue
         if not from_ns <= at_ns < to_ns:
             slot, width_ns = slots.of(at_ns // 1000), slots.width_us * 1000
             from_ns, to_ns = slot * width_ns, (slot + 1) * width_ns
             outcome_counts, histogram = slots.outcome_counts[slot], slots.histograms[slot]
         outcome_counts[OK if line.type == "ok" else _outcome(line)] += 1
-        histogram[bisect_right(_BOUNDS_NS, at_ns - call.time_ns)] += 1
+        histogram[bisect_right(_BOUNDS_NS, at_ns - invocation.time_ns)] += 1
         table.total += 1
     if lines:
         table.end_us = max(table.end_us, lines[-1].time_ns // 1000)
@@ -247,9 +255,9 @@ def _row(
 ) -> tuple[int, ...]:
     strings = table.strings
     argument = _text(invocation.value)
-    result = _text(completion.value) or "null" if completion is not None and outcome == OK else ""
+    result = (_text(completion.value) or "null") if completion is not None and outcome == OK else ""
     f = invocation.f
-    if not f and argument.startswith('"'):
+    if not f and argument.startswith('"'):  # a ready-made description; see `read_lines`
         f, argument, result = msgspec.json.decode(invocation.value, type=str), "", ""
     return (
         invocation.time_ns // 1000,
@@ -258,7 +266,7 @@ def _row(
         strings[f],
         table.keys[_text(invocation.key)],
         strings[argument],
-        strings["" if result == argument else result],
+        strings["" if result == argument else result],  # a write's completion only repeats its argument
         strings[(completion.node if completion is not None else None) or ""],
         strings[(completion.error if completion is not None else None) or ""],
         outcome,
@@ -268,12 +276,14 @@ def _row(
 
 
 def _outcome(line: _BriefLine) -> int:
+    """Return the outcome of a completion that is not `ok`."""
     if line.type == "info":
         return UNKNOWN
     return REFUSED if line.error == "mismatch" else FAILED
 
 
 def _text(value: msgspec.Raw) -> str:
+    """Return a JSON value as text of at most `TEXT_CHARS` characters; null becomes the empty text."""
     text = bytes(value).decode(errors="replace")
     if text == "null":
         return ""

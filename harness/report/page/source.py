@@ -1,4 +1,8 @@
-"""The data of a page, and how it is read from the directory of a run of any version."""
+"""`Source`: all the data that the HTML report (the page) shows, and how it is read from a run directory.
+
+The directory may come from any release. A check's text cites an operation by the index of its invocation in the
+history; the function `mentioned` extracts those indexes from lines of text.
+"""
 
 from __future__ import annotations
 
@@ -93,9 +97,9 @@ class Source:
         is_timed: whether times are real. If not, each event takes `EVENT_US`.
         downtimes: when nodes had no process.
         log_lines: the lines of real nodes that are nearest to the failure's events, or else to the end.
-        failure: the failure that gives the run its signature.
+        failure: the run's main failure, by which it is identified across runs.
         excerpt: the failure's events, from cause to symptom.
-        inevitability: the result of `splitbrain bisect`.
+        inevitability: when the failure became certain, as `splitbrain bisect` found.
     """
 
     path: Path
@@ -122,7 +126,7 @@ class Source:
 
     @cached_property
     def outcome(self) -> Results | None:
-        """`results` as a typed value."""
+        """`results` as a `Results` object, even if they were given as the mapping of a bare history."""
         if isinstance(self.results, Mapping):
             return msgspec.convert({"seed": 0, **self.results}, Results)
         return self.results
@@ -164,9 +168,10 @@ class Source:
 
     def marked(self) -> set[int]:
         """Return the invocation indexes of the operations to highlight as the proof of the failure."""
-        proof = {box.index for figure in self.figures.values() for box in figure.boxes}
         if self.failure is not None:
             proof = {*self.failure.operations}
+        else:
+            proof = {box.index for figure in self.figures.values() for box in figure.boxes}
         lines = [line for _, check in self.checks(valid=False) for line in check.lines]
         if proof or self.failure:  # add the operations that a hint names as a possible cause
             return proof | mentioned(line for line in lines if CAUSE_HINT in line)
@@ -183,9 +188,9 @@ class Source:
         )
 
     def checks(self, *, valid: bool) -> Iterator[tuple[str, StoredCheck]]:
-        """Yield the checks that passed, or the others, the worst first.
+        """Yield the checks that passed if `valid` is true; otherwise the invalid ones, then the inconclusive ones.
 
-        A run stores no lines for a check that only confirms another, so its evidence takes their place.
+        A run stores no lines for a check that only confirms another. Its evidence or its cause is shown instead.
         """
         selected = [
             (
@@ -237,6 +242,7 @@ def _times(row: Sequence[int]) -> str:
 
 def _title(plan: _Plan) -> str:
     config = plan.config
+    # A scenario is a user's test that runs by itself, unless it drives a cluster of the configured system.
     if config.scenario is not None and not config.scenario.get("on_cluster"):
         return f"scenario {short(config.system)}, seed {plan.seed}"
     bug = f" with the seeded bug {config.bug}" if config.bug else ""
@@ -263,15 +269,22 @@ def read(run_dir: Path) -> Source:
     results = find_results(run_dir)
     plan = _decoded(run_dir / files.PLAN, _Plan)
     trace = _decoded(run_dir / files.TRACE, Trace) if stored(run_dir / files.TRACE).exists() else Trace()
+    # What the results lack, such as the drawings of an old release or the failure, comes from trace.json.
     if results is not None:
         results = upgraded(replace(results, details=results.details | trace.checks), run_dir)
     figures = _figures(results) if results else {}
+    # `wrong_s` is the time of the earliest failure; an old run may have it without a `Failure`.
     wrong_s = trace.wrong_s if results is None or results.wrong_s is msgspec.UNSET else results.wrong_s
     failure = (results and results.failure) or trace.failure
-    failure_us = failure.time_ns // 1000 if failure else None if wrong_s is None else int(wrong_s * 1e6)
+    failure_us: int | None = None
+    if failure:
+        failure_us = failure.time_ns // 1000
+    elif wrong_s is not None:
+        failure_us = int(wrong_s * 1e6)
     history = run_dir / files.HISTORY
     length_us = int((results.sim_seconds if results else plan.config.time_limit_s) * 1e6)
     try:
+        # Without a count, estimate from the size of the file: an operation takes two lines.
         estimated_ops = (results.ops if results else 0) or stored(history).stat().st_size // (2 * LINE_BYTES)
         table = operations.read(history, estimated_ops, middle_us=failure_us, length_us=length_us)
         is_changed = history_digest.is_modified(run_dir, results)
@@ -281,7 +294,7 @@ def read(run_dir: Path) -> Source:
     faults = results.fault_events if results else ()
     has_failed = results is not None and (results.valid is False or results.failure is not None)
     bisected = inevitability.read(run_dir) if failure else None
-    events = (
+    failure_excerpt = (
         None
         if failure is None
         else excerpt.read(run_dir, failure, inevitable_s=bisected.interval_s if bisected else None)
@@ -303,16 +316,16 @@ def read(run_dir: Path) -> Source:
         is_changed=is_changed,
         downtimes=nodes.downtimes_of(run_dir / files.EVENTS, end_us),
         log_lines=node_logs.nearest(
-            node_logs.read(run_dir), moments_s(events, failure_us or end_us), LOG_LINES_MAX
+            node_logs.read(run_dir), moments_s(failure_excerpt, failure_us or end_us), LOG_LINES_MAX
         ),
         failure=failure,
-        excerpt=events,
+        excerpt=failure_excerpt,
         inevitability=bisected,
     )
 
 
 def moments_s(events: Excerpt | None, default_us: int) -> list[float]:
-    """Return the times around which log lines are shown."""
+    """Return the times around which log lines are shown: those of the excerpt's events, or else `default_us`."""
     return [event.time_ns / 1e9 for event in events.events] if events else [default_us / 1e6]
 
 

@@ -42,10 +42,12 @@ class ClusterTimeline:
     """The recorded data of one run.
 
     Attributes:
-        violations: the failures of the run; the timeline ends at the first.
+        violations: the failures of the run, of any kind; the timeline ends at the first.
         observed: the events of nodes and network.
         evidence: the lines with which the checks of the history explain their verdicts.
+        invariants: the details of each protocol invariant that the nodes broke.
         crashes: a message for each crashed node.
+        liveness: the outcome of the liveness phase; None if the run had none.
     """
 
     plan: Plan
@@ -80,8 +82,9 @@ class ClusterTimeline:
     def events(self) -> list[Event]:
         """Return the events up to the violation, in order."""
         failure = self.violations[0] if self.violations else None
-        end_ns = failure.time_ns if failure is not None else self.ops[-1].time_ns if self.ops else 0
-        # The time of a failure inside the nodes: a broken invariant or a crash.
+        history_end_ns = self.ops[-1].time_ns if self.ops else 0
+        end_ns = failure.time_ns if failure is not None else history_end_ns
+        # The time of a failure `inside` the nodes, such as a broken invariant or a crash; None if there is none.
         node_failure_ns = next((violation.time_ns for violation in self.violations if violation.inside), None)
         ops = [op for op in self.ops if op.time_ns <= end_ns]
         # Leave out the exits that the end of the run causes, and the first start of each node, before time 0.
@@ -93,17 +96,20 @@ class ClusterTimeline:
         ]
         closing_events: list[Event] = []
         if failure is not None and failure.what == LIVENESS:
+            # Replace the clients' operations after the heal by a summary. Lines of the nemesis (no int process) stay.
             healed_ns = round(self.plan.config.time_limit_s * 1e9)
             liveness_ops = [op for op in ops if op.time_ns >= healed_ns and isinstance(op.process, int)]
             ops = [op for op in ops if op.time_ns < healed_ns or not isinstance(op.process, int)]
             observed = _first_elections(observed, healed_ns, end_ns)
             closing_events = [*self._liveness_start(healed_ns), *_first_unanswered(liveness_ops, end_ns)]
         elif failure is not None and not failure.inside:
-            ops = ops[: failure.index + 1]
+            ops = ops[: failure.index + 1]  # end at the completion that revealed the failure
+        # No operation shows a failure inside the nodes, so it gets a closing row.
         if node_failure_ns is not None and node_failure_ns <= end_ns:
             causes = [("INVARIANT", violation.headline()) for violation in self.invariants]
             causes += [("CRASH", message) for message in self.crashes[:CRASHES_SHOWN]]
             closing_events += [Event(node_failure_ns, source, text) for source, text in causes[:1]]
+        # `proof` and `marked` are indexes in the history: the operations that prove the failure, and the wrong results.
         proof = failure.operations if failure is not None else ()
         marked = {violation.index for violation in self.violations if not violation.inside}
         operations = operation_events((op for op in ops if isinstance(op.process, int)), marked, proof)
@@ -133,6 +139,7 @@ class ClusterTimeline:
         lines = [f"{short(config.system)}{bug} on {nodes}, seed {plan.seed}: {size}"]
         if config.bug and config.bug in system.bugs:
             lines += _wrap(f"the seeded bug: {system.bugs[config.bug].summary}")
+        # The first of a tunable option's values is its default.
         defaults = {name: values[0] for name, values in getattr(system, "tunables", {}).items()}
         defaults |= {name: getattr(Config(), name) for name in CLIENT_SETTINGS}
         settings = [
@@ -144,11 +151,16 @@ class ClusterTimeline:
 
 def _from_cause(events: list[Event], failure: Failure) -> list[Event]:
     """Leave out what precedes the cause, if the timeline is too long for all its rows to be shown."""
-    earlier = sum(event.time_ns < failure.start_ns for event in events)
-    count = min(earlier, sum(event.kind not in COUNTED for event in events) - ROWS_MAX)
-    if count <= 1:
+    before_cause = sum(event.time_ns < failure.start_ns for event in events)
+    # Events of the `COUNTED` kinds, such as lost messages, get no rows of their own.
+    excess_rows = sum(event.kind not in COUNTED for event in events) - ROWS_MAX
+    omitted = min(before_cause, excess_rows)
+    if omitted <= 1:  # the row that replaces them would save nothing
         return events
-    return [Event(events[count - 1].time_ns, "...", f"{count} earlier events are left out"), *events[count:]]
+    return [
+        Event(events[omitted - 1].time_ns, "...", f"{omitted} earlier events are left out"),
+        *events[omitted:],
+    ]
 
 
 def _wrap(text: str, indent: str = "") -> list[str]:
@@ -179,6 +191,7 @@ def _with_unexpected_requests(events: Sequence[Event], ops: Sequence[Op]) -> Ite
             yield event
             continue
         client = event.text.split()[0]  # the text of a request is its client and its sequence number
+        # The request belongs to the last operation that its client invoked before it arrived.
         earlier = (call for call in reversed(calls[client]) if call[0].time_ns <= event.time_ns)
         if (call := next(earlier, None)) is None:
             continue
@@ -189,12 +202,14 @@ def _with_unexpected_requests(events: Sequence[Event], ops: Sequence[Op]) -> Ite
         has_responded = (
             completion is not None and completion.type != "info" and completion.node == event.source
         )
-        if count == 2 or (count == 1 and (is_late or not has_responded)):
+        if count == 2 or (count == 1 and (is_late or not has_responded)):  # further copies are not shown
             text = (
                 f"receives {'a second copy of the request of' if count == 2 else 'the request of'} process "
                 f"{invocation.process}: "
             )
-            text += describe_call(invocation, invocation.value) + ", after the client gave up" * is_late
+            text += describe_call(invocation, invocation.value) + (
+                ", after the client gave up" if is_late else ""
+            )
             yield event._replace(text=text)
 
 
@@ -219,7 +234,8 @@ def _first_unanswered(ops: Sequence[Op], end_ns: int) -> Iterator[Event]:
         if completion is not None:
             calls[invocation.f].append((invocation, completion))
     for kind, pairs in calls.items():
-        unanswered = [pair for pair in pairs if pair[1].type != "ok" and pair[1].error != "mismatch"]
+        # A "mismatch" is a definite response: a condition, as of a `cas`, did not hold.
+        unanswered = [(start, end) for start, end in pairs if end.type != "ok" and end.error != "mismatch"]
         yield from operation_events(unanswered[0] if unanswered else ())
         answered = len(pairs) - len(unanswered)
         yield Event(

@@ -2,6 +2,9 @@
 
 The operations that prove the failure (its proof) have the highest priority. The remaining rows go to context: first
 the faults that were active during one of those operations, then other faults and elections, and last the heals.
+
+"The interval" runs from the cause (`Failure.start_ns`) to the symptom, the event that reveals the failure
+(`Failure.time_ns`). The process of a client is an int; other lines of the history belong to the nemesis.
 """
 
 from __future__ import annotations
@@ -43,7 +46,9 @@ class Excerpt(NamedTuple):
 
     def lines(self) -> list[str]:
         """Return the events as a table."""
-        rest = [f"{'':12}... and {counted(self.omitted, 'more event')} in this interval"] * bool(self.omitted)
+        rest = (
+            [f"{'':12}... and {counted(self.omitted, 'more event')} in this interval"] if self.omitted else []
+        )
         return [HEADER, *map(row, self.events), *rest]
 
 
@@ -72,12 +77,16 @@ def select(
     proof = _operations(failure, history) or [Event(failure.time_ns, DETECTION, symptom + VIOLATION_MARK)]
     context = [*_faults(failure, history, [event.time_ns for event in proof]), *_leaders(failure, leaders)]
     total = len(proof) + len(context)
-    room = total if total <= rows_max else rows_max - 1
-    if len(proof) > (kept := max(2, room - min(len(context), CONTEXT_ROWS_MIN))):
-        proof = [*proof[: kept // 2], *proof[kept // 2 - kept :]]  # keep its start and its end
+    event_rows = total if total <= rows_max else rows_max - 1  # one row is needed to count the omitted events
+    proof_rows_max = max(2, event_rows - min(len(context), CONTEXT_ROWS_MIN))
+    if len(proof) > proof_rows_max:  # keep its start and its end
+        head_rows = proof_rows_max // 2
+        tail_rows = proof_rows_max - head_rows
+        proof = [*proof[:head_rows], *proof[-tail_rows:]]
+    # Fill the other rows with context: by rank, then nearest to the start of the proof.
     anchor_ns = proof[0].time_ns
     context.sort(key=lambda ranked: (ranked.rank, abs(ranked.event.time_ns - anchor_ns)))
-    events = [*(ranked.event for ranked in context[: room - len(proof)]), *proof]
+    events = [*(ranked.event for ranked in context[: event_rows - len(proof)]), *proof]
     return Excerpt(sorted(events, key=lambda event: event.time_ns), total - len(events))
 
 
@@ -103,7 +112,7 @@ def read(
     if inevitable_s is None:
         return excerpt
     rare_ns, certain_ns = (round(at_s * 1e9) for at_s in inevitable_s)
-    ends = [Event(rare_ns, BISECTION, "the failure is still rare")] * bool(rare_ns)
+    ends = [Event(rare_ns, BISECTION, "the failure is still rare")] if rare_ns else []
     ends.append(Event(certain_ns, BISECTION, "the failure is certain"))
     return excerpt._replace(events=sorted([*excerpt.events, *ends], key=lambda event: event.time_ns))
 
@@ -111,7 +120,7 @@ def read(
 def _relevant_lines(history: Path, failure: Failure) -> Iterator[Op]:
     """Yield the faults and the failure's operations without decoding the other lines, up to any damage."""
     proof, last = {*failure.operations}, max((failure.index, *failure.operations))
-    pending: set[int | str] = set()
+    pending: set[int | str] = set()  # the processes with an operation of the proof in flight
     with contextlib.suppress(OSError, ValueError, HistoryError, RecursionError), open_lines(history) as lines:
         for index, line in enumerate(line for line in lines if not line.startswith(b'{"splitbrain"')):
             if index > last and not pending:
@@ -126,7 +135,7 @@ def _relevant_lines(history: Path, failure: Failure) -> Iterator[Op]:
 
 
 def _operations(failure: Failure, ops: Sequence[Op]) -> list[Event]:
-    """Return an event for each operation of the proof: at its completion, or without a known one at its invocation."""
+    """Return an event for each operation of the proof: at its completion, or at its invocation if indeterminate."""
     pending: dict[int | str, Op] = {}
     proof, events = {*failure.operations}, []
     for op in ops:
@@ -139,13 +148,14 @@ def _operations(failure: Failure, ops: Sequence[Op]) -> list[Event]:
 
 
 def _operation(invocation: Op, completion: Op, failure: Failure) -> Event:
+    """Return the event of one operation. For one that never completed, `completion` is the invocation again."""
     is_known = completion.type in ("ok", "fail")
     text = describe_completion(completion, invocation.value, VALUE_CHARS)
     span = f"[{invocation.index}..{completion.index if is_known else ''}]"
     return Event(
         (completion if is_known else invocation).time_ns,
         process_name(invocation.process),
-        f"{span} {text}{VIOLATION_MARK * (completion.index == failure.index)}",
+        f"{span} {text}{VIOLATION_MARK if completion.index == failure.index else ''}",
         Kind.OPERATION,
     )
 

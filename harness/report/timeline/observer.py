@@ -1,4 +1,8 @@
-"""The events of a cluster's nodes: observed in the simulator, or read from the files of a real run."""
+"""Collects the events of a cluster's nodes for the timeline, the table of events that explains a failure.
+
+In the simulator, `ClusterObserver` watches the nodes and the network. For real nodes, `recorded_events` and
+`logged_events` read the files of the run.
+"""
 
 from __future__ import annotations
 
@@ -82,8 +86,9 @@ class ClusterObserver:
             self._cluster = cluster
             # The network calls `sent` and `arrived` of its `wire`, and its `observer` for a lost message.
             cluster.network.wire, cluster.network.observer = self, self._lost
-            for name, host in cluster.hosts.items() if self._observes_nodes else ():
-                host.observer = host.request_observer = functools.partial(self._on_event, name)
+            if self._observes_nodes:
+                for name, host in cluster.hosts.items():
+                    host.observer = host.request_observer = functools.partial(self._on_event, name)
         else:
             cluster.on_message(self.on_message)
 
@@ -133,16 +138,18 @@ class ClusterObserver:
 
     def _on_event(self, node: str, event: str, **fields: Any) -> None:
         match event:
+            # A request that names its client can be matched with an operation of the history later.
             case "request" if getattr(request := fields["request"], "client", None) is not None:
                 self._add(node, f"{request.client} {getattr(request, 'seq', 0)}", Kind.REQUEST)
             case "request":
                 self._add(node, f"receives {_summary(fields['request'])}", Kind.MESSAGE)
-            case "reply":  # the history has the response
+            case "reply":
+                # A reply gets no row, since the history has it. A redirect also removes the request that it answers.
                 last = self._events[-1] if self._events else None
-                is_request = (
+                follows_request = (
                     last is not None and last.source == node and last.kind in (Kind.REQUEST, Kind.MESSAGE)
                 )
-                if is_request and type(fields["response"]).__name__ == REDIRECT:
+                if follows_request and type(fields["response"]).__name__ == REDIRECT:
                     self._events.pop()
             case "candidate" | "pre-candidate":
                 self._add(node, node, Kind.CANDIDACY)
@@ -158,6 +165,7 @@ class ClusterObserver:
             case "committed" if fields["last"] <= self._committed:
                 pass  # a follower learns what the leader has committed
             case _ if event not in self._hidden:
+                # The field `last` of a "committed" event is the new commit index.
                 self._committed = max(self._committed, fields.get("last", 0))
                 values = {name: _summary(value) for name, value in fields.items()}
                 generic = f"{event}: {', '.join(f'{name} {value}' for name, value in values.items())}"
@@ -178,8 +186,10 @@ class ClusterObserver:
             )
         if learners:
             text += f"; learners: {' '.join(sorted(learners))}"
-        # The initial configuration is shown once, not for each node.
-        if self._members.get(node) != text and (node in self._members or text not in self._members.values()):
+        # Show each change on a node. A node's first configuration is shown only if no other node has the same.
+        has_changed = self._members.get(node) != text
+        is_first = node not in self._members
+        if has_changed and not (is_first and text in self._members.values()):
             self._add(node, text)
         self._members[node] = text
 
@@ -202,7 +212,7 @@ def recorded_events(run_dir: Path, *, with_messages: bool = True) -> list[Event]
     for message in between_nodes(run_dir / files.MESSAGES) if with_messages else ():
         observer.on_message(*message)
     return [
-        *sorted(_stored_node_events(run_dir / files.EVENTS), key=lambda event: event[0]),
+        *sorted(_stored_node_events(run_dir / files.EVENTS), key=lambda event: event.time_ns),
         *observer.events(),
     ]
 
@@ -234,6 +244,7 @@ def _stored_node_events(events_file: Path) -> Iterator[Event]:
         yield Event(
             int(max(0, period.start_s) * 1e9), period.node, f"reports that it is leader{term}", Kind.ELECTION
         )
+        # A period that ends with a new claim to lead needs no row for its end.
         if period.end is not None and period.end.event != "leader":
             yield Event(
                 int(max(0, period.end.at_s) * 1e9), period.node, "no longer reports that it is leader"
