@@ -20,7 +20,7 @@ class FaultJournal:
 
     An injection has two lines with the same `f`, such as `start-partition`. The value of the first is the requested
     fault. The value of the second holds the details: the fault's id (`event`), a `description`, and the affected nodes
-    (`hit` or `grudge`).
+    (`hit`; or for a partition the `grudge`, Jepsen's map from each node to those that it cannot hear).
 
     Attributes:
         texts: the description of each fault so far, by its id.
@@ -43,9 +43,8 @@ class FaultJournal:
         return f"heal: {healed.heal_among(self._active.values()) if healed else value['description']}"
 
     def _describe(self, f: str, details: Mapping[str, Any]) -> FaultText:
-        with contextlib.suppress(
-            ValueError, LookupError, TypeError, AttributeError
-        ):  # the history may be edited
+        # The history may have been edited. If the lines do not fit, fall back on the stored description.
+        with contextlib.suppress(ValueError, LookupError, TypeError, AttributeError):
             fault = msgspec.convert(self._requested[f].popleft(), Fault)
             if "hit" in details or "grudge" in details:  # else it was not injected
                 return describe(fault, details)

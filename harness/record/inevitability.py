@@ -35,7 +35,7 @@ class Sample(msgspec.Struct, frozen=True):
 
     @property
     def is_certain(self) -> bool:
-        return self.failures == self.runs > 0
+        return self.runs > 0 and self.failures == self.runs
 
     def __str__(self) -> str:
         return f"{self.failures} of {self.runs} reruns from {self.at_s:.6f} s failed"

@@ -64,6 +64,7 @@ def _lines(log: Path, node: str, steps: Sequence[tuple[int, float]]) -> Iterator
             if text := _COLOURS.sub("", raw.decode(errors="replace")).rstrip():
                 yield LogLine(steps[step][1] / 1000, node, number, text[:LINE_CHARS])
             # A log that was shortened has markers that give the original number of the next line.
+            # Otherwise the number grows only at a newline, since a very long line is read in pieces.
             number = int(gap[1]) if (gap := GAP.fullmatch(raw)) else number + raw.endswith(b"\n")
 
 
@@ -71,6 +72,7 @@ def nearest(lines: Iterable[LogLine], moments_s: Sequence[float], count: int) ->
     """Return the lines that are closest to any of these moments, in order of time."""
 
     def distance(line: LogLine) -> tuple[float, int]:
+        # Among lines with the same time, prefer the last before a moment, and the first after it.
         return min(
             (at_s - line.at_s, -line.number)
             if line.at_s < at_s

@@ -68,9 +68,8 @@ def performed(plan: Plan, run_dir: Path) -> Plan:
         plan = _prefix(plan, stopped_ms)
     faults = _pinned_faults(records.values(), stopped_ms, has_leader=has_leader)
     for event in plan.faults:
-        record = records.get(
-            event.id, StoredFault(id=event.id, kind="")
-        )  # blank if the results lack the fault
+        # A fault that the results lack gets a blank record.
+        record = records.get(event.id, StoredFault(id=event.id, kind=""))
         is_after_stop = stopped_ms is not None and not record.requested_ms
         # Skip failpoints, which the pinned events replace, and faults that were left out as late or by the stop.
         if event.is_at_site or record.is_late or is_after_stop:

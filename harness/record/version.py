@@ -71,7 +71,10 @@ def of_run(run_dir: Path) -> Version | None:
 
 
 def checkout_commit(folder: Path) -> str | None:
-    """Return the commit of the git checkout that holds the folder, with `-dirty` if tracked files differ; else None."""
+    """Return the commit of the git checkout that holds the folder, with `-dirty` if tracked files differ.
+
+    If git fails, return the commit that the CI environment names, or None.
+    """
     command = ["git", "describe", "--always", "--dirty", "--abbrev=40", "--exclude=*"]
     try:
         process = subprocess.run(  # noqa: S603

@@ -1,4 +1,4 @@
-"""What the plot and the charts of the page share: axes, labels, colours, and the bands that show faults."""
+"""What plot.svg and the charts of the HTML report share: axes, labels, colours, and the bands that show faults."""
 
 from __future__ import annotations
 
@@ -37,7 +37,7 @@ def bands_of(faults: Iterable[StoredFault], end_s: float) -> list[Band]:
     """Return a band for each injected fault; one that was never healed lasts to the end."""
     return [
         Band(
-            # In old results, `kind` is only the fault's type, and the id holds the kind.
+            # In old results, `kind` is only the fault's type. Then take the kind from the id, if that has one.
             (fault.kind in FAULT_NAMES and kind_in(fault.id)) or fault.kind,
             fault.start_s,
             end_s if fault.stop_s is None else fault.stop_s,

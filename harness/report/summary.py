@@ -35,6 +35,7 @@ def short(execution: Execution, failure: Failure, lines_max: int = LINES_MAX) ->
     """Return what is wrong, the events from cause to symptom, and the first line of a few other checks."""
     deciding = next(check for check in execution.checks if check.name == failure.check)
     lines = _lines(deciding)
+    # If operations prove the failure, the table shows them, so the verdict and the reason suffice here.
     head = [lines[0], f"  {failure.reason}"] if failure.operations and lines else _first_and_last(lines)
     facts = execution.results.facts
     repeatability = [
@@ -44,10 +45,11 @@ def short(execution: Execution, failure: Failure, lines_max: int = LINES_MAX) ->
     free_lines = lines_max - len(head) - len(repeatability) - 1  # the table has a header
     remarks = _remarks(execution, deciding)[: max(1, min(REMARKS_MAX, free_lines - TABLE_ROWS_MIN))]
     table = excerpt.read(execution.run_dir, failure, max(TABLE_ROWS_MIN, free_lines - len(remarks)))
-    is_empty = len(table.events) == 1 and not failure.operations
+    # Omit a table whose only row would say that a check detected the failure.
+    is_trivial = len(table.events) == 1 and not failure.operations
     return [
         disarmed(truncate(one_line(part), LINE_CHARS))
-        for part in (*head, *([] if is_empty else table.lines()), *remarks, *repeatability)
+        for part in (*head, *([] if is_trivial else table.lines()), *remarks, *repeatability)
     ]
 
 
@@ -65,6 +67,7 @@ def _first_and_last(lines: list[str]) -> list[str]:
 def _remarks(execution: Execution, deciding: Check) -> list[str]:
     """Return the other bugs of the run, then hints at a mistake in the test, then the notes of checks that passed."""
     bugs = [check for check in by_relevance(execution.checks) if check.shows_bug and check is not deciding]
+    # A checker of the history (it has "checker" in its details) that passed only says so, which is no note.
     notes = [check for check in execution.checks if check.valid == "valid" and "checker" not in check.details]
     return [
         *(f"also {line}" for check in bugs for line in _lines(check)[:1]),

@@ -25,10 +25,12 @@ def ddmin(items: Iterable[T], test: Callable[[list[T]], bool]) -> list[T]:
     parts = 2
     while len(current) >= 2:
         chunks = list(_chunks(current, parts))
+        # First try each chunk alone, unless the chunks are single items.
         smaller = next((chunk for chunk in chunks if test(chunk)), None) if parts < len(current) else None
         if smaller is not None:
             current, parts = smaller, 2
             continue
+        # Then try to remove chunks. If none can go, split more finely, and stop at single items.
         current, removed = _without_chunks(chunks, test)
         if removed:
             parts = max(2, min(parts - removed, len(current)))

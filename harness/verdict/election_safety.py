@@ -57,5 +57,6 @@ def _is_reliable(period: Leadership) -> bool:
     if not period.is_polled:
         return True
     end = period.end
+    # The node claimed to lead again so soon that the first claim probably carried an outdated term.
     has_lagged = end is not None and end.event == "leader" and end.at_s - period.start_s < TERM_LAG_S
     return period.is_confirmed and not has_lagged

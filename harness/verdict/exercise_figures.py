@@ -44,6 +44,7 @@ def exercise_of(ops: Sequence[Op], config: Config, record: RunRecord, availabili
 
 
 def _faults_by_service(record: RunRecord) -> dict[str, int]:
+    """Count the faults that affected each service of a deployment. The fact `services` maps nodes to services."""
     services = record.facts.get("services", {}) if record.faults else {}
     reached = [{services.get(node) for node in fault.reached} for fault in record.faults]
     return {name: sum(name in names for names in reached) for name in services.values()}
@@ -60,7 +61,7 @@ def untested(figures: Exercise, config: Config, record: RunRecord) -> Iterator[s
             "the leader changed, but the faults were timed for a system without failover; give the "
             "system's failover time with --failover"
         )
-    if record.facts.get("assumes_shards"):
+    if record.facts.get("assumes_shards"):  # `first_leaders` are the nodes that led before the load began
         yield (
             f"election safety was not checked: {', '.join(record.facts['first_leaders'])} each led before any load "
             "or fault, so they are assumed to lead different shards. If they do, set has_unique_terms = False in "

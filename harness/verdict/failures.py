@@ -1,4 +1,7 @@
-"""Derives the `Failure` values of a run from its checks, or quickly from its history alone."""
+"""Derives the `Failure` values of a run from its checks, or quickly from its history alone.
+
+The first failure gives the run its signature, the short text that identifies a failure across runs.
+"""
 
 from __future__ import annotations
 
@@ -35,7 +38,9 @@ def failures_of(checks: Sequence[Check], ops: Sequence[Op], record: RunRecord) -
 
 def _outside_history(check: Check, ops: Sequence[Op], record: RunRecord) -> Iterator[Failure]:
     """Yield the failures of a check that names no operation."""
-    time_ns, what = ops[-1].time_ns if ops else record.end_ns, check.name
+    # By default the failure is at the end of the run, and is named after its check.
+    time_ns = ops[-1].time_ns if ops else record.end_ns
+    what = check.name
     if check.name == "harness":
         # It shows a bug only if a node crashed, that is, exited without a fault as excuse.
         crash_times_ns = (node_exit.at_ns for node_exit in record.exits if node_exit.excuse is None)
@@ -66,7 +71,7 @@ def _with_cause(failure: Failure, faults: Sequence[FaultRecord]) -> Failure:
     ]
     if not earlier or (failure.operations and any(stop_ns >= failure.start_ns for _, stop_ns in earlier)):
         return failure
-    return replace(failure, cause_ns=max(earlier)[0])
+    return replace(failure, cause_ns=max(start_ns for start_ns, _ in earlier))
 
 
 def violations_of(
@@ -84,6 +89,7 @@ def violations_of(
         verdict, _ = judge_run(ops, call, detail="verdict")
         if verdict.valid == "invalid" and ops:
             failure = checker_failure(ops, call.name, verdict)
+            # One failure for each completion that reveals a violation (`verdict.at`), or else the general one.
             failures += [
                 replace(failure, key=ops[index].key, index=index, time_ns=ops[index].time_ns)
                 for index in verdict.at

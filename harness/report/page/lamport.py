@@ -31,7 +31,7 @@ def draw(messages: Sequence[Message], nodes: Sequence[str]) -> str:
     if not messages:
         return ""
     participants = _participants(messages, nodes)
-    x = {name: LEFT + COLUMN * (column + 0.5) for column, name in enumerate(participants)}
+    x_of = {name: LEFT + COLUMN * (column + 0.5) for column, name in enumerate(participants)}
     rows = _rows(messages)
     height, width = TOP + ROW * (len(rows) + 1), LEFT + COLUMN * len(participants)
     parts = []
@@ -40,15 +40,15 @@ def draw(messages: Sequence[Message], nodes: Sequence[str]) -> str:
         'aria-label="Messages between clients, nodes and services">'
     )
     for name in participants:
-        parts.append(f'<text class="who" x="{x[name]}" y="16">{escape(name)}</text>')
-        parts.append(f'<line class="life" x1="{x[name]}" y1="24" x2="{x[name]}" y2="{height - 6}"/>')
+        parts.append(f'<text class="who" x="{x_of[name]}" y="16">{escape(name)}</text>')
+        parts.append(f'<line class="life" x1="{x_of[name]}" y1="24" x2="{x_of[name]}" y2="{height - 6}"/>')
     last_label_us = None
     for (at_us, _, _), row in rows.items():
         if at_us != last_label_us:
             parts.append(f'<text class="at" x="2" y="{TOP + ROW * row + 4}">{at_us / 1e6:.4f}</text>')
             last_label_us = at_us
     for number, message in enumerate(messages):
-        parts.append(_arrow(message, number, rows, x))
+        parts.append(_arrow(message, number, rows, x_of))
     return "".join([*parts, "</svg>"])
 
 
@@ -87,11 +87,13 @@ def _rows(messages: Sequence[Message]) -> dict[tuple[int, int, int], int]:
     return {event: row for row, event in enumerate(sorted(events))}
 
 
-def _arrow(message: Message, number: int, rows: dict[tuple[int, int, int], int], x: dict[str, float]) -> str:
+def _arrow(
+    message: Message, number: int, rows: dict[tuple[int, int, int], int], x_of: dict[str, float]
+) -> str:
     sent_us, arrived_us, src, dst, kind, text, lost = message
     send_row = rows[sent_us, _SEND, number]
     arrival_row = rows.get((arrived_us, _ARRIVAL, number), send_row)
-    x1, y1, x2, y2 = x[src], float(TOP + ROW * send_row), x[dst], float(TOP + ROW * arrival_row)
+    x1, y1, x2, y2 = x_of[src], float(TOP + ROW * send_row), x_of[dst], float(TOP + ROW * arrival_row)
     if lost:  # the arrow stops short of its destination
         x2, y2 = x1 + (x2 - x1) * 0.6, y1 + (y2 - y1) * 0.6
     css_class = (

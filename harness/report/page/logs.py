@@ -1,4 +1,4 @@
-"""The section of a page that merges the nodes' logs with faults, elections and crashes.
+"""The section of the HTML report that merges the nodes' logs with faults, elections and crashes.
 
 These added lines are called remarks. They have the line number 0, and are shown in bold.
 """
@@ -30,6 +30,7 @@ def section(run: Source) -> Iterator[str]:
     )
     if run.verdict != "valid":
         heading = "Near the end of the run" if run.failure_us is None else "From cause to symptom"
+        # Leave out the nodes' lines from the startup (time 0), unless they logged nothing later. Remarks always stay.
         since_startup = [line for line in lines if line.at_s > 0 or not line.number]
         has_logs_since_startup = any(line.number for line in since_startup)
         near = nearest(
@@ -59,6 +60,7 @@ def _remarks(run: Source) -> Iterator[LogLine]:
 
 
 def _table(lines: Sequence[LogLine]) -> str:
+    # The CSS class `lost` colours the row of the failure, and `cause` makes a remark bold.
     rows = (
         f'<tr class="{"lost " * (node == FAILURE)}{"cause" * (not number)}"><td>{at_s:.6f} s</td> '
         f"<td>{escape(node)}</td> <td>{escape(text)}</td></tr>"

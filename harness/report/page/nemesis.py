@@ -31,21 +31,20 @@ _LASTING = frozenset({"kill", "pause", "partition"})
 def bands_in(lines: Iterable[tuple[Op, int]], end_s: float) -> list[Band]:
     """Return the faults among lines, each given with its time in ns. An unhealed one lasts until `end_s`."""
     bands: list[Band] = []
-    active_indexes: list[int] = []
+    active_indexes: list[int] = []  # of the bands that have not been healed yet
     journal = FaultJournal()
     actions = _actions(lines, journal)
     has_kills = any(op.f == "kill" for op, _ in actions)
     for op, at_s in actions:
-        verb, _, kind = op.f.partition("-")
-        description = journal.texts.get(event_id(op.value) or "")
+        verb, _, kind = op.f.partition("-")  # such as "start-partition"; a plain "kill" or "stop" has no kind
+        description = journal.texts.get(event_id(op.value) or "")  # None for a line of another tool
         text = description.injection if description else None
         is_heal = (verb == "stop" and kind) or (op.f in _HEALS and (op.f != "start" or has_kills))
         if is_heal:
             kinds = (kind,) if kind else _HEALS[op.f]
             ended = [n for n in active_indexes if bands[n].kind in kinds and text in {None, bands[n].text}]
-            for number in (
-                ended[:1] if description else ended
-            ):  # our heal ends one fault; Jepsen's ends all of the kind
+            # A heal of splitbrain ends one fault; one of Jepsen ends all faults of its kinds.
+            for number in ended[:1] if description else ended:
                 bands[number] = bands[number]._replace(stop_s=at_s)
                 active_indexes.remove(number)
             continue
@@ -68,7 +67,8 @@ def _actions(lines: Iterable[tuple[Op, int]], journal: FaultJournal) -> list[tup
         if awaits_second_line and (op.process, op.f) == (actions[-1][0].process, actions[-1][0].f):
             # The second line of a pair: keep the time of the first, and prefer the value of the second.
             first_op, started_s = actions[-1]
-            actions[-1], awaits_second_line = (op if op.value is not None else first_op, started_s), False
+            actions[-1] = (op if op.value is not None else first_op, started_s)
+            awaits_second_line = False
         else:
             actions.append((op, time_ns / 1e9))
             awaits_second_line = event_id(op.value) is None
@@ -100,12 +100,13 @@ def _effect(op: Op) -> str:
 
 def _grudge(grudge: Mapping[Any, Iterable[Any]]) -> str:
     """Describe a partition that is given as the nodes from which each node receives nothing."""
+    # Group the nodes that are cut off from the same nodes, and name the smallest group first.
     groups: dict[tuple[str, ...], list[str]] = {}
     for node, others in grudge.items():
         groups.setdefault(tuple(sorted(map(str, others))), []).append(str(node))
     pairs: list[tuple[tuple[str, ...], tuple[str, ...]]] = []
     for others, members in sorted(groups.items(), key=lambda item: (len(item[1]), sorted(item[1]))):
-        if others and (others, tuple(sorted(members))) not in pairs:
+        if others and (others, tuple(sorted(members))) not in pairs:  # omit the reverse of a listed pair
             pairs.append((tuple(sorted(members)), others))
     return "; ".join(
         f"{', '.join(members)} {'are' if len(members) > 1 else 'is'} cut off from {', '.join(others)}"

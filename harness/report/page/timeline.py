@@ -31,6 +31,7 @@ _CLIENT = re.compile(r"c\d+")
 def payload(run: Source) -> dict[str, Any]:
     """Return the data for the script; the comment at the top of `static/page.js` describes its fields."""
     rows, marked = sorted(run.operations.rows), run.marked()
+    # Transpose the table into one list for each column.
     columns = dict(zip(COLUMNS, map(list, zip(*rows, strict=True)), strict=True))
     # Maelstrom's services get lanes below the nodes. Clients have separate lanes, for their operations.
     participants = {name for _, _, src, dst, *_ in run.messages for name in (src, dst)}
@@ -38,6 +39,8 @@ def payload(run: Source) -> dict[str, Any]:
         *run.nodes,
         *sorted(name for name in participants.difference(run.nodes) if not _CLIENT.fullmatch(name)),
     ]
+    # If the number of clients is unknown, processes may have to share lanes: `packed` pairs each with its lane. If even
+    # that takes too many lanes, indeterminate operations are clipped to their start.
     packed = None if run.clients else _packed_lanes(rows, marked, is_clipped=False)
     is_clipped = packed is not None and max(lane for _, lane in packed) >= LANES_MAX
     if is_clipped:
@@ -99,6 +102,7 @@ def _packed_lanes(
         lane = heapq.heappop(free) if free else len(busy)
         heapq.heappush(busy, (stop, lane))
         lanes[process] = lane
+    # Renumber the lanes, so that those with marked operations are at the top.
     marked_lanes = (lanes[row[PROCESS]] for row in rows if row[INVOKE_INDEX] in marked)
     rank = {lane: number for number, lane in enumerate(dict.fromkeys((*marked_lanes, *lanes.values())))}
     return [(process, rank[lane]) for process, lane in lanes.items()]

@@ -89,7 +89,7 @@ def explain(violation: Failure, liveness: LivenessRecord | None) -> str:
 
 
 def _no_progress(record: LivenessRecord) -> str:
-    kinds = sorted(set(record.silent.values())) or ["request"]
+    kinds = sorted(set(record.silent.values())) or ["request"]  # of operations that a client never completed
     return (
         f"After the workload ended, a majority ({', '.join(record.plan.core)}) was healthy and connected for "
         f"{record.plan.bound_ms / 1000:g} s. That is enough to elect a leader and commit a write, yet some "

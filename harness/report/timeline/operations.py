@@ -55,13 +55,15 @@ def describe_call(op: Op, value: Any) -> str:
         return f"txn: {', '.join(steps)}"
     if op.f in ("add", "append", "enqueue") and key and value is not None:
         return f"{op.f} {value} to{key}"
-    return f"{op.f}{key}" + (f"{' =' * bool(key)} {value}" if value is not None else "")
+    return f"{op.f}{key}" + (f"{' =' if key else ''} {value}" if value is not None else "")
 
 
 def _micro_operations(value: Any, *, with_results: bool = False) -> list[str] | None:
     """Describe the micro-operations of a transaction; None if the value has another shape."""
+    if not isinstance(value, list | tuple):
+        return None
     steps = []
-    for part in value if isinstance(value, list | tuple) else (None,):
+    for part in value:
         match part:
             case ["r", key, value_read]:
                 steps.append(f"read {key}" + (f" -> {_result_text(value_read)}" if with_results else ""))
@@ -91,6 +93,7 @@ def describe_completion(op: Op, argument: Any, value_chars: int = sys.maxsize) -
     call_text = truncate(call_text, 2 * value_chars)
     node = f" (via {op.node})" if op.node else ""
     if op.type == "ok":
+        # Show a result only for an operation without an argument, and an empty one only for a read.
         result = (
             ""
             if argument is not None or (op.value is None and op.f not in READS)

@@ -35,6 +35,7 @@ def events_of(
         )
         del observed[next(assertion_indexes, len(observed)) + 1 :]
     message = "\n".join(run.lines) if run.error is None else str(run.error)
+    # Mark as clues the events that share a rare word with the failure's message, or with a value at its location.
     values = [line.partition(" = ")[2] for line in failure_location(run).lines]
     observed = mark_clues(observed, "\n".join([message, *values]), observer.full_texts)
     # Among simultaneous events, faults come first.
@@ -43,7 +44,7 @@ def events_of(
 
 def failure_location(run: ScenarioResult) -> Location:
     """Return the user's source lines that led to the failure."""
-    if run.error is None:
+    if run.error is None:  # without an exception there is no traceback, but a location may be recorded
         return run.broken_at or Location((), WatchList())
     frames = traceback.walk_tb(run.error.__traceback__)
     return location_of([(frame, line) for frame, line in frames if is_user_file(frame.f_code.co_filename)])

@@ -52,11 +52,11 @@ def truncate(text: str, chars: int = TEXT_CHARS) -> str:
 
 
 def _without_middle(rows: list[_Row]) -> Iterator[str]:
-    """Cut a table that is still too long down to its start, its end, and the clues between them."""
+    """Cut a table that is still too long down to its start and its end. Rows that point to the failure (clues) stay."""
     head, excess = ROWS_MAX // 4, max(0, len(rows) - ROWS_MAX)
     candidates = [index for index in range(head, len(rows)) if rows[index].kind is not Kind.CLUE]
     omitted = set(candidates[:excess])
-    for is_omitted, indexes in itertools.groupby(range(len(rows)), omitted.__contains__):
+    for is_omitted, indexes in itertools.groupby(range(len(rows)), lambda index: index in omitted):
         texts = [rows[index].text for index in indexes]
         yield from [f"{'':12}... {len(texts)} more lines ..."] if is_omitted else texts
 
@@ -73,6 +73,7 @@ def _rows(events: Sequence[Event]) -> Iterator[_Row]:
                 counts[kind][text] += len(repeats)
             continue
         del counts[Kind.CANDIDACY][source]  # the node's next event shows how its candidacy ended
+        # A fault forgets the known losses. Any other row adds those that are about to be reported.
         known_losses = set() if source == NEMESIS else known_losses | set(counts[Kind.LOST_MESSAGE])
         yield from _count_rows(counts)
         times = f" ({len(repeats)} times)" if len(repeats) > 1 else ""
@@ -101,7 +102,7 @@ def _without_optional(rows: list[_Row], rows_max: int) -> list[_Row]:
     for kind in OPTIONAL:
         indexes = [index for index, row in enumerate(rows) if row.kind is kind]
         optional += indexes[:-RECENT_OPERATIONS] if kind is Kind.OPERATION else indexes
-    omitted = set(optional[: max(0, len(rows) - rows_max + 1)])
+    omitted = set(optional[: max(0, len(rows) - rows_max + 1)])  # one more, for the row that says so
     kept = [row for index, row in enumerate(rows) if index not in omitted]
     return (
         [_Row(f"{'':12}... {len(omitted)} less relevant lines are left out ..."), *kept] if omitted else kept
