@@ -57,7 +57,7 @@ class Probe(NamedTuple):
         workload: its name.
         write: maps a number to the name and the argument of the operation that writes it.
         read: the name and the argument of the operation that reads.
-        has: whether the result of a read shows a given number.
+        shows: whether the result of a read shows a given number.
     """
 
     workload: str
@@ -128,13 +128,15 @@ class Verifier:
             self._check_connections,
             self._check_retries,
         ]
+        # `serves` requires every method of the workload, including the one for cas.
         if "register" in self._served and serves(self._system, "register"):
-            checks.insert(2, self._check_cas)
+            checks.insert(2, self._check_cas)  # after the check of the leaders
         checks += [self._check_timeouts, self._check_late_responses]
         machines = self._cluster.machines
         if not machines.service.has_leader:
             checks.remove(self._check_leaders)
-        # The stale-read check does not apply to delayed writes, nor to an application with fewer than three nodes.
+        # The stale-read check does not apply if writes become visible late by design. Nor does it apply to an
+        # application (different services, not one replicated database) in which fewer than three nodes serve clients.
         has_no_quorum = is_certain_application(machines.plan.config) and len(self._cluster.client_nodes) < 3
         if not self._settle_s and not has_no_quorum:
             checks.append(self._check_stale_reads)
@@ -221,7 +223,9 @@ class Verifier:
             if read.type != "ok" or not probe.shows(read.value, number):
                 hint = "; if writes take effect later by design, give the longest delay as `settle_s` or --settle"
                 why = f"after a write of {number} a read ended with {_describe(read)}"
-                return Finding(what, "wrong", why + hint * (read.type == "ok"))
+                if read.type == "ok":
+                    why += hint
+                return Finding(what, "wrong", why)
         return Finding(what, "ok")
 
     async def _check_leaders(self, _probe: Probe) -> Finding:
@@ -230,7 +234,7 @@ class Verifier:
         while not leading and time.monotonic() < deadline:
             # A node's status has a term only if the adapter's method `leads` says that the node is leader.
             statuses = [(node, await self._clients.status(node)) for node in self._cluster.nodes]
-            leading = [node for node, answer in statuses if answer is not None and answer["term"] is not None]
+            leading = [node for node, status in statuses if status is not None and status["term"] is not None]
         if not leading:
             return Finding(what, "unknown", f"no node reported within {RETRY_S:g} s that it is leader")
         if len(leading) > 1:
@@ -244,8 +248,8 @@ class Verifier:
     async def _check_cas(self, _probe: Probe) -> Finding:
         what = "a cas succeeds only on the expected value"
         for _ in range(CAS_TRIES):
-            finding, is_answered = await self._cas_once(what)
-            if is_answered:
+            finding, is_definite = await self._cas_once(what)
+            if is_definite:
                 break  # a timeout may be due to a busy machine, so it is tried again
         return finding
 
@@ -271,6 +275,7 @@ class Verifier:
         return Finding(what, "ok"), True
 
     async def _check_connections(self, probe: Probe) -> Finding:
+        """Open two clients, and compare their connection objects and the number of sockets after each."""
         what = "each client has its own connection"
         nodes, statistics = await self._leader_first(), []
         for _ in range(2):
@@ -282,7 +287,8 @@ class Verifier:
         if len(set(connections)) < len(connections):
             why = "`connect` returned the same object twice; make a new connection each time"
             return Finding(what, "wrong", why)
-        if 0 < after_first["sockets"] == after_second["sockets"]:
+        has_sockets = after_first["sockets"] > 0  # otherwise their number shows nothing
+        if has_sockets and after_first["sockets"] == after_second["sockets"]:
             why = "the second client made no connection to the node; the driver shares one, make it open a new one"
             return Finding(what, "wrong", why)
         return Finding(what, "ok")
@@ -302,7 +308,8 @@ class Verifier:
         self, proxy_address: str, node: str, probe: Probe, what: str
     ) -> Finding:
         """Drop the response to a write at the proxy `proxy_address`, and see how the driver reports that."""
-        # A Python driver is redirected to the proxy transparently; a driver in C must be given the proxy's address.
+        # Find a way to route a write through the proxy. First leave the addresses alone, because a Python driver is
+        # redirected transparently; then give the proxy's address, which a driver in C needs.
         for addresses in ({}, {node: proxy_address}):
             client, key = await self._open([node], probe.workload, addresses), self._new_key()
             first = await self._retry(client, *_on_key(probe.write(1), key))
@@ -355,6 +362,7 @@ class Verifier:
                 await self._cluster.resume(node)
 
     async def _check_timeouts(self, probe: Probe) -> Finding:
+        """Write to paused nodes: the outcome must be unknown, and the driver's call must not hang."""
         what = "a timeout is prompt, and is reported as an unknown outcome"
         client, key = await self._open(await self._leader_first(), probe.workload), self._new_key()
         await self._retry(client, *_on_key(probe.write(1), key))
@@ -378,6 +386,7 @@ class Verifier:
         return Finding(what, "ok")
 
     async def _check_late_responses(self, probe: Probe) -> Finding:
+        """Let a read of one key time out, then read another: the overdue response must not be taken for the new one."""
         what = "a late response is not mistaken for the next one"
         nodes, keys = await self._leader_first(), (self._new_key(), self._new_key())
         client = await self._open(nodes, probe.workload)
@@ -400,6 +409,7 @@ class Verifier:
         return Finding(what, "ok")
 
     async def _check_stale_reads(self, probe: Probe) -> Finding:
+        """Write 1, isolate a follower, and write 2 to the majority: a read from the follower must fail or show 2."""
         what = "an isolated node serves no stale reads"
         nodes = await self._leader_first()
         if len(nodes) < 3:

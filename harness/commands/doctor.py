@@ -99,7 +99,7 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
 def main(args: argparse.Namespace) -> int:
     """Remove leftovers if requested, examine the machine, print the report, and return the exit code."""
     requested_faults = _requested_faults(args)
-    healed = heal() if args.heal else None
+    healed = heal() if args.heal else None  # the messages of --heal; None without it
     reports = examine(args)
     facts = machine.facts()
     if args.json:
@@ -115,6 +115,7 @@ def main(args: argparse.Namespace) -> int:
         sys.stdout.writelines(f"{line}\n" for line in lines)
     if any(line.startswith(leftovers.COULD_NOT) for line in healed or ()):
         return EXIT_INTERNAL
+    # Only the clusters that the user asked about decide the exit code. One that needs hosts was asked for by --node.
     required_clusters = [
         name for name in reports if args.clusters or args.faults or CLUSTER_KINDS[name].needs_hosts
     ]
@@ -150,13 +151,15 @@ def _summary(facts: Mapping[str, machine.Fact], reports: Mapping[str, ClusterRep
             reason = report.reason.removeprefix(f"cluster {name!r}: ")
             yield f"--cluster {name}: not available: {reason}"
             continue
-        unavailable: dict[str, list[str]] = {}
+        kinds_by_reason: dict[str, list[str]] = {}
         for kind, fault in report.faults.items():
             if not fault.can:
-                unavailable.setdefault("; ".join(filter(None, (fault.reason, fault.remedy))), []).append(kind)
+                kinds_by_reason.setdefault("; ".join(filter(None, (fault.reason, fault.remedy))), []).append(
+                    kind
+                )
         available = sum(fault.can for fault in report.faults.values())
         yield f"--cluster {name}: available, and supports {available} of {len(report.faults)} kinds of fault"
-        for reason, kinds in unavailable.items():
+        for reason, kinds in kinds_by_reason.items():
             yield f"--cluster {name}: cannot inject {', '.join(kinds)} ({reason})"
 
 
@@ -177,12 +180,13 @@ def examine(args: argparse.Namespace) -> dict[str, ClusterReport]:
 
 def _report(cluster: str, config: Config) -> ClusterReport:
     try:
+        # What the network can do, the mechanism for each other capability, and the error of each missing shim.
         network, other_mechanisms, missing_shims = clusters.provider_of(cluster).examine(config)
     except SetupError as error:
         return ClusterReport(False, str(error), {})
-    refusals = by_ability(missing_shims)
+    why_unavailable = by_ability(missing_shims)
     return ClusterReport(
-        True, "", {name: fault_report(name, network, other_mechanisms, refusals) for name in FAULTS}
+        True, "", {name: fault_report(name, network, other_mechanisms, why_unavailable) for name in FAULTS}
     )
 
 
@@ -208,12 +212,13 @@ def fault_report(
         name: the kind of fault.
         network_abilities: the result of probing the network; None if it is simulated, and listed in `others`.
         others: the mechanism for each other capability.
-        refusals: the reasons why some of those do not work.
+        refusals: for each of those capabilities that does not work, the reason.
     """
     backend = None if network_abilities is None else backends.choose(network_abilities)
     needs = _needs_of(name)
     mechanisms: list[str] = []
     mechanism: str | None
+    # Find the mechanism for each capability that the fault needs; the first one that is missing decides.
     for need in needs:
         if backend is not None and need in NETWORK_FIELDS:
             mechanism, reason = backend.means(need), backend.reason(need)

@@ -1,6 +1,10 @@
 """`splitbrain hunt`: mutation testing, which measures how soon the search over seeds finds each seeded bug.
 
 A mutant is the system with one seeded change. An equivalent mutant is a harmless change, which no check may report.
+A bug's `breaks` lists the properties that it violates; it is empty for a harmless change.
+
+A result has two detections: `first` by any check, including the invariants inside the nodes, and `by_history` from the
+clients' history alone. In the summary, "dead" is the number of bugs that were found.
 """
 
 from __future__ import annotations
@@ -71,7 +75,7 @@ def main(args: argparse.Namespace) -> int:
         console.print(line, highlight=False, markup=False, soft_wrap=True)
 
     results_by_name: dict[str, HuntResult] = {}
-    stream = pool.results(
+    outcomes = pool.results(
         iter(mutants),
         min(jobs, len(mutants)),
         pool.local(jobs),
@@ -80,9 +84,9 @@ def main(args: argparse.Namespace) -> int:
         idle=lambda: None,
     )
     is_interrupted = False
-    with contextlib.closing(stream):
+    with contextlib.closing(outcomes):
         try:
-            for outcome in stream:
+            for outcome in outcomes:
                 results_by_name[outcome.name] = outcome
                 print_line(describe_outcome(outcome))
                 if outcome.first is not None:
@@ -164,7 +168,7 @@ def _summary_line(summary: dict[str, object]) -> str:
         f"{summary['dead']} of {summary['bugs']} bugs found, {summary['by_history']} of them visible to "
         "clients (found without Raft's internal invariants)"
     )
-    if summary["dead"]:  # the number of bugs found
+    if summary["dead"]:
         line += (
             f"; time to find a bug: median {summary['median_seconds']:g} s, maximum "
             f"{summary['slowest_seconds']:g} s"
@@ -214,6 +218,7 @@ def _summary_sentences(summary: Mapping[str, Any], budget: str) -> Iterator[str]
 
 
 def _detection_cells(first: Detection | None) -> str:
+    """Return the cells "found by", "seeds" (how many were run, starting with seed 0) and "seconds"."""
     return "missed | | " if first is None else f"{first.by} | {first.seed + 1} | {first.seconds:.1f}"
 
 

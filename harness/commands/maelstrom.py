@@ -191,9 +191,9 @@ def _accept_maelstrom_syntax(parser: argparse.ArgumentParser) -> None:
         words = list(args or ())
         separator = words.index("--") if "--" in words else len(words)
         own_args = words[1:separator] if words[:1] == ["test"] else words[:separator]
-        parsed, rest = parse(own_args, namespace)
+        parsed, unknown_args = parse(own_args, namespace)
         parsed.args = words[separator + 1 :]
-        return parsed, rest
+        return parsed, unknown_args
 
     parser.parse_known_args = split  # type: ignore[method-assign, assignment]
 
@@ -231,14 +231,14 @@ def main(args: argparse.Namespace) -> int:
 
     campaign = Campaign(
         Task(config, first_seed),
-        stated=("faults",),
+        stated=("faults",),  # the faults count as the user's explicit choice
         is_single_run=args.test_count == 1,
         stops_at_failure=True,
     )
     for _ in campaign.run(range(first_seed, first_seed + args.test_count), work=run_and_print):
         pass
     if args.test_count > 1 and not campaign.tally.has_failure:
-        for gap in campaign.tally.gaps():
+        for gap in campaign.tally.gaps():  # what all the runs together did not test
             console.print(f"UNKNOWN  {gap}", highlight=False, markup=False, soft_wrap=True)
     return campaign.tally.exit_code
 
@@ -285,7 +285,7 @@ def config_of(args: argparse.Namespace) -> configs.Config:
     workload = workload_by_name(args.workload)
     names = [*args.node, *filter(None, (args.nodes or "").split(","))]
     if args.node_count is not None:
-        names = []
+        names = []  # --node-count takes precedence, and the nodes are then numbered from n0
         count = args.node_count
     else:
         names = names or [f"n{number}" for number in range(1, 6)]
@@ -322,7 +322,7 @@ def _parse_availability(text: str) -> float:
     try:
         share = 1.0 if text.removeprefix(":") == "total" else float(text)
     except ValueError:
-        share = -1.0
+        share = -1.0  # not a number: rejected below
     if not 0 <= share <= 1:
         raise ConfigError(f"availability is {text!r}; give total, or a fraction from 0 to 1")
     return share

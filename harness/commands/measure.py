@@ -82,8 +82,9 @@ class Cell(msgspec.Struct, frozen=True):
         if not self.seeds:
             return "-"
         if self.bug == NONE or (self.of_system and self.found_by is None):
-            bad = self.not_valid + (self.found_by is not None)
-            return f"{self.seeds - bad}/{self.seeds} valid"
+            # Show how many seeds were valid. `not_valid` does not count the seed that was found invalid.
+            found_invalid = 0 if self.found_by is None else 1
+            return f"{self.seeds - self.not_valid - found_invalid}/{self.seeds} valid"
         return "·" if self.found_by is None else f"**{self.found_by}**"
 
 
@@ -119,7 +120,8 @@ def measure(
             f"operations ok, {result.wall_seconds:.0f} s"
         )
         if workload_checks.intersection(result.broken):  # `broken` names the checks that failed
-            not_valid = result.seed - campaign.tally.by_verdict["valid"]
+            earlier_seeds = result.seed  # they start at 0
+            not_valid = earlier_seeds - campaign.tally.by_verdict["valid"]
             return Cell(workload, bug, result.seed, result.seed + 1, not_valid, of_system)
     return Cell(workload, bug, None, seeds, seeds - campaign.tally.by_verdict["valid"], of_system)
 
@@ -131,17 +133,19 @@ def is_served(config: Config) -> bool:
     if contract in OPERATIONS or system.adapter is None:
         return contract in system.contracts
     plan = plans.draw(config, 0)  # not a standard contract: see which operations a plan really uses
-    return not system.why_not(contract, {op.f: None for op in (*plan.ops, *plan.final)})
+    obstacle = system.why_not(contract, {op.f: None for op in (*plan.ops, *plan.final)})
+    return not obstacle
 
 
 def _run(task: Task, log: Log) -> Result:
+    """Run one seed in a temporary directory, and retry it once if its cluster cannot be set up."""
     config, seed = task.config, task.seed
-    for is_last in (False, True):
+    for is_last_attempt in (False, True):
         try:
             with tempfile.TemporaryDirectory() as directory:
                 execution = execute(plans.draw(config, seed), Path(directory), QuietProgress())
         except SetupError as error:
-            if is_last:
+            if is_last_attempt:
                 raise
             log(f"  {config.workload} {config.bug or NONE} seed {seed}: {error}; trying again")
             continue
@@ -199,7 +203,8 @@ def _measure_cells(
 
     A pair is submitted only when a worker is free, because a queued task could not be recalled.
     """
-    executor = pool.local(jobs)()
+    new_executor = pool.local(jobs)
+    executor = new_executor()
     waiting = list(pairs)
     in_flight: set[Future[Cell]] = set()
     try:

@@ -80,7 +80,7 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
 
 def main(args: argparse.Namespace) -> int:
     """Replay and compare; the exit code is the verdict's, or 255 for nondeterminism within one version."""
-    source: Path = unpack.stored(args.run_dir)
+    source: Path = unpack.stored(args.run_dir)  # the path itself, or its compressed version
     _check_arguments(source, args)
     replay = Replay(
         source,
@@ -90,10 +90,11 @@ def main(args: argparse.Namespace) -> int:
         debugged_node=args.debug,
         **flags.options_of(args, ["system_options", "image"]),
     )
+    # `saved` is the failure to look for, or None; `is_run` says that the source is a run directory.
     plan, saved, is_run = replay.plan, replay.saved, replay.is_run
     original = source.resolve()  # resolve it now: `source` may be the link `latest`, which the new run moves
-    recorded = divergence.history_bytes(source) if is_run else None
-    recorded_by = version.of_run(source) if is_run else None
+    recorded_history = divergence.history_bytes(source) if is_run else None
+    recorded_version = version.of_run(source) if is_run else None
     default_store = from_here(source.resolve().parent) if is_run else Path(plan.config.store)
     console = Console(stderr=args.json)
     console.print(
@@ -110,13 +111,17 @@ def main(args: argparse.Namespace) -> int:
         if original_results and not plan.config.scenario
         else None
     )
-    identical: bool | None = None
-    notes = ["--system-option has changed the system, so the history may differ"] * bool(args.system_options)
+    identical: bool | None = None  # whether the first try repeats the recorded history; None if not compared
+    notes = (
+        ["--system-option has changed the system, so the history may differ"] if args.system_options else []
+    )
 
     def compare(first: Execution) -> None:
+        """Compare the first try with the original, and add notes on what has changed."""
         nonlocal identical
-        if recorded is not None and not replay.is_moved:
-            identical, message = _compare(first, recorded)
+        # A replay that was moved to another kind of cluster cannot have the same history.
+        if recorded_history is not None and not replay.is_moved:
+            identical, message = _compare(first, recorded_history)
             notes.append(message)
         notes.extend(divergence.changed_digests(saved.failure.programs if saved else {}, first.results))
         is_unexplained = identical is False and not args.system_options
@@ -126,9 +131,9 @@ def main(args: argparse.Namespace) -> int:
     print_summary(execution, console, is_verbose=args.verbose, is_replay=True)
     for line in notes:
         _print(console, f"replay: {one_message(line)}")
-    is_same_version = recorded_by == version.current()
+    is_same_version = recorded_version == version.current()
     if is_run and not is_same_version:
-        _print(console, _other_version(recorded_by))
+        _print(console, _other_version(recorded_version))
     if saved is not None and (versions := saved.failure.versions(summarize(execution).server_version)):
         _print(console, one_line(f"replay: {versions}"))
     if (saved is not None or args.tries is not None) and args.until is None:
@@ -181,8 +186,8 @@ def _run(
 
     for result in replay.run(execute):
         is_only_try = replay.tries_max <= 1 or (replay.tries == 1 and replay.reproduced)
-        is_due = replay.plan.config.repeatability != "exact" or replay.tries % TRIES_PER_LINE == 0
-        if is_due and not is_only_try:
+        prints_this_try = replay.plan.config.repeatability != "exact" or replay.tries % TRIES_PER_LINE == 0
+        if prints_this_try and not is_only_try:
             finding = describe(result.signature) if result.is_failure else result.signature
             outcome = ", ".join(filter(None, (result.valid, one_line(finding))))
             _print(console, f"try {replay.tries} of {replay.tries_max}: {outcome}")
@@ -222,12 +227,10 @@ def _compare(execution: Execution, recorded: bytes) -> tuple[bool, str]:
     if plan.until_s is not None:
         recorded, replayed = (divergence.before(history, plan.until_s) for history in (recorded, replayed))
         extent = f"up to {plan.until_s:g} s, "
-    is_same = recorded == replayed
-    identical = is_same or same_values(recorded, replayed)
+    has_same_bytes = recorded == replayed
+    identical = has_same_bytes or same_values(recorded, replayed)
     if identical:
-        message = (
-            f"{extent}the history is {'byte for byte ' if is_same else ''}the same as in the original run"
-        )
+        message = f"{extent}the history is {'byte for byte ' if has_same_bytes else ''}the same as in the original run"
     elif plan.config.repeatability != "statistical":
         message = divergence.difference(recorded, replayed)
     else:

@@ -69,7 +69,7 @@ def main(args: argparse.Namespace) -> int:
             "shrink; give a run that is invalid or in which a node crashed. If this run did fail, "
             "`splitbrain replay` shows where the repetition diverges"
         )
-    if not reduction.search.cases:
+    if not reduction.search.cases:  # no candidate reproduced the failure
         cause = "the search was interrupted" if reduction.is_interrupted else "timing varies on real nodes"
         display.print(
             f"the failure did not recur in {counted(reduction.search.attempts, 'run')}: {cause}. Raise "
@@ -102,7 +102,7 @@ def _read_plan(run_dir: Path) -> Plan:
 
 
 def _size(plan: Plan) -> str:
-    """Count what a plan holds. Its run may have more operations, since final reads are repeated."""
+    """Describe the size of a plan in words. Its run may have more operations, since final reads are repeated."""
     faults = counted(len(plan.faults), "fault")
     operations = counted(len(plan.ops) + len(plan.final), "operation")
     return faults if plan.config.is_scenario else f"{operations} and {faults}"

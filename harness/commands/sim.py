@@ -1,8 +1,9 @@
 """`splitbrain sim run`: run a user's asyncio test in the simulator, under faults, with one seed after another.
 
 A scenario is such a test that starts its own nodes. The command also accepts a test that drives a cluster, for which
-`Config.is_scenario` is false. A campaign is the run of many seeds, and its tally groups the failing seeds by signature.
-One seed of a group is explained: its faults are shrunk, and its timeline (story) is printed and stored.
+`Config.is_scenario` is false. A campaign is the run of many seeds, and its tally groups the failing seeds by signature,
+the text that identifies a kind of failure. One seed of a group is explained: its faults are shrunk, and its timeline
+(`story`) is printed and stored. A subject is the object that runs one seed of a test (`harness.subjects`).
 
 With `--search N`, a seed is run under every schedule in which at most N events are delayed. `orders` counts those
 schedules, and `late` identifies the delayed events of one of them.
@@ -119,6 +120,7 @@ def main(args: argparse.Namespace) -> int:
     test = settings.load_test(config.scenario.test)
     seeds = _seeds(args, 1 if config.scenario.search is not None else test.seeds)
     out = sys.stderr if args.json else sys.stdout
+    # A test of a cluster stores a failure as it runs (`keep`); a scenario's is stored later, after shrinking.
     task = Task(config, seeds[0] if seeds else 0, keep=not config.is_scenario)
     campaign = Campaign(task, is_single_run=args.seed is not None, stops_at_failure=not args.keep_going)
     command = _Command(args, campaign, out)
@@ -156,6 +158,7 @@ def _config_of(args: argparse.Namespace) -> Config:
         return config
     from splitbrain.harness.subjects.fitting import fitted  # noqa: PLC0415 - slow to load
 
+    # A test of a cluster: fit the other settings to its system, and reject a plan that cannot run here.
     config = fitted(config, explicit)
     subject = subject_of(config)
     subject.validate(subject.draw(Task(config, config.seed or 0)))
@@ -174,6 +177,7 @@ class _Report(NamedTuple):
     Attributes:
         explanation: the reason for the verdict, for `--json`.
         lines: the full text to print.
+        signature: empty if no seed failed.
     """
 
     seed: int
@@ -212,9 +216,8 @@ class _Command:
         self._tally = campaign.tally
         self._out = out
         self._last_seed = campaign.task.seed
-        self._subject: ScenarioSubject | None = (
-            None  # runs and explains a scenario; None for a test of a cluster
-        )
+        # Runs and explains a scenario; None for a test of a cluster.
+        self._subject: ScenarioSubject | None = None
         if self._config.scenario is not None and self._config.is_scenario:
             self._subject = ScenarioSubject.load(self._config.scenario.test)
             self._subject.watch = _watched_names(args.watch)
@@ -237,7 +240,8 @@ class _Command:
                     self._last_seed = max(self._last_seed, result.seed)
 
     def _run_here(self, task: Task) -> Result:
-        return (self._subject or subject_of(task.config)).run(task)
+        subject = self._subject or subject_of(task.config)
+        return subject.run(task)
 
     def report(self) -> list[_Report]:
         """Explain and print the failures, or else the verdict of the whole campaign."""
@@ -247,11 +251,14 @@ class _Command:
         if self._config.faults and tally.without_faults:
             self._print(f"note: no fault was injected in {tally.without_faults} of {tally.seeds} seeds")
         groups = tally.failures()
-        if not self._args.keep_going:  # workers may have found more, but which ones depends on timing
+        if not self._args.keep_going:
+            # Report one group: workers may have found more, but which ones depends on timing. A real failure comes
+            # before a thin run, which only tested too little.
             groups = sorted(groups, key=lambda group: (group.first.is_thin, group.first.seed))[:1]
-        reports = [self._explain(group, self._args.budget / len(groups)) for group in groups] or [
-            self._overall()
-        ]
+        if groups:
+            reports = [self._explain(group, self._args.budget / len(groups)) for group in groups]
+        else:
+            reports = [self._overall()]
         for index, report in enumerate(reports):
             self._print_report(
                 report, _describe_seeds(groups[index]) if len(groups) > 1 else self._headline(report)
@@ -267,41 +274,53 @@ class _Command:
     def _explain(self, group: Group, shrink_s: float) -> _Report:
         """Build the report of a group's first seed. A scenario is also shrunk for `shrink_s`, and stored."""
         result, subject = group.first, self._subject
+        seed_report = _Report(
+            result.seed,
+            result.valid,
+            explanation=result.evidence,
+            lines=result.evidence,
+            signature=result.signature,
+        )
         if subject is None:
-            run_dir = Path(result.run_dir) if result.run_dir else None
-            return _Report(
-                result.seed, result.valid, result.evidence, result.evidence, result.signature, (), run_dir
-            )
-        config, run = for_campaign(self._config), subject.last
+            return seed_report._replace(run_dir=Path(result.run_dir) if result.run_dir else None)
+        config = for_campaign(self._config)  # the settings with which the campaign ran each seed
+        run = subject.last  # the latest run in this process; any other seed must be run again
         if run is None or run.seed != result.seed:
             run = subject.simulate(config, result.seed)
-        if (
-            run.valid == "valid"
-        ):  # it passes here, so its worker had died, or the scenario is nondeterministic
-            return _Report(result.seed, result.valid, result.evidence, result.evidence, result.signature)
+        if run.valid == "valid":  # so its worker had died, or the scenario is nondeterministic
+            return seed_report
         failure, run_dir = subject.explain(config, run, shrink_s=shrink_s), None
         try:
             run_dir = subject.store(config, failure)
         except SetupError as error:
             self.store_error = error
         return _Report(
-            run.seed, run.valid, failure.ran.lines, failure.lines(), result.signature, failure.story, run_dir,
-            bool(run.ops), run.late, run.orders,
-        )  # fmt: skip
+            run.seed,
+            run.valid,
+            explanation=failure.ran.lines,
+            lines=failure.lines(),
+            signature=result.signature,
+            story=failure.story,
+            run_dir=run_dir,
+            has_history=bool(run.ops),
+            late=run.late,
+            orders=run.orders,
+        )
 
     def _overall(self) -> _Report:
         """Build the report of a campaign in which no seed failed; it lists what was not tested."""
-        gaps, subject = self._tally.gaps(), self._subject
-        report = _Report(self._last_seed, self._tally.valid, gaps, gaps)
+        untested, subject = self._tally.gaps(), self._subject
+        report = _Report(self._last_seed, self._tally.valid, untested, untested)
         if subject is None or subject.last is None:
             return report
         if self._args.watch and self._args.seed is not None:
             explained = subject.explain(self._config, subject.last)
-            return report._replace(lines=[*gaps, *explained.lines()], story=explained.story)
+            return report._replace(lines=[*untested, *explained.lines()], story=explained.story)
         notes = [f"note: {note}" for note in subject.last.notes]
-        return report._replace(lines=[*gaps, *notes], orders=subject.last.orders)
+        return report._replace(lines=[*untested, *notes], orders=subject.last.orders)
 
     def _headline(self, report: _Report) -> str:
+        """Return the text after the verdict: the totals, or for `--search` with one seed, the number of schedules."""
         delays_max = self._config.scenario.search if self._config.scenario is not None else None
         if delays_max is None or self._tally.seeds > 1:
             return self._totals()

@@ -89,7 +89,7 @@ def _list(args: argparse.Namespace) -> int:
     _print(f"{'state':<10} {'run':<{name_width}} {'operations':>10} {'faults':>6} {'size':>7}  finding")
     for row in shown:
         figures = f"{row.ops:>10} {row.faults:>6} {listing.shown_size(row.size):>7}"
-        finding = row.signature
+        finding = row.signature  # identifies the kind of failure; `describe` puts it into words
         if row.state == "invalid":
             finding = f'{describe(row.signature)}; signature "{row.signature}"'
         _print(f"{row.state:<10} {row.name:<{name_width}} {figures}  {finding or row.why}".rstrip())
@@ -116,7 +116,7 @@ def _add_run(parser: argparse.ArgumentParser) -> None:
 
 def _show(args: argparse.Namespace) -> int:
     run_dir = listing.find(args.store, args.run)
-    links.require_contained(run_dir)
+    links.require_contained(run_dir)  # refuse symbolic links that lead out of the run
     try:
         text = (run_dir / files.REPORT).read_text(encoding="utf-8", errors="replace")
     except FileNotFoundError:

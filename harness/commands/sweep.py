@@ -112,7 +112,8 @@ def main(args: argparse.Namespace) -> int:
         # Real clusters run one at a time by default. Otherwise timeouts would reflect the machine's load.
         jobs = pool.job_count(args.jobs, None if file.header.config.cluster_kind.is_parallel else 1)
         # Queue no seed ahead on real clusters: it would start even after --until, and take minutes.
-        workers: Workers = pool.local_workers(jobs, queued=int(file.header.config.cluster_kind.is_parallel))
+        queued = 1 if file.header.config.cluster_kind.is_parallel else 0
+        workers: Workers = pool.local_workers(jobs, queued=queued)
         if args.dask:
             from splitbrain.harness.campaign import dask  # noqa: PLC0415 - slow to load
 
@@ -121,13 +122,9 @@ def main(args: argparse.Namespace) -> int:
         tally = display.tally
         lines = display.closing_lines()
         if tally.is_interrupted:
-            resume_command = [
-                "splitbrain",
-                "sweep",
-                "--resume",
-                str(file.path),
-                *["--dask", args.dask] * bool(args.dask),
-            ]
+            resume_command = ["splitbrain", "sweep", "--resume", str(file.path)]
+            if args.dask:
+                resume_command += ["--dask", args.dask]
             if args.resume is not None and args.until is not None:  # the results file lacks this value
                 resume_command += ["--until", args.until]
             lines.insert(0, f"interrupted; resume with: {shell_command(*resume_command)}")
@@ -140,7 +137,7 @@ def main(args: argparse.Namespace) -> int:
 
 def _stored_until_s(header: Header, console: Console) -> float | None:
     """Return the time limit from the results file, or a default if its seeds are endless and it has none."""
-    if header.until_s is not msgspec.UNSET:
+    if header.until_s is not msgspec.UNSET:  # UNSET: the file does not say; None: there is no limit
         return header.until_s
     if (header.first, header.last) != seed_range(SEEDS_UNTIL):
         return None
@@ -176,12 +173,12 @@ def _open_results_file(args: argparse.Namespace, resolved: Resolved, until_s: fl
     )
     first, last = seed_range(args.seeds or (default_seeds if args.until is None else SEEDS_UNTIL))
     stated = None if args.swarm or args.as_stated else explicit
+    # Only on the simulated reference Raft does each seed draw its own faults, unless the user has named some.
     is_randomized = config.cluster_kind.is_simulated and config.system == systems.RAFT and stated is not None
-    # Validate once here, rather than fail for each seed. Faults that a seed draws always fit the other settings.
     draws_faults = is_randomized and "faults" not in (stated or ())
-    config = (
-        config if draws_faults else fitted(config, explicit)
-    )  # scales the faults to the system's recovery times
+    if not draws_faults:
+        config = fitted(config, explicit)  # scales the faults to the system's recovery times
+    # Validate once here, rather than fail for each seed. Faults that a seed draws always fit the other settings.
     checked_config = replace(config, faults=()) if draws_faults else config
     subject = subject_of(config)
     subject.validate(subject.draw(Task(checked_config, first)))
@@ -198,7 +195,8 @@ def _reject_other_settings(resolved: Resolved, file: ResultsFile) -> None:
         stored, {name: getattr(resolved.config, name) for name in resolved.explicit if name in stored}
     )
     for name, value in stored.items():
-        if (tuple(merged[name]) if isinstance(value, tuple) else merged[name]) != value:
+        requested = tuple(merged[name]) if isinstance(value, tuple) else merged[name]
+        if requested != value:
             raise ConfigError(
                 f"{name.replace('_', ' ')} is {getattr(concealed(resolved.config), name)}, but the sweep {file.path} "
                 f"has {value}; remove the option, or start a new sweep"
@@ -208,7 +206,10 @@ def _reject_other_settings(resolved: Resolved, file: ResultsFile) -> None:
 def _sweep(
     file: ResultsFile, workers: Workers, until_s: float | None, stated: tuple[str, ...], console: Console
 ) -> SweepDisplay:
-    """Run the seeds that the results file lacks, recording and displaying each result."""
+    """Run the seeds that the results file lacks, recording and displaying each result.
+
+    `stated` names the explicit settings, for the case that the header has None in their place.
+    """
     header = file.header
     task = Task(header.config, header.first, swarm=header.swarm, stated=header.stated)
     campaign = Campaign(task, stated, until_s=until_s)

@@ -79,7 +79,9 @@ class SweepDisplay:
         groups = self._groups()
         for group in groups[:GROUPS_SHOWN]:
             first = group.first
-            seeds = " ".join(map(str, group.seeds[:SEEDS_SHOWN])) + " ..." * (group.count > SEEDS_SHOWN)
+            seeds = " ".join(map(str, group.seeds[:SEEDS_SHOWN]))
+            if group.count > SEEDS_SHOWN:
+                seeds += " ..."
             finding = one_line(describe(first.signature)) if first.is_failure else "no verdict was reached"
             label = "seed" if group.count == 1 else "seeds"
             lines.append(f"{first.valid} in {counted(group.count, 'run')}: {finding}; {label} {seeds}")
@@ -96,6 +98,7 @@ class SweepDisplay:
             lines.append(
                 f"and {len(groups) - GROUPS_SHOWN} more kinds of failure, which the results file lists"
             )
+        # What the seeds together have tested, and then what they have not.
         lines += map(one_line, self.tally.coverage())
         lines += (f"unknown: {one_line(gap)}" for gap in self.tally.gaps())
         return [*lines, *self._totals(), self._progress_line()]

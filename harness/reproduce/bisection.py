@@ -34,9 +34,8 @@ from splitbrain.harness.subjects.base import Rerun
 from splitbrain.nemesis.plan.schedule import FaultEvent
 
 SLACK_MS = 1_000
-GRID_POINTS = (
-    64  # evenly spaced candidate times, in addition to the time just after each event of the history
-)
+# The number of evenly spaced candidate times, in addition to the time just after each event of the history.
+GRID_POINTS = 64
 
 
 class Bisection:
@@ -76,6 +75,7 @@ class Bisection:
         self._is_in_final_reads = self.failure.time_ns > plan.config.time_limit_s * 1e9
         self._plan = self._shortened(plan)
         self.result = Inevitability(self.failure.time_ns / 1e9)
+        # The times from which a rerun may start: 0, just after each event, and a grid; all before the symptom.
         symptom_us = self.failure.time_ns // 1000
         after_events = (time_ns // 1000 + 1 for time_ns in divergence.event_times_ns(self._history))
         grid = (symptom_us * point // GRID_POINTS for point in range(GRID_POINTS))
@@ -117,11 +117,11 @@ class Bisection:
             return 0
         sampled_us = [round(sample.at_s * 1e6) for sample in self.result.samples]
         rare_us, certain_us = (round(at_s * 1e6) for at_s in self.result.interval_s)
-        gaps = [(max((at_us for at_us in sampled_us if at_us < certain_us), default=certain_us), certain_us)]
-        if self.result.rare is not None:
-            gaps.append(
-                (rare_us, min((at_us for at_us in sampled_us if at_us > rare_us), default=certain_us))
-            )
+        before_certain_us = max((at_us for at_us in sampled_us if at_us < certain_us), default=certain_us)
+        gaps = [(before_certain_us, certain_us)]
+        if self.result.rare is not None:  # some sample has rarely failed
+            after_rare_us = min((at_us for at_us in sampled_us if at_us > rare_us), default=certain_us)
+            gaps.append((rare_us, after_rare_us))
         candidates = max(
             ([at_us for at_us in self._candidate_times_us if low < at_us < high] for low, high in gaps),
             key=len,
@@ -137,7 +137,9 @@ class Bisection:
                 return None
             rerun = self._subject.rerun(branch(self._plan, at_us, rng))
             if self._has_same_prefix(rerun, at_us):
-                runs, failures = runs + 1, failures + self._fails(rerun)
+                runs += 1
+                if self._fails(rerun):
+                    failures += 1
         return Sample(at_us / 1e6, runs, failures)
 
     def _has_same_prefix(self, rerun: Rerun, at_us: int) -> bool:
@@ -145,9 +147,9 @@ class Bisection:
         return divergence.before(rerun.history, at_us / 1e6) == divergence.before(self._history, at_us / 1e6)
 
     def _fails(self, rerun: Rerun) -> bool:
-        return any(map(self._is_same, rerun.failures))
+        return any(map(self._is_same_failure, rerun.failures))
 
-    def _is_same(self, other: Failure) -> bool:
+    def _is_same_failure(self, other: Failure) -> bool:
         is_timely = self._is_in_final_reads or other.time_ns <= self.failure.time_ns + SLACK_MS * 1_000_000
         return self.failure.is_like(other) and other.key == self.failure.key and is_timely
 
@@ -158,11 +160,13 @@ def branch(plan: Plan, at_us: int, rng: random.Random) -> Plan:
     limit_ms = max((edits.limit_ms(plan), *(event.stop_ms for event in plan.faults)))
 
     def moved(time_ms: int, shift_max_ms: int, earliest_ms: int) -> int:
+        """Draw a time within `shift_max_ms` of `time_ms`: at least `earliest_ms`, and if possible within the plan."""
         low_ms = max(earliest_ms, time_ms - shift_max_ms)
         return round(between(rng, low_ms, max(low_ms, min(limit_ms, time_ms + shift_max_ms))))
 
     def redrawn(event: FaultEvent) -> FaultEvent:
-        if event.stop_ms * 1000 < at_us:
+        """Move the start and the end of a fault, as far as they are still to come."""
+        if event.stop_ms * 1000 < at_us:  # already over
             return event
         length_ms = event.stop_ms - event.start_ms
         start_ms = (

@@ -88,7 +88,10 @@ class FailureRecord(msgspec.Struct, frozen=True, kw_only=True):
         return self.state == "open" and not self.evidence.clean
 
     def was_seen_since(self, earlier: FailureRecord | None) -> bool:
-        """Whether this record has a sighting that an earlier one lacks. Older releases record only the counts."""
+        """Whether this record has a sighting that an earlier one lacks.
+
+        Older releases do not write `last_seen`, so the counts are compared too: `trials` grows only at a sighting.
+        """
         return (
             earlier is None
             or self.last_seen > earlier.last_seen
@@ -120,11 +123,11 @@ class FailureRecord(msgspec.Struct, frozen=True, kw_only=True):
     def signature_in(self, result: Result) -> str | None:
         """Return the signature under which a run shows this failure, or None. The system may have been renamed."""
         for signature in result.signatures:
-            if self.version < VERSION:
+            if self.version < VERSION:  # an old signature identifies only the check
                 is_same = signature.partition(": ")[0] == self.check
             else:
-                ours, theirs = Signature.parse(self.signature), Signature.parse(signature)
-                is_same = ours.check == theirs.check and is_same_anomaly(ours.anomaly, theirs.anomaly)
+                saved, observed = Signature.parse(self.signature), Signature.parse(signature)
+                is_same = saved.check == observed.check and is_same_anomaly(saved.anomaly, observed.anomaly)
             if is_same:
                 return signature
         return None
@@ -133,7 +136,7 @@ class FailureRecord(msgspec.Struct, frozen=True, kw_only=True):
 class Saved(NamedTuple):
     """A saved failure: its folder, its record, its best reproduction and the plan with which it was first found.
 
-    `original` is None in a folder that an early release wrote.
+    `original` is None until `update` has written it, and in a folder from a release that did not keep it.
     """
 
     directory: Path
@@ -159,7 +162,7 @@ def read(directory: Path) -> Saved:
     Raises:
         ConfigError: a file is missing or damaged.
     """
-    links.require_contained(directory)
+    links.require_contained(directory)  # refuse symbolic links that lead out of the folder
     file = directory / FAILURE
     try:
         failure = msgspec.json.decode(file.read_bytes(), type=FailureRecord)
@@ -178,7 +181,8 @@ def read(directory: Path) -> Saved:
         raise ConfigError(f"{file}: {error.strerror}; make it readable, or remove its folder") from None
     if not 1 <= failure.version <= VERSION:
         raise ConfigError(f"{file}: version {failure.version} is not known; use a later splitbrain")
-    # Version 1 called a failure fixed after one run, without any clean trial.
+    # Reopen it if it has no clean trial (version 1 called a failure fixed without one), or if a sighting could only
+    # be recorded with the marker.
     if not failure.evidence.clean or (directory / STILL_FAILS).exists():
         failure = failure.reopened()
     original = plans.read(directory / ORIGINAL, allow_code=True) if (directory / ORIGINAL).exists() else None
@@ -228,12 +232,10 @@ def update(saved: Saved, plan: Plan, story: str = "") -> Saved:
             _write_plan(directory / ORIGINAL, saved.plan)
         _write_plan(directory / PLAN, plan)
         if story:
-            # Make paths relative to the parent of the corpus, unless that parent is the root directory.
-            text = (
-                story.replace(f"{directory.resolve().parents[1]}/", "")
-                if len(directory.resolve().parts) > 3
-                else story
-            )
+            # Make the story's paths relative to the parent of the corpus, unless that parent is the root directory.
+            resolved = directory.resolve()
+            is_corpus_in_root = len(resolved.parts) <= 3  # as in ("/", "failures", NAME)
+            text = story if is_corpus_in_root else story.replace(f"{resolved.parents[1]}/", "")
             write_atomically(directory / STORY, text.encode("utf-8", "replace"))
         else:
             (directory / STORY).unlink(missing_ok=True)
@@ -241,7 +243,7 @@ def update(saved: Saved, plan: Plan, story: str = "") -> Saved:
 
 
 def mark(saved: Saved, failure: FailureRecord) -> Saved:
-    """Replace `failure.json`."""
+    """Write this record to `failure.json`, remove the `STILL_FAILS` marker, and return the updated failure."""
     with _writing(saved.directory, is_failing=failure.is_failing):
         write_atomically(
             saved.directory / FAILURE, msgspec.json.format(msgspec.json.encode(failure), indent=2) + b"\n"

@@ -1,6 +1,7 @@
 """The tries of `splitbrain replay`: which run comes next, which runs are kept, and the verdict.
 
-A try is one run that looks for the failure. What follows a miss depends on `Config.repeatability`:
+A try is one run that looks for the failure, and a miss is a try that does not show it. What follows a miss depends on
+`Config.repeatability`:
 
     statistical   Real time. The same plan is tried until the failure shows.
     checked       The virtual cluster (real servers on simulated time). The same plan would pass again, so each later
@@ -98,8 +99,8 @@ class Replay:
         self.is_moved = cluster not in (None, plan.config.cluster)
         if cluster is not None and self.is_moved:
             plan = trials.moved(plan, cluster)
-        is_traced = plan.config.cluster_kind.is_traced
-        if until_s is not None and not is_traced:
+        is_virtual = plan.config.cluster_kind.is_traced
+        if until_s is not None and not is_virtual:
             raise ConfigError(
                 f"--until needs a virtual cluster, and this run is on cluster {plan.config.cluster!r}; remove --until, "
                 "or first reproduce the run with --cluster virtual"
@@ -112,9 +113,9 @@ class Replay:
             replace(plan, until_s=until_s, debugged_node=debugged_node)
         )
         self._is_deterministic = plan.config.repeatability == "exact"
-        is_exact = self.is_run and self._is_deterministic and not system_options
-        self._stops_early = tries is None
-        if self.saved is None or is_exact or until_s is not None:
+        is_exact_rerun = self.is_run and self._is_deterministic and not system_options
+        self._stops_early = tries is None  # a requested number of tries is always made in full
+        if self.saved is None or is_exact_rerun or until_s is not None:
             self.tries_max = tries or 1
         else:
             self.tries_max = tries or (TRIES_SIMULATED if self._is_deterministic else TRIES_REAL)
@@ -138,21 +139,27 @@ class Replay:
                 return
 
     def _try(self, execute: Callable[[Plan], Execution]) -> Result:
+        """Make try number `self.tries`, which the caller has already counted."""
         plan = self._next_plan
-        has_missed = self.reproduced < self.tries - 1
+        earlier_tries = self.tries - 1
+        has_missed = self.reproduced < earlier_tries
         if self.saved is not None and self._is_deterministic and has_missed:
-            # Run the candidate without storing it first; most of them pass.
+            # In the simulator, try 2 is the original plan, and the later ones are trials.
             original_tasks = trials.exact_tasks(self.saved)[1:]  # empty if the original is the saved plan
             is_original_next = original_tasks and self.tries == 2
             task = original_tasks[0] if is_original_next else trials.trial_task(self.saved, self.tries)
+            # Most of them pass, so run without storing. Only a failure that outranks `shown` is run again below.
             result = run_task(replace(task, keep=False))
-            if self._shown is not None and self._rank(result) <= max(self._shown[0], _Rank.UNKNOWN):
-                return result  # no failure, or one like it is stored already
+            if self._shown is not None:
+                shown_rank, _ = self._shown
+                if self._rank(result) <= max(shown_rank, _Rank.UNKNOWN):
+                    return result
             plan = subject_of(task.config).draw(task)
         execution = execute(plan)
         result = summarize(execution)
         self._is_interrupted = execution.results.interrupted
         self._keep(self._rank(result), execution)
+        # After a miss on the virtual cluster, change the seed and the times.
         if plan.config.repeatability == "checked" and self._rank(result) is not _Rank.REPRODUCTION:
             rng = Streams(self.plan.seed).stream(f"replay/{self.tries}")
             self._next_plan = trials.nearby(self.plan, below(rng, trials.SEED_MAX), rng)
@@ -169,7 +176,12 @@ class Replay:
         if self._shown is None:
             self._shown = rank, execution
             return
-        (other_rank, other), self._shown = sorted([self._shown, (rank, execution)], key=lambda run: run[0])
+        shown_rank, _ = self._shown
+        if rank >= shown_rank:  # of two equally relevant runs, the later is shown
+            other_rank, other = self._shown
+            self._shown = rank, execution
+        else:
+            other_rank, other = rank, execution
         if other_rank < _Rank.OTHER_FAILURE:
             store.discard(other.run_dir)
             store.link_newest(other.run_dir.parent, self.shown.run_dir.name)
@@ -182,12 +194,16 @@ class Replay:
 
     @property
     def valid(self) -> Valid:
-        """The verdict of the run that is shown. A shrunk run counts as valid if the check that had failed passes."""
+        """The verdict of the replay, which is that of `shown` with two exceptions.
+
+        Too few tries on the virtual cluster make a pass unknown. And a shrunk plan from the corpus is often too small
+        for every check to reach a verdict, so it is valid if the check that had failed passes in all tries.
+        """
         verdict = self.shown.results.verdict
         if self._needs_more_tries and verdict != "invalid":
             return "unknown"
-        is_saved = self.saved is not None and not self.is_run
-        return "valid" if verdict == "unknown" and is_saved and self.clean == self.tries else verdict
+        is_from_corpus = self.saved is not None and not self.is_run
+        return "valid" if verdict == "unknown" and is_from_corpus and self.clean == self.tries else verdict
 
     @property
     def _needs_more_tries(self) -> bool:
@@ -245,12 +261,10 @@ def _read_run(run_dir: Path, cluster: str | None) -> tuple[Plan, Saved | None]:
     """Read a run directory; return the plan that repeats it, and its failure (if any) as a `Saved`."""
     links.require_contained(run_dir)
     plan = plans.read(run_dir / files.PLAN, allow_code=True)
-    plan = (
-        trials.reproduction_of(plan, run_dir)
-        if cluster in (None, plan.config.cluster)
-        else performed(plan, run_dir)
-    )
-    with contextlib.suppress(ConfigError):  # the run was killed
+    # Another kind of cluster gets the plan as it was really carried out (`performed`).
+    is_same_cluster = cluster in (None, plan.config.cluster)
+    plan = trials.reproduction_of(plan, run_dir) if is_same_cluster else performed(plan, run_dir)
+    with contextlib.suppress(ConfigError):  # a run that was killed has no results
         signature = stored.signature_of(run_dir)
         results = read_results(run_dir)
         if signature.startswith(CRASH_SIGNATURE) or results.valid is False:

@@ -16,6 +16,8 @@ There are two families of candidates, and each goes from small to large:
    read failed, the load's last operation on those keys stays too, because final reads start when the load ends.
 
 Throughout, `history` is the list of the failing run's events, and an invocation is given by its index in that list.
+`positions` maps such an index to the operation's index in `Plan.ops`. A checker reports its counterexample as a
+`figure`, whose `boxes` are the operations.
 """
 
 from __future__ import annotations
@@ -60,15 +62,18 @@ def candidates(
     if violation.inside:  # a crash or a broken invariant, which has no counterexample
         yield from _for_node_failure(plan, violation)
         return
+    # Collect the counterexample. `missing` and `failing` are lists of at most one invocation.
     if missing := _missing_add(history, violation):
         violation = _first_miss(history, violation, missing[0])
     failing = _invocation_of(history, violation)
     invocations = (*_contradicting_on_key(plan, history, result, violation), *failing, *missing)
-    counterexample_ops = {position: planned[position] for position in invocations if position in planned}
+    counterexample_ops = {index: planned[index] for index in invocations if index in planned}
     if not counterexample_ops:
         return
     keys = {key for op in counterexample_ops.values() for key in keys_of(op)}
     workers = {op.worker for op in counterexample_ops.values()}
+
+    # Find the operations of the load and the faults with which family 2 begins.
     first_ops = {
         worker: next(op for op in plan.ops if op.worker == worker)
         for worker in _workers_with_ops(plan, workers)
@@ -77,35 +82,37 @@ def candidates(
     with_near_faults = _with_faults_near(
         plan, min(op.at_us for op in essential_ops) if essential_ops else 0, violation
     )
-    if violation.time_ns > plan.config.time_limit_s * 1e9:
+    if violation.time_ns > plan.config.time_limit_s * 1e9:  # a final read failed
         essential_ops += [op for op in plan.ops if keys & keys_of(op)][-1:]
 
     def keeping(source: Plan, keep: Callable[[PlannedOp], bool]) -> Plan:
+        """Keep the load's operations that `keep` accepts and the final ones on `keys`; drop the liveness check."""
         final = tuple(op for op in source.final if not keys_of(op) or keys & keys_of(op))
         return replace(
             source, ops=tuple(op for op in source.ops if keep(op)), final=final, liveness=None,
             config=replace(source.config, liveness=False),
         )  # fmt: skip
 
-    # Family 1.
+    # Family 1: the counterexample, the latest acknowledged writes on its keys, and the latest interrupted ones.
     if positions and failing and failing[0] in planned:
-        failing_op, same_keys = planned[failing[0]], keeping(plan, lambda op: bool(keys & keys_of(op)))
-        writes = [
-            position
-            for position in _acknowledged_writes(history, failing[0])
-            if position in planned and keys & keys_of(planned[position])
+        failing_index = failing[0]
+        failing_op = planned[failing_index]
+        same_keys = keeping(plan, lambda op: bool(keys & keys_of(op)))
+        acknowledged = [
+            index
+            for index in _acknowledged_writes(history, failing_index)
+            if index in planned and keys & keys_of(planned[index])
         ]
-        if needed := {*counterexample_ops, *writes[-RECENT_WRITES:]} & positions.keys():
+        needed = {*counterexample_ops, *acknowledged[-RECENT_WRITES:]} & positions.keys()  # only of the load
+        if needed:
             faults = _faults_since(plan, planned[min(needed)].at_us // 1000)
-            pending = (
-                position
-                for position in _interrupted_writes(history[: failing[0]], faults)
-                if position in positions
-            )
-            needed.update(
-                [position for position in pending if keys & keys_of(planned[position])][-INTERRUPTED_WRITES:]
-            )
-            minimal = replace(same_keys, ops=tuple(planned[position] for position in sorted(needed)))
+            interrupted = [
+                index
+                for index in _interrupted_writes(history[:failing_index], faults)
+                if index in positions and keys & keys_of(planned[index])
+            ]
+            needed.update(interrupted[-INTERRUPTED_WRITES:])
+            minimal = replace(same_keys, ops=tuple(planned[index] for index in sorted(needed)))
             yield from _growing_candidates(
                 _around_failing_op(minimal, failing_op, violation), same_keys, result
             )
@@ -130,9 +137,10 @@ def candidates(
 def _growing_candidates(minimal: Plan, same_keys: Plan, result: Results | None) -> Iterator[tuple[str, Plan]]:
     """Yield family 1: ever longer parts of the counterexample's plan, then a plan with all operations on its keys."""
     start_ms, end_ms = minimal.ops[0].at_us // 1000, minimal.ops[-1].at_us // 1000 + TAIL_MS
+    # Each plan is tried first without its long tail, if it has one.
     for plan in [edits.clipped(minimal, end_ms), minimal] if end_ms < edits.limit_ms(minimal) else [minimal]:
         yield "keep the counterexample and its faults", _starting_near(plan, start_ms, result)
-        # Moving the clients made a difference, so another node leads. That may not matter: try the same nodes too.
+        # With `result`, clients move to other nodes if the leader differs. If they did, also try the original nodes.
         if _starting_near(plan, start_ms) != _starting_near(plan, start_ms, result):
             yield "keep the counterexample and its nodes", edits.without_roles(_starting_near(plan, start_ms))
         yield "keep the counterexample, and all earlier faults", plan
@@ -159,15 +167,17 @@ def _for_node_failure(plan: Plan, violation: Failure) -> Iterator[tuple[str, Pla
 def _thinned(plan: Plan) -> Plan:
     """Keep the first and the last operation of each kind, and one final operation."""
     ops = [op for op in plan.ops if op.at_us < 1000 * edits.limit_ms(plan)]
-    kept_ids = {id(op) for order in (ops, ops[::-1]) for op in {op.f: op for op in order}.values()}
+    last_of_kind = {op.f: op for op in ops}
+    first_of_kind = {op.f: op for op in reversed(ops)}
+    kept_ids = {id(op) for op in (*last_of_kind.values(), *first_of_kind.values())}
     return replace(plan, ops=tuple(op for op in ops if id(op) in kept_ids), final=plan.final[:1])
 
 
 def _around_failing_op(plan: Plan, failing_op: PlannedOp, violation: Failure) -> Plan:
     """Turn each cas but the failing one into a write, repeat the failing operation, and end the plan soon after."""
     others = edits.writes_for_cas(edits.keep_ops(plan, lambda op: op is not failing_op))
-    is_final_read = len(others.ops) == len(plan.ops)
-    if is_final_read:  # it starts when the last fault is healed
+    is_final_read = len(others.ops) == len(plan.ops)  # the failing operation was not in the load
+    if is_final_read:  # final reads follow the load, so end it with the last operation or heal
         return edits.with_limit_ms(
             others, max([op.at_us // 1000 + 1 for op in plan.ops] + [fault.stop_ms for fault in plan.faults])
         )
@@ -181,7 +191,10 @@ def _around_failing_op(plan: Plan, failing_op: PlannedOp, violation: Failure) ->
 
 
 def _starting_near(plan: Plan, start_ms: int, result: Results | None = None) -> Plan:
-    """Drop the faults that ended well before `start_ms`, and cut off the idle start of the remaining plan."""
+    """Drop the faults that ended well before `start_ms`, and cut off the idle start of the remaining plan.
+
+    With the run's `result`, also reassign the clients; see `_with_client_roles`.
+    """
     faults = _faults_since(plan, start_ms)
     first_ms = min([start_ms, *(event.start_ms for event in faults)])
     later = edits.cut_off_start(replace(plan, faults=faults), max(0, first_ms - LEAD_IN_MS))
@@ -208,13 +221,14 @@ def _with_client_roles(plan: Plan, result: Results | None) -> Plan:
 
 def _interrupted_writes(history: Sequence[Op], faults: Sequence[FaultEvent]) -> list[int]:
     """Return the invocations of the indeterminate writes that were in flight when one of these faults began."""
+    # A write without a completion (`end` is None) counts as in flight until the history's last event.
     return sorted(
-        position
-        for position, end in paired_places(History(history))
-        if history[position].f != "read"
+        start
+        for start, end in paired_places(History(history))
+        if history[start].f != "read"
         and (end is None or history[end].type == "info")
         and any(
-            history[position].time_ns // 10**6 <= fault.start_ms <= history[end or -1].time_ns / 1e6
+            history[start].time_ns // 10**6 <= fault.start_ms <= history[end or -1].time_ns / 1e6
             for fault in faults
         )
     )
@@ -224,9 +238,9 @@ def _acknowledged_writes(history: Sequence[Op], end: int) -> list[int]:
     """Return the invocations of the operations other than reads that had succeeded before this index."""
     pairs = paired_places(History(history[:end]))
     return [
-        position
-        for position, ended in pairs
-        if ended is not None and history[ended].type == "ok" and history[position].f != "read"
+        start
+        for start, ended in pairs
+        if ended is not None and history[ended].type == "ok" and history[start].f != "read"
     ]
 
 
@@ -235,15 +249,12 @@ def _contradicting_on_key(
 ) -> list[int]:
     """Return the invocations of a counterexample for this violation; the stored one may be for another key."""
     stored, model = contradicting(result), resolve(plan.config).model
-    if (
-        model is None
-        or violation.key is None
-        or all(history[position].key == violation.key for position in stored)
-    ):
+    if model is None or violation.key is None or all(history[index].key == violation.key for index in stored):
         return stored
+    # Check this key alone. Its events are renumbered for the checker, so the indexes must be translated back.
     key_events = [entry for entry in history if entry.key == violation.key]
     check = check_model(
-        [replace(entry, index=position) for position, entry in enumerate(key_events)], model, confirm="none"
+        [replace(entry, index=index) for index, entry in enumerate(key_events)], model, confirm="none"
     )
     return [key_events[box["index"]].index for box in check.details.get("figure", {}).get("boxes", ())]
 
@@ -306,10 +317,8 @@ def _invocation_of(history: Sequence[Op], violation: Failure) -> list[int]:
     """Return the invocation of the failing operation in a list, which is empty if there is none."""
     end = min(violation.index, len(history) - 1)
     process = history[end].process if history else None
-    position = next(
-        (position for position in range(end, -1, -1) if _is_invocation(history[position], process)), None
-    )
-    return [] if position is None else [history[position].index]
+    index = next((index for index in range(end, -1, -1) if _is_invocation(history[index], process)), None)
+    return [] if index is None else [history[index].index]
 
 
 def _missing_add(history: Sequence[Op], violation: Failure) -> list[int]:
@@ -323,27 +332,29 @@ def _missing_add(history: Sequence[Op], violation: Failure) -> list[int]:
         if entry.type == "invoke" and entry.key == read.key:
             open_invocations[entry.process] = entry.index
             continue
-        position = open_invocations.pop(entry.process, None)
-        value = history[position].value if position is not None else None
+        start = open_invocations.pop(entry.process, None)
+        value = history[start].value if start is not None else None
         if (
-            position is not None
+            start is not None
             and entry.type == "ok"
             and _is_scalar(value)
             and repr(value) not in read_elements
         ):
-            return [position]
+            return [start]
     return []
 
 
 def _first_miss(history: Sequence[Op], violation: Failure, add: int) -> Failure:
-    """Move a violation back to the read from which on the element of `add` is missing; a checker names the last one."""
+    """Move a violation back to the first of the consecutive reads that lack the element of the invocation `add`.
+
+    A checker names the last such read, but an earlier one allows a shorter plan.
+    """
     first = last = history[violation.index]
-    ends = {
-        position: end for position, end in paired_places(History(history[: last.index])) if end is not None
-    }
-    for position, end in sorted(ends.items(), reverse=True):
+    ends = {start: end for start, end in paired_places(History(history[: last.index])) if end is not None}
+    # Walk back over the reads of this key that began after the add ended, until one contains the element.
+    for start, end in sorted(ends.items(), reverse=True):
         read = history[end]
-        if position > ends[add] and (read.type, read.f, read.key) == ("ok", last.f, last.key):
+        if start > ends[add] and (read.type, read.f, read.key) == ("ok", last.f, last.key):
             if not isinstance(read.value, list | tuple) or history[add].value in read.value:
                 break
             first = read

@@ -8,6 +8,10 @@ A plan has the operations of the load (`ops`), faults, and `final` operations th
 time. A step is any operation or fault. A worker is a client, and its home is the node that it connects to. The origin
 is the plan before any shrinking. A plan may end with a liveness check: a majority of nodes (`core`) is healed and must
 answer its clients within `bound_ms`, while the faults on the other nodes (`outside`) remain.
+
+A fault's `aim` (for a partition, its `topology`) says how its nodes are selected; "named" means exactly `fault.nodes`.
+As in Jepsen, a `grudge` maps each node to the peers that it is cut off from, and a process of the history belongs to
+worker `process % concurrency`.
 """
 
 from __future__ import annotations
@@ -71,7 +75,7 @@ def limit_ms(plan: Plan) -> int:
 
 
 def with_recovery_of(plan: Plan, origin: Plan) -> Plan:
-    """Restore the origin's recovery time if the final reads need it: an eventually consistent system must converge."""
+    """Restore the origin's recovery time if the final reads expect an eventually consistent system to converge."""
     if not any(op.f == FINAL for op in plan.final):
         return plan
     return replace(plan, config=replace(plan.config, recovery_s=origin.config.recovery_s))
@@ -130,12 +134,15 @@ def _liveness_at_the_end(plan: Plan) -> Plan:
 def cut_off_end(plan: Plan, history: Sequence[Op], violation: Failure) -> Plan:
     """Remove all steps after the violation. The earlier steps draw the same random numbers, so the violation stays."""
     end_ns = violation.time_ns
+    is_after_load = end_ns > plan.config.time_limit_s * 1e9
     if plan.liveness is not None:
-        if end_ns > plan.config.time_limit_s * 1e9:
+        if is_after_load:  # the liveness check may be needed, but the final operations follow it
             return replace(plan, final=())
         plan = replace(plan, liveness=None, config=replace(plan.config, liveness=False))
-    if end_ns > plan.config.time_limit_s * 1e9 and plan.final:
+    if is_after_load and plan.final:
+        # A failure inside the nodes, such as a crash, points to no key, so all final operations stay.
         return plan if violation.inside else _cut_off_finals(plan, history, violation.index)
+    # Operations may start later than planned, so cut by how many each worker had started, not by time.
     started = Counter(
         op.process % plan.config.concurrency
         for op in history[: violation.index]
@@ -147,6 +154,7 @@ def cut_off_end(plan: Plan, history: Sequence[Op], violation: Failure) -> Plan:
 
 
 def _first_of_each_worker(ops: Sequence[PlannedOp], counts: Counter[int]) -> tuple[PlannedOp, ...]:
+    """Return the first `counts[worker]` operations of each worker."""
     left = counts.copy()
     kept = []
     for op in ops:
@@ -206,7 +214,13 @@ def without_failed(plan: Plan, history: Sequence[Op]) -> Plan:
     for op in history:
         if isinstance(op.process, int) and op.type != "invoke":
             outcomes[op.process % plan.config.concurrency].append(op.type)
-    return keep_ops(plan, lambda op: bool(outcomes[op.worker]) and outcomes[op.worker].popleft() != "fail")
+
+    def keep(op: PlannedOp) -> bool:
+        # A worker runs its operations in order, so its next outcome is this operation's. Without one, it never ended.
+        remaining = outcomes[op.worker]
+        return bool(remaining) and remaining.popleft() != "fail"
+
+    return keep_ops(plan, keep)
 
 
 def without_untriggered(plan: Plan, records: Sequence[FaultRecord]) -> Plan:
@@ -276,7 +290,7 @@ def without_roles(plan: Plan) -> Plan:
     """Aim each fault at the very nodes that it hit in the recorded run, instead of following the current leader."""
     faults = []
     for event in plan.faults:
-        named = None
+        named = None  # stays None if the fault does not follow the leader, or would become invalid
         if event.leader is not None and getattr(event.fault, "aim", None) == "leader":
             named = _changed(event.fault, plan.nodes, aim="named", nodes=(event.leader,))
         elif event.leader is not None and getattr(event.fault, "topology", None) == "leader":
@@ -307,7 +321,10 @@ def _liveness_on(plan: Plan, nodes: Sequence[str], core: Sequence[str]) -> Plan:
     assert plan.liveness is not None, "the caller has checked"
     healthy_workers = [
         worker for worker in range(plan.config.concurrency) if nodes[worker % len(nodes)] in core
-    ] or [nodes.index(core[0])]
+    ]
+    if not healthy_workers:  # add a worker whose home is healthy
+        healthy_workers = [nodes.index(core[0])]
+    # Move each client of the check to a healthy worker, and drop the clients for which none is left.
     clients = list(dict.fromkeys(op.worker for op in plan.liveness.ops))
     new_workers = dict(zip(clients, healthy_workers, strict=False))
     ops = tuple(
@@ -402,7 +419,7 @@ def lowest_limits(plan: Plan, *, everywhere: bool = False) -> Plan:
     tunables = getattr(systems.by_name(plan.config.system), "tunables", {}) if options or everywhere else {}
     for name, values in tunables.items():
         numbers = [value for value in (*values, options.get(name)) if type(value) is int]
-        if numbers and (everywhere or name in options) and min(numbers) != values[0]:
+        if numbers and (everywhere or name in options) and min(numbers) != values[0]:  # [0] is the default
             options[name] = min(numbers)
     return replace(plan, config=replace(plan.config, system_options=options))
 
@@ -447,7 +464,7 @@ def shorten_gap(plan: Plan, start_ms: int, by_ms: int) -> Plan:
 
 
 def round_times(plan: Plan, step_ms: int) -> Plan:
-    """Round all times down to multiples of the step; no fault becomes shorter than one step."""
+    """Round all times down to multiples of `step_ms`; no fault is shortened to less than `step_ms`."""
 
     def round_down(at_ms: int) -> int:
         return at_ms // step_ms * step_ms
@@ -492,7 +509,7 @@ def _with_event(plan: Plan, changed: FaultEvent) -> Plan:
 
 
 def _simpler(fault: Fault, cluster: Sequence[str]) -> Iterator[Fault]:
-    changes = _milder_changes(fault)
+    changes = _simplifying_changes(fault)
     if len(fault.nodes) > 1 and getattr(fault, "topology", None) != "majorities-ring":
         changes += [
             {"nodes": tuple(node for node in fault.nodes if node != left_out)} for left_out in fault.nodes
@@ -503,13 +520,15 @@ def _simpler(fault: Fault, cluster: Sequence[str]) -> Iterator[Fault]:
             yield changed
 
 
-def _milder_changes(fault: Fault) -> list[dict[str, Any]]:
+def _simplifying_changes(fault: Fault) -> list[dict[str, Any]]:
+    """Return alternative changes of fields that each simplify the fault: naming its drawn nodes, or weakening it."""
     if getattr(fault, "aim", None) in DRAWN_AIMS:
-        return [{"aim": "named"}, *_weaker(fault)]
-    return _weaker(fault)
+        return [{"aim": "named"}, *_weakening_changes(fault)]
+    return _weakening_changes(fault)
 
 
-def _weaker(fault: Fault) -> list[dict[str, Any]]:
+def _weakening_changes(fault: Fault) -> list[dict[str, Any]]:
+    """Return alternative changes of fields that each reduce the fault's effect."""
     match fault:
         case Partition(topology="halves" | "minority-third", nodes=(_,)):
             return [{"topology": "one"}]

@@ -4,8 +4,8 @@ Reducing thousands of operations step by step costs a second for each step, and 
 loses the failure. But most failures need little: some faults in the right order, some operations, and a final read. A
 plan that is small from the start runs in milliseconds, so thousands can be tried, each with jittered times.
 
-The cause precedes the violation, usually closely. So windows that end just before it are the most likely, and so are
-the keys that went wrong.
+The cause precedes the violation, usually closely. So the draw favours windows that end just before the violation, and
+operations on the violation's key.
 """
 
 from __future__ import annotations
@@ -42,6 +42,7 @@ def fault_window(plan: Plan, violations: Sequence[Failure], rng: random.Random) 
     """Draw a small plan from a window of a failing plan, whose run had these violations."""
     # Aim at one of the first three violations, preferring the earliest. `below(rng, n)` draws from range(n).
     violation = violations[min(below(rng, 3), below(rng, len(violations)))] if violations else None
+    # Choose the faults, a window around them, and the operations.
     faults = _consecutive_faults(plan, violation, rng)
     start_ms = max(0, (faults[0].start_ms if faults else _end_ms(plan, violation)) - pick(rng, LEAD_MS))
     stop_ms = (max(event.stop_ms for event in faults) if faults else start_ms + 300) + pick(rng, TAIL_MS)
@@ -49,6 +50,7 @@ def fault_window(plan: Plan, violations: Sequence[Failure], rng: random.Random) 
     candidate = replace(plan, ops=ops, faults=faults, final=final_ops(plan, ops, rng))
     config = replace(plan.config, recovery_s=pick(rng, RECOVERIES_S))
     candidate = edits.with_limit_ms(replace(candidate, config=config), stop_ms)
+    # Move the window to the start, compress and jitter it, and sometimes remove nodes.
     candidate = _without_long_gaps(edits.cut_off_start(candidate, start_ms), rng)
     candidate = _jittered(candidate, pick(rng, JITTERS_MS), rng)
     if len(plan.nodes) > NODES_MIN and rng.random() < 0.5:
@@ -57,11 +59,13 @@ def fault_window(plan: Plan, violations: Sequence[Failure], rng: random.Random) 
 
 
 def _end_ms(plan: Plan, violation: Failure | None) -> int:
+    """Return the latest time that can matter: that of the violation, or the end of the load if that is earlier."""
     limit_ms = edits.limit_ms(plan)
     return min(limit_ms, violation.time_ns // 1_000_000) if violation is not None else limit_ms
 
 
 def _consecutive_faults(plan: Plan, violation: Failure | None, rng: random.Random) -> tuple[FaultEvent, ...]:
+    """Draw a few consecutive faults that began before the violation, and drop some of them, but never all."""
     end_ms = _end_ms(plan, violation)
     before = [event for event in plan.faults if event.start_ms <= end_ms]
     if not before:
@@ -89,7 +93,7 @@ def _operations(
         # The operations that are closest to the middle of the window get random times inside it.
         near = sorted(
             (op for op in plan.ops if op.key in chosen_keys),
-            key=lambda op: abs(2 * op.at_us - start_us - stop_us),
+            key=lambda op: abs(2 * op.at_us - start_us - stop_us),  # twice the distance from the middle
         )[: 2 * OPS_MAX]
         times = sorted(int(between(rng, start_us, stop_us)) for _ in near)
         near.sort(key=lambda op: op.at_us)
@@ -99,7 +103,7 @@ def _operations(
 
 
 def final_ops(plan: Plan, ops: Sequence[PlannedOp], rng: random.Random) -> tuple[PlannedOp, ...]:
-    """Take final operations for the keys of these operations."""
+    """Draw a few of the plan's final operations on the keys of these operations; sometimes none."""
     keys = [op.key for op in ops]
     eligible = [op for op in plan.final if op.key is None or op.key in keys]
     return tuple(sample(eligible, min(len(eligible), FINALS_MAX), rng)) if rng.random() < 0.85 else ()

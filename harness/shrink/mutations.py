@@ -1,8 +1,11 @@
 """Random mutations: remove a large part of a plan, and jitter the times of the rest.
 
 Some bugs need a coincidence of messages, which any removal destroys, so delta debugging stops at hundreds of operations
-of which few matter. The same steps a few milliseconds earlier or later are a new chance with the same seed. A lost
-write shows only when it is read, so a mutation may also add final reads; they are cut off again if they are not needed.
+of which few matter. The same steps a few milliseconds earlier or later may hit that coincidence again, with the same
+seed. A lost write shows only when it is read, so a mutation may also add final reads, which run after the load; they
+are cut off again if they are not needed.
+
+`below(rng, n)` draws from `range(n)`, and `between` draws a float.
 """
 
 from __future__ import annotations
@@ -49,6 +52,7 @@ def mutate(plan: Plan, rng: random.Random, keep_fraction: float) -> Plan | None:
         smaller = mutations[below(rng, len(mutations))](plan, rng, keep_fraction)
     if _size(smaller) >= _size(plan) and smaller.config.time_limit_s >= plan.config.time_limit_s:
         return None
+    # Usually also jitter the times, and add final reads as long as the result is still smaller.
     if rng.random() < 0.8:
         smaller = _jittered(smaller, rng)
     if rng.random() < 0.7:
@@ -81,6 +85,7 @@ def _thin_out(plan: Plan, rng: random.Random, keep_fraction: float) -> Plan:
 
 
 def _without_a_range(plan: Plan, rng: random.Random, keep_fraction: float) -> Plan:
+    """Remove a run of consecutive operations."""
     count = len(plan.ops)
     removed_count = max(1, int(count * (1 - keep_fraction)))
     start = below(rng, max(1, count - removed_count + 1))
@@ -102,7 +107,8 @@ def _fewer_workers(plan: Plan, rng: random.Random, keep_fraction: float) -> Plan
     return edits.keep_ops(plan, lambda op: op.worker in workers)
 
 
-def _fewer_nodes(plan: Plan, rng: random.Random, _keep: float) -> Plan:
+def _fewer_nodes(plan: Plan, rng: random.Random, _keep_fraction: float) -> Plan:
+    """Remove one node, unless it is the only one."""
     removed_index = below(rng, len(plan.nodes))
     return edits.keep_nodes(
         plan,
@@ -110,7 +116,7 @@ def _fewer_nodes(plan: Plan, rng: random.Random, _keep: float) -> Plan:
     )
 
 
-def _joined_faults(plan: Plan, rng: random.Random, _keep: float) -> Plan:
+def _joined_faults(plan: Plan, rng: random.Random, _keep_fraction: float) -> Plan:
     """Merge two faults of one kind into one that spans both."""
     pairs = [
         (first, second)

@@ -3,7 +3,7 @@
 A run takes as long as its plan and differs each time, so there are dozens of attempts instead of thousands, and a
 candidate that passes may only have been lucky. The search therefore has rounds. In each one every candidate runs once,
 the most aggressive first; the next round gives those that passed another try. A failing run is itself the result, so it
-never has to be reproduced. It stays in the store, and all other runs are deleted.
+never has to be reproduced. It stays in the store (the directory of runs), and the search deletes its other runs.
 
 Operations and faults keep their distances in time, since the bug may depend on them. Final reads are those that run
 after the load has ended. The same passes serve the virtual cluster, which runs real servers on simulated time;
@@ -36,12 +36,8 @@ from splitbrain.harness.shrink.driver import Budget, Shrinker, Step
 from splitbrain.harness.verdict.failures import STORED_CONFIGURATIONS_MAX, violations_of
 
 SLACK_FACTOR, SLACK_MS = 1.25, 1_000  # the next run may reach the violation later
-WINDOWS_MS = (
-    4_000,
-    8_000,
-    16_000,
-    32_000,
-)  # how much to keep before the violation, or after the last operation
+# How much to keep before the violation, or after the last operation.
+WINDOWS_MS = (4_000, 8_000, 16_000, 32_000)
 LENGTH_SHARE_MAX = 0.9  # a cut that keeps a larger fraction of the run's duration is not worth an attempt
 SIZE_SHARE_MAX = 0.75  # likewise for the steps that a `counterexample` candidate keeps
 GAP_MS_MIN = 2_000  # closing a shorter gap saves too little
@@ -71,6 +67,7 @@ class FailingRun:
         """
         violations = [*violations_of(ops, plan.config, configurations=STORED_CONFIGURATIONS_MAX)]
         if results is not None:
+            # Add the failures that the run stored. Older releases stored no list, so theirs are reconstructed.
             stored = node_failures(results, ops) if results.failures is UNSET else results.failures
             violations += [
                 violation for violation in stored if violation.key is None or 0 <= violation.index < len(ops)
@@ -118,7 +115,8 @@ class RealNodeShrinker(Shrinker[Plan, FailingRun]):
     ) -> None:
         super().__init__(plan, budget, report)
         self.best_run = original
-        self._origin, check = plan, original.violation.what
+        self._origin = plan
+        check = original.violation.what  # the name of the model or checker that was violated
         # A checker that cannot judge a prefix of a history would report lost writes if the final reads were removed.
         self._needs_final_reads = edits.needs_final_reads(plan) or (
             check in CHECKERS and not CHECKERS[check].judges_prefixes
@@ -147,7 +145,7 @@ class RealNodeShrinker(Shrinker[Plan, FailingRun]):
                 store.discard(obsolete)
 
     def consider(self, candidate: Plan) -> bool:
-        """Run a candidate, unless no client would observe the system."""
+        """Run a candidate, unless it has no operations at all; return whether it reproduced the failure."""
         candidate = self._with_needed_final_reads(candidate)
         return bool(candidate.ops or candidate.final) and super().consider(self._reseeded(candidate))
 
@@ -168,19 +166,25 @@ class RealNodeShrinker(Shrinker[Plan, FailingRun]):
             self.tries_allowed = round_number if self.best.config.repeatability == "statistical" else 1
             while self._all_passes():
                 pass
+        return self._has_reproduced
+
+    @property
+    def _has_reproduced(self) -> bool:
+        """Whether a run of this search has failed; until then `best_run` is the stored original."""
         return self.best_run.execution is not None
 
     def _all_passes(self) -> bool:
         """Run the passes, and return whether any succeeded. Most of them wait until some rerun has failed."""
-        if self._counterexample() or self._end():
+        if self._counterexample() or self._cut_after_violation():
             return True
-        if self.best_run.execution is None:
+        if not self._has_reproduced:
             self.stage = "original plan"
             return self.consider(self.best)
-        if self._tail() or self._start():  # they make every later attempt cheaper
+        if self._cut_after_last_op() or self._cut_start():  # they make every later attempt cheaper
             return True
         passes = (self._faults, self._operations, self._final_reads, self._gaps, self._simplify)
-        return sum(shrink_pass() for shrink_pass in passes) > 0
+        successes = [shrink_pass() for shrink_pass in passes]  # a list, so that every pass runs
+        return any(successes)
 
     def _counterexample(self) -> bool:
         run = self.best_run
@@ -192,15 +196,18 @@ class RealNodeShrinker(Shrinker[Plan, FailingRun]):
                 return True
         return False
 
-    def _end(self) -> bool:
+    def _cut_after_violation(self) -> bool:
         self.stage = "truncate after the violation"
         limit_ms = round(self.best_run.violation.time_ns / 1_000_000 * SLACK_FACTOR) + SLACK_MS
         return limit_ms < LENGTH_SHARE_MAX * edits.limit_ms(self.best) and self.consider(
             edits.until(self.best, limit_ms)
         )
 
-    def _tail(self) -> bool:
-        """Cut off faults long after the last operation: if a final read failed, they may have followed the damage."""
+    def _cut_after_last_op(self) -> bool:
+        """Cut off the faults that come long after the last operation.
+
+        If a final read failed, the violation is at the very end, although the damage may have been done much earlier.
+        """
         self.stage = "remove the end of the run"
         plan = self.best
         last_ms = max((op.at_us // edits.US_PER_MS for op in plan.ops), default=0)
@@ -211,7 +218,7 @@ class RealNodeShrinker(Shrinker[Plan, FailingRun]):
             if end_ms < LENGTH_SHARE_MAX * edits.limit_ms(plan)
         )
 
-    def _start(self) -> bool:
+    def _cut_start(self) -> bool:
         self.stage = "remove the start of the run"
         cuts_ms = (self.best_run.violation.time_ns // 1_000_000 - window for window in WINDOWS_MS)
         candidates = (edits.cut_off_start(self.best, cut) for cut in cuts_ms if cut > SLACK_MS)

@@ -15,8 +15,10 @@ second to milliseconds, so the passes that save the most time come first:
 A candidate succeeds if it shows the same anomaly of the same check; the key and the operation may change. The seed is
 kept, and the random passes draw from its streams, so the same plan and number of attempts give the same result.
 
-A step is a planned operation or fault. A miss is a candidate that does not reproduce the failure. A plan is large
-while it has more than `SMALL_OPS` operations or `SMALL_FAULTS` faults. Final reads run after the load has ended.
+A step is a planned operation or fault. A plan "fails" if it reproduces the failure, which is a success for the search;
+otherwise it is a miss. `consider` runs a candidate, and makes it `best` if it fails (see `driver`). A plan is large
+while it has more than `SMALL_OPS` operations or `SMALL_FAULTS` faults. Final reads run after the load has ended. The
+system's limits are its numeric options: with lower ones, fewer operations reach the code behind them.
 """
 
 from __future__ import annotations
@@ -91,6 +93,7 @@ def shrink(
     With the `history` of an earlier run, the part of the plan after its violation is not run even once.
     """
     known = violations_of(history, plan.config, configurations=STORED_CONFIGURATIONS_MAX) if history else ()
+    # First try the plan cut off at the known violation; if that passes, the whole plan with any violation.
     starts = [(edits.cut_off_end(plan, history, known[0]), known[0])] if known else []
     for start, target in (*starts, (plan, None)):
         shrunk = PlanShrinker(start, budget, report, origin=plan, target=target).shrink()
@@ -127,7 +130,8 @@ class PlanShrinker(Shrinker[Plan, Attempt]):
     def reproduce(self, candidate: Plan) -> Attempt | None:
         """Run a candidate in memory; the result lists only the violations of the target's kind."""
         assert self._target is not None, "the first run has set it"
-        if self._misses > STALL_MIN + STALL_OPS // (1 + len(self.best.ops)) and _excess_steps(self.best):
+        misses_max = STALL_MIN + STALL_OPS // (1 + len(self.best.ops))  # small plans are cheap, and get more
+        if self._misses > misses_max and _is_large(self.best):
             raise _Stalled
         return try_candidate(candidate, wanted=self._target.what).with_only(self._target)
 
@@ -145,47 +149,47 @@ class PlanShrinker(Shrinker[Plan, Attempt]):
             run is not None
             and (shorter := edits.cut_off_end(candidate, run.ops, run.violations[0])) != candidate
         ):
-            name, self.stage = self.stage, "end"
+            interrupted_stage, self.stage = self.stage, "end"
             self.consider(shorter)
-            self.stage = name
+            self.stage = interrupted_stage
 
     def search(self) -> bool:
-        """Run the passes in the order of the module's docstring."""
+        """Run the passes in the order of the module's docstring; return whether none can shrink the plan further."""
         if not self._run_original():
             return False
-        if turns_of(self.best):
+        if turns_of(self.best):  # the plan is a leader churn: each election triggers the next faults
             self._leader_churn()
         else:
             self._run_pass(self._start)
             self._small_plans(SMALL_PLANS_SHARE)
         self._systematic_passes()
-        if _excess_steps(self.best):
+        if _is_large(self.best):
             self._small_plans(SMALL_PLANS_SHARE_LATER)
         halvings = self._halvings()
         for _ in range(ROUNDS_MAX):
-            while _excess_steps(self.best) and next(halvings, False):
+            # Mutate until the plan is small, or the mutations are used up.
+            while _is_large(self.best) and next(halvings, False):
                 pass
             before = _complexity(self.best)
             self._systematic_passes()
-            if _complexity(self.best) >= before and not _excess_steps(
-                self.best
-            ):  # small, and the round gained nothing
+            # A small plan that no longer improves gets two last chances; if neither helps, the search ends.
+            if self._is_small_and_stuck(before):
                 self._settings_on_other_nodes()
-            if (
-                _complexity(self.best) >= before
-                and not _excess_steps(self.best)
-                and not self._last_mutations()
-            ):
+            if self._is_small_and_stuck(before) and not self._last_mutations():
                 self._numbers()
                 return True
         return False
+
+    def _is_small_and_stuck(self, before: Complexity) -> bool:
+        return _complexity(self.best) >= before and not _is_large(self.best)
 
     def _run_original(self) -> bool:
         """Run the initial plan, and return whether it fails. Drop its liveness check unless that is what fails."""
         first = try_candidate(self.best)
         if first.error is not None:
             raise SetupError(f"the run cannot be repeated: {first.error}")
-        self._target = self._target or next(iter(first.violations), None)
+        if self._target is None and first.violations:
+            self._target = first.violations[0]
         run = first.with_only(self._target) if self._target is not None else None
         if run is None:
             return False
@@ -212,6 +216,7 @@ class PlanShrinker(Shrinker[Plan, Attempt]):
         return Streams(self.best.seed).stream(f"shrink/{name}")
 
     def _leader_churn(self) -> None:
+        """Draw plans with fewer turns; a turn is the faults that one election triggers."""
         spent_max = self.spent() + CHURN_SHARE
         rng = self._stream("turns")
         self._run_pass(self._untriggered_faults)
@@ -233,6 +238,7 @@ class PlanShrinker(Shrinker[Plan, Attempt]):
                 return
 
     def _small_plan(self, rng: random.Random) -> bool:
+        """Draw one small plan from the origin; return whether it has fewer excess steps than `best`, and fails."""
         if rng.random() < BURST_PROBABILITY:
             candidate = burst(self._origin, rng)
         else:
@@ -242,24 +248,27 @@ class PlanShrinker(Shrinker[Plan, Attempt]):
         return _excess_steps(candidate) < _excess_steps(self.best) and self.consider(candidate)
 
     def _halvings(self) -> Iterator[bool]:
-        """Mutate the plan, and yield each time that it has halved. A success makes the next mutations remove more."""
+        """Mutate the plan, and yield True each time that it has halved or become small.
+
+        Mutations keep more of the plan as time passes, and less again after each success.
+        """
         rng = self._stream("guesses")
-        keep = KEEP_MIN
-        size = edits.size(self.best)
+        kept_fraction = KEEP_MIN
+        size_at_last_yield = edits.size(self.best)
         for number in range(MUTATIONS_MAX):
             self._begin_stage("mutation")
             if number % MUTATIONS_PER_LEVEL == MUTATIONS_PER_LEVEL - 1:
-                keep = min(KEEP_MAX, keep + 0.05)
+                kept_fraction = min(KEEP_MAX, kept_fraction + 0.05)
             if number % 3 == 2:  # every third candidate is a small plan instead of a mutation
                 succeeded = self._small_plan(rng)
             else:
-                candidate = mutate(self.best, rng, keep)
+                candidate = mutate(self.best, rng, kept_fraction)
                 succeeded = candidate is not None and self.consider(candidate)
             if succeeded:
-                keep = max(KEEP_MIN, keep - 0.15)
-                if edits.size(self.best) <= size // 2 or not _excess_steps(self.best):
+                kept_fraction = max(KEEP_MIN, kept_fraction - 0.15)
+                if edits.size(self.best) <= size_at_last_yield // 2 or not _is_large(self.best):
                     yield True
-                    size = edits.size(self.best)
+                    size_at_last_yield = edits.size(self.best)
 
     def _settings_on_other_nodes(self) -> None:
         """Try to drop a setting that matters only by chance, while renaming the nodes.
@@ -268,13 +277,13 @@ class PlanShrinker(Shrinker[Plan, Attempt]):
         """
         rng = self._stream(f"settings/{self.attempts}")
         for _ in range(SETTINGS_DRAWS):
-            names = list(nondefault_settings(self.best.config))
-            if not names:
+            kept_settings = list(nondefault_settings(self.best.config))
+            if not kept_settings:
                 return
-            del names[below(rng, len(names))]
-            others = dict(zip(self.best.nodes, shuffled(rng, self._origin.nodes), strict=False))
+            del kept_settings[below(rng, len(kept_settings))]
+            new_node_names = dict(zip(self.best.nodes, shuffled(rng, self._origin.nodes), strict=False))
             self._begin_stage("settings")
-            self.consider(edits.renamed(edits.keep_settings(self.best, names), others))
+            self.consider(edits.renamed(edits.keep_settings(self.best, kept_settings), new_node_names))
 
     def _last_mutations(self) -> bool:
         """Look for a smaller plan that no removal of a single step reaches."""
@@ -343,6 +352,7 @@ class PlanShrinker(Shrinker[Plan, Attempt]):
         self.consider_first(edits.cut_off_start(self.best, limit_ms - window) for window in sorted(windows))
 
     def _keys(self) -> None:
+        """Keep only the key of one violation, or else as few keys as possible."""
         if self.consider_first(
             edits.keep_keys(self.best, [violation.key]) for violation in self._best_attempt.violations
         ):
@@ -360,7 +370,7 @@ class PlanShrinker(Shrinker[Plan, Attempt]):
         """Remove all operations of one kind. In a large plan, also replace each cas by a write, which cannot fail."""
         for kind in sorted({op.f for op in self.best.ops}):
             self.consider(edits.without_kind(self.best, kind))
-        if _excess_steps(self.best):
+        if _is_large(self.best):
             self.consider(edits.writes_for_cas(self.best))
 
     def _faults(self) -> None:
@@ -379,9 +389,8 @@ class PlanShrinker(Shrinker[Plan, Attempt]):
             self.consider_first(edits.keep_liveness_client(self.best, worker) for worker in workers)
 
     def _settings(self) -> None:
-        if _excess_steps(
-            self.best
-        ):  # with lower limits in the system, fewer operations are needed to reach them
+        """Reset settings to their defaults. In a large plan, first try lower limits, which need fewer operations."""
+        if _is_large(self.best):
             self.consider_first(edits.lowest_limits(self.best, everywhere=flag) for flag in (False, True))
         if edits.size(self.best) > FINE_SIZE_MAX:
             self.consider(edits.keep_settings(self.best, []))
@@ -417,6 +426,7 @@ class PlanShrinker(Shrinker[Plan, Attempt]):
             self.consider(edits.renumbered_keys(self.best))
 
     def _gaps(self) -> None:
+        """Shorten the idle times between steps, the longest first."""
         for _ in range(ROUNDS_MAX):
             shorter = (
                 edits.shorten_gap(self.best, gap.start_ms, by_ms)
@@ -445,6 +455,10 @@ def _complexity(plan: Plan) -> Complexity:
     return Complexity(
         edits.size(plan), len(plan.nodes), settings, plan.config.concurrency, edits.limit_ms(plan) // 100
     )
+
+
+def _is_large(plan: Plan) -> bool:
+    return _excess_steps(plan) > 0
 
 
 def _excess_steps(plan: Plan) -> int:

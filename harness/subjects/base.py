@@ -1,7 +1,9 @@
 """`Subject`, the interface to a thing under test: a cluster with a workload, a scenario, or a test on a cluster.
 
 A campaign runs many seeds. It sends a `Task` for each to a worker process and receives a `Result`, so both are plain
-data. A signature identifies a kind of failure (`harness.verdict.signature`).
+data. A plan is the list of operations and faults that is drawn at random from a seed. A scenario is a user's asyncio
+test that starts its own nodes. A signature identifies a kind of failure (`harness.verdict.signature`). Each check of a
+run is valid, invalid or unknown; the one named "harness" reports crashed nodes.
 """
 
 from __future__ import annotations
@@ -85,7 +87,8 @@ class Result(msgspec.Struct, frozen=True):
         other_signatures: those of further checks that failed in the same run.
         command: for a seed that is not valid, the command line that repeats it.
         server_version: see `System.server_version`.
-        exercise: what the run exercised; a scenario counts only its excused exits.
+        exercise: what the run put to the test, such as failovers (`harness.verdict.exercise`). For a scenario it
+            has only the exits of nodes that do not count as failures.
         programs: for a failure on a virtual cluster, the digest of each image and program.
     """
 
@@ -125,7 +128,10 @@ class Result(msgspec.Struct, frozen=True):
 
     @property
     def is_thin(self) -> bool:
-        """Whether the run is unknown only because it tested too little: an operation never succeeded, or an outage."""
+        """Whether the run is unknown only because it tested too little.
+
+        Some kind of operation never succeeded (the check "stats"), or there was an outage ("availability").
+        """
         not_valid = {name for name, valid in self.checks.items() if valid != "valid"}
         return bool(not_valid) and not_valid <= {"stats", "availability"}
 
@@ -197,7 +203,7 @@ class Subject(Protocol):
         """Run and check one seed; if `Task.keep` is set, store a failure."""
 
     def execute(self, plan: Plan, run_dir: Path, progress: Progress) -> Execution:
-        """Run and check a plan, and fill its run directory, page included."""
+        """Run and check a plan, and fill its run directory, including the HTML report."""
 
     def rerun(self, plan: Plan) -> Rerun:
         """Run and check a plan, and store nothing."""
@@ -210,18 +216,19 @@ class Subject(Protocol):
 
 
 def result_of(seed: int, checks: Sequence[Check], system: str) -> Result:
-    """Reduce the checks of a run to a result; the caller adds the figures."""
+    """Reduce the checks of a run to a result; the caller adds the counts and durations."""
     verdict = merged(checks)
     if verdict == "valid":
         return Result(seed, verdict)
     failing = by_relevance(checks)
     has_crash = any(check.name == "harness" and check.shows_bug for check in checks)
+    crash = [CRASH] if has_crash else []
     return Result(
         seed,
         verdict,
         signature=signature(checks, system),
         evidence=tuple(line for check in failing for line in check.lines[: EVIDENCE_LINES[check.valid]]),
-        broken=(*(short(check.name) for check in checks if check.valid == "invalid"), *[CRASH] * has_crash),
+        broken=(*(short(check.name) for check in checks if check.valid == "invalid"), *crash),
         other_signatures=tuple(signature([check], system) for check in failing[1:] if check.shows_bug),
         checks={short(check.name): check.valid for check in checks},
     )
@@ -229,10 +236,10 @@ def result_of(seed: int, checks: Sequence[Check], system: str) -> Result:
 
 def effects_of(kinds: Sequence[str], checks: Sequence[Check]) -> dict[str, str]:
     """Return `Result.effects` for these kinds of fault."""
-    missing: Mapping[str, str] = next(
+    why_no_effect: Mapping[str, str] = next(
         (check.details["without_effect"] for check in checks if check.name == "faults"), {}
     )
-    return {kind: missing.get(kind, "") for kind in kinds}
+    return {kind: why_no_effect.get(kind, "") for kind in kinds}
 
 
 def reason_in(evidence: Sequence[str]) -> str:

@@ -3,6 +3,9 @@
 How a seed is run depends on `Config.repeatability`. A simulated run ("exact") is made in memory, and only a failure is
 stored, by running its plan again. Any other run is stored as it goes, and removed if it is valid. Real programs on
 virtual time ("checked") should be deterministic, and a failure is run a second time to verify that.
+
+`present` writes the HTML report of a stored run. Ctrl-C during a run does not raise an exception: the run stops early
+and is marked as `interrupted`.
 """
 
 from __future__ import annotations
@@ -102,13 +105,16 @@ class ClusterSubject:
 
         with scratch.temporary("rerun") as directory:
             execution = self._record(plan, store.create(Path(directory), plan), QuietProgress())
-            if execution.results.interrupted:  # the run has consumed the signal
+            if execution.results.interrupted:  # pass on the Ctrl-C that the run has caught
                 raise KeyboardInterrupt
             _header, _, events = history_bytes(execution.run_dir).partition(b"\n")
             return Rerun(execution.results.failures or (), events)
 
     def check_exactness(self, plan: Plan, execution: Execution, progress: Progress) -> Execution:
-        """Run a failure on virtual time again, and store whether it repeated. A generator can run only once."""
+        """Run a failure on virtual time again, and store whether it repeated.
+
+        Any other run is returned as it is, and so is one with a generator, which cannot run twice.
+        """
         # Maelstrom nodes fall back on real time if this machine cannot trace them.
         is_real_time = execution.results.facts.get("clock") == "real"
         if plan.config.repeatability != "checked" or is_real_time or self._generator is not None:
@@ -145,10 +151,10 @@ def config_of(task: Task) -> Config:
     """Return the configuration of a task's seed, in which the seed has randomized the settings that it may."""
     config = for_campaign(task.config)
     if task.stated is not None and not config.cluster_kind.is_simulated:
-        return profiled(config, task.seed, task.stated)
+        return profiled(config, task.seed, task.stated)  # real nodes: draw the load and the faults
     if task.stated is not None:
-        return varied(config, task.seed, task.stated)
-    return swarmed(config, task.seed) if task.swarm else config
+        return varied(config, task.seed, task.stated)  # the simulator: draw the settings not in `stated`
+    return swarmed(config, task.seed) if task.swarm else config  # a swarm draws only the faults and the load
 
 
 def summarize(execution: Execution) -> Result:
@@ -175,6 +181,7 @@ def _result_of(plan: Plan, checks: Sequence[Check]) -> Result:
 
 
 def _run_simulated(plan: Plan, task: Task) -> Result:
+    """Run a plan in memory, and collect the cluster states that it covers; a failure is run again to store it."""
     observer = Observer()
 
     def prepare(cluster: Cluster) -> None:
@@ -187,7 +194,8 @@ def _run_simulated(plan: Plan, task: Task) -> Result:
     checks, ops, record = run.checks(), run.recorder.ops, run.record
     result = _result_of(plan, checks)
     if disputed := next((check for check in checks if check.is_disagreement), None):
-        # Storing the run raises the same error, with the run directory.
+        # Two checkers contradict each other, which is our own bug. Storing the run normally raises this error too, and
+        # names the run directory; the `raise` below is for when the run could not be stored.
         _, problems = _store_failure(plan, result.valid)
         raise DisagreementError("; ".join([disputed.details["cause"], *problems]))
     run_dir, problems = _store_failure(plan, result.valid) if result.is_failure and task.keep else (None, ())

@@ -2,7 +2,8 @@
 
 The defaults suit the reference Raft. For any other system, `fitted` takes the failover and restart times from the
 user, from the adapter, or from a measurement, and derives the pauses between faults, the timeouts and the length of a
-run from them. The result is an ordinary configuration: plans store it, and `command_of` repeats it.
+run from them. The result is an ordinary configuration: plans store it, and `flags.command_of` prints it as a command
+line. `adapted` is only the first step of `fitted`: it needs no times, and so never starts a cluster.
 
 Measured times are rounded up to coarse steps and cached for a day, so that a seed draws the same plan again.
 
@@ -81,29 +82,31 @@ def fitted(
         raise ConfigError(
             "upgrade_to is set, but no fault uses it; add --fault upgrade", setting="upgrade_to"
         )
+    # Complete the failover and restart times: the user's come first, then the adapter's, then measured ones.
     if kinds and (system := system_of(config)).adapter is not None:
         declared = _with_declared_times(config, system.adapter)
         if None in (declared.failover_s, declared.restart_s) and not is_draft:
             config = _with_measured_times(declared, system, system.adapter, log)
         elif declared.failover_s is not None:
             config = declared
+    # Derive the settings in `FITTED` from those times.
     timing = plans.timing_of(config)
     if timing is None or not kinds:
         return config
     catalogue = plans.catalogue_of(config)
-    derived = _derived_settings(
-        config, timing, max(1, sum(is_disruptive(kind(name, catalogue)) for name in kinds))
-    )
+    disruptive_kinds = sum(is_disruptive(kind(name, catalogue)) for name in kinds)
+    derived = _derived_settings(config, timing, max(1, disruptive_kinds))
     return replace(
         config, **{name: SETTINGS[name].capped(derived[name]) for name in FITTED if name not in stated}
     )
 
 
 def _derived_settings(config: Config, timing: Timing, disruptive_kinds: int) -> dict[str, Any]:
-    """Return the settings that follow from the times. None is shorter than its default."""
+    """Return the settings that follow from the times. Each is at least its current value in `config`."""
     slot_s = timing.slot_ms / 1000
     longest_s = min(TIME_LIMIT_S_MAX, OPERATIONS_MAX // config.rate_hz)
     key_life_s = LEASED_KEY_SLOTS * slot_s if workloads.has_leases(config) else 0
+    liveness_bound_s = LIVENESS_RECOVERIES * timing.recovery_ms / 1000 if config.liveness else 0.0
     derived: dict[str, Any] = {
         "ops_per_key": max(config.ops_per_key, math.ceil(key_life_s * config.rate_hz / config.keys)),
         "fault_interval_s": max(config.fault_interval_s, math.ceil(slot_s * disruptive_kinds)),
@@ -111,14 +114,13 @@ def _derived_settings(config: Config, timing: Timing, disruptive_kinds: int) -> 
             config.time_limit_s, min(longest_s, math.ceil(slot_s * max(SLOTS_MIN, disruptive_kinds + 1)))
         ),
         "op_timeout_ms": max(config.op_timeout_ms, min(OP_TIMEOUT_MS_MAX, round(timing.failover_ms / 4))),
-        "liveness_bound_s": max(
-            config.liveness_bound_s, LIVENESS_RECOVERIES * timing.recovery_ms / 1000 * config.liveness
-        ),
+        "liveness_bound_s": max(config.liveness_bound_s, liveness_bound_s),
     }
     if is_certain_application(config):
         # A server keeps working on abandoned requests. Impatient clients pile up so many during an outage that it may
         # never catch up.
         derived["op_timeout_ms"] = max(config.op_timeout_ms, OP_TIMEOUT_MS_MAX)
+    # Lengthen the run if faults of a fixed length, or the services of an application, need more time.
     needed_s = math.ceil(FIXED_LENGTHS * disruptive_kinds * (config.fault_length_s or 0))
     layout = layout_of(config)
     if layout.is_application:  # its services fail one after the other, and each needs time to recover
@@ -136,6 +138,7 @@ def adapted(config: Config, stated: Collection[str], log: Log = _to_stderr) -> C
     config = replace(config, workload_options={**defaults, **config.workload_options})
     if system.node_count and "nodes" not in stated and not config.hosts:
         config = replace(config, nodes=system.node_count)
+    # A failover time of 0 means that there is no failover: the adapter says so, or the system has no leader.
     if config.failover_s is None and system.adapter is not None and system.service is not None:
         declared_s = system.adapter.failover_s
         if declared_s == 0 or (declared_s is None and not system.service.has_leader):
@@ -153,7 +156,7 @@ def _with_applicable_faults(config: Config, stated: Collection[str], log: Log) -
     if config.faults != DEFAULT_FAULTS or "faults" in stated:
         return config
     system = system_of(config)
-    reasons, layout = dict(system.inapplicable_faults), layout_of(config)
+    why_inapplicable, layout = dict(system.inapplicable_faults), layout_of(config)
     may_be_database = system.service is not None and system.service.may_be_database
     if may_be_database and 1 < len(set(layout.roles.values())) < len(layout.roles):
         log(
@@ -161,17 +164,24 @@ def _with_applicable_faults(config: Config, stated: Collection[str], log: Log) -
             "and its servers do, set is_application = True in the adapter"
         )
     if is_certain_application(config) and system.service is not None:
-        added = (name for name in APPLICATION_FAULTS if name not in system.service.faults)
+        # An application has its own default faults. Leave out those whose names the adapter defines itself, and
+        # "stop" where "kill" cannot apply.
+        application_faults = (name for name in APPLICATION_FAULTS if name not in system.service.faults)
         config = replace(
-            config, faults=tuple(name for name in added if name != "stop" or "kill" not in reasons)
+            config,
+            faults=tuple(
+                name for name in application_faults if name != "stop" or "kill" not in why_inapplicable
+            ),
         )
     for name in config.faults:
         if config.nodes < kind(name).nodes_min:
-            reasons[name] = f"it needs {kind(name).nodes_min} nodes"
-        if name in reasons:
-            log(f"note: the default fault {name} is left out: {reasons[name]}")
+            why_inapplicable[name] = f"it needs {kind(name).nodes_min} nodes"
+        if name in why_inapplicable:
+            log(f"note: the default fault {name} is left out: {why_inapplicable[name]}")
     upgrade = ["upgrade"] if config.upgrade_to is not None else []
-    return replace(config, faults=(*(name for name in config.faults if name not in reasons), *upgrade))
+    return replace(
+        config, faults=(*(name for name in config.faults if name not in why_inapplicable), *upgrade)
+    )
 
 
 def _with_declared_times(config: Config, adapter: System) -> Config:
@@ -191,6 +201,7 @@ def _with_measured_times(config: Config, system: Driver, adapter: System, log: L
     clusters.check(
         plans.draw(replace(config, rate_hz=CALIBRATION_OPS / config.time_limit_s, fault_length_s=None), 0)
     )
+    # Measure with a short plan that has a light load and no faults of its own.
     load = replace(
         config, time_limit_s=1, rate_hz=CALIBRATION_OPS, keys=calibration.PROBED_KEYS_MAX, key_skew=1.0
     )
@@ -205,7 +216,7 @@ def _with_measured_times(config: Config, system: Driver, adapter: System, log: L
         )
 
     timing = measurement_cache.get_or_measure(_cache_key(plan, system), measure, Timing)
-    if config.failover_s is None and not timing.failover_ms:
+    if config.failover_s is None and not timing.failover_ms:  # no failover was measured
         log(f"warning: {FIXED_PRIMARY_NOTE}")
         config = replace(config, assume_fixed_primary=True)
     return replace(
@@ -241,10 +252,10 @@ def _cache_key(plan: plans.Plan, system: Driver) -> str:
     files += [config.system.partition(".py:")[0] + ".py", config.compose_file]
     files += system.service.programs if system.service is not None else ()
     files += system.installed_programs(plan.nodes) if config.cluster_kind.programs == "machine" else []
-    stamps = []
+    modification_times = []
     for file in filter(None, files):
         with contextlib.suppress(OSError):
-            stamps.append((str(file), Path(file).stat().st_mtime_ns))
+            modification_times.append((str(file), Path(file).stat().st_mtime_ns))
     names = ("system", "system_options", "cluster", "nodes", "hosts", "image", "binaries", "node_cpus", "failover_s",
              "restart_s", "keys", "require_failover")  # fmt: skip
-    return repr(([getattr(config, name) for name in names], waives_failover(config), stamps))
+    return repr(([getattr(config, name) for name in names], waives_failover(config), modification_times))

@@ -91,6 +91,8 @@ class ScenarioSubject:
         if task.checks_determinism and outcome.valid == "valid" and not self.is_debugged:
             outcome = self._with_determinism_check(config, outcome)
         self.last = outcome
+        excused_exits = count_excused(outcome.record.exits).total()  # exits of nodes that are not failures
+        needs_command = outcome.valid != "valid" and task.plan is None  # a seed cannot repeat a given plan
         result = replace(
             result_of(outcome.seed, outcome.checks, config.system),
             ops=sum(op.type == "invoke" for op in outcome.ops),
@@ -98,13 +100,9 @@ class ScenarioSubject:
             faults=outcome.faults,
             sim_seconds=outcome.sim_seconds,
             effects=effects_of(fault_kinds(config), outcome.checks),
-            exercise=Exercise(excused_exits=excused)
-            if (excused := count_excused(outcome.record.exits).total())
-            else None,
+            exercise=Exercise(excused_exits=excused_exits) if excused_exits else None,
             properties=dict(outcome.reached),
-            command=command_of(config, outcome.seed)
-            if outcome.valid != "valid" and task.plan is None
-            else "",
+            command=command_of(config, outcome.seed) if needs_command else "",
         )
         if not (result.is_failure and task.keep):
             return result
@@ -114,6 +112,7 @@ class ScenarioSubject:
             return replace(result, evidence=(*result.evidence, f"the run is not stored: {error}"))
 
     def _with_determinism_check(self, config: Config, first: ScenarioResult) -> ScenarioResult:
+        """Run the seed again; if the runs diverge, add a check that makes the result unknown."""
         if first.orders > 1:  # a search over event orders has already repeated the seed
             return first
         second = self.simulate(config, first.seed)
@@ -150,15 +149,17 @@ class ScenarioSubject:
         if outcome.valid != "invalid":
             return None
         failure = self.explain(plan.config, outcome, shrink_s=seconds or SHRINK_S)
-        if failure.search is None:
+        if failure.search is None:  # the statistics of shrinking; None if there was none
             return None
-        return Reduction(plan_of(plan.config, plan.seed, failure.ran), failure.text(), failure.search)
+        shrunk_plan = plan_of(plan.config, plan.seed, failure.ran)
+        return Reduction(shrunk_plan, failure.text(), failure.search)
 
     def simulate(
         self, config: Config, seed: int, events: FaultPlan | None = None, *, is_quiet: bool = True
     ) -> ScenarioResult:
         """Run one seed, or search its event orders if the configuration asks for that."""
         runner = ScenarioRunner(self.function, config)
+        # Given `late` events select one event order, so there is nothing to search.
         if runner.settings.search is not None and not runner.settings.late:
             return runner.search(seed, events, self.on_order)
         return runner.run(seed, events, ScenarioObserver() if is_quiet else None)

@@ -52,6 +52,7 @@ def shrink(plan: Plan, seconds: float | None, stored: StoredRun | None) -> Reduc
         return _in_temporary_store(plan, seconds)
     if stored is None:
         return _in_simulator(plan, seconds, None) if plan.config.cluster_kind.is_simulated else None
+    # A stored run of simulated nodes is shrunk in memory too, except for Maelstrom nodes with real timers.
     results = find_results(stored.run_dir)
     has_real_timers = (
         plan.config.system.startswith(MAELSTROM)
@@ -61,10 +62,11 @@ def shrink(plan: Plan, seconds: float | None, stored: StoredRun | None) -> Reduc
     )
     if plan.config.cluster_kind.is_simulated and not has_real_timers:
         return _in_simulator(plan, seconds, stored)
+    # The search on real nodes starts from a history, which may be compressed. A saved failure has none.
     if not unpack.stored(stored.run_dir / files.HISTORY).exists():
         return _after_replay(plan, seconds, stored)
     if not plan.config.cluster_kind.is_simulated:
-        plan = performed(plan, stored.run_dir)
+        plan = performed(plan, stored.run_dir)  # the plan as the run really carried it out
     original = FailingRun.find(plan, read_history(stored.run_dir / files.HISTORY).lines, results)
     if original is None:
         return None
@@ -78,9 +80,7 @@ def timeline(plan: Plan, wanted: Failure | None = None) -> str:
     run = try_candidate(plan, prepare=observer.attach)
     checks = judge.check_workload(run.ops, resolve(plan.config))
     proved = [check.failure for check in checks if check.failure is not None]
-    failures = sorted(
-        (*proved, *run.violations), key=lambda failure: not (wanted and failure.is_like(wanted))
-    )
+    failures = sorted((*proved, *run.violations), key=lambda failure: _is_unwanted(failure, wanted))
     # A broken invariant is explained by the nodes' Raft logs, so run again and record those.
     if wanted is None and failures and failures[0].what.startswith(INVARIANT):
         return timeline(plan, failures[0])
@@ -94,9 +94,7 @@ def timeline(plan: Plan, wanted: Failure | None = None) -> str:
 def stored_timeline(execution: Execution, wanted: Failure | None = None) -> str:
     """Return the timeline of a stored run's first failure, or of one like `wanted`, with the nodes' logs."""
     run_dir, plan = execution.run_dir, execution.plan
-    failure = min(
-        execution.results.failures or (), key=lambda candidate: not (wanted and candidate.is_like(wanted))
-    )
+    failure = min(execution.results.failures or (), key=lambda candidate: _is_unwanted(candidate, wanted))
     evidence = [line for check in execution.checks if check.shows_bug for line in report.check_lines(check)]
     moments_ns = [event.time_ns for event in excerpt.read(run_dir, failure).events]
     events = [
@@ -105,6 +103,11 @@ def stored_timeline(execution: Execution, wanted: Failure | None = None) -> str:
     ]
     ops = read_history(run_dir / files.HISTORY).lines
     return ClusterTimeline(plan, ops, [failure], events, evidence).text()
+
+
+def _is_unwanted(failure: Failure, wanted: Failure | None) -> bool:
+    """A sort key that puts the failures like `wanted` first, and otherwise keeps the order."""
+    return wanted is None or not failure.is_like(wanted)
 
 
 def _in_simulator(plan: Plan, seconds: float | None, stored: StoredRun | None) -> Reduction | None:
@@ -128,12 +131,12 @@ def _on_real_nodes(plan: Plan, seconds: float | None, stored: StoredRun, origina
     )
     try:
         shrunk = shrinker.shrink()
-    finally:
+    finally:  # the search has deleted runs, so the link `latest` may need a new target
         best = shrinker.best_run.execution
         newest = best.run_dir if best is not None else stored.run_dir
         store.link_newest(stored.store, newest.name if newest.parent == stored.store else None)
     run = shrinker.best_run
-    if run.execution is None:
+    if run.execution is None:  # no candidate reproduced the failure
         return Reduction(plan, "", shrunk)
     story = stored_timeline(run.execution, run.violation)
     execution = run.execution
@@ -156,10 +159,12 @@ def _after_replay(plan: Plan, seconds: float | None, stored: StoredRun) -> Reduc
 
 
 def _in_temporary_store(plan: Plan, seconds: float | None) -> Reduction | None:
+    """Run a plan to get a stored run, and shrink that. The result has no `execution`, since the store is deleted."""
     with scratch.temporary("shrink") as directory:
         execution = execute(plan, store.create(Path(directory), plan), QuietProgress())
         if execution.results.interrupted:  # the run has consumed the signal
             raise KeyboardInterrupt
-        left_s = seconds and max(seconds - execution.results.wall_seconds, 1.0)
+        # Without `seconds`, the search gets its default budget.
+        left_s = max(seconds - execution.results.wall_seconds, 1.0) if seconds else None
         reduction = shrink(plan, left_s, StoredRun(execution.run_dir, Path(directory), 1, lambda _step: None))
     return reduction._replace(execution=None) if reduction is not None and reduction.search.cases else None
