@@ -21,9 +21,8 @@ from splitbrain.harness.nightly.findings import Night
 from splitbrain.harness.nightly.settings import Settings
 from splitbrain.harness.record.files import try_lock
 
-JOB_SUMMARY_VARIABLE = (
-    "GITHUB_STEP_SUMMARY"  # GitHub Actions names a file there, and shows what is appended to it
-)
+# GitHub Actions names a file in this variable, and shows what is appended to it.
+JOB_SUMMARY_VARIABLE = "GITHUB_STEP_SUMMARY"
 
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
@@ -91,6 +90,7 @@ def _run_and_report(args: argparse.Namespace, config: Settings, jobs: int) -> in
         f"nightly run with root seed {seed}: {counted(len(config.suites), 'suite')}, time budget {config.budget_s:g} s"
     )
     result = night.run(config, seed, jobs, print_line, save)
+    # Record the arguments with which this nightly run can be repeated.
     options = [word for name in args.suite for word in ("--suite", name)]
     if args.shard:
         options += ["--shard", args.shard]

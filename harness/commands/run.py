@@ -102,7 +102,8 @@ def run_with_progress(
             if console.is_terminal and plan.debugged_node is None  # gdb needs the terminal
             else PlainProgress(console, plan)
         )
-        return (subject or subject_of(plan.config)).execute(plan, run_dir, progress)
+        subject = subject or subject_of(plan.config)
+        return subject.execute(plan, run_dir, progress)
 
 
 def add_verbose_flag(parser: argparse.ArgumentParser) -> None:
@@ -132,7 +133,8 @@ def print_summary(
     if failure is None or is_verbose:
         evidence = summary.full(execution)
     else:
-        evidence = summary.short(execution, failure, summary.LINES_MAX - REPLAY_LINES * is_replay)
+        lines_max = summary.LINES_MAX - REPLAY_LINES if is_replay else summary.LINES_MAX
+        evidence = summary.short(execution, failure, lines_max)
         if len(rerun) > RERUN_CHARS_MAX:
             rerun = ""
     _print(console, "", *evidence, "")
@@ -157,7 +159,8 @@ def print_summary(
         _print(console, one_line(f"  read more: {Path(run_dir) / files.PAGE}, or {files.REPORT} beside it"))
         commands = ("shrink",) if is_replay else ("replay", "shrink")
         _print(console, *(one_line(f"  {name} it: {files.command(name, run_dir)}") for name in commands))
-    console.print(f"this run used {'random ' * is_seed_random}[bold]seed {results.seed}[/]", highlight=False)
+    seed_origin = "random " if is_seed_random else ""
+    console.print(f"this run used {seed_origin}[bold]seed {results.seed}[/]", highlight=False)
 
 
 def _print(console: Console, *lines: str) -> None:

@@ -64,6 +64,7 @@ def main(args: argparse.Namespace) -> int:
         raise ConfigError(
             f"system {args.system} is built in, and has no adapter to verify; give FILE.py:CLASS"
         )
+    # A system's contracts are the names of the workloads whose operations it implements.
     workloads = [name for name in system.contracts if name != "causal"]
     if not workloads:
         raise ConfigError(

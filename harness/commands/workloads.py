@@ -80,25 +80,25 @@ def main(args: argparse.Namespace) -> int:
 
 def _measure(args: argparse.Namespace) -> int:
     # `located` makes the path of a user-defined workload absolute.
-    names = [located(Config(workload=name)).workload for name in args.workload or WORKLOADS]
-    for name in names:
+    workload_names = [located(Config(workload=name)).workload for name in args.workload or WORKLOADS]
+    for name in workload_names:
         workloads.by_name(name)  # raises if the name is unknown
     if args.systems and args.systems != [systems.RAFT]:
-        return _measure_systems(args, names)
+        return _measure_systems(args, workload_names)
     bugs = args.bug or [*BUGS]
-    known = systems.by_name(systems.RAFT).bugs
+    known_bugs = systems.by_name(systems.RAFT).bugs
     for bug in bugs:
-        if bug not in known:
-            raise ConfigError(unknown_name("bug", bug, known))
+        if bug not in known_bugs:
+            raise ConfigError(unknown_name("bug", bug, known_bugs))
     if args.seeds < 1 or args.jobs < 1:
         raise ConfigError("--seeds and --jobs must be 1 or more")
     base = load(None, _DEFAULTS | flags.options_of(args, _SETTINGS))
     clusters.check(plans.draw(base, 0))
     _print_progress(
-        f"{len(names)} workloads, each without a bug and with {len(bugs)} seeded bugs: up to {args.seeds} "
+        f"{len(workload_names)} workloads, each without a bug and with {len(bugs)} seeded bugs: up to {args.seeds} "
         f"runs of {base.time_limit_s:g} s for each pair"
     )
-    sys.stdout.write(table(base, names, bugs, args.seeds, args.jobs, _print_progress))
+    sys.stdout.write(table(base, workload_names, bugs, args.seeds, args.jobs, _print_progress))
     return 0
 
 
@@ -124,7 +124,7 @@ def _measure_systems(args: argparse.Namespace, names: list[str]) -> int:
         )
     # Before the long measurement, check with one sample plan that each system can run on this machine.
     for column, supported in served.items():
-        for workload in supported[:1]:
+        for workload in supported[:1]:  # the first, if there is one
             sample = msgspec.structs.replace(config, system=column, workload=workload)
             clusters.check(plans.draw(adapted(sample, changed_settings(sample), lambda _note: None), 0))
     _print_progress(

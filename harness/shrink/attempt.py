@@ -85,11 +85,13 @@ def attempt(plan: Plan, *, wanted: str = "", prepare: Callable[[Cluster], None] 
     outcome = _run(plan, wanted, prepare, STORED_CONFIGURATIONS_MAX)
     if outcome.violations:
         return outcome
+    # No violation is a pass only if the user's checkers worked, and the whole plan was carried out.
     for call in checkers_of(plan.config):
         if is_own(call.name) and is_malfunction(verdict := judge_run(outcome.ops, call)[0]):
             raise ConfigError(f"the run has no verdict: {verdict.cause}")
     if (record := outcome.record) and (record.problems or record.interrupted):
-        raise SetupError(f"the run has no verdict: {next(iter(record.problems), 'it was interrupted')}")
+        cause = record.problems[0] if record.problems else "it was interrupted"
+        raise SetupError(f"the run has no verdict: {cause}")
     return outcome
 
 
@@ -136,5 +138,5 @@ def _end_at_crash(
     """Observe a host in addition to its previous observer, and end the run when it crashes."""
     if previous is not None:
         previous(event, **fields)
-    if event == "killed" and host.panics:
+    if event == "killed" and host.panics:  # it died by itself, not by a fault
         cluster.loop.interrupt()

@@ -32,16 +32,8 @@ from splitbrain.nemesis.plan.schedule import FaultEvent
 
 # One value is drawn from each tuple.
 BEFORE_MS = (20, 60, 150, 400)  # how long before the burst an early fault starts
-SOON_MS = (
-    0,
-    1,
-    2,
-    5,
-    10,
-    20,
-    50,
-    150,
-)  # how soon after the burst an early fault ends, or a late fault starts
+# How soon after the burst an early fault ends, or a late fault starts.
+SOON_MS = (0, 1, 2, 5, 10, 20, 50, 150)
 LENGTHS_MS = (20, 100, 300, 600, 1_200)  # of a late fault
 JITTERS_MS = (2.0, 10.0, 50.0)  # of a latency fault
 TAIL_MS = (0, 30, 100, 300)  # from the end of the last fault to the end of the plan
@@ -80,9 +72,9 @@ def _operations(origin: Plan, rng: random.Random) -> tuple[PlannedOp, ...]:
 def _fault(origin: Plan, number: int, rng: random.Random) -> FaultEvent:
     """Draw one of the origin's faults, and time it to end or to start just after the burst."""
     event = pick(rng, origin.faults)
-    if rng.random() < 0.5:
+    if rng.random() < 0.5:  # an early fault, like the partition in the module's diagram
         start_ms, stop_ms = BURST_AT_MS - pick(rng, BEFORE_MS), BURST_AT_MS + pick(rng, SOON_MS) + 1
-    else:
+    else:  # a late fault, like the kill
         start_ms = BURST_AT_MS + pick(rng, SOON_MS)
         stop_ms = start_ms + pick(rng, LENGTHS_MS)
         leader_faults = [fault_event for fault_event in origin.faults if wants_leader(fault_event.fault)]

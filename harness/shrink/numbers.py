@@ -47,18 +47,20 @@ def numbers_of(plan: Plan) -> Numbers:
 
 def with_numbers(plan: Plan, numbers: Numbers) -> Plan:
     """Return the plan with these numbers."""
-    moved_ms = dict(zip(_instants(plan), itertools.accumulate(numbers.gaps_ms), strict=True))
+    new_time_ms = dict(zip(_instants(plan), itertools.accumulate(numbers.gaps_ms), strict=True))
     workers = iter(numbers.workers)
     ops = tuple(
-        replace(op, at_us=moved_ms.get(op.at_us // 1000, 0) * 1000 + op.at_us % 1000, worker=next(workers))
+        replace(op, at_us=new_time_ms.get(op.at_us // 1000, 0) * 1000 + op.at_us % 1000, worker=next(workers))
         for op in plan.ops
     )
     final = tuple(replace(op, worker=next(workers)) for op in plan.final)
     faults = []
     for event in plan.faults:
-        start_ms = moved_ms.get(event.start_ms, 0)
-        faults.append(replace(event, start_ms=start_ms, stop_ms=max(start_ms + 1, moved_ms[event.stop_ms])))
-    limit_ms = moved_ms[edits.limit_ms(plan)]
+        start_ms = new_time_ms.get(event.start_ms, 0)
+        faults.append(
+            replace(event, start_ms=start_ms, stop_ms=max(start_ms + 1, new_time_ms[event.stop_ms]))
+        )
+    limit_ms = new_time_ms[edits.limit_ms(plan)]
     return edits.with_limit_ms(replace(plan, ops=ops, final=final, faults=tuple(faults)), limit_ms)
 
 
@@ -70,19 +72,20 @@ def _instants(plan: Plan) -> list[int]:
 def shrink_numbers(plan: Plan, test: Callable[[Plan], bool]) -> None:
     """Search for smaller numbers. `test` returns whether a plan fails, and keeps the best one."""
     numbers = numbers_of(plan)
-    if not AVAILABLE or not 0 < sum(map(len, numbers)) <= NUMBERS_MAX:
+    count = len(numbers.gaps_ms) + len(numbers.workers)
+    if not AVAILABLE or not 0 < count <= NUMBERS_MAX:
         return
     database = InMemoryExampleDatabase()
     # Append a spare 0: Hypothesis assumes that a stored example which matches its draws exactly is shrunk already.
     database.save(KEY, choices_to_bytes((*numbers.gaps_ms, *numbers.workers, 0)))
 
-    known = {numbers: True}  # Hypothesis asks about its best example again
+    verdicts = {numbers: True}  # Hypothesis asks about its best example again
 
     def fails(drawn: tuple[Sequence[int], Sequence[int]]) -> bool:
         candidate = Numbers(tuple(drawn[0]), tuple(drawn[1]))
-        if candidate not in known:
-            known[candidate] = test(with_numbers(plan, candidate))
-        return known[candidate]
+        if candidate not in verdicts:
+            verdicts[candidate] = test(with_numbers(plan, candidate))
+        return verdicts[candidate]
 
     def up_to(highest: Sequence[int]) -> st.SearchStrategy[tuple[int, ...]]:
         return st.tuples(*(st.integers(0, number) for number in highest))

@@ -67,7 +67,8 @@ class Running:
             return result
         if outcome == "mismatch":
             return False
-        raise (TimeoutError if outcome == "info" else Refused)(f"{f} of {key}: {result}")
+        error_type = TimeoutError if outcome == "info" else Refused
+        raise error_type(f"{f} of {key}: {result}")
 
     def stream(self, name: str) -> random.Random:
         """Return a random number generator for the test's own choices, determined by the seed and the name."""
@@ -132,6 +133,7 @@ class ClusterTestSubject(ClusterSubject):
         if stored is None:
             return None
         results = find_results(stored.run_dir)
+        # If the test itself did not fail, a checker did: drop the test (`scenario`), and shrink as for a workload.
         if results is not None and results.details.get(TEST_CHECK, {}).get("valid") is not False:
             return super().shrink(replace(plan, config=replace(plan.config, scenario=None)), seconds, stored)
         from splitbrain.harness.shrink.faults_only import FaultShrinker  # noqa: PLC0415 - only for a failure
@@ -148,6 +150,7 @@ class ClusterTestSubject(ClusterSubject):
             tries=stored.tries if is_real_time else 1,
         ).shrink()
         if shrunk.run is None:
+            # No run failed. That is inconclusive on real time or after Ctrl-C; otherwise the plan does not fail.
             return Reduction(plan, "", shrunk) if is_real_time or shrunk.is_interrupted else None
         store.link_newest(stored.store, shrunk.run.run_dir.name)
         return Reduction(shrunk.case, stored_timeline(shrunk.run), shrunk, shrunk.run)

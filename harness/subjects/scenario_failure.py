@@ -37,7 +37,7 @@ class ExplainedRun:
         source_lines: the user's source lines that led to the error, with their values.
         story: the timeline.
         note: what shrinking achieved, that the seed matters, or that the program is nondeterministic.
-        search: the figures of shrinking; None if the run cannot be repeated.
+        search: the statistics of shrinking; None if the run cannot be repeated.
     """
 
     ran: ScenarioResult
@@ -79,9 +79,10 @@ def explain(
         return ExplainedRun(failed, (), (), "")
     runner = _with_settings(runner, late=failed.late, require_effect=runner.config.require_effect)
 
-    def rerun(events: FaultPlan, watcher: ScenarioObserver | None = None) -> ScenarioResult:
-        return replace(runner.run(failed.seed, events, watcher or ScenarioObserver()), orders=failed.orders)
+    def rerun(events: FaultPlan, observer: ScenarioObserver | None = None) -> ScenarioResult:
+        return replace(runner.run(failed.seed, events, observer or ScenarioObserver()), orders=failed.orders)
 
+    # Shrinking needs a run that repeats exactly.
     if (divergence := difference(failed, rerun(failed.events))) is not None:
         note = f"{divergence}; {NONDETERMINISTIC}"
         return ExplainedRun(failed, failure_location(failed).lines, (), note)
@@ -89,20 +90,21 @@ def explain(
     search, smallest = shrinker.shrink(), shrinker.best_run
     if search.is_interrupted:
         raise KeyboardInterrupt
-    # Record the variables of the failing source lines, and those that the user asked for.
+    # Run once more with an observer, which records the variables of the failing source lines, and those that the user
+    # asked for (in every function: `everywhere`).
     watch_list = failure_location(smallest).watched
     watch_list = watch_list._replace(everywhere=[*watch, *watch_list.everywhere])
-    watcher = ScenarioObserver(watch_list)
-    observed_run = rerun(smallest.events, watcher)
+    observer = ScenarioObserver(watch_list)
+    observed_run = rerun(smallest.events, observer)
     diverges_at = None
-    if observed_run.valid != "valid" and watcher.recorder is not None:
+    if observed_run.valid != "valid" and observer.recorder is not None:
         # Find the first value that differs from passing runs. Those may have no faults, so no effect is required.
         run_without_delays = (
             _with_settings(runner, late=(), require_effect=False).run if failed.late else None
         )
         run_other_seed = _with_settings(runner, late=failed.late, require_effect=False).run
         diverges_at = first_divergence(
-            watcher.recorder.changes, observed_run, watch_list, run_other_seed, run_without_delays
+            observer.recorder.changes, observed_run, watch_list, run_other_seed, run_without_delays
         )
     faults_before, faults_after = len(failed.events), len(smallest.events)
     verb = "is" if faults_after == 1 else "are"
@@ -113,7 +115,7 @@ def explain(
     )
     if observed_run.valid == "invalid" and not runner.config.faults and not failed.events and not failed.late:
         note = _timing_note(runner, failed.seed)
-    timeline = render(events_of(observed_run, watcher, diverges_at), ROWS_MAX)
+    timeline = render(events_of(observed_run, observer, diverges_at), ROWS_MAX)
     return ExplainedRun(observed_run, failure_location(observed_run).lines, tuple(timeline), note, search)
 
 

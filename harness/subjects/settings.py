@@ -81,6 +81,7 @@ def configure(test: str, settings: Mapping[str, Any]) -> Resolved:
 
 
 def _check_names(resolved: Resolved) -> Resolved:
+    """Raise an error if the configuration names something that does not exist, such as a kind of fault."""
     if resolved.config.is_scenario:
         from splitbrain.harness.scenario.faults import check_kinds  # noqa: PLC0415 - only for a scenario
 
@@ -92,10 +93,10 @@ def _check_names(resolved: Resolved) -> Resolved:
 
 
 def rerun_command(config: Config, seed: int, fault_plan: Path | None = None) -> str:
-    """Return the command that repeats a seed of any subject.
+    """Return the command that repeats a seed, for a workload, a scenario or a test on a cluster.
 
-    A pinned setting is spelled out even if it has its usual default, since a test's decorator or an application's own
-    default would otherwise replace it.
+    The command normally omits settings that have their usual default. The `pinned` ones are always spelled out, since a
+    test's decorator or an application's own default would otherwise replace them.
     """
     pinned: tuple[str, ...] = ()
     if config.scenario is not None and config.scenario.on_cluster:

@@ -63,7 +63,7 @@ def main(args: argparse.Namespace) -> int:
         f"{name}.toml": "suites.txt",
         f".github/workflows/{name}-nightly.yml": "nightly.txt",
     }
-    source = requirement()
+    source = requirement()  # what to give pip to install this splitbrain
     fields = {"name": name, "klass": klass, "file": f"{name}.py", "requirement": shell_command(source)}
     _write_all(args.directory, files, fields)
     if "file://" in source:
@@ -85,6 +85,7 @@ def _init_application(args: argparse.Namespace) -> int:
     name, klass = _names(args.name or APPLICATION_NAME)
     if args.port is not None and not 0 < args.port < 1 << 16:
         raise ConfigError(f"port is {args.port}; give a number from 1 to 65535")
+    # The service that clients connect to. If none is found, its role (the service's name) stays empty.
     entry = entry_service(deployment_of(args.compose), args.port) or EntryService("", args.port or 0, "")
     if not entry.port:
         raise ConfigError(f"{args.compose} declares no port; give the one that clients use with --port")
@@ -109,6 +110,7 @@ def _init_application(args: argparse.Namespace) -> int:
 
 
 def _write_all(directory: Path, templates: Mapping[str, str], fields: Mapping[str, str]) -> None:
+    """Fill in the templates, given by the file that each becomes. Write nothing if one of these files exists."""
     if existing := [file for file in templates if (directory / file).exists()]:
         raise ConfigError(f"{directory / existing[0]} already exists; remove it, or choose another name")
     for file, template in templates.items():
