@@ -6,7 +6,8 @@ Rules of this module
     3. Input that exceeds a limit is rejected before it is held in memory: `TEXT_BYTES_MAX` for the whole text, and
        `LINE_BYTES_MAX` for a line. A text that is one array or vector may be one long line. Compressed data may expand
        `EXPANSION_MAX` times, and a long text is measured in a first pass that keeps none of it.
-    4. A store compresses old runs, so a request for the file NAME falls back to ``NAME.gz`` (`stored`).
+    4. The directory of stored runs compresses old ones, so a request for the file NAME falls back to ``NAME.gz``
+       (`stored`).
 """
 
 from __future__ import annotations
@@ -31,7 +32,7 @@ if TYPE_CHECKING:
 TEXT_BYTES_MAX = 4 << 30
 LINE_BYTES_MAX = 64 << 20
 EXPANSION_MAX = 100  # histories compress about 10 to 30 times
-EXPANSION_FREE_BYTES = 512 << 20  # a text up to this size may be compressed any number of times
+EXPANSION_FREE_BYTES = 512 << 20  # a text up to this size is exempt from `EXPANSION_MAX`
 PACKED = ".gz"  # the suffix of a file that a store has compressed
 _ONE_PASS_BYTES = 128 << 20  # a longer compressed text is measured before it is kept
 _CHUNK_BYTES = 1 << 20
@@ -144,7 +145,8 @@ _COMPRESSIONS: dict[bytes, tuple[str, Callable[[IO[bytes]], Any]]] = {
     b"BZh": ("bzip2", _opener("BZ2File", "bz2")),
     b"\xfd7zXZ\0": ("xz", _opener("LZMAFile", "lzma")),
 }
-#: The names of the exceptions that the decompressors raise for damaged data, besides OSError and ValueError.
+#: The names of the exceptions that the decompressors raise for damaged data, besides OSError and ValueError. They are
+#: matched by name because the modules are imported lazily. "error" is `zlib.error`.
 _DAMAGED = frozenset({"ZstdError", "LZMAError", "error", "BadZipFile", "EOFError", "NotImplementedError"})
 
 
@@ -163,19 +165,19 @@ def open_lines(path: Path) -> Iterator[IO[bytes]]:
         HistoryError: it is compressed with zstd, which this Python cannot read, or expands beyond a limit.
     """
     with stored(path).open("rb") as file:
-        packer = _compression_of(file.peek(8)[:8])
-        if packer is None:
+        compression = _compression_of(file.peek(8)[:8])
+        if compression is None:
             yield file
             return
         try:
-            lines = io.BufferedReader(_DecompressedStream(packer[1], file, str(path)), _BUFFER_BYTES)
+            lines = io.BufferedReader(_DecompressedStream(compression[1], file, str(path)), _BUFFER_BYTES)
         except ImportError:
             raise _without_zstd(str(path)) from None
         try:
             yield lines
         except Exception as error:
             if type(error).__name__ in _DAMAGED:
-                raise OSError(errno.EIO, f"damaged {packer[0]}: {error}") from None
+                raise OSError(errno.EIO, f"damaged {compression[0]}: {error}") from None
             raise
 
 
@@ -186,6 +188,7 @@ def read_text(path: Place, source: str) -> Text:
         OSError: it cannot be read.
         HistoryError: it exceeds a limit, or is damaged.
     """
+    # A member of a zip archive.
     if not isinstance(path, Path):
         if path.root.getinfo(path.at).file_size > TEXT_BYTES_MAX:
             raise long_text(source)
@@ -197,11 +200,13 @@ def read_text(path: Place, source: str) -> Text:
             file.seek(0)
         except OSError:  # a pipe
             return unpack(file, source)
+        # A small file cannot exceed a limit unless it is compressed.
         if 0 < size <= LINE_BYTES_MAX and path.is_file():
             data = file.read()
             return decode(data) if _compression_of(data[:8]) is None else unpack(io.BytesIO(data), source)
         if size > TEXT_BYTES_MAX:  # before it is mapped, which takes address space
             raise long_text(source)
+        # Check a large plain file through a memory map, before reading it.
         if size and path.is_file():
             mmap = importlib.import_module("mmap")
             with mmap.mmap(file.fileno(), 0, access=mmap.ACCESS_READ) as view:
@@ -261,14 +266,15 @@ def unpack(file: IO[bytes], source: str) -> Text:
     """Read, decompress and decode a stream."""
     raw: Any = file
     buffered = raw if isinstance(file, io.BufferedReader) else io.BufferedReader(raw)
-    packer = _compression_of(buffered.peek(8)[:8])
-    if packer is None:
+    compression = _compression_of(buffered.peek(8)[:8])
+    if compression is None:
         return _text_from_chunks(_chunks(buffered, source))
-    name, opener = packer
+    name, opener = compression
     with unpacking(name, source):
+        # First pass: check the limits, and keep the text only while it is short.
         compressed = _CountingStream(buffered, keep=True)
         text = io.BytesIO()
-        size, cut = 0, False
+        size, is_truncated = 0, False
         try:
             for chunk in _chunks(opener(io.BufferedReader(compressed)), source):
                 size += len(chunk)
@@ -276,16 +282,18 @@ def unpack(file: IO[bytes], source: str) -> Text:
                 if size <= _ONE_PASS_BYTES:
                     text.write(chunk)
         except EOFError:
-            cut = True
+            is_truncated = True
+        # Second pass, for a long text that is now known to be within the limits.
         if size > _ONE_PASS_BYTES:
             text.close()
             compressed.kept.seek(0)
             return _text_from_chunks(_chunks(opener(compressed.kept), source))
     decoded = decode(text.getvalue())
-    return decoded._replace(cut=True) if cut else decoded
+    return decoded._replace(cut=True) if is_truncated else decoded
 
 
 def _text_from_chunks(chunks: Iterator[bytes]) -> Text:
+    """Join and decode the chunks. If compressed data ends early, the text is marked as truncated."""
     text = io.BytesIO()
     try:
         text.writelines(chunks)
@@ -319,10 +327,10 @@ def lines_of(file: IO[bytes], source: str) -> Iterator[bytes]:
     """
     raw: Any = file
     stream = raw if isinstance(file, io.BufferedReader) else io.BufferedReader(raw)
-    packer = _compression_of(stream.peek(8)[:8])
-    with unpacking(packer[0] if packer else "text", source):
-        if packer is not None:
-            stream = io.BufferedReader(packer[1](stream))
+    compression = _compression_of(stream.peek(8)[:8])
+    with unpacking(compression[0] if compression else "text", source):
+        if compression is not None:
+            stream = io.BufferedReader(compression[1](stream))
         try:
             yield from _decoded_lines(stream, source)
         except EOFError:
@@ -333,18 +341,18 @@ def lines_of(file: IO[bytes], source: str) -> Iterator[bytes]:
 
 def _decoded_lines(stream: io.BufferedReader, source: str) -> Iterator[bytes]:
     head = stream.peek(_HEAD_BYTES)[:_HEAD_BYTES]
-    mark, name = next(
-        ((mark, name) for mark, name in _BYTE_ORDER_MARKS if head.startswith(mark)),
+    mark, encoding = next(
+        ((mark, encoding) for mark, encoding in _BYTE_ORDER_MARKS if head.startswith(mark)),
         (b"", _unmarked_utf16(head)),
     )
     stream.read(len(mark))
-    if name in {"", "utf-8"}:
+    if encoding in {"", "utf-8"}:
         while line := stream.readline(LINE_BYTES_MAX + 1):
             if len(line) > LINE_BYTES_MAX and not line.endswith(b"\n"):
                 raise _long_line(source)
             yield line
         return
-    text = io.TextIOWrapper(stream, name, newline="\n")
+    text = io.TextIOWrapper(stream, encoding, newline="\n")
     try:
         while decoded := text.readline(LINE_BYTES_MAX + 1):
             if len(decoded) > LINE_BYTES_MAX and not decoded.endswith("\n"):
@@ -362,7 +370,8 @@ def _without_zstd(source: str) -> HistoryError:
 
 
 def _compression_of(head: bytes) -> tuple[str, Callable[[IO[bytes]], Any]] | None:
-    return next((packer for magic, packer in _COMPRESSIONS.items() if head.startswith(magic)), None)
+    """Return the name and the decompressor of the format that these first bytes show; None for plain text."""
+    return next((compression for magic, compression in _COMPRESSIONS.items() if head.startswith(magic)), None)
 
 
 def _chunks(file: IO[bytes], source: str) -> Iterator[bytes]:
@@ -424,11 +433,11 @@ def long_text(source: str) -> HistoryError:
 
 def decode(data: bytes) -> Text:
     """Convert a text to UTF-8 without a byte-order mark. If all lines end in a carriage return, use newlines."""
-    for mark, name in _BYTE_ORDER_MARKS:
+    for mark, encoding in _BYTE_ORDER_MARKS:
         if data.startswith(mark):
-            return _recoded(data, data[len(mark) :], name)
-    wide = _unmarked_utf16(data[:_HEAD_BYTES])
-    return _recoded(data, data, wide) if wide else Text(_with_newlines(data))
+            return _recoded(data, data[len(mark) :], encoding)
+    utf16 = _unmarked_utf16(data[:_HEAD_BYTES])
+    return _recoded(data, data, utf16) if utf16 else Text(_with_newlines(data))
 
 
 def _unmarked_utf16(head: bytes) -> str:
@@ -451,15 +460,17 @@ def _recoded(whole: bytes, body: bytes, name: str) -> Text:
         text = decoder.decode(body)
     except UnicodeDecodeError:
         return Text(whole)
-    rest = decoder.getstate()[0]
+    # Bytes left in the decoder are half a character, so the file was truncated.
+    undecoded = decoder.getstate()[0]
     return (
-        Text(_with_newlines(text.encode()), cut=bool(rest))
+        Text(_with_newlines(text.encode()), cut=bool(undecoded))
         if text.strip() and "\0" not in text
         else Text(whole)
     )
 
 
 def _with_newlines(data: bytes) -> bytes:
+    """Replace carriage returns with newlines, if the text has no newline."""
     return data.replace(b"\r", b"\n") if b"\r" in data[:_HEAD_BYTES] and b"\n" not in data else data
 
 

@@ -7,6 +7,9 @@ events are in the wrong order. An offset between clocks that leaves no such trac
 The *lines* are the events (`Op`) of the history. A *place* is the position of an event or record in its list, counted
 from 0. A *log* is the events that one machine or client recorded; users join logs by concatenating them. An
 `Assumption` records a guess, the verdicts that it could overturn, and the other readings that the judge must try.
+
+The ``skew_in_*`` functions serve as `History.find_skew`, one for each kind of file. The judge calls that only after it
+has found a violation, which skewed clocks might explain.
 """
 
 from __future__ import annotations
@@ -26,6 +29,7 @@ from splitbrain.checkers.interpret.records import is_client
 #: A time since 1970 is at least this, in any unit.
 _EPOCH_SECONDS_MIN = 1_200_000_000
 _UNIT_RATIOS = (10**3, 10**6, 10**9)
+#: About this many evenly spaced times or events are examined for jumps.
 _TIMES_SAMPLE = 256
 #: Early reads are sought among so many events at the start; an offset between clocks shows there.
 _EVENTS_SAMPLE = 4000
@@ -52,6 +56,7 @@ class EarlyRead(NamedTuple):
 def assumptions_on_units(times: Sequence[int]) -> Iterator[Assumption]:
     """Yield an assumption if a sample of the times has the same date in two units, as the logs of two programs may."""
     for low, high in pairwise(sorted(times[:: 1 + len(times) // _TIMES_SAMPLE])):
+        # Whether `high` is within 0.01% of `low` after a conversion to another unit.
         if low >= _EPOCH_SECONDS_MIN and any(
             abs(high // ratio - low) < low // 10_000 for ratio in _UNIT_RATIOS
         ):
@@ -88,6 +93,7 @@ def skew_in_records(history: History) -> Iterator[Assumption]:
 def skew_in_lines(history: History) -> Iterator[Assumption]:
     """Yield an assumption if the lines are logs that stand end to end, and one reads what a later one writes."""
     lines = history.lines
+    # A shortcut for long files: a client that occurs at both ends shows that this is one log.
     if len(lines) > _EVENTS_SAMPLE and _clients(lines[:_TIMES_SAMPLE]) & _clients(lines[-_TIMES_SAMPLE:]):
         return
     if (early := early_read(lines, history.initial)) and _crosses_logs(lines, early):
@@ -103,7 +109,7 @@ def skew_in_lines(history: History) -> Iterator[Assumption]:
 
 
 def assumption_on(early: EarlyRead, remedy: str = _REMEDY) -> Assumption:
-    """Return the assumption that the clocks agree despite an early read, which rules out the verdict invalid."""
+    """Return the assumption that the clocks agree despite an early read. It withholds the verdict invalid."""
     read, write = early
     subject = (
         f"the clock of process {read.process}, whose {read.f} at time {read.time_ns} returns what process "
@@ -117,7 +123,7 @@ def _clients(events: Sequence[Op]) -> set[int | str]:
 
 
 def _crosses_logs(lines: Sequence[Op], early: EarlyRead) -> bool:
-    """Whether the reader and the writer have several operations each, and no process links their parts of `lines`."""
+    """Whether the reader and the writer are in different logs, and each has more than one operation."""
     processes = [op.process for op in lines if is_client(op)]
     reader, writer = early.read.process, early.write.process
     if min(processes.count(reader), processes.count(writer)) <= 2:
@@ -164,24 +170,28 @@ def ran_together(processes: Sequence[int], times: Sequence[int]) -> bool:
 
 
 def _log_bounds(processes: Sequence[Hashable]) -> Iterator[tuple[int, int]]:
-    """Yield the first and last place of each shortest block of events that has all events of its processes."""
-    lasts = dict(zip(processes, count()))
-    firsts = dict(zip(reversed(processes), count(len(processes) - 1, -1)))
+    """Yield the first and last place of each log: a shortest block of events that shares no process with the rest.
+
+    For the processes ``[1, 2, 1, 3, 3]``, the bounds are (0, 2) and (3, 4).
+    """
+    last_places = dict(zip(processes, count()))
+    first_places = dict(zip(reversed(processes), count(len(processes) - 1, -1)))
     first = last = 0
-    for process, end in lasts.items():  # in the order of their first events
-        if firsts[process] > last:
+    for process, end in last_places.items():  # in the order of their first events
+        if first_places[process] > last:
             yield first, last
-            first = firsts[process]
+            first = first_places[process]
         last = max(last, end)
     yield first, last
 
 
 def _separating_pause(lines: Sequence[Op]) -> tuple[int, int] | None:
-    """Return the ends of a pause that dwarfs the rest, if no process has events on both sides of it."""
+    """Return the start and end time of a pause that dwarfs the rest, if no process has events on both sides of it."""
     places = [*range(0, len(lines), 1 + len(lines) // _TIMES_SAMPLE), len(lines) - 1] if lines else []
     sample = [op for op in map(lines.__getitem__, places) if is_client(op)]
     times = [op.time_ns for op in sample]
     last_times = {op.process: op.time_ns for op in sample}
+    # Collect the gaps before which every process seen so far has had its last event.
     pauses, end_of_processes = [], min(times, default=0)
     for op, following in pairwise(sample):
         end_of_processes = max(end_of_processes, last_times[op.process])
@@ -196,7 +206,9 @@ def _separating_pause(lines: Sequence[Op]) -> tuple[int, int] | None:
 
 def early_read(lines: Sequence[Op], initial: Any = None) -> EarlyRead | None:
     """Return an early read of another client's write among the first events, in the order of `lines`."""
-    return next((one for one in _early_reads(lines, initial) if one.read.process != one.write.process), None)
+    return next(
+        (early for early in _early_reads(lines, initial) if early.read.process != early.write.process), None
+    )
 
 
 def has_early_read(lines: Sequence[Op]) -> bool:
@@ -205,20 +217,25 @@ def has_early_read(lines: Sequence[Op]) -> bool:
 
 
 def _early_reads(lines: Sequence[Op], initial: Any) -> Iterator[EarlyRead]:
+    """Yield the early reads among the first events."""
     sample = [op for op in lines[:_EVENTS_SAMPLE] if is_client(op)]
     is_cumulative = any(_usual_f(op) in _CUMULATIVE for op in sample)
+    # A counter's reads are sums, which no single update wrote.
     if is_cumulative and any(_usual_f(op) in READS and type(op.value) is int and op.value for op in sample):
         reads = _early_sums(lines, initial if type(initial) is int else 0)
     else:
         reads = _early_values(lines, initial, is_cumulative=is_cumulative)
-    # Events at one time are concurrent. Without times, all have the time 0.
-    return (one for one in reads if not 0 != one.read.time_ns == one.write.time_ns)
+    # Drop a read that has the same time as its write, since they are concurrent. The time 0 means that there are no
+    # times, so such a read is kept.
+    return (early for early in reads if not 0 != early.read.time_ns == early.write.time_ns)
 
 
 def _early_values(lines: Sequence[Op], initial: Any, *, is_cumulative: bool) -> Iterator[EarlyRead]:
     """Yield the reads of a value whose first write begins later. Falsy values may be initial, and are skipped."""
     initials = set(map(hashable, initial)) if isinstance(initial, list | tuple) else {hashable(initial)}
     written: set[Hashable] = set()
+    # By key and value, the first read of what nobody has begun to write. The search goes beyond the sample only to find
+    # those writes.
     unexplained: dict[Hashable, Op] = {}
     for place in range(len(lines)):
         if place >= _EVENTS_SAMPLE and not unexplained:

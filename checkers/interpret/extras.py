@@ -6,6 +6,10 @@ says how it ended: ok, fail, info, absent, mismatch, or *refused* (a flag of suc
 `Assumption`, a guess that the judge must test. The *terms* (`ModelTerms`) are the names that a user-defined model's
 code mentions; they are None for built-in models.
 
+From the base class `FieldTable`, `clients` holds the places of the clients' events, and `answered` returns those of the
+completions that are still ``ok``. A doubt names the verdicts that a wrong guess could overturn: `VALID`, `INVALID` or
+`EITHER`. `outcome_of` returns the outcome that a word such as "timeout" names, or None.
+
 Rules of this module
     1. The user's mapping decides first (`checkers.interpret.fields`).
     2. A field is applied without a mapping only if its name or all of its values show its role: ``ok: false``,
@@ -60,11 +64,11 @@ from splitbrain.checkers.interpret.unused_fields import UnusedFields
 from splitbrain.checkers.interpret.vocabulary import OPERATIONS, leaf, outcome_of
 
 EXTRA_FIELDS_MAX = 256
-#: So many numbers without a repetition are revisions or lengths, and no status codes.
+#: If updates return at least this many numbers and none repeats, they are revisions or lengths, not status codes.
 _SERIAL_MIN = 3
 #: Updates that may return the previous value, so that null is a result too.
 _REPLACING = WRITES | REMOVALS
-#: If more increments than this return their amounts, that is a convention.
+#: If more increments than this each return their own amount, the recorder is taken to echo arguments.
 _ECHOES_MAX = 3
 #: How notes describe each role.
 _ROLE_NAMES = {
@@ -166,11 +170,11 @@ class _Fields(FieldTable):
         sample: Sample | None,
     ) -> None:
         self.terms, self.ignored = mapping.terms, mapping.ignored
-        flagged = {
+        normalized = {
             name.removeprefix(RESERVED): _with_booleans(name, column) for name, column in columns.items()
         }
-        super().__init__(lines, flagged, where, is_whole=is_whole, sample=sample)
-        for name in flagged:
+        super().__init__(lines, normalized, where, is_whole=is_whole, sample=sample)
+        for name in normalized:
             if (
                 vocabulary.flag_outcome(name)
                 or vocabulary.is_error_name(name)
@@ -180,11 +184,13 @@ class _Fields(FieldTable):
         self.source = source
         self.notes: list[str] = []
         self.doubts: list[Assumption] = []
+        #: The column of the versions that puts expect, if there is one.
         self.version: Sequence[Any] | None = None
         #: Columns that are false where a read found no key. They are applied after the answers.
         self.absences: list[Sequence[Any]] = []
-        #: The outcomes by the user's mapping. They are applied with the others, since an unknown one goes first.
+        #: The outcomes by the user's mapping. They wait for `_apply_outcomes`, which applies ``info`` first.
         self.mapped: dict[str, dict[int, str]] = {}
+        # An error on an ``ok`` completion contradicts its type, so it is examined like an extra field.
         errors = [op.error if op.type == "ok" and outcome_of(op.error) != "ok" else None for op in lines]
         if any(errors):
             self.columns.setdefault("error", errors)
@@ -212,6 +218,7 @@ class _Fields(FieldTable):
             "version": self._set_version,
             "final": self._set_final,
         }
+        # Errors go first; the other roles follow in the order of `EXTRA_ROLES`.
         for source in sorted(sources, key=lambda source: ("error", *EXTRA_ROLES).index(source.role)):
             if (source.role, source.path) == ("result", "value") and source.path not in self.columns:
                 continue  # a trial of `checkers.interpret.only_values`; the completions have the value already
@@ -222,6 +229,7 @@ class _Fields(FieldTable):
                 self.mapped[source.path] = self._mapped_outcomes(source, column)
             else:
                 setters[source.role](list(map(source.translate, column)))
+        # Drop the fields that are mapped or ignored, those nested in them, and those that no client's event has.
         claimed = mapping.ignored | {source.path for source in sources}
         self.columns = {
             name: column
@@ -254,12 +262,13 @@ class _Fields(FieldTable):
     def _set_outcomes(self, name: str, outcomes: Mapping[int, str]) -> None:
         """Change the outcomes of ``ok`` completions. A ``refused`` cas is a mismatch, unless writes are refused too."""
         lines = self.lines
-        is_general = any(
+        refuses_non_cas = any(
             outcome == "refused" and lines[place].type == "ok" and lines[place].f != "cas"
             for place, outcome in outcomes.items()
         )
         for place, outcome in outcomes.items():
             op = lines[place]
+            # A user-defined model gets the outcome of a cas as its result: true here, and false below.
             if self.terms and (op.f, op.type, outcome) == ("cas", "ok", "ok") and op.value in (None, ""):
                 lines[place] = replace(op, value=True)
             if outcome == "ok" or op.type != "ok":
@@ -268,7 +277,7 @@ class _Fields(FieldTable):
                 lines[place] = _with_result(op, None)
             elif outcome == "absent" and op.f in VALUE_RETURNING | REMOVALS and not self.terms:
                 lines[place] = replace(op, value=False if op.f in {*REMOVALS, "contains"} else None)
-            elif op.f == "cas" and (outcome == "mismatch" or (outcome == "refused" and not is_general)):
+            elif op.f == "cas" and (outcome == "mismatch" or (outcome == "refused" and not refuses_non_cas)):
                 lines[place] = (
                     replace(op, value=False) if self.terms else replace(op, type="fail", error="mismatch")
                 )
@@ -312,25 +321,27 @@ class _Fields(FieldTable):
 
     def _set_old(self, column: Sequence[Any]) -> None:
         """Complete the pair of a cas, and make a cas of a write that expects a value."""
-        news = next((self.columns.pop(name) for name in ("new", "to") if name in self.columns), None)
+        # The new value comes from a field of its own, else from the pair [old, new], else it is the whole value.
+        new_values = next((self.columns.pop(name) for name in ("new", "to") if name in self.columns), None)
         for invoked, completed in self._pairs():
             op, old = self.lines[invoked], column[invoked]
             if op.f == "cas" or (op.f in WRITES and old not in (None, "")):
                 is_pair = op.f == "cas" and isinstance(op.value, list) and len(op.value) == 2
-                new = news[invoked] if news is not None else op.value[1] if is_pair else op.value
+                new = new_values[invoked] if new_values is not None else op.value[1] if is_pair else op.value
                 self.lines[invoked] = replace(op, f="cas", value=[old, new])
                 if completed is not None:
-                    answer = self.lines[completed]
+                    # The completion repeats the pair, unless its false says that the cas was refused.
+                    completion = self.lines[completed]
                     self.lines[completed] = replace(
-                        answer, f="cas", value=answer.value is not False and [old, new]
+                        completion, f="cas", value=completion.value is not False and [old, new]
                     )
 
     def _set_result(self, column: Sequence[Any]) -> None:
-        """Set the results of the kinds of operation that have the field. Reads keep theirs if only updates fill it."""
+        """Take the column for the results. If only updates fill it, reads keep the results that they have."""
         lines, answered = self.lines, self.answered()
-        reporting = {lines[place].f for place in answered if column[place] is not None} - READS
-        is_of_reads = (
-            not reporting
+        updates_with_field = {lines[place].f for place in answered if column[place] is not None} - READS
+        applies_to_reads = (
+            not updates_with_field
             or bool(self.reads_without_answers())
             or any(column[place] not in EMPTY for place in answered if lines[place].f in READS)
         )
@@ -339,11 +350,14 @@ class _Fields(FieldTable):
             if self.terms is not None:
                 lines[place] = replace(op, value=column[place])
             elif (
-                is_of_reads if op.f in READS else column[place] is not None or op.f in reporting & _REPLACING
+                applies_to_reads
+                if op.f in READS
+                else column[place] is not None or op.f in updates_with_field & _REPLACING
             ):
                 lines[place] = _with_result(op, column[place])
 
     def _set_error(self, column: Sequence[Any]) -> None:
+        """Turn each ``ok`` with an error into ``info``; but mark a read as absent if its error says "not found"."""
         found: list[bool | None] = [None] * len(column)
         for place in self.answered():
             error, op = column[place], self.lines[place]
@@ -356,15 +370,19 @@ class _Fields(FieldTable):
         self.absences.append(found)
 
     def _set_found(self, column: Sequence[Any]) -> None:
+        """Apply a flag that says whether the key existed."""
         # Go writes the flag as false on operations that never set it. Writes show whether this recorder does.
-        is_padded = any(
+        is_on_writes = any(
             column[place] is not None for place in self.answered() if self.lines[place].f in WRITES
         )
-        flags = (True,) if is_padded else (True, False)
-        reporting = {self.lines[place].f for place in self.answered() if column[place] in flags} & REMOVALS
+        telling_values = (True,) if is_on_writes else (True, False)
+        removals_with_flag = {
+            self.lines[place].f for place in self.answered() if column[place] in telling_values
+        } & REMOVALS
         for place in self.answered():
             op = self.lines[place]
-            if (op.f == "contains" or (op.f in reporting and not self.terms)) and isinstance(
+            # For contains and for removals, the flag is the result. For lookups, false makes the result null.
+            if (op.f == "contains" or (op.f in removals_with_flag and not self.terms)) and isinstance(
                 column[place], bool
             ):
                 self.lines[place] = replace(op, value=column[place])
@@ -394,16 +412,19 @@ class _Fields(FieldTable):
         self._apply_errors()
         if self.terms is None:
             self._doubt_late_values()
-            self._apply_results()
-        found = {
+            self._apply_result_fields()
+        found_flags = {
             name: self.columns.pop(name) for name in list(self.columns) if vocabulary.is_found_flag(name)
         }
+        # The "found" flags were set aside so that the next two steps do not take them for outcomes or results.
         self._apply_outcomes()
-        self._apply_answers()
-        self.columns |= found
-        self._apply_fields("found", found.__contains__, self._set_found)
+        self._infer_result_field()
+        self.columns |= found_flags
+        self._apply_fields("found", found_flags.__contains__, self._set_found)
         for column in self.absences:
             self._set_found(column)
+        # A result of false means that a cas or a lock was refused. It means the same for an enqueue or a release,
+        # unless false is also an argument, which the result might repeat.
         stores_false = FALSE in self._written
         refusable = CONDITIONAL if stores_false else CONDITIONAL | (ACKNOWLEDGED - WRITES)
         refused = {
@@ -453,7 +474,8 @@ class _Fields(FieldTable):
     def _apply_errors(self) -> None:
         """Apply the errors that say that a key is absent, and those on lines that a flag also marks as not ok.
 
-        A failure without an error gets one that may be an answer, for `checkers.interpret.errors` to try.
+        If a ``fail`` or ``info`` has no error, and the field hints at an absent key or a mismatch, that text becomes
+        its error. `checkers.interpret.errors` later tries it as an answer.
         """
         flags = [
             (name, column)
@@ -462,6 +484,7 @@ class _Fields(FieldTable):
         ]
         for name in [name for name in self.columns if vocabulary.is_error_name(name)]:
             errors = list(self.columns[name])
+            # Errors move from `errors` to the events, or to `certain`. Those that are left stay in the column.
             certain: list[Any] = [None] * len(errors)
             for place in self.clients:
                 op = self.lines[place]
@@ -487,9 +510,10 @@ class _Fields(FieldTable):
             if all(errors[place] is None for place in self.clients):
                 del self.columns[name]
 
-    def _apply_results(self) -> None:
+    def _apply_result_fields(self) -> None:
         """Use a field such as ``result`` where it holds an answer; keep it where it may hold an outcome."""
         for name in list(filter(may_hold_answers, self.columns)):
+            # What stays in the column. On an invocation, that is only what may be a write's missing argument.
             rest: list[Any] = [
                 (value or None)
                 if op.type == "invoke" and op.f in VALUE_STORING and op.value is None
@@ -527,37 +551,48 @@ class _Fields(FieldTable):
             self.doubts.append(Assumption(self.subject(name, places[0]), VALID, remedy=remedy))
 
     def _apply_results_of_updates(self, name: str, rest: list[Any]) -> None:
-        """Make the values that updates return their results. One that was never written may still be a status."""
+        """Make the values that updates return their results, and clear them in `rest`, the remainder of the column.
+
+        A value that nobody wrote may stay in `rest`, because it may still be a status.
+        """
         updates = [place for place in self.answered() if self.lines[place].f in ACKNOWLEDGED]
-        returning = {
+        fs_with_results = {
             self.lines[place].f
             for place in updates
             if not isinstance(rest[place], bool | None) and outcome_of(rest[place]) is None
         }
         if self._written <= {None}:  # the field may rather hold the written values
-            returning -= VALUE_STORING
-        if returning:
+            fs_with_results -= VALUE_STORING
+        if fs_with_results:
             self.need_all_lines()
+        # Receipts are numbers that are not status codes: revisions, which never repeat, or lengths of a queue.
         numbers = [rest[place] for place in updates if type(rest[place]) is int]
         are_serial = len(set(numbers)) == len(numbers) >= _SERIAL_MIN
-        are_lengths = len(numbers) > len(set(numbers)) > 1 and returning <= INSERTIONS  # the judge tests them
+        are_lengths = (
+            len(numbers) > len(set(numbers)) > 1 and fs_with_results <= INSERTIONS
+        )  # the judge tests them
         are_receipts = (are_serial or are_lengths) and not any(
             number <= 0 or outcome_of_code(name, number) for number in numbers
         )
         for place in updates:
             value, f = self.columns[name][place], self.lines[place].f
-            if returning and f == "cas" and isinstance(value, bool):
+            if fs_with_results and f == "cas" and isinstance(value, bool):
                 self.lines[place], rest[place] = replace(self.lines[place], value=value), None
-            if f not in returning or isinstance(value, bool):
+            if f not in fs_with_results or isinstance(value, bool):
                 continue
             is_receipt = are_receipts and type(value) is int
+            # These values are certainly results, so they leave the column.
             if is_receipt or hashable(value) in self._written or (f == "cas" and value in (0, 1)):
                 rest[place] = None
+            # Any other value becomes the result too, unless it is a word for an outcome.
             if rest[place] is None or outcome_of_code(name, value) is None or type(value) is int:
                 self.lines[place] = replace(self.lines[place], value=value)
 
     def _echoed_writes(self, column: Sequence[Any]) -> set[int]:
-        """Return the completions of writes if each repeats its argument, so that a boolean there is no outcome."""
+        """Return the places of the writes' completions if the column only repeats their arguments; else an empty set.
+
+        A false there is then a written value, not an outcome.
+        """
         places = set()
         for invoked, completed in self._pairs():
             if (
@@ -571,8 +606,9 @@ class _Fields(FieldTable):
         return places
 
     def _apply_result(self, place: int, value: Any) -> Any:
-        """Make the value the answer of a line, or return it if it may be something else."""
+        """Make the value the answer of a line and return None; or return the value if it may be something else."""
         op = self.lines[place]
+        # A word such as "timeout" that nobody wrote is an outcome, not a result.
         if op.f in OPERATIONS and outcome_of(value) is not None and value not in self._written:
             if op.f in REMOVALS and outcome_of(value) == "absent":
                 self.lines[place] = replace(op, value=False)
@@ -584,8 +620,10 @@ class _Fields(FieldTable):
             ):  # the true of a removal may mean no more than this one
                 self.lines[place] = replace(op, value=True)
             return value
+        # The line already holds all that the field says.
         if value is None or same(value, op.value) or is_keyed_result(op, value):
             return None
+        # An update, or a read that already has another result: the field's meaning is still open.
         if op.f in ACKNOWLEDGED or (op.f in READS and op.value is not None and not is_keyed_result(op, None)):
             return None if value == "" else value
         if value != "" or op.f in READS or (op.f in VALUE_RETURNING and value in self._written):
@@ -593,7 +631,10 @@ class _Fields(FieldTable):
         return None
 
     def _apply_outcomes(self) -> None:
-        """Apply the fields of which every value is an outcome, those with unknown outcomes first."""
+        """Apply the mapped outcomes, and the fields that hold only outcomes.
+
+        Fields that report an ``info`` go first, so that a timeout is not turned into a failure by another field.
+        """
         answered = self.answered()
         certain = dict(self.mapped)
         for name, column in self.columns.items():
@@ -616,6 +657,7 @@ class _Fields(FieldTable):
                 )
 
     def _certain_outcomes(self, name: str, answered: Sequence[int]) -> dict[int, str] | None:
+        """Return the outcome at each place; None if the field is empty or has a value that is not an outcome."""
         column, outcomes = self.columns[name], {}
         is_flag = vocabulary.flag_outcome(name) is not None or may_hold_answers(name)
         is_conditional = (
@@ -644,18 +686,20 @@ class _Fields(FieldTable):
         refused = [
             place for place, outcome in outcomes.items() if outcome == "refused" and lines[place].type == "ok"
         ]
+        # Here "reads" include takes and peeks, and "writes" are all other operations except cas.
         reads = [place for place in refused if lines[place].f in LOOKUPS]
         writes = [place for place in refused if lines[place].f not in {*LOOKUPS, "cas"}]
+        # The values of ``--field`` for each meaning that the flag may have.
         failed, unknown = f"outcome={name}:false=fail", f"outcome={name}:false=info"
         absent, ignored = f"found={name}", f"ignore={name}"
-        succeeded = {lines[place].f for place, outcome in outcomes.items() if outcome == "ok"}
-        found = [
+        succeeded_fs = {lines[place].f for place, outcome in outcomes.items() if outcome == "ok"}
+        successful_reads = [
             place for place, outcome in outcomes.items() if outcome == "ok" and lines[place].f in LOOKUPS
         ]
-        succeeded |= {lines[place].f for place in self.answered() if place not in outcomes}
-        if any(lines[place].f not in succeeded for place in writes):
+        succeeded_fs |= {lines[place].f for place in self.answered() if place not in outcomes}
+        if any(lines[place].f not in succeeded_fs for place in writes):
             # Go writes every field of a struct, so the flag may be false only because these operations never set it.
-            mappings = (absent, failed, unknown) if succeeded & READS else (failed, unknown, absent)
+            mappings = (absent, failed, unknown) if succeeded_fs & READS else (failed, unknown, absent)
             self._doubt(name, writes[0], EITHER, mappings, ignored)
         elif writes:
             if all(
@@ -665,26 +709,35 @@ class _Fields(FieldTable):
         elif reads and all(lines[place].f in LOOKUPS for place in outcomes):
             outcomes.update(dict.fromkeys(reads, "absent"))
             self._doubt(name, reads[0], INVALID, (absent, failed), ignored)
-        elif reads and not any(lines[place].value in EMPTY for place in found):
+        elif reads and not any(lines[place].value in EMPTY for place in successful_reads):
             may_be_absence = leaf(name) == "ok" or lines[reads[0]].f not in READS
             if may_be_absence:
                 self._doubt(name, reads[0], VALID, (failed, absent), ignored)
 
     def _doubt(
-        self, name: str, place: int, overturns: tuple[str, ...], mappings: tuple[str, ...], other: str
+        self,
+        name: str,
+        place: int,
+        overturns: tuple[str, ...],
+        mappings: tuple[str, ...],
+        remedy_mapping: str,
     ) -> None:
+        """Add the assumption that a field is ambiguous. The judge tries `mappings`; `remedy_mapping` is advice."""
         self.doubts.append(
             Assumption(
                 self.subject(name, place),
                 overturns,
                 by_fields(mappings),
-                field_options([other]),
+                field_options([remedy_mapping]),
                 "is ambiguous",
             )
         )
 
-    def _apply_answers(self) -> None:
-        """Where no read has a value, use the only field that reads alone have, if it holds values that were written."""
+    def _infer_result_field(self) -> None:
+        """If no read has a result, look for the results in a field of any name.
+
+        It must be the only field that just reads have, and it must hold a value that was written.
+        """
         reads = self.reads_without_answers()
         others = [place for place in self.answered() if self.lines[place].f not in READS] if reads else []
         names = [
@@ -708,6 +761,7 @@ class _Fields(FieldTable):
             return False
         puts = [p for p in self.clients if self.lines[p].type == "invoke" and self.lines[p].f in WRITES]
         versions = [self.columns[name][place] for place in puts]
+        # A plain "version" may be the one that a put created. No put creates 0, so a 0 shows that it is an input.
         is_input = name != "version" or (not self.is_whole and 0 in versions)
         return bool(puts) and is_input and all(type(version) is int for version in versions)
 
@@ -733,7 +787,7 @@ def _with_booleans(name: str, column: Sequence[Any]) -> Sequence[Any]:
         return column
     flags = {"1": True, "true": True, "0": False, "false": False, "null": None}
     words = [word(value) for value in column]
-    return [flags[one] for one in words] if flags.keys() >= set(words) else column
+    return [flags[spelling] for spelling in words] if flags.keys() >= set(words) else column
 
 
 def _with_result(op: Op, value: Any) -> Op:

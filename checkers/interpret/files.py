@@ -129,8 +129,8 @@ def read_history(
             unpack.unpack(sys.stdin.buffer, "standard input"), format, "standard input", order, fields
         )
     try:
-        folder = Path(path).is_dir() or stores.is_archive(Path(path))
-        files = stores.only_history(Path(path), source) if folder else (Path(path),)
+        is_folder = Path(path).is_dir() or stores.is_archive(Path(path))
+        files = stores.only_history(Path(path), source) if is_folder else (Path(path),)
     except OSError as error:
         raise unreadable(source, error) from None
     return read_files(files, format, order=order, fields=fields)
@@ -144,22 +144,24 @@ def read_files(
     fields: Fields = (),
 ) -> History:
     """Read one history from its file, or from the several files that `checkers.formats.stores` has found for it."""
+    # `unread` are further files of the run that may hold events. Each that stays unread casts doubt on a pass.
     source, unread = str(stores.run_of(files)), stores.unread_files(files)
     mapping = mapping_of(fields)
-    history, is_scanned = (
+    # Try to stream a single file. If that fails, read the whole text of all files.
+    history, were_scanners_tried = (
         _stream(files[0], format, source, order, mapping) if len(files) == 1 else (None, False)
     )
     texts = read_texts(files, source) if history is None else []
     if format in {"auto", "json", "jsonl"} and any(etcd.has_operations(text.data) for text in texts):
-        is_wanted = field_of(etcd.WATCH_FILE) not in mapping.ignored
-        watches = [file for file in unread if file.name == etcd.WATCH_FILE and is_wanted]
+        reads_watches = field_of(etcd.WATCH_FILE) not in mapping.ignored
+        watches = [file for file in unread if file.name == etcd.WATCH_FILE and reads_watches]
         history = _read_report(files, texts, watches, mapping)
         unread = [file for file in unread if file not in watches]
     elif history is None:
         whole = texts[0]
         if len(texts) > 1:
             whole = unpack.Text(b"\n".join(text.data for text in texts), any(text.cut for text in texts))
-        history = _parse(whole, format, source, order, fields, scans=not is_scanned)
+        history = _parse(whole, format, source, order, fields, scans=not were_scanners_tried)
     for file in unread:
         if field_of(file.name) not in history.ignored:
             remedy = f"give --field ignore={file.name} to check the rest"
@@ -170,7 +172,11 @@ def read_files(
 def _stream(
     path: unpack.Place, form: str, source: str, order: str, mapping: FieldMapping
 ) -> tuple[History | None, bool]:
-    """Scan an uncompressed file without holding its text. Return the history or None, and whether it was scanned."""
+    """Scan an uncompressed file without holding its text.
+
+    Return the history, or None if the file needs another reader; and whether the scanners were tried with a known
+    format, so that trying them again is pointless.
+    """
     try:
         with unpack.open_plain(path) as opened:
             if opened is None or etcd.has_operations(opened[1]):
@@ -204,6 +210,7 @@ def _scan(
             history = history_from(reading, source, order, mapping)
         except HistoryError:  # the general reader has the values of all fields for its suggestions
             return None
+    # No function for rereading is needed if interpretation has changed nothing.
     if not (reading.regular and reading.is_as_recorded(uses_keys=True)):
         _allow_rereading(history, reading, lambda: unpack.Text(text(), False), order, mapping)
     return history
@@ -222,12 +229,16 @@ def _allow_rereading(
             raise unreadable(source, error) from None
 
     form = reading.format
-    if any(option.startswith("time=") for one in history.assumptions for option in one.mappings):
-        history.reinterpret = lambda more, other="": _parse(
-            read_text(), form, source, other or order, mapping.extended(more)
+    # Another field may hold the times. Trying that needs the text, not only the events.
+    if any(
+        option.startswith("time=") for assumption in history.assumptions for option in assumption.mappings
+    ):
+        history.reinterpret = lambda more_fields, other_order="": _parse(
+            read_text(), form, source, other_order or order, mapping.extended(more_fields)
         )
     if mapping.terms is None:
         history.reread = lambda terms: _parse(read_text(), form, source, order, mapping_of(mapping, terms))
+    # A file that splitbrain wrote, read without any option.
     if (
         reading.metadata.is_native
         and (form, order) == ("jsonl", "auto")
@@ -303,6 +314,7 @@ def parse_history(
 def _parse(
     text: unpack.Text, form: str, source: str, order: str, fields: Fields, *, scans: bool = True
 ) -> History:
+    """Read a history from a text in memory. With `scans`, the fast scanners are tried before the general reader."""
     mapping = mapping_of(fields)
     data = text.data
     if not data or data.isspace():
@@ -356,13 +368,14 @@ def _expect_values(history: History, source: str) -> None:
     Raises:
         HistoryError: a client writes, but no line has a value.
     """
-    writes = False
+    has_writes = False
     for op in history.samples:
         is_write = op.f in VALUE_STORING and type(op.process) is int
+        # Any value will do, unless there are assumptions such as unused fields; then a write must have one.
         if op.value is not None and (is_write or not history.assumptions):
             return
-        writes = writes or is_write
-    if writes:
+        has_writes = has_writes or is_write
+    if has_writes:
         raise HistoryError(
             f"{source}: the history has writes, but no line has a field named value; store the values "
             "written and read in a field with that name"

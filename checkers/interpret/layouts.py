@@ -7,9 +7,12 @@ that record like any other, so the rules for fields exist once. The resulting ev
 sends the whole file to the general reader.
 
 A *token* is the scanner's code for the type or constant of a field, and its *traits* are flags that tell the scanner
-how to treat the field. *Codes* and *operands* are defined in `checkers.interpret.operands`. A *span* is one record for
-a whole operation, with its call and return times. An *annotation* is a field that cannot affect a verdict, such as a
-latency or a host.
+how to treat the field. A *code* is an integer that stands for a value, and an *operand* says how to build a value from
+the fields of a record (`checkers.interpret.operands`). A *span* is one record for a whole operation, with its call and
+return times. An *annotation* is a field that cannot affect a verdict, such as a latency or a host.
+
+For example, ``{"f": "write", "value": 1}`` and ``{"f": "write", "value": 2}`` share a layout. Its template is a write
+of a placeholder, which tells where each record's value is. Raising `UnusualError` hands the file to the general reader.
 """
 
 from __future__ import annotations
@@ -80,18 +83,28 @@ _OUTPUTS = (*RESPONSES, "answer")
 
 
 def _traits(path: str, mapping: FieldMapping) -> int:
-    """Return the traits of a field. It is data unless a reader looks at its values."""
+    """Return the traits of a field, as bits. ``TRAIT * condition`` is that bit if the condition holds, else 0.
+
+    A field is data (`IS_DATA`: only its type is part of the layout) unless a reader looks at its values. A map in an
+    `IS_GROUP` field holds further fields. The values of an `IS_SKIMMED` field are discarded.
+    """
     sources = [source for source in mapping.sources if source.path == path]
-    named = (*mapping.ignored, *(source.path for source in mapping.sources))
-    traits = IS_GROUP * any(one.startswith(f"{path}.") for one in named)
+    mapped_paths = (*mapping.ignored, *(source.path for source in mapping.sources))
+    traits = IS_GROUP * any(name.startswith(f"{path}.") for name in mapped_paths)
+    # The user's mapping names the field.
     if sources:
-        renamed = [source for source in sources if source.role not in EXTRA_ROLES]
-        is_data = not any(source.words or source.role in {"type", "f", "node"} for source in renamed)
+        standard_sources = [source for source in sources if source.role not in EXTRA_ROLES]
+        is_data = not any(source.words or source.role in {"type", "f", "node"} for source in standard_sources)
         traits |= HAS_TIMES * (is_data and all(holds_times(source.role) for source in sources))
-        return traits | IS_DATA * is_data | HAS_NAMES * any(source.role == "process" for source in renamed)
+        return (
+            traits
+            | IS_DATA * is_data
+            | HAS_NAMES * any(source.role == "process" for source in standard_sources)
+        )
     if path in mapping.ignored:
         return traits | IS_DATA | IS_SKIMMED
     top, depth = path.partition(".")[0], path.count(".")
+    # A request or response is opened one level deep, and an unknown field two levels.
     if depth == 0 if top in (*REQUESTS, *_OUTPUTS) else depth < 2 and not spans.is_known(top):
         traits |= IS_GROUP
     if leaf(path) in spans.INTERPRETED_NAMES or path in {"node", "final"}:
@@ -148,7 +161,9 @@ class ScannedRecords:
         # The value of a call or return is an input or output.
         named = {*self._mapping.ignored, *(source.path for source in self._mapping.sources)}
         spellings = [path.replace("value", group, 1) for group in ("value", "output", "input")]
-        return _traits(next((one for one in spellings if one in named), spellings[-1]), self._mapping)
+        return _traits(
+            next((spelling for spelling in spellings if spelling in named), spellings[-1]), self._mapping
+        )
 
     def scan(self, data: bytes, start: int) -> int:
         """Read records from `start` on, and return the offset of the first one that was not read."""
@@ -159,12 +174,14 @@ class ScannedRecords:
 
     def _record_of(self, layout: int, offset: int = 0) -> Record:
         """Return the record that stands for all records of a layout, whose fields start at `offset`."""
+        # A layout is a linked list from its last field to its first. Each link packs the next link and a path.
         links, tokens = self._layouts.prefixes.first.column(), self._layouts.prefixes.second.column()
         fields, prefix = [], self._layouts.whole.second.column()[layout]
         while prefix >= 0:
             shorter, path = divmod(links[prefix], layouts.PATHS_MAX)
             fields.append((path, tokens[prefix]))
             prefix = shorter
+        # Rebuild the nested maps. They are indexed by path, and -1 is the record itself.
         groups: dict[int, dict[str, Any]] = {-1: {}}
         example = self._layouts.example(layout)
         for position, (path, token) in enumerate(reversed(fields)):
@@ -173,6 +190,7 @@ class ScannedRecords:
                 raise UnusualError
             if (value := _placeholder(token)) is not None:
                 self._placeholders[id(value)] = offset + position, value
+                # The tokens for times are the lowest ones.
                 if token <= timestamps.DECIMAL_TIME:
                     self._times[id(value)] = token
             elif token == layouts.GROUP:
@@ -203,11 +221,13 @@ class ScannedRecords:
             raise UnusualError
         layout, (identifiers, is_call) = self._layouts.layout.column(), event_list.identifiers_and_calls()
         calls, returns = paired(self._codes(identifiers), take(array("q", is_call), layout), str)
-        kinds: dict[tuple[int, int], int] = {}
-        both = (
+        # Each distinct pair of a call's layout and its return's layout (-1 without a return) is a new layout.
+        joined_layouts: dict[tuple[int, int], int] = {}
+        layout_pairs = (
             (layout[call], -1 if ret < 0 else layout[ret]) for call, ret in zip(calls, returns, strict=True)
         )
-        joined = array("q", (kinds.setdefault(kind, len(kinds)) for kind in both))
+        joined = array("q", (joined_layouts.setdefault(pair, len(joined_layouts)) for pair in layout_pairs))
+        # A joined record starts with two fields that serve as its times: the positions of the call and the return.
         times = [_placeholder(layouts.ANY_INTEGER) for _ in range(2)]
         self._placeholders |= {id(time): (position, time) for position, time in enumerate(times)}
         pairs = [
@@ -215,9 +235,10 @@ class ScannedRecords:
                 self._record_of(call, 2),
                 *([] if ret < 0 else [self._record_of(ret, 2 + len(self._layouts.example(call)))]),
             ]
-            for call, ret in kinds
+            for call, ret in joined_layouts
         ]
         self._layouts.join(calls, returns, joined)
+        # The number of records has changed, so the cached property is out of date.
         del self._every_record
         return event_list.operations(pairs, times), lambda place: where(calls[place])
 
@@ -243,6 +264,7 @@ class ScannedRecords:
         )
         processes = take(array("q", spans.assign_processes(schedule, indexes, clients)), schedule.process)
         places = schedule.events
+        # Each layout has up to three templates: the invocation, the completion, and a completion that never came.
         template_of = layout_scanner.span_rows(places, layout, returns)
         templates = []
         for row in layout_scanner.number_in_place(template_of):
@@ -271,8 +293,11 @@ class ScannedRecords:
 
     def _read_events(self, records: Sequence[Record], where: Where) -> Reading:
         rows = list(map(with_normal_names, records))
-        is_unnamed = {row.get("f") is None for row in rows} == {True, False}
-        if is_unnamed or any(row.get("process") is None and has_id(row) for row in rows):  # see `event_lists`
+        # Whether some events name their operation and others do not.
+        is_partly_unnamed = {row.get("f") is None for row in rows} == {True, False}
+        if is_partly_unnamed or any(
+            row.get("process") is None and has_id(row) for row in rows
+        ):  # see `event_lists`
             raise UnusualError
         reading = read_events(Parsed(rows, self._form, str), "", self._mapping)
         if any(
@@ -300,7 +325,7 @@ class ScannedRecords:
         )
         return replace(
             reading,
-            lines=Events(table, self._take_notes(templates)),
+            lines=Events(table, self._take_non_client_events(templates)),
             times=times,
             where=where,
             extras=extras,
@@ -308,16 +333,16 @@ class ScannedRecords:
             is_complete=is_complete,
         )
 
-    def _take_notes(self, templates: Sequence[Op]) -> dict[int, Op]:
+    def _take_non_client_events(self, templates: Sequence[Op]) -> dict[int, Op]:
         """Move the events whose process is no number out of the columns."""
-        table, notes = self._table, {}
+        table, removed = self._table, {}
         labels, keys, values = table.label.column(), table.key.column(), table.value.column()
         for layout, op in enumerate(templates):
             for place in () if type(op.process) is int else self._places[layout]:
-                notes[place] = msgspec.structs.replace(table.decode(place, Op), process=op.process)
+                removed[place] = msgspec.structs.replace(table.decode(place, Op), process=op.process)
                 labels[place] = labels[place] & events.TYPE_MASK | events.NOTE | events.ENCODED
                 keys[place] = values[place] = events.NIL
-        return notes
+        return removed
 
     def _fill(self, places: Column, template_of: Column, templates: Sequence[Op], extras: Columns) -> Columns:
         """Fill the remaining columns from each event's record and template, and return the extra fields."""
@@ -380,7 +405,7 @@ class ScannedRecords:
         return list(map(self._table.decode_value, codes))
 
     def _event_times(self, reading: Reading) -> tuple[Sequence[Any] | None, int]:
-        """Return the time of each record, and its unit."""
+        """Return the time of each record, and the unit that is still to be applied (0 if there is none)."""
         written = list(reading.times or ())
         if all(time is None for time in written):
             return None, 0
@@ -395,6 +420,7 @@ class ScannedRecords:
         return coded, reading.unit
 
     def _span_times(self, times: RecordedTimes) -> tuple[Column, Column]:
+        """Return the call and return times of all spans: from the columns if possible, else by parsing each."""
         units = self._units(times)
         if units is not None:
             origin = self._first_time(times.calls) if self._kind_of_times(times.calls) is str else 0
@@ -413,14 +439,14 @@ class ScannedRecords:
     def _units(self, times: RecordedTimes) -> tuple[int, int] | None:
         """Return the units of calls and returns; None unless the scanner has read all as integers."""
         if not times.duration_field:
-            kind = self._kind_of_times([*times.calls, *times.returns])
-            unit = times.call_unit or (SECOND if kind is float else 1)
-            return (unit, unit) if kind is not None and times.call_unit == times.return_unit else None
-        call_kind, kind = self._kind_of_times(times.calls), self._kind_of_times(times.returns)
-        if call_kind is None or kind is None or kind is str:
+            end_kind = self._kind_of_times([*times.calls, *times.returns])
+            unit = times.call_unit or (SECOND if end_kind is float else 1)
+            return (unit, unit) if end_kind is not None and times.call_unit == times.return_unit else None
+        call_kind, end_kind = self._kind_of_times(times.calls), self._kind_of_times(times.returns)
+        if call_kind is None or end_kind is None or end_kind is str:
             return None
         first = self._first_time(times.calls) // (SECOND if id(times.calls[0]) in self._times else 1)
-        return duration_units(times, (call_kind, kind), first, "")
+        return duration_units(times, (call_kind, end_kind), first, "")
 
     def _kind_of_times(self, written: Sequence[Any]) -> type | None:
         """Return `str` for dates of one kind, `float` for decimals, `int` for integers, and None for anything else."""
@@ -436,10 +462,13 @@ class ScannedRecords:
         )
 
     def _first_time(self, written: Sequence[Any]) -> int:
+        # The shift removes the code's two tag bits, which leaves the integer.
         return self._layouts.codes(full(1, 0), full(1, 0), self._time_operands(written[:1]))[0] >> 2
 
     def _nanoseconds(self, written: Sequence[Any], unit: int, origin: int) -> Column | None:
         """Return a time for each record, given that of each layout's record; None if one is out of range."""
+        # The scanner keeps decimals in billionths and dates in nanoseconds. A negative factor is a divisor, for
+        # decimals in a unit below a second.
         by_token = {None: unit, timestamps.DECIMAL_TIME: unit // SECOND or -SECOND // unit}
         factors = array("q", (by_token.get(self._times.get(id(time)), 1) for time in written))
         layout = self._layouts.layout.column()
@@ -447,6 +476,7 @@ class ScannedRecords:
         return codes if timestamps.scale_times(codes, layout, factors, origin) else None
 
     def _clients(self, rows: Sequence[Record]) -> tuple[Column, list[Any]]:
+        """Return the index of each record's client, and the list of clients."""
         codes = self._codes(map(spans.recorded_client, rows))
         names = self._decode(layout_scanner.number_in_place(codes))
         indexes, clients = spans.index_clients(map(spans.client_of, names))

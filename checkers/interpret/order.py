@@ -7,7 +7,12 @@ Terms
     to pair      events pair in an order if, in it, each process alternates between invoking and completing.
     early read   a read that ends before its value is written (`checkers.interpret.clocks`). No system can produce one,
                  so it is evidence against the order in which it occurs.
-    assumption   a guess that the judge tests, by checking the history in the other order too.
+    assumption   a guess that the judge tests, by checking the history in the other order too. It names the verdicts
+                 that a wrong guess could overturn: `INVALID`, `EITHER`, or ``()`` for none.
+    sort keys    the times as a column of 64-bit integers (`_comparable`); unrelated to the key of an operation.
+
+``is_rising(column, 0)`` allows equal neighbors, and ``is_rising(column, 1)`` does not. `first_fall` and `first_tie`
+return -1 if there is none.
 
 Rules of this module
     1. If each line has a unique ``index``, the indexes state the order. That is only an assumption if the times suggest
@@ -113,6 +118,7 @@ class FileOrder:
     ) -> None:
         self._lines, self._source, self._where = lines, source, where
         self._numbered, self._timed = numbered, timed
+        #: The events as integer columns; None if they are a list of objects.
         self._table = lines.table if isinstance(lines, Events) else None
 
     def ordered(self, order: str, read_times: Callable[[], Sequence[int | None]]) -> Ordered:
@@ -131,6 +137,7 @@ class FileOrder:
             return self._in_line_order()._replace(
                 timed=self._timed and is_rising(_comparable(self._field("time_ns")), 0)
             )
+        # Rule 1. A note on the result means that the lines had to be sorted by index.
         if order != "time" and self._numbered and not self._repeats_indexes:
             ordered = self._by_index()
             may_be_joined = order == "auto" and not ordered.notes and not self._timed
@@ -141,11 +148,12 @@ class FileOrder:
             )
         if order == "index" and self._numbered and is_rising(self._indexes, 0):
             return self._in_line_order()
+        # The indexes do not decide, so the times do, if every line has one.
         times = () if order == "index" else self._field("time_ns") if self._timed else read_times()
         times = _with_times_of_non_clients(self._lines, times)
         known = times if isinstance(times, array) else [time for time in times if time is not None]
         if len(known) == len(self._lines):
-            ordered = self._by_time(known, is_chosen=order == "time")
+            ordered = self._by_time(known, is_requested=order == "time")
             return ordered._replace(assumptions=(*ordered.assumptions, *assumptions_on_units(known)))
         if order != "auto":
             raise HistoryError(f"{self._source}: not every line has a unique {order}: choose another --order")
@@ -206,6 +214,8 @@ class FileOrder:
     def _reordered(self, order: Column, times: Sequence[int], split: Column | None = None) -> Ordered:
         """Return the events in another order and with new times. `split` gives each event a new process (rule 5)."""
         indexes = self._places() if self._repeats_indexes else self._field("index")
+        # For objects, `_processes` holds dense codes and not the real numbers. The shift puts the new processes above
+        # the highest real number.
         shift = 0
         if split is not None and self._table is None:
             shift = max(op.process if type(op.process) is int else 0 for op in self._lines) - max(
@@ -224,6 +234,7 @@ class FileOrder:
         lines: Sequence[Op]
         if isinstance(self._lines, Events) and isinstance(times, array) and isinstance(indexes, array):
             table = self._lines.table.reordered(order, indexes, times, split or self._processes)
+            # `encoded` holds, by place, the events that are also kept as objects. They move to their new places.
             places = inverse(order) if self._lines.encoded else order
             lines = Events(
                 table, dict(sorted((places[place], moved(place)) for place in self._lines.encoded))
@@ -247,8 +258,8 @@ class FileOrder:
             return ()
         if not times or (not isinstance(times, array) and None in times):
             return ()
-        keys = _comparable(times)
-        if (fall := first_fall(keys)) < 0 or not self._is_grouped(keys):
+        sort_keys = _comparable(times)
+        if (fall := first_fall(sort_keys)) < 0 or not self._is_grouped(sort_keys):
             return ()
         return (
             Assumption(
@@ -263,28 +274,31 @@ class FileOrder:
             f"{keys[fall - 1]} above {name} {keys[fall]}); use --order lines to keep the file's order"
         )
 
-    def _by_time(self, times: Sequence[int], *, is_chosen: bool) -> Ordered:
-        """Order events that all have a time; `is_chosen` means that the user gave ``--order time``."""
+    def _by_time(self, times: Sequence[int], *, is_requested: bool) -> Ordered:
+        """Order events that all have a time; `is_requested` means that the user gave ``--order time``."""
         sort_keys = _comparable(times)
         fall = first_fall(sort_keys)
-        if fall < 0 and is_chosen and (self._repeats_indexes or not self._timed):
+        # If the times never go back, both orders agree except on ties.
+        if fall < 0 and is_requested and (self._repeats_indexes or not self._timed):
             return self._reordered(self._places(), times)._replace(timed=True)
         if fall < 0:
             return self._in_line_order(*self._assumptions_on_ties(sort_keys, times))
+        # The orders differ. See in which of them the events pair (rule 2).
         is_reversed = is_rising(sort_keys[::-1], 0)
         order = self._places()[::-1] if is_reversed else sort_order(sort_keys)
         pairs_by_time, split = self._pairing(order, sort_keys)
         pairs_by_lines = alternates(self._places(), self._processes, self._labels)
         subject = _subject(times, fall)
-        if pairs_by_lines and not pairs_by_time and not is_chosen:
+        if pairs_by_lines and not pairs_by_time and not is_requested:
             chosen = "was taken from the lines, because by its times a process would complete what it has not invoked"
             overturns: tuple[str, ...] = EITHER if self._falls_between_logs(sort_keys) else ()
             remedy = f"correct the times, or give {_BY_LINES.option} {_BY_LINES.meaning}"
             return self._in_line_order(Assumption(subject, overturns, (), remedy, chosen))
-        notes = [] if is_chosen else [self._sorting_note("time", times, fall)]
+        notes = [] if is_requested else [self._sorting_note("time", times, fall)]
         notes += [] if split is None else ["a process whose times start again got a new number from there on"]
         by_time = self._reordered(order, times, split)._replace(timed=True, notes=tuple(notes))
-        if is_chosen or (is_reversed and pairs_by_time and split is None):
+        # The user asked for this order, or the newest event is first (rule 3).
+        if is_requested or (is_reversed and pairs_by_time and split is None):
             return by_time
         if not pairs_by_lines:
             # If neither order pairs, the error should name a line of the file as it stands.
@@ -301,13 +315,18 @@ class FileOrder:
         times, processes = take(sort_keys, places), take(self._processes, places)
         split_by_restart = take(self._split_processes(sort_keys), places)
         has_no_restart = split_by_restart == processes  # the times of no process go back
-        has_whole_logs = is_grouped(times, split_by_restart, -1)
-        is_sorted = not (is_split or (has_whole_logs and has_no_restart)) and self._is_grouped(
-            sort_keys, _SORTING_FIELDS
-        )
-        if is_rising(times, 0) or (is_sorted and not has_no_restart):
+        # Whether each process lies in one run, if a restart counts as a new process (rules 4 and 5).
+        has_one_run_per_process = is_grouped(times, split_by_restart, -1)
+        is_sorted_by_field = not (
+            is_split or (has_one_run_per_process and has_no_restart)
+        ) and self._is_grouped(sort_keys, _SORTING_FIELDS)
+        # Only the times of non-clients go back, or the file was sorted by a field (rule 3).
+        if is_rising(times, 0) or (is_sorted_by_field and not has_no_restart):
             return by_time
-        are_logs_of_machines = has_whole_logs and (has_no_restart or self._is_grouped(sort_keys, ("node",)))
+        are_logs_of_machines = has_one_run_per_process and (
+            has_no_restart or self._is_grouped(sort_keys, ("node",))
+        )
+        # Rule 4 has two kinds of evidence against the lines. Without either, rules 6 and 7 decide.
         if are_logs_of_machines and ran_together(split_by_restart, times):
             is_doubtful = self._timed and not _stands_in_blocks(processes)  # rule 8
             assumption = (
@@ -315,20 +334,23 @@ class FileOrder:
                 if is_doubtful
                 else _times_by_evidence(subject, _SAME_PERIOD_REASON)
             )
-        elif has_whole_logs and not has_early_read(by_time.lines) and has_early_read(self._lines):
+        elif has_one_run_per_process and not has_early_read(by_time.lines) and has_early_read(self._lines):
             assumption = _times_by_evidence(subject, f"by the lines {_EARLY_READ_REASON}")
-        elif self._timed or is_sorted or are_logs_of_machines:
+        elif self._timed or is_sorted_by_field or are_logs_of_machines:
             assumption = _times_assumed(subject, EITHER)
         else:
             return self._in_line_order(
                 *self._assumptions_on_shared_log(by_time, subject, is_steady=has_no_restart)
             )
-        return by_time._replace(assumptions=(assumption,), is_joined=not is_sorted)
+        return by_time._replace(assumptions=(assumption,), is_joined=not is_sorted_by_field)
 
     def _assumptions_on_shared_log(
         self, by_time: Ordered, subject: str, *, is_steady: bool
     ) -> Iterator[Assumption]:
-        """Yield the assumptions behind the order of the lines of a log that several processes share (rule 6)."""
+        """Yield the assumptions behind the order of the lines of a log that several processes share (rule 6).
+
+        `is_steady` means that the times of each single process never go back.
+        """
         early = early_read(by_time.lines)
         is_early_by_lines = early is not None and has_early_read(self._lines)
         if early and is_steady and not is_early_by_lines:
@@ -340,35 +362,36 @@ class FileOrder:
         if early and is_early_by_lines:  # neither order is that of the events
             yield assumption_on(early)
 
-    def _falls_between_logs(self, keys: Column) -> bool:
+    def _falls_between_logs(self, sort_keys: Column) -> bool:
         """Whether the times go back at a line that no process has events on both sides of, as between two logs."""
         clients = [place for place, label in enumerate(self._labels) if not label & events.NOTE]
+        # A log ends where every process seen so far has had its last event.
         last_places, end_of_log = {self._processes[place]: place for place in clients}, -1
         for place, following in pairwise(clients):
             end_of_log = max(end_of_log, last_places[self._processes[place]])
-            if end_of_log == place and keys[following] < keys[place]:
+            if end_of_log == place and sort_keys[following] < sort_keys[place]:
                 return True
         return False
 
-    def _pairing(self, order: Column, keys: Column) -> tuple[bool, Column | None]:
+    def _pairing(self, order: Column, sort_keys: Column) -> tuple[bool, Column | None]:
         """Return whether the events pair in `order`, and their new processes if they pair only by rule 5."""
         if alternates(order, self._processes, self._labels):
             return True, None
-        split = self._split_processes(keys)
+        split = self._split_processes(sort_keys)
         return (True, split) if alternates(order, split, self._labels) else (False, None)
 
-    def _split_processes(self, keys: Column) -> Column:
+    def _split_processes(self, sort_keys: Column) -> Column:
         """Return the process of each event, with a new one wherever the times of a process start again."""
-        return split_processes(keys, self._processes, self._labels, max(self._processes) + 1)
+        return split_processes(sort_keys, self._processes, self._labels, max(self._processes) + 1)
 
-    def _assumptions_on_ties(self, keys: Column, times: Sequence[int]) -> Iterator[Assumption]:
+    def _assumptions_on_ties(self, sort_keys: Column, times: Sequence[int]) -> Iterator[Assumption]:
         """Yield an assumption if events with equal times could be concurrent.
 
         The order of the lines is the stricter reading, so only the verdict invalid can depend on it.
         """
-        if self._timed or keys[0] == keys[-1] or is_rising(keys, 1):
+        if self._timed or sort_keys[0] == sort_keys[-1] or is_rising(sort_keys, 1):
             return
-        if (tie := first_tie(keys, self._processes, self._labels)) >= 0:
+        if (tie := first_tie(sort_keys, self._processes, self._labels)) >= 0:
             yield Assumption(
                 f"the order of events with equal times (such as {times[tie]})",
                 INVALID,
@@ -382,11 +405,15 @@ class FileOrder:
         lines = self._lines
         if not isinstance(lines, Events):
             return array("q", (place for place, op in enumerate(lines) if is_client(op)))
-        notes = {place for place, op in lines.encoded.items() if not is_client(op)}
-        return array("q", (n for n in range(len(lines)) if n not in notes)) if notes else self._places()
+        non_clients = {place for place, op in lines.encoded.items() if not is_client(op)}
+        return (
+            array("q", (n for n in range(len(lines)) if n not in non_clients))
+            if non_clients
+            else self._places()
+        )
 
     def _grouping(self, name: str) -> tuple[Column, int]:
-        """Return a field of the clients' events, as a column and the mask that selects the field in it."""
+        """Return a field of the clients' events, as a column and the bit mask that selects it there (-1: all bits)."""
         places, table = self._client_places, self._table
         if table is None:
             return _codes(freeze(getattr(self._lines[place], name)) for place in places), -1
@@ -396,9 +423,9 @@ class FileOrder:
             return array("q", map(table.identity, take(table.key.column(), places))), -1
         return take(self._labels, places), _LABEL_MASKS[name]
 
-    def _is_grouped(self, keys: Column, names: Sequence[str] = ("process", *_SORTING_FIELDS)) -> bool:
+    def _is_grouped(self, sort_keys: Column, names: Sequence[str] = ("process", *_SORTING_FIELDS)) -> bool:
         """Whether the clients' times go back, and for one of the fields `names`, each value lies in only one run."""
-        times = take(keys, self._client_places)
+        times = take(sort_keys, self._client_places)
         return not is_rising(times, 0) and any(is_grouped(times, *self._grouping(name)) for name in names)
 
     def _partly_timed(self, times: Sequence[int | None]) -> Ordered:
@@ -446,7 +473,7 @@ def _times_assumed(subject: str, overturns: tuple[str, ...]) -> Assumption:
 
 
 def _times_by_evidence(subject: str, reason: str) -> Assumption:
-    """Declare the order of the times where that of the lines is ruled out, for ``--explain``."""
+    """Record for ``--explain`` why the order of the lines was ruled out. This assumption is not tested."""
     return Assumption(subject, chosen=f"was taken from the times, because {reason}")
 
 

@@ -3,7 +3,9 @@
 The *lines* are the events (`Op`) of the history. An *extra field* is a field of a record that `Op` lacks; its *column*
 holds its value for each event. The *mapping* holds the user's ``--field`` options. The *terms* (`ModelTerms`) are the
 names that a user-defined model's code mentions; they are None for built-in models. `Events` is a sequence of events
-that a compiled scanner has stored in columns.
+that a compiled scanner has stored in columns. A *place* is the position of an event in the file. A *sentinel* is a
+result such as "nil" that may stand for null. `KEYED` is the note that values of the form ``[key, value]`` were split,
+which ``--field ignore=pairs`` (`PAIRS`) prevents.
 """
 
 from __future__ import annotations
@@ -44,6 +46,7 @@ from splitbrain.checkers.interpret.times import NoTimeError, moments
 
 #: Processes are left out on all lines of clients or on none, so a sample of this size shows which.
 _SAMPLE = 100
+#: Takes the index and the type of an event, and names its location in the file if it can.
 _Locator = Callable[[int, str], str | None]
 
 
@@ -108,13 +111,16 @@ class Reading:
     def history(self, source: str, order: str, mapping: FieldMapping = NO_MAPPING) -> History:
         """Interpret the events: apply extra fields, order them, fill in omissions, and examine their errors."""
         reading, locator = self, self._locator()
+        # Step 1: apply the extra fields, order the events, and complete them.
         if not self.regular:
             reading = self._interpreted(source, mapping)
             if mapping.terms is not None:
                 reading = replace(reading, lines=list(reading.lines)).with_times()
             reading, locator = reading.ordered(source, order)
             is_usual = mapping.terms is None and PAIRS not in mapping.ignored
+            # `as_regular` is the fast path on columns, and `completed` the general one.
             reading = (is_usual and reading.as_regular()) or reading.completed(source, mapping, locator)
+        # Step 2: build the history. A record of a whole operation may have one value for its argument and its result.
         has_only_values = self.is_whole and mapping.terms is None
         history = History(
             with_stated_meanings(
@@ -139,6 +145,7 @@ class Reading:
         history.names_processes = self.names_processes and all(
             op.process != "" for op in self.lines[:_SAMPLE]
         )
+        # Step 3: add the assumptions about answers, clocks and order.
         history.assumptions += tuple(self._assumptions_on_answers(history, mapping))
         history.assumptions += tuple(assumptions_on_only_values(history, mapping)) if has_only_values else ()
         if reading.is_joined and reading.timed:
@@ -151,6 +158,7 @@ class Reading:
         has_order = self.numbered or self.timed or any(time is not None for time in self.times or ())
         if order == "auto" and not has_order:
             history.assumptions += tuple(assumptions_on_times(history.assumptions))
+        # Step 4: let the judge read the events again, if there is another reading to try.
         if any(one.alternatives for one in history.assumptions) or (mapping.terms and KEYED in history.notes):
             history.reinterpret = lambda more, other="": self.history(
                 source, other or order, mapping.extended(more)
@@ -163,17 +171,17 @@ class Reading:
             return
         # Jepsen's formats define what a failed cas means, and always write nil for an absent value.
         is_jepsen = self.bare_mismatch and not self.is_whole
-        has_statuses = self.has_statuses or any(one.role in {"outcome", "error"} for one in mapping.sources)
-        flags = {name.removeprefix(RESERVED) for name in self.extras}
+        has_statuses = self.has_statuses or any(item.role in {"outcome", "error"} for item in mapping.sources)
+        extra_names = {name.removeprefix(RESERVED) for name in self.extras}
         errors = assumptions_on_errors(
-            history, flags, has_statuses=has_statuses, has_mismatches=not is_jepsen
+            history, extra_names, has_statuses=has_statuses, has_mismatches=not is_jepsen
         )
-        yield from (one for one in errors if one.overturns or not is_jepsen)
+        yield from (item for item in errors if item.overturns or not is_jepsen)
         if not is_jepsen and not mapping.terms:
             yield from assumptions_on_sentinels(history)
 
     def cut_off(self, truncation: str) -> Reading:
-        """Return the reading of a file whose end is missing, if there is a note that says so."""
+        """Return the reading marked as truncated, with the note `truncation`; or unchanged if that is empty."""
         return replace(self, notes=(*self.notes, truncation), truncated=True) if truncation else self
 
     def _locator(self) -> _Locator:
@@ -182,6 +190,7 @@ class Reading:
     def _interpreted(self, source: str, mapping: FieldMapping) -> Reading:
         """Return the reading with numbers for named clients, and with its extra fields applied."""
         clients, extras = Interpretation(self.lines), None
+        # Try to interpret a sample and apply the result to the columns. None means that all lines are needed.
         if self.is_complete:
             from splitbrain.checkers.interpret import sampling  # noqa: PLC0415 - most files do not need it
 
@@ -213,6 +222,7 @@ class Reading:
         events = self.lines
         if not isinstance(events, Events):
             return None
+        # `by_key` returns None if the values hold no keys. Give up if `named_txn` would change an event.
         split = by_key(events.samples)
         if list(named_txn(split or events.samples)) != (split or events.samples):
             return None
@@ -246,6 +256,7 @@ class Reading:
             notes=(*self.notes, *result.notes),
             assumptions=(*self.assumptions, *result.assumptions),
         )
+        # Whether each event's index is its place in the file.
         is_by_place = result.is_renumbered or (
             isinstance(self.lines, Events) and not (self.numbered or self.is_whole)
         )

@@ -10,6 +10,9 @@ latency, which cannot change a verdict, and for fields that the user ignores.
 All other files go to the scanner for any layout (`checkers.interpret.layouts`): those with other fields or a mapping,
 records of whole operations, and JSON arrays. It needs an integer code for every value. EDN with values that have none,
 such as sets, is scanned once more, keeping the values of its extra fields.
+
+A scanner gives up by raising `UnusualError`. The *mapping* holds the user's ``--field`` options; its ``terms`` are None
+unless the file is read for a user-defined model. A `Reading` is *regular* if its events need no further interpretation.
 """
 
 from __future__ import annotations
@@ -71,6 +74,7 @@ def scan(file: IO[bytes], form: str, where: Where, mapping: FieldMapping, order:
             reading = reader.read(file)
             if isinstance(reader, _MapReader) and reading.is_complete and reader.is_in_order(reading, order):
                 reading = reading.as_regular(in_place=True) or reading
+            # A user-defined model needs the events as recorded, which the two fastest kinds of scanner may not keep.
             if (
                 mapping.terms is None
                 or not isinstance(reader, _MapReader | _PlumeReader)
@@ -82,18 +86,21 @@ def scan(file: IO[bytes], form: str, where: Where, mapping: FieldMapping, order:
 
 def _readers(form: str, where: Where, mapping: FieldMapping, order: str) -> Iterator[_Reader]:
     """Yield the scanners to try, the fastest first. Most are faster than the general reader only if compiled."""
-    skims, is_usual = mapping.terms is None, not mapping.needs_records and PAIRS not in mapping.ignored
-    if is_usual and form == plume.FORMAT and order in {"auto", "lines"}:
+    skims, has_standard_fields = (
+        mapping.terms is None,
+        not mapping.needs_records and PAIRS not in mapping.ignored,
+    )
+    if has_standard_fields and form == plume.FORMAT and order in {"auto", "lines"}:
         yield _PlumeReader(where)
-    if is_usual and form == "jsonl" and IS_COMPILED:
+    if has_standard_fields and form == "jsonl" and IS_COMPILED:
         yield _JsonReader(where, mapping.ignored, skims=skims)
-    if is_usual and form == "edn":
+    if has_standard_fields and form == "edn":
         yield _EdnReader(where, mapping.ignored, skims=skims)
     if form in {"edn", "jsonl", "json"} and IS_COMPILED:
         yield _LayoutReader(where, form, mapping)
     if form == "csv" and IS_COMPILED:
         yield _TableReader(where, mapping)
-    if is_usual and form == "edn" and mapping.terms is None:
+    if has_standard_fields and form == "edn" and mapping.terms is None:
         yield _EdnReader(where, mapping.ignored, skims=False, is_last_resort=True)
 
 
@@ -102,6 +109,7 @@ def _read_header(file: IO[bytes]) -> Header:
     start = file.tell()
     first = file.readline(BUFFER_BYTES)
     header, _, first_line = jsonl.split_header(first, "")
+    # `first_line` is where the records begin, so 1 means that there is no header.
     if first_line == 1:
         file.seek(start)
     elif not first.endswith(b"\n"):
@@ -127,25 +135,28 @@ class _Reader:
     def __init__(self, where: Where) -> None:
         self.where = where
         self.table = EventTable()
+        #: By position, the events that the general reader parsed for the scanner.
         self.encoded: dict[int, Op] = {}
 
     def read(self, file: IO[bytes]) -> Reading:
         return self.read_buffers(file.read)
 
     def read_buffers(self, read: Callable[[int], bytes]) -> Reading:
-        head, rest, is_last = b"", b"", False
+        """Scan all input. A record that a buffer cuts off is carried over, in `rest`, to the next buffer."""
+        first_chunk, rest, is_last = b"", b"", False
         # The scanner consumes blanks and whole records, so `rest` may be shorter than the line.
         line_bytes = 0
         while not is_last:
             if len(rest) > LINE_BYTES_MAX:
                 raise UnusualError
             chunk = read(max(BUFFER_BYTES, len(rest)))
-            head, is_last, newline = head or chunk, not chunk, chunk.find(b"\n")
+            first_chunk, is_last, newline = first_chunk or chunk, not chunk, chunk.find(b"\n")
             line_bytes += len(chunk) if newline < 0 else newline
-            if line_bytes > LINE_BYTES_MAX and has_line_limit(head):
+            if line_bytes > LINE_BYTES_MAX and has_line_limit(first_chunk):
                 raise UnusualError
             if newline >= 0:
                 line_bytes = len(chunk) - 1 - chunk.rfind(b"\n")
+            # A final newline ends the last record, and the zero byte marks the end of the buffer for the scanner.
             data = b"".join((rest, chunk or b"\n", b"\0"))
             at = self.scan(data, 0)
             while (end := self.read_record(data, at)) >= 0:
@@ -160,6 +171,7 @@ class _Reader:
         raise NotImplementedError
 
     def reading(self) -> Reading:
+        """Return the events, once all input was scanned."""
         raise NotImplementedError
 
 
@@ -205,6 +217,7 @@ class _LayoutReader(_Reader):
         first, count = data[at : at + 1], len(self.records)
         if first == b";" and self.form == "edn":
             return data.find(b"\n", at)
+        # Accept one bracket before the first record, and one more after records; `reading` checks that they match.
         if first in b"[]()" and len(self.brackets) == (count > 0):
             self.brackets, self.count_at_bracket = self.brackets + first, count
             return at + 1
@@ -215,7 +228,9 @@ class _LayoutReader(_Reader):
 
     def reading(self) -> Reading:
         scanner = self.records.scanner
+        # JSON needs a closed array, EDN may have a vector or a list, and the other formats have no brackets.
         allowed = {"json": [b"[]"] * scanner.is_closed, "edn": [b"", b"[]", b"()"]}.get(self.form, [b""])
+        # No record may follow the closing bracket.
         if self.brackets not in allowed or self.count_at_bracket not in {0, len(self.records)}:
             raise UnusualError
         return self.records.reading(self.where)
@@ -234,6 +249,7 @@ class _TableReader(_LayoutReader):
         if header_position is None:
             raise UnusualError
         file.seek(start)
+        # The position is the header's line number and its separator.
         head, separator = (
             [file.readline(BUFFER_BYTES).decode() for _ in range(header_position[0] + 1)],
             header_position[1],
@@ -246,6 +262,7 @@ class _TableReader(_LayoutReader):
             raise UnusualError
         rows = JsonRows(file, names, separator)
         reading = self.read_buffers(rows.read)
+        # A word such as NULL was read as null. If a write has it, it may be a real value.
         samples = History(reading.lines).samples if rows.has_null_words else ()
         if any(op.type == "invoke" and op.value is None and table.may_write(op.f) for op in samples):
             raise UnusualError
@@ -253,6 +270,7 @@ class _TableReader(_LayoutReader):
 
     @staticmethod
     def _ends_whole(file: IO[bytes], names: list[str], separator: str) -> bool:
+        """Whether the last row is complete, rather than cut off by an interrupted writer. The file position is kept."""
         start = file.tell()
         file.seek(max(start, file.seek(0, io.SEEK_END) - BUFFER_BYTES))
         _, newline, tail = file.read().rpartition(b"\n")
@@ -272,6 +290,7 @@ class _MapReader(_Reader):
         self.lexer = _lexer(self.table, form)
         self.scanner = Scanner(self.lexer, skims)
         self.scan = self._scan
+        #: `Scanner.filled` when it was last examined: a bit for each skimmed field that has had a value.
         self._filled = 0
         self._ignored = ignored
         #: The paths of the annotations and ignored fields on the events of clients.
@@ -289,6 +308,7 @@ class _MapReader(_Reader):
 
     def note_skimmed(self) -> None:
         """Add the skimmed fields to `annotations`, or raise `UnusualError` if their values may matter."""
+        # The column is flat: for each field, its parent's number (-1 at the top level), then the code of its name.
         pairs = iter(self.scanner.paths.column().tolist())
         paths: list[str] = []
         for bit, (parent, code) in enumerate(zip(pairs, pairs, strict=True)):
@@ -327,15 +347,20 @@ class _MapReader(_Reader):
     def is_in_order(self, reading: Reading, order: str) -> bool:
         """Whether `checkers.interpret.order` would leave the events as they are, without an assumption."""
         times = self.table.time.column()
-        by_time = not self.scanner.timed or is_rising(times, 0 if reading.timed else 1)
+        agrees_with_times = not self.scanner.timed or is_rising(times, 0 if reading.timed else 1)
+        # Whether the indexes decide the order.
         is_stated = order == "auto" and reading.numbered and (reading.timed or is_rising(times, 0))
         return (
-            order in {"auto", "lines"} and is_rising(self.table.index.column(), 1) and (is_stated or by_time)
+            order in {"auto", "lines"}
+            and is_rising(self.table.index.column(), 1)
+            and (is_stated or agrees_with_times)
         )
 
     def complete(self, reading: Reading, events: Events) -> Reading | None:
         """Return the reading, if nothing is left to interpret but the order and the keys in values."""
         samples, has_times = events.samples, self.scanner.timed == len(events)
+        # Give up if only some events have a time and none an index, if a client has a name instead of a number, or if
+        # there are no invocations.
         if (
             (self.scanner.timed and not has_times and not self.scanner.indexed)
             or any(type(op.process) is not int and (is_client(op) or may_be_client(op)) for op in samples)
@@ -366,10 +391,10 @@ class _JsonReader(_MapReader):
         end = data.find(b"\n", at)
         if end < 0:
             return -1
-        found = native.decode_usual_line(data[at:end], self.table.label.size, self.annotations.keys())
-        if found is None or self.is_too_slow():
+        decoded = native.decode_usual_line(data[at:end], self.table.label.size, self.annotations.keys())
+        if decoded is None or self.is_too_slow():
             raise UnusualError
-        op, has_index, has_time = found
+        op, has_index, has_time = decoded
         self.add(op, has_index=has_index, has_time=has_time)
         return end
 
@@ -420,6 +445,7 @@ class _EdnReader(_MapReader):
 
     def _collect_extras(self) -> None:
         """Add the other fields of the scanned records to `extras`."""
+        # The column is flat: an event's position, the code of a field's name, and the code of its value.
         triples = iter(self.scanner.extras.column())
         decode = self.table.decode_value
         names: dict[int, str] = {}
@@ -433,6 +459,7 @@ class _EdnReader(_MapReader):
         events = self.events()
         self._collect_extras()
         names = set().union(*self.extras.values()) - FIELDS
+        # Give up if the list is not closed, or if the extra fields hold times or make the records whole operations.
         if self.closer or any(map(column_of, names)) or is_span(dict.fromkeys(names | {"time"})):
             raise UnusualError
         reading = Reading(events, "edn", where=self.where, bare_mismatch=True)
@@ -444,6 +471,7 @@ class _EdnReader(_MapReader):
             return complete
         if not self.is_last_resort or self.scanner.timed not in {0, len(events)}:
             raise UnusualError
+        # The last resort: return objects, with their extra fields left to be interpreted.
         extras: dict[str, list[Any]] = {}
         for place in sorted(self.extras):
             add_extras(extras, self.extras[place], place, len(events))

@@ -67,7 +67,7 @@ _STATUS_FIELDS = ("status", "outcome", "success", "type")
 _STANDARD_FIELDS = FIELDS.union(
     ("input", "result"), CLIENTS, NAMES, ARGUMENTS, ANSWERS, ERRORS, _STATUS_FIELDS, OLD, NEW
 )
-#: Recorders also write these after a timeout, so together with an error they leave the outcome unknown.
+#: Recorders write these statuses even after a timeout, so together with an error they leave the outcome unknown.
 _VAGUE_FAILURES = frozenset({"failed", "failure", "false"})
 #: Notes for the user.
 _ABSENT_NOTE = 'a read with an error such as "key not found" counts as a read of null'
@@ -146,10 +146,10 @@ def read_spans(
     if terms is None and etcd.is_request(rows[0].get("input")):
         located = (etcd.Located(record, where(place)) for place, record in enumerate(records))
         return etcd.read_report(located, (), source)
-    written = take_times(rows)
-    calls, returns = decode_times(written, source, where)
+    recorded_times = take_times(rows)
+    calls, returns = decode_times(recorded_times, source, where)
     clients = [client_of(recorded_client(row)) for row in rows]
-    spans, rests, notes = take_spans(rows, form, source, where, terms)
+    spans, remaining_fields, notes = take_spans(rows, form, source, where, terms)
     lines = _ordered_events(clients, spans, calls, returns)
     return Reading(
         lines,
@@ -157,9 +157,9 @@ def read_spans(
         where=lambda place: where(lines[place].index),
         timed=True,
         notes=notes,
-        extras=extra_columns(rests, lines),
+        extras=extra_columns(remaining_fields, lines),
         is_whole=True,
-        assumptions=assumptions_on_unit(written, clients, calls, returns),
+        assumptions=assumptions_on_unit(recorded_times, clients, calls, returns),
         has_statuses=has_statuses(rows),
         names_processes=any(client is not None for client in clients),
     )
@@ -175,13 +175,16 @@ def take_spans(
     values_of: ValuesOf = only_value,
 ) -> tuple[list[Span], list[dict[str, Any]], tuple[str, ...]]:
     """Return the operation of each row, its remaining fields, and notes."""
+    # An ordered set, so that each note is given once.
     notes: dict[str, None] = {}
+    # For a user-defined model, the name, key, argument and result of each row, as they were recorded.
     values = (
         None
         if terms is None
         else recorded.take_from_spans(rows, terms, form, source, notes, values_of=values_of)
     )
     remaining_fields = [_flatten(row) for row in rows]
+    # The texts that are written. A read that returns "timeout" has a real result if that word is among them.
     written = {
         value
         for rest in remaining_fields
@@ -194,6 +197,7 @@ def take_spans(
         else _take_span(rest, written, Position(source, where, place), notes)
         for place, rest in enumerate(remaining_fields)
     ]
+    # `NUMBERED` is the note that numeric operation codes were translated (rule 4).
     if NUMBERED in notes:
         expect_usual_codes(rows, source, values_of)
     return spans, remaining_fields, tuple(notes)
@@ -212,7 +216,9 @@ def _flatten(row: Mapping[str, Any]) -> dict[str, Any]:
             name in {"input", "output"} or any(is_known(field_of(inner)) for inner in value)
         ):
             fields.update(
-                (f"{name}.{field_of(inner)}", one) for inner, one in value.items() if one is not None
+                (f"{name}.{field_of(inner)}", inner_value)
+                for inner, inner_value in value.items()
+                if inner_value is not None
             )
         elif name in _STANDARD_FIELDS:
             fields[name] = value
@@ -222,8 +228,12 @@ def _flatten(row: Mapping[str, Any]) -> dict[str, Any]:
 
 
 def extra_columns(rests: Sequence[Mapping[str, Any]], lines: Sequence[Op]) -> Columns:
-    """Return the fields that `_take_span` left: a request's go on the invocation, a response's on the completion."""
+    """Return the unused fields as columns: a request's go on the invocation, a response's on the completion.
+
+    `rests` has, for each record, the fields that `take_spans` left. An event's ``index`` is the position of its record.
+    """
     columns: dict[str, list[Any]] = {}
+    # The pairs of operation name and field that hold real data, because some value is not zero or empty.
     filled = {
         (op.f, name) for op in lines if op.type == "ok" for name, value in rests[op.index].items() if value
     }
@@ -242,6 +252,7 @@ def extra_columns(rests: Sequence[Mapping[str, Any]], lines: Sequence[Op]) -> Co
         if value == 0 and (op.f, name) not in filled
     }
     for place, op in enumerate(lines if any(rests) else ()):
+        # Copy each field to this event, unless it belongs to the operation's other event or is padding.
         groups_of_other_event = RESPONSES if op.type == "invoke" else REQUESTS
         for name, value in rests[op.index].items():
             group, _, inner = name.partition(".")
@@ -276,25 +287,26 @@ def _take_span(fields: dict[str, Any], written: set[str], where: Position, notes
         _take(fields, _KEY_PATHS),
         fields.pop("revision") if type(fields.get("revision")) is int else None,
     )
-    is_refused, is_stated = fields.get("success") is False, _states_failure(fields)
+    is_refused, states_failure = fields.get("success") is False, _states_failure(fields)
     kind, error = _take_outcome(fields, where)
     if f in READS:
         answers = [
             path for path in _ANSWER_PATHS if path in fields and not _is_outcome(path, fields[path], written)
         ]
         result = _take(fields, answers)
-        if outcome_of(error) == "absent" and not is_stated:
+        if outcome_of(error) == "absent" and not states_failure:
             notes.setdefault(_ABSENT_NOTE)
             return Span(f, key, revision=revision)
         return Span(f, key, None, result, kind, error, revision)
     argument = _take(fields, _ARGUMENT_PATHS)
+    # Build the pair [old, new] from separate fields. Without a field for the new value, the argument is that value.
     if f == "cas" and not isinstance(argument, list):
         new = _take(fields, _NEW_PATHS)
         if argument is None or any(path in fields for path in _OLD_PATHS) or new is not None:
             argument = [_take(fields, _OLD_PATHS), argument if new is None else new]
     if f == "cas" and error is None and is_refused:
         return Span(f, key, argument, None, "fail", "mismatch")
-    if f == "cas" and kind == "info" and not is_stated and outcome_of(error) == "mismatch":
+    if f == "cas" and kind == "info" and not states_failure and outcome_of(error) == "mismatch":
         notes.setdefault(_MISMATCH_NOTE)
         return Span(f, key, argument, None, "fail", "mismatch")
     return Span(f, key, argument, argument, kind, error, revision)
@@ -303,12 +315,13 @@ def _take_span(fields: dict[str, Any], written: set[str], where: Position, notes
 def _recorded_span(values: recorded.Values, fields: dict[str, Any], where: Position) -> Span:
     """Add the outcome to an operation for a user-defined model. The fields that it uses are removed."""
     revision = fields.pop("revision") if type(fields.get("revision")) is int else None
-    is_refused, is_stated = fields.get("success") is False, _states_failure(fields)
+    is_refused, states_failure = fields.get("success") is False, _states_failure(fields)
     kind, error = _take_outcome(fields, where)
-    if outcome_of(error) == "absent" and not is_stated and values.argument in (None, ""):
+    # "Not found" on an operation without an argument is a successful read of null.
+    if outcome_of(error) == "absent" and not states_failure and values.argument in (None, ""):
         return Span(values.f, values.key, values.argument, revision=revision)
     if (error is None and is_refused) or (
-        kind == "info" and not is_stated and outcome_of(error) == "mismatch"
+        kind == "info" and not states_failure and outcome_of(error) == "mismatch"
     ):
         if values.f == "cas":
             return Span(values.f, values.key, values.argument, result=False, revision=revision)
@@ -359,7 +372,7 @@ def _take_outcome(fields: dict[str, Any], where: Position) -> tuple[OpType, str 
 
 
 def _states_failure(fields: Mapping[str, Any]) -> bool:
-    """Whether a status says more than that there was an error, so that the text of the error cannot override it."""
+    """Whether a status says ``fail`` or ``info`` explicitly, so that the text of the error cannot override it."""
     states = {field_of(fields[name]) for name in _STATUS_FIELDS if name in fields} - {
         "error",
         "exception",
@@ -369,7 +382,7 @@ def _states_failure(fields: Mapping[str, Any]) -> bool:
 
 
 def _may_be_error(path: str, value: Any) -> bool:
-    """A number in the field ``timeout`` is the client's time limit, unless it is 0 or 1."""
+    """Whether the value may be an error. A number in ``timeout`` is the client's time limit, unless it is 0 or 1."""
     return leaf(path) != "timeout" or not isinstance(value, int | float) or value in (0, 1)
 
 
@@ -420,6 +433,7 @@ def _ordered_events(
     processes = assign_processes(schedule, indexes, distinct)
     lines = []
     for event, rank in zip(schedule.events, schedule.times, strict=True):
+        # An event is encoded as twice its span's position, plus 1 for a completion.
         place, is_completion = divmod(event, 2)
         span = spans[place] if returns[place] is not None else spans[place]._replace(kind="info")
         make = span.completion if is_completion else span.invocation
@@ -441,8 +455,9 @@ def assign_processes(schedule: Schedule, indexes: Column, clients: Sequence[Any]
         for client, number in zip(clients, numbers, strict=True)
     )
     schedule.assign(indexes, array("q", kinds))
-    unused = max(-1, *numbers) + 1
-    return [*numbers, *range(unused, unused + schedule.process_count - len(clients))]
+    # The further processes get numbers above those of all clients.
+    first_free = max(-1, *numbers) + 1
+    return [*numbers, *range(first_free, first_free + schedule.process_count - len(clients))]
 
 
 def has_statuses(rows: Sequence[Mapping[str, Any]]) -> bool:

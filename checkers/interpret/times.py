@@ -37,6 +37,7 @@ _UNITS = {
 _ANY_UNIT = "|".join(sorted(_UNITS, key=len, reverse=True))
 #: Names of the column of times, and a unit after them: ``time_ms``, ``Time (ms)``, ``timestampMs``.
 _NAMES = ("time", "timestamp", "time_stamp", "@timestamp", "ts", "datetime", "date_time")
+#: A time with a larger decimal exponent is rejected.
 _EXPONENT_MAX = 100
 _UNIT_OF_NAME = rf"(?:[\W_]+(?:in_)?({_ANY_UNIT})\W*|(ns|us|ms|millis|nanos|micros))?"
 _TIME_NAME = re.compile(rf"({'|'.join(_NAMES)}){_UNIT_OF_NAME}")
@@ -218,6 +219,7 @@ def _to_nanoseconds(numbers: Sequence[Any], unit: int) -> list[int | None]:
 
 def _billionths(value: float | Decimal) -> int:
     """Scale a number as it was written, without the error of binary floats."""
+    # Compute one more digit than needed, to round to the nearest billionth.
     return value * 10**9 if type(value) is int else (int(Decimal(str(value)) * 10**10) + 5) // 10
 
 
@@ -255,6 +257,7 @@ def _parse_each(times: Sequence[Any], unit: int) -> Sequence[int | None]:
         return _to_nanoseconds(values, unit)
     if kind == "clock":
         return _over_midnight(values, times)
+    # Dates are counted from the first one.
     return values if kind == "duration" else [None if value is None else value - first for value in values]
 
 
@@ -281,6 +284,7 @@ def _expect_one_kind(parsed: Mapping[int, _Time], times: Sequence[Any]) -> None:
 
 def _resolve_ambiguity(parsed: Mapping[int, _Time], times: Sequence[Any]) -> dict[int, Any]:
     """Choose one reading for the whole column (rule 3)."""
+    # Read the whole column in each way. A time with a single reading has that one in every way.
     ways: list[dict[int, Any]] = []
     for way in range(max(len(value.readings) for value in parsed.values())):
         reading = {place: value.readings[way % len(value.readings)] for place, value in parsed.items()}
@@ -289,14 +293,17 @@ def _resolve_ambiguity(parsed: Mapping[int, _Time], times: Sequence[Any]) -> dic
     possible = [reading for reading in ways if None not in reading.values()]
     if not possible:
         best = max(ways, key=lambda reading: sum(value is not None for value in reading.values()))
-        odd = next(place for place, value in best.items() if value is None)
+        odd_place = next(place for place, value in best.items() if value is None)
         raise NoTimeError(
-            odd, f"has the time {_shown(times[odd])}, which has a different format from the other times"
+            odd_place,
+            f"has the time {_shown(times[odd_place])}, which has a different format from the other times",
         )
     orders = [sorted(reading, key=lambda place, reading=reading: reading[place]) for reading in possible]  # type: ignore[misc]
     if any(order != orders[0] for order in orders):
-        odd = next(place for place, value in parsed.items() if len(set(value.readings) - {None}) > 1)
-        raise NoTimeError(odd, f"has the time {_shown(times[odd])}, which can be read in more than one way")
+        odd_place = next(place for place, value in parsed.items() if len(set(value.readings) - {None}) > 1)
+        raise NoTimeError(
+            odd_place, f"has the time {_shown(times[odd_place])}, which can be read in more than one way"
+        )
     return possible[0]
 
 
@@ -306,10 +313,10 @@ def _parse_time(time: Any, place: int) -> _Time | None:
         return None
     if isinstance(time, int | float | Decimal) and abs(time) != float("inf"):
         return _Time("number", (time,))
-    found = _parse_text(time.strip()) if isinstance(time, str) else None
-    if found is None:
+    parsed = _parse_text(time.strip()) if isinstance(time, str) else None
+    if parsed is None:
         raise NoTimeError(place, f"has the time {_shown(time)}, which cannot be read")
-    return found
+    return parsed
 
 
 def _parse_text(text: str) -> _Time | None:
@@ -319,8 +326,9 @@ def _parse_text(text: str) -> _Time | None:
         return _parse_clock(clock, text)
     decimal, thousands = _DECIMAL_COMMA.fullmatch(text), _THOUSANDS.fullmatch(text)
     if decimal or thousands:
-        one = number(text.replace(",", ".")) if decimal else None
-        return _Time("number", (one, number(text.replace(",", "")) if thousands else None))
+        # "1,005" has two readings: with a decimal comma, and with a separator of thousands.
+        as_decimal = number(text.replace(",", ".")) if decimal else None
+        return _Time("number", (as_decimal, number(text.replace(",", "")) if thousands else None))
     if _NUMBER.fullmatch(text):
         return _Time("number", (number(text),))
     if _DURATION.fullmatch(text):
@@ -349,23 +357,25 @@ def _parse_clock(clock: re.Match[str], text: str) -> _Time | None:
 
 @lru_cache(1 << 10)
 def _parse_day(text: str) -> tuple[int | None, ...] | None:
-    """Return the start of a day under each reading: day, month or year first.
+    """Return the start of a day, in nanoseconds, under each reading: day, month or year first.
 
-    The result is empty for an empty text, and None if the text is not a date.
+    A reading that gives no valid date is None within the tuple. The whole result is ``()`` for an empty text, and None
+    if the text is not a date.
     """
     text = text.strip(" \t,:Tt[")
     if not text:
         return ()
-    passed = _DAYS.fullmatch(text)
-    if passed:
-        return (int(passed.group(1)) * _DAY,)
+    day_count = _DAYS.fullmatch(text)
+    if day_count:
+        return (int(day_count.group(1)) * _DAY,)
     date = _DATE.fullmatch(text)
     if date is None:
         return _named_month(text)
-    first, sign, second, third = date.groups()
+    first, separator, second, third = date.groups()
+    # A four-digit year first is year-month-day, and dots mean day.month.year. Anything else is ambiguous.
     if len(first) == 4:
         starts = [_start_of_day(first, second, third)]
-    elif sign == ".":
+    elif separator == ".":
         starts = [_start_of_day(third, second, first)]
     else:
         starts = [_start_of_day(third, second, first), _start_of_day(third, first, second)]
@@ -388,15 +398,18 @@ def _start_of_day(year: str, month: str, day: str) -> int | None:
     if len(year) not in {2, 4}:
         return None
     try:
-        found = dt.date(int(year) + (2000 if len(year) == 2 else 0), int(month), int(day))
+        date = dt.date(int(year) + (2000 if len(year) == 2 else 0), int(month), int(day))
     except ValueError:
         return None
-    return found.toordinal() * _DAY
+    return date.toordinal() * _DAY
 
 
 @lru_cache(1 << 10)
 def _parse_suffix(text: str) -> tuple[int | None, int | str | None] | None:
-    """Parse the suffix of a time of day: 0 for a.m. or 12 for p.m., and the zone as seconds or as a name."""
+    """Parse what follows a time of day, such as ``pm +01:00``; return None if it cannot be read.
+
+    Return the hours to add (0 for a.m., 12 for p.m., None on a 24-hour clock), and the zone in seconds or as a name.
+    """
     match = _ZONE.fullmatch(text.strip(" \t]"))
     if match is None:
         return None
@@ -416,15 +429,16 @@ def _over_midnight(clocks: Sequence[int | None], times: Sequence[Any]) -> Sequen
     ordered = sorted(set(known))
     if ordered[-1] - ordered[0] < _DAY // 2 or all(map(operator.le, known, known[1:])):
         return clocks
-    gap, last = max((later - earlier, earlier) for earlier, later in itertools.pairwise(ordered))
+    # With a gap of more than half a day, the times before the gap are those after midnight.
+    gap, before_gap = max((later - earlier, earlier) for earlier, later in itertools.pairwise(ordered))
     if gap > _DAY // 2:
-        return [None if clock is None else clock + _DAY * (clock <= last) for clock in clocks]
-    odd = next(
+        return [None if clock is None else clock + _DAY * (clock <= before_gap) for clock in clocks]
+    first_fall = next(
         places[n + 1] for n, (earlier, later) in enumerate(itertools.pairwise(known)) if earlier > later
     )
     raise NoTimeError(
-        odd,
-        f"has the time {_shown(times[odd])} without a date, and the history may span more than one day",
+        first_fall,
+        f"has the time {_shown(times[first_fall])} without a date, and the history may span more than one day",
     )
 
 

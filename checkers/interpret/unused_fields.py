@@ -1,7 +1,9 @@
 """Fields that no reader used, and the roles that their names and values leave possible.
 
 A field that has the shape of an outcome, an argument, an answer, a version or a key gets the mappings that would read
-it as one. `checkers.judge.trials` tries them, so a wrong guess here costs a refusal and never a verdict.
+it as one. `checkers.judge.trials` checks the history under each. A wrong guess here can therefore make the history be
+refused as ambiguous, but cannot cause a wrong verdict. An assumption's ``overturns`` are the verdicts for which its
+mappings must be tried; an assumption with only a subject just lists the field as unused.
 
 A *mapping* is one value of ``--field``, such as ``key=k``. A *column* holds one field's value for each event, and a
 *word* is a value as a mapping spells it. `answered` holds the positions of the ``ok`` completions. An *annotation* is a
@@ -47,7 +49,7 @@ from splitbrain.checkers.interpret.vocabulary import (
 
 #: A field with more distinct values than this holds data rather than status codes.
 _STATUS_CODES_MAX = 8
-#: A flag that is false on so many operations, and on all of their kind, does not report failures.
+#: A flag that is false on at least this many operations, and on all operations of their kind, does not report failures.
 _CONSTANT_FLAG_MIN = 3
 _LOCKING = frozenset({"acquire", "release", "lock", "unlock"})
 _COUNTING = frozenset({"add", "subtract", "increment", "decrement"})
@@ -67,8 +69,9 @@ class UnusedFields(FieldTable):
             if doubt := self._condition_on_writes(name) or self._repeated_creation(name, answered):
                 yield doubt
                 continue
+            # Collect the mappings for every role that the field may have.
             place, mappings = self._as_outcome(name, answered)
-            results = self._as_result_of_updates(name, answered)
+            result_mappings = self._as_result_of_updates(name, answered)
             mappings = [
                 *self._as_argument(name),
                 *self._as_answer(name, answered),
@@ -77,13 +80,14 @@ class UnusedFields(FieldTable):
                 *self._as_version(name),
             ]
             overturns: tuple[str, ...] = EITHER
+            # A key that only its values suggest is tried last. As the only mapping, it is tried only on a violation.
             if self._could_be_key(name):
-                is_named = vocabulary.is_key_name(name) or vocabulary.is_scope_name(name)
-                overturns = EITHER if mappings or is_named else INVALID
-                mappings.insert(0 if is_named else len(mappings), f"key={name}")
-            if results:  # further results can only add violations
+                is_named_like_key = vocabulary.is_key_name(name) or vocabulary.is_scope_name(name)
+                overturns = EITHER if mappings or is_named_like_key else INVALID
+                mappings.insert(0 if is_named_like_key else len(mappings), f"key={name}")
+            if result_mappings:  # further results can only add violations
                 mappings, overturns = (
-                    list(dict.fromkeys((*results, *mappings))),
+                    list(dict.fromkeys((*result_mappings, *mappings))),
                     overturns if mappings else VALID,
                 )
             if not mappings:
@@ -137,7 +141,10 @@ class UnusedFields(FieldTable):
         )
 
     def _as_outcome(self, name: str, answered: Sequence[int]) -> tuple[int | None, list[str]]:
-        """Return a line on which the field may report a failure, and the mappings that say so."""
+        """Return the position of a line on which the field may report a failure, and the mappings that say so.
+
+        Return ``(None, [])`` if the field is not an outcome.
+        """
         column = self.columns[name]
         if vocabulary.is_error_name(name):
             place = next((place for place in answered if column[place] not in EMPTY), None)
@@ -149,31 +156,34 @@ class UnusedFields(FieldTable):
         self.need_all_values(name)
         if self._is_on_failures(column):
             return None, []
+        # A flag that only cas and lock operations set: false means a mismatch.
         if self.is_about_conditions(column):
             refused = next(
                 (p for p in answered if column[p] is False and self.lines[p].f in CONDITIONAL), None
             )
             return refused, [] if refused is None else [f"outcome={name}:false=mismatch,*=ok"]
+        # In general, each set of suspect words is tried as "fail" and as "info", unless a word's outcome is known.
         words = {place: word(column[place]) for place in answered}
-        known = {words[place]: outcome_of_code(name, column[place]) for place in answered}
-        choices = self._failure_words(name, words, known)
-        if not choices:
+        outcomes = {words[place]: outcome_of_code(name, column[place]) for place in answered}
+        failure_sets = self._failure_words(name, words, outcomes)
+        if not failure_sets:
             return None, []
-        first = next(place for place in answered if words[place] in choices[0])
-        is_spellable = len(choices[0]) <= _STATUS_CODES_MAX and all(
-            _is_spellable(one) for choice in choices for one in choice
+        first = next(place for place in answered if words[place] in failure_sets[0])
+        is_spellable = len(failure_sets[0]) <= _STATUS_CODES_MAX and all(
+            _is_spellable(spelling) for suspects in failure_sets for spelling in suspects
         )
         mappings = [
-            f"outcome={name}:{','.join(f'{one}={known[one] or meaning}' for one in choice)},*=ok"
-            for choice in choices
+            f"outcome={name}:{','.join(f'{spelling}={outcomes[spelling] or meaning}' for spelling in suspects)},*=ok"
+            for suspects in failure_sets
             for meaning in ("fail", "info")
         ]
-        takers = [place for place in answered if self.lines[place].f in VALUE_RETURNING]
-        if takers and not any(
+        # If only lookups set the flag, and one of its values goes with empty results, it may mean "found" or "missing".
+        lookups = [place for place in answered if self.lines[place].f in VALUE_RETURNING]
+        if lookups and not any(
             column[place] for place in answered if self.lines[place].f not in VALUE_RETURNING
         ):
             for flag, suffix in ((False, ""), (True, ":true=false,false=true")):
-                marked = [self.lines[place].value for place in takers if column[place] is flag]
+                marked = [self.lines[place].value for place in lookups if column[place] is flag]
                 if marked and all(value in EMPTY for value in marked):
                     mappings.insert(0, f"found={name}{suffix}")
         return first, list(dict.fromkeys(mappings)) if is_spellable else [f"error={name}"]
@@ -188,7 +198,11 @@ class UnusedFields(FieldTable):
     def _failure_words(
         self, name: str, words: Mapping[int, str], outcomes: Mapping[str, str | None]
     ) -> list[list[str]]:
-        """Return each set of a field's values that may mean a failure. The value of a read with an answer does not."""
+        """Return the alternative sets of words that may mean a failure, such as ``[["false"], ["true"]]``.
+
+        `words` has the field's word at each position, and `outcomes` the known meaning of each word, or None. A word
+        that occurs on a read with a result means success.
+        """
         lines = self.lines
         success_words = {
             spelling
@@ -202,16 +216,21 @@ class UnusedFields(FieldTable):
                 counts[spelling] += self.weight(place)
         total = sum(map(self.weight, words))
         has_success_word = bool(success_words - {"null", ""})
+        # With several words for success, the field is data.
         if len(success_words - {"null", ""}) > 1 or not counts:
             return []
+        # A boolean: either value may mean a failure, unless the flag is constant.
         if counts.keys() <= {"true", "false"}:
             is_usual = "false" not in counts or counts.total() >= min(total, _CONSTANT_FLAG_MIN)
-            is_constant = len(counts) == 1 and is_usual and not has_success_word and self._is_uniform(words)
+            is_constant = (
+                len(counts) == 1 and is_usual and not has_success_word and self._depends_only_on_f(words)
+            )
             return [] if is_constant else [[spelling] for spelling in ("false", "true") if spelling in counts]
         is_suspect = any(outcomes[spelling] or suggests_failure(spelling) for spelling in counts)
-        if self._is_uniform(words) and not is_suspect and not is_status_name(name):
+        if self._depends_only_on_f(words) and not is_suspect and not is_status_name(name):
             return []
-        if not has_success_word and self._covers_an_operation(words, success_words):
+        # Some word must mean success. Take the most common harmless one; "" is the default if there is none.
+        if not has_success_word and self._some_operation_never_succeeds(words, success_words):
             harmless = (
                 spelling
                 for spelling, _ in counts.most_common()
@@ -221,15 +240,15 @@ class UnusedFields(FieldTable):
         is_rare = 2 * counts.total() <= total or is_suspect or is_status_name(name)
         return [list(counts)] if counts and is_rare else []
 
-    def _is_uniform(self, words: Mapping[int, str]) -> bool:
+    def _depends_only_on_f(self, words: Mapping[int, str]) -> bool:
         """Whether the field follows from the kind of operation."""
-        pairs = {(self.lines[place].f, one) for place, one in words.items()}
+        pairs = {(self.lines[place].f, spelling) for place, spelling in words.items()}
         return len(pairs) == len({f for f, _ in pairs})
 
-    def _covers_an_operation(self, words: Mapping[int, str], good: set[str]) -> bool:
-        """Whether some kind of operation never has a value that is known to mean success."""
+    def _some_operation_never_succeeds(self, words: Mapping[int, str], success_words: set[str]) -> bool:
+        """Whether some kind of operation never has one of the `success_words`."""
         fs = {self.lines[place].f for place in words}
-        return fs != {self.lines[place].f for place, one in words.items() if one in good}
+        return fs != {self.lines[place].f for place, spelling in words.items() if spelling in success_words}
 
     def _as_answer(self, name: str, answered: Sequence[int]) -> list[str]:
         """Return the mapping that takes the field for the results of reads, if it may hold them."""
@@ -278,19 +297,23 @@ class UnusedFields(FieldTable):
             fs <= _COUNTING or fs <= {"acquire", "lock"} or (fs <= _LOCKING and re.search("token|fenc", name))
         )
         is_number = bool(filled_places) and all(type(column[place]) is int for place in filled_places)
-        is_asked = not self.is_whole and self.is_known_early(column) and fs <= _COUNTING
-        return [f"result={name}"] if fits and is_number and not is_asked else []
+        # An amount that the invocation already has is an argument, not a result.
+        is_argument = not self.is_whole and self.is_known_early(column) and fs <= _COUNTING
+        return [f"result={name}"] if fits and is_number and not is_argument else []
 
     def _as_version(self, name: str) -> list[str]:
         """Return the mapping for a field that may hold the version that a put expects. No put creates version 0."""
         column = self.columns[name]
-        puts = [
+        versions = [
             column[p] for p in self.clients if self.lines[p].type == "invoke" and self.lines[p].f in WRITES
         ]
-        is_version = leaf(name).startswith(("ver", "expect", "if_")) and all(type(one) is int for one in puts)
-        return [f"version={name}"] if is_version and 0 in puts else []
+        is_version = leaf(name).startswith(("ver", "expect", "if_")) and all(
+            type(version) is int for version in versions
+        )
+        return [f"version={name}"] if is_version and 0 in versions else []
 
     def _could_be_key(self, name: str) -> bool:
+        """Whether the field may divide the operations among objects, as a key or a table's name does."""
         invocations = [place for place in self.clients if self.lines[place].type == "invoke"] or self.clients
         keys = [self.columns[name][place] for place in invocations]
         has_keys = any(self.lines[place].key is not None for place in invocations)
@@ -330,6 +353,7 @@ def could_matter(name: str, value: Any, op: Op) -> bool:
 
 
 def _could_change_answer(name: str, value: Any, op: Op) -> bool:
+    """Whether an extra field of an ``ok`` completion may hold its real outcome or result."""
     if isinstance(value, bool):
         is_known = vocabulary.flag_outcome(name) is not None or vocabulary.is_found_flag(name)
         return not is_known or outcome_of_flag(name, value) != "ok"

@@ -9,7 +9,7 @@ Rules of this module
     2. If the evidence leaves the guarantee open, the strictest usual one is chosen. The weaker ones are its *rivals*,
        and a note names the first that holds.
     3. If it leaves the meaning of an operation open, the rival is *decisive*: if that disagrees, the history is
-       rejected.
+       rejected as ambiguous.
 """
 
 from __future__ import annotations
@@ -98,7 +98,14 @@ _EVENTUAL_SET = CheckerCall("set-full", {"linearizable": False})
 def _rival(
     target: Target, meaning: str, against: str = "invalid", *, is_decisive: bool = False
 ) -> Assumption:
-    """Return the assumption that another target does not apply; it is tried at the verdict `against`."""
+    """Return the assumption that another target does not apply.
+
+    Args:
+        target: the other model or checker.
+        meaning: when it would be the right one, as a clause that starts with "if".
+        against: the verdict of the chosen target after which the rival is tried.
+        is_decisive: see rule 3.
+    """
     subject = "what the operations mean" if is_decisive else "the guarantee"
     return Assumption(
         subject, (against,), (Alternative(target=target, meaning=meaning),), is_advice=not is_decisive
@@ -112,7 +119,8 @@ class Choice(msgspec.Struct, frozen=True):
         target: the model or checker.
         why: the evidence, as a sentence.
         rivals: tried in order, until one disagrees.
-        convention: the same guarantee with another convention for the answers; it counts if it is valid.
+        convention: a model with the same guarantee whose results mean something else, such as ``get-and-add`` for
+            ``add-and-get``. It replaces the target if that does not pass and this model finds no violation.
         fallback: used if the target cannot decide.
         test: the test that is stored beside the history.
     """
@@ -128,7 +136,9 @@ class Choice(msgspec.Struct, frozen=True):
     def assumptions(self) -> tuple[Assumption, ...]:
         """The rivals, each with the option that confirms the choice."""
         option = option_of(self.target) if self.rivals else ""
-        return tuple(replace(one, chosen=f"was taken from {option}", remedy=option) for one in self.rivals)
+        return tuple(
+            replace(rival, chosen=f"was taken from {option}", remedy=option) for rival in self.rivals
+        )
 
 
 def choose(history: History) -> Choice:
@@ -182,7 +192,7 @@ def choose_sequential(history: History) -> Choice:
     Raises:
         HistoryError: no model fits the operations.
     """
-    from splitbrain.checkers.workloads import sequential  # noqa: PLC0415 - few ask
+    from splitbrain.checkers.workloads import sequential  # noqa: PLC0415 - rarely needed
 
     if any(is_transaction(op.value) for op in history.samples):
         return Choice(CheckerCall(transaction_checker(history), {"model": sequential.NAME}), "")
@@ -190,7 +200,7 @@ def choose_sequential(history: History) -> Choice:
         strict: Any = sequential.default_register(history)
         return Choice(strict, "")
     choice = choose(history) if history.model is not None else choose_by_shape(history)
-    return replace(choice, rivals=tuple(one for one in choice.rivals if not one.is_advice))
+    return replace(choice, rivals=tuple(rival for rival in choice.rivals if not rival.is_advice))
 
 
 def transaction_checker(history: History) -> str:
@@ -215,17 +225,18 @@ def _sample_invocations(history: History) -> Iterator[Op]:
     return (op for op in history.samples if op.type == "invoke" and type(op.process) is int)
 
 
-def _reason_for(target: Target, fs: Sequence[str], more: str = "") -> str:
-    """Return the sentence that explains a choice by the operations `fs`; `more` is a further clause for it."""
+def _reason_for(target: Target, fs: Sequence[str], extra_clause: str = "") -> str:
+    """Return the sentence that explains a choice by the operations `fs`; `extra_clause` is a further clause for it."""
     kind, _, name = option_of(target).removeprefix("--").partition(" ")
     return (
-        f"{kind} {name} was chosen because it fits the operations ({', '.join(fs)}){more}. Use --{kind} "
+        f"{kind} {name} was chosen because it fits the operations ({', '.join(fs)}){extra_clause}. Use --{kind} "
         "to choose another"
     )
 
 
 def _usual_names(names: set[str]) -> set[str]:
     """Replace synonyms where only that makes the operations those of a model, as for ``add`` beside ``poll``."""
+    # A poll or an insert without other updates belongs to the log or G2 workload, not to a queue or set.
     is_workload = names <= {"poll", "insert", "read"}
     if not is_workload and not any(known >= names for known, _ in _MODEL_BY_FS):
         for known, _ in _MODEL_BY_FS:
@@ -239,7 +250,9 @@ class _Shape:
 
     def __init__(self, history: History) -> None:
         self.history = history
+        #: The names of the operations as recorded.
         self.fs = sorted(history.client_fs())
+        #: The same names in the spelling that the models use.
         self.names = _usual_names({SPELLINGS.get(f, f) for f in self.fs})
 
     def choice(self) -> Choice:
@@ -247,6 +260,7 @@ class _Shape:
             return Choice("register", "")  # with any model the answer is that nothing was checked
         if self._is_of_transactions():
             return self._choose_transactions()
+        # Take the first model that knows all names. Then refine it by the values, and add rivals.
         names = {"read" if f == FINAL_READ else f for f in self.names}
         model = next((model for known, model in _MODEL_BY_FS if known >= names), None)
         if model == "counter" and names.isdisjoint({"add", "subtract"}):
@@ -283,9 +297,9 @@ class _Shape:
             model = "counter" if first == 0 else "set"
             yield _rival(model, f"if the object is a {model} that was never updated", is_decisive=True)
 
-    def _choice_of(self, target: Target, more: str = "", *rivals: Assumption) -> Choice:
-        """Return the choice of this target; `more` is a further clause for its explanation."""
-        return Choice(target, _reason_for(target, self.fs, more), rivals)
+    def _choice_of(self, target: Target, extra_clause: str = "", *rivals: Assumption) -> Choice:
+        """Return the choice of this target; `extra_clause` is a further clause for its explanation."""
+        return Choice(target, _reason_for(target, self.fs, extra_clause), rivals)
 
     def _choose_workload(self) -> Choice:
         """Choose a workload's checker for operations that fit no model, or raise a `HistoryError` with advice."""
@@ -325,6 +339,7 @@ class _Shape:
 
     def _is_of_transactions(self) -> bool:
         values = (op.value for op in _sample_invocations(self.history) if op.value != [] or op.f != "txn")
+        # There is at least one value, and all are transactions. An empty txn is no evidence.
         return is_transaction(next(values, None)) and all(map(is_transaction, values))
 
     def _choose_transactions(self) -> Choice:
@@ -336,6 +351,7 @@ class _Shape:
             if model != level
         ]
         choice = self._choice_of(CheckerCall(name, {"model": level}), "", *weaker)
+        # Plume's files have no real time, hence the weaker level above. If it is undecided, causal is tried.
         if self.history.format == "plume":
             causal = _rival(
                 CheckerCall(name, {"model": "causal"}),
@@ -362,6 +378,7 @@ class _Shape:
         return replace(choice, fallback="strict-multi-register")
 
     def _repeats_values(self) -> bool:
+        """Whether transactions write the same value to the same key more than once."""
         writes = [
             hashable([op.key, *step[1:]])
             for op in _invocations(self.history)
@@ -371,6 +388,7 @@ class _Shape:
         return len(set(writes)) < len(writes)
 
     def _reads_null(self) -> bool:
+        """Whether a step of a successful transaction has the value null."""
         answers = (op.value for op in self.history.lines if op.type == "ok" and is_transaction(op.value))
         return any(step[-1] is None for steps in answers for step in steps)
 
@@ -399,21 +417,25 @@ class _Shape:
         """Whether a read of null began after its key was known to hold a value. Earlier ones fit both readings."""
         if isinstance(self.history.lines, Events):
             late_read = self.history.lines.table.late_null_read(self.history.initial is not None)
+            # The fast path on integer columns returns 1 for yes, 0 for no, and -1 if it cannot tell.
             if late_read >= 0:
                 return late_read == 1
-        filled = set()
-        late: dict[int | str, bool] = {}
+        keys_with_value = set()
+        began_after_value: dict[int | str, bool] = {}
         for op in self.history.lines:
             if op.type == "invoke":
-                late[op.process] = hashable(op.key) in filled or self.history.initial is not None
+                began_after_value[op.process] = (
+                    hashable(op.key) in keys_with_value or self.history.initial is not None
+                )
             elif op.type == "ok" and op.f in READS and op.value is None:
-                if late.get(op.process):
+                if began_after_value.get(op.process):
                     return True
             elif op.type == "ok":
-                filled.add(hashable(op.key))
+                keys_with_value.add(hashable(op.key))
         return False
 
     def _choose_strings(self, model: str) -> Choice:
+        """Choose for get, put and append: the model of strings if the first update has one, else lists or ``kv``."""
         first = next((op.value for op in self._sample() if op.type == "invoke" and op.f not in READS), "")
         if isinstance(first, str):
             return self._choice_of(model)
@@ -427,28 +449,30 @@ class _Shape:
         uses = uses_of(model_by_name(model)) or {}
         return unused_parts(with_unwrapped_results(in_terms_of(self.history, uses, self.fs)), uses)
 
-    def _unused_by(self, model: str) -> set[str]:
+    def _parts_ignored_by(self, model: str) -> set[str]:
+        """Return which of ``arguments`` and ``results`` carry information that the model would ignore."""
         return {part.part for part in self._unused_parts(model)}
 
     def _has_evident_results(self, model: str) -> bool:
+        """Whether the model would ignore results that clearly show the object's state, such as previous values."""
         return any(part.is_evident for part in self._unused_parts(model))
 
     def _choose_lock(self, model: str) -> Choice:
-        unused = self._unused_by(model)
+        unused = self._parts_ignored_by(model)
         tokens = [
             op.value
             for op in self.history.lines
             if op.type == "ok" and SPELLINGS.get(op.f, op.f) == "acquire"
         ]
-        again = "if the holder may acquire the lock again"
+        if_reentrant = "if the holder may acquire the lock again"
         if "results" in unused and all(type(token) is int for token in tokens):
-            reentrant = _rival("reentrant-fenced-mutex", again, is_decisive=True)
+            reentrant = _rival("reentrant-fenced-mutex", if_reentrant, is_decisive=True)
             expiring = _rival("lease", "if the lock expires")
             return self._choice_of(
                 "fenced-mutex", "; in this model, acquire returns a fencing token", reentrant, expiring
             )
         has_owners = any(op.value is not None for op in _invocations(self.history))
-        reentrant = _rival("reentrant-mutex", again, is_decisive=has_owners)
+        reentrant = _rival("reentrant-mutex", if_reentrant, is_decisive=has_owners)
         if "arguments" in unused:
             return self._choice_of(
                 "owned-mutex", "; in this model, an operation's value names the lock's owner", reentrant
@@ -464,13 +488,13 @@ class _Shape:
     def _choose_collection(self, model: str) -> Choice:
         """Choose between sets and counters, which both have ``add`` and ``read``."""
         reads = (op.value for op in self._sample() if op.f in {*READS, FINAL_READ} and op.type == "ok")
-        read = next((value for value in reads if value is not None), None)
-        if isinstance(read, dict) and self.fs == ["inc", "read"]:  # Jepsen's monotonic workload
+        first_read_result = next((value for value in reads if value is not None), None)
+        if isinstance(first_read_result, dict) and self.fs == ["inc", "read"]:  # Jepsen's monotonic workload
             return self._choice_of(CheckerCall("monotonic"))
         is_set = model == "set" and (
             bool(self.names & {"remove", "contains", "size"})
-            or isinstance(read, list | tuple | set | frozenset)
-            or (read is None and self._looks_like_elements())
+            or isinstance(first_read_result, list | tuple | set | frozenset)
+            or (first_read_result is None and self._looks_like_elements())
         )
         model = "set" if is_set else "counter"
         if self.names <= {"add", "subtract", "read", FINAL_READ} and self._has_final_reads():
@@ -484,7 +508,7 @@ class _Shape:
             return self._choice_of(
                 REPORTING_SET, "; in this model, add and remove return whether they changed the set"
             )
-        if not is_set and "results" in self._unused_by(model) and self._updates_return(int, float):
+        if not is_set and "results" in self._parts_ignored_by(model) and self._updates_return(int, float):
             return replace(
                 self._choice_of("add-and-get", "; in this model, an addition returns the counter's value"),
                 convention="get-and-add",
@@ -506,12 +530,15 @@ class _Shape:
             not isinstance(op.value, int | float | None) for op in _invocations(self.history)
         ):
             return "add" in self.fs
-        return not ("results" in self._unused_by("counter") and self._updates_return(int))
+        return not ("results" in self._parts_ignored_by("counter") and self._updates_return(int))
 
     def _updates_return(self, *kinds: type) -> bool:
-        others = {*READS, *WRITES, "contains", "size"}
+        """Whether some update other than a write returns a value of one of these types."""
+        excluded_fs = {*READS, *WRITES, "contains", "size"}
         return any(
-            type(op.value) in kinds for op in self.history.samples if op.type == "ok" and op.f not in others
+            type(op.value) in kinds
+            for op in self.history.samples
+            if op.type == "ok" and op.f not in excluded_fs
         )
 
 
@@ -520,6 +547,7 @@ def _by_test(test: StoredTest, shape: _Shape, choice: Choice) -> Choice | None:
     target = choice.target
     name = target if isinstance(target, str) else target.name
     is_knossos = test.name == "lin-kv" or test.reports("knossos.model", ":analyzer ")
+    # A test that ran Knossos confirms the model, so no rival is decisive any more.
     if isinstance(target, str) and is_knossos:
         rivals = tuple(replace(rival, is_advice=True) for rival in choice.rivals)
         return replace(
@@ -546,6 +574,7 @@ def _by_test(test: StoredTest, shape: _Shape, choice: Choice) -> Choice | None:
 
 
 def _isolation_of(test: StoredTest, checker: str) -> CheckerCall | None:
+    """Return the checker of transactions that the test used; None if its isolation levels are missing or unknown."""
     from splitbrain.checkers.transactions.isolation import is_model  # noqa: PLC0415 - only for transactions
 
     named: Any = test.setting("consistency-models") or test.setting("expected-consistency-model")
@@ -567,6 +596,7 @@ def _collection_checker(test: StoredTest, shape: _Shape) -> CheckerCall | None:
         return None
     # Jepsen does not store the option of set-full. A run that passed has no stale element, or allowed them.
     set_full = _EVENTUAL_SET if test.recorded()[0] == "valid" else CheckerCall("set-full")
+    # Pairs of a condition and a checker. The first whose condition holds is chosen.
     evidence = (
         (
             test.name in {"g-counter", "pn-counter"} or test.reports(":final-reads"),

@@ -47,13 +47,14 @@ from splitbrain.checkers.verdict import ConfirmationScope, Verdict, merge
 if TYPE_CHECKING:
     from splitbrain.checkers.linear.commit_log import LoggedRequest
 
-#: Checkers that a run's header adds to those of its workload. They are reported only if the others find no violation.
+#: Secondary checkers, which a run's header lists beside those of its workload. Their verdict is reported only if they
+#: do not pass and the others find no violation.
 BESIDE = frozenset({"revisions"})
 #: The anomalies of at most so many failing keys are named.
 _CLASSIFIED_KEYS = 4
 
 
-def judge(  # noqa: PLR0913 - all but two by name
+def judge(  # noqa: PLR0913 - all but two are keyword-only
     history: History,
     model: str | Model | None = None,
     *,
@@ -67,7 +68,7 @@ def judge(  # noqa: PLR0913 - all but two by name
 ) -> Judgement:
     """Check the history with what the caller names, else with what its header names, else with what fits it.
 
-    With a `log` of committed requests, the model is checked on the history as that log narrows it.
+    A `log` of committed requests settles indeterminate operations before the model is checked.
 
     Raises:
         AmbiguousHistoryError: the verdict depends on an assumption.
@@ -80,30 +81,33 @@ def judge(  # noqa: PLR0913 - all but two by name
     )
     if detail == "verdict":
         request = request.brief()
+    # A name that was given as a model may stand for a checker.
     if isinstance(model, str) and model not in MODELS:
         request = _as_checker(request, model, history)
     elif isinstance(model, str) and etcd.stands_for_checker(model, history):
         request = replace(request, model=None)
     is_requested = request.model is not None or bool(request.checkers)  # the header is then not used
-    is_allowed = allow_code or is_requested or not history.is_parsed
-    with named_by(history.source, allow_code=is_allowed, trusts_own_runs=True):
+    # Code that the caller names is trusted. Code that only a file's header names needs permission.
+    may_load_code = allow_code or is_requested or not history.is_parsed
+    with named_by(history.source, allow_code=may_load_code, trusts_own_runs=True):
         if not is_requested:
             model = loaded(history.model)
             request = replace(request, header_model=model)
         calls = request.checkers if is_requested else history.checkers
-        is_users = [is_user_code(target) for target in (model, *calls) if target is not None]
-        recorded = _as_in_run(history) if any(is_users) or not history.is_parsed else None
+        # User code gets the events as they were recorded, and built-in checks get them interpreted.
+        are_user_code = [is_user_code(target) for target in (model, *calls) if target is not None]
+        recorded = _as_in_run(history) if any(are_user_code) or not history.is_parsed else None
         if recorded is None:
             history = as_recorded(history, model)
         else:
             request = replace(request, recorded=recorded)
-            history = recorded if is_users and all(is_users) else interpreted(recorded)
+            history = recorded if are_user_code and all(are_user_code) else interpreted(recorded)
         judged = replace(_under_every_reading(history, request), is_requested=is_requested)
     return _with_anomaly_names(judged, request.budget) if detail == "all" else judged
 
 
 def _as_in_run(history: History) -> History | None:
-    """Return the uninterpreted events of a run, also from its file; None for the file of another program."""
+    """Return the events as a splitbrain run recorded them, from memory or its file; None for other programs' files."""
     if not history.is_parsed:
         return history
     events = history.read_recorded() if history.read_recorded else None
@@ -117,6 +121,7 @@ def _as_in_run(history: History) -> History | None:
 def _under_every_reading(history: History, request: Request) -> Judgement:
     """Check the history, and test the assumptions of its reader."""
     judged = _judge_reading(history, request)
+    # `KEYED` is the note that the reader split values of the form [key, value].
     if KEYED in history.notes and history.reinterpret and _has_crashed(judged):
         # The model may unpack [key, value] itself.
         whole = _reread(history, Alternative((WHOLE_VALUES,)))
@@ -134,12 +139,14 @@ def _under_every_reading(history: History, request: Request) -> Judgement:
         return _validity(_judge_reading(other, request.brief()), other)
 
     validity = _validity(judged, history)
+    # A violation may be an artifact of clocks that disagree; signs of that are further assumptions.
     skew = history.find_skew(history) if history.find_skew and validity == "invalid" else ()
     trials = settle(history, (*history.assumptions, *skew), validity, recheck)
     return replace(judged, trials=(*trials, *judged.trials)).noting(notes_on(history.assumptions))
 
 
 def _validity(judged: Judgement, history: History) -> str:
+    """Return the combined verdict: valid, invalid or unknown. A pass on too little evidence counts as unknown."""
     return merge([limited_by_evidence(verdict, history) for verdict in judged.verdicts]).valid
 
 
@@ -152,6 +159,7 @@ def _has_crashed(judged: Judgement) -> bool:
 
 
 def _reread(history: History, alternative: Alternative) -> History:
+    """Read the history again, with the ``--field`` and ``--order`` options of the alternative."""
     if history.reinterpret is None:  # it was pickled
         raise refusal(history, "the history cannot be read again")
     other = history.reinterpret(alternative.fields, alternative.order)
@@ -162,13 +170,15 @@ def _reread(history: History, alternative: Alternative) -> History:
 def _judge_reading(history: History, request: Request) -> Judgement:
     """Check one reading of a history with all that applies to it."""
     model, checkers = request.model, request.checkers
+    # The caller's checkers; or the header's, if the caller named nothing.
     calls = checkers or (() if model is not None else history.checkers)
     if not checkers and any(call.name in BESIDE for call in calls) and not history.has_revisions():
         # No response has a revision, for example because every read found an absent key.
         calls = tuple(call for call in calls if call.name not in BESIDE) or calls
-    parts = [_by_call(history, call, request) for call in calls]
+    parts = [_judge_with_checker(history, call, request) for call in calls]
     if not parts and model is None and history.model is None:
-        return _by_choice(history, choose(history), request)
+        return _judge_with_choice(history, choose(history), request)
+    # A model is checked if no checker ran, or if the header names one in addition to its checkers.
     if not parts or not (
         checkers or history.model is None or etcd.stands_for_checker(history.model, history)
     ):
@@ -177,19 +187,19 @@ def _judge_reading(history: History, request: Request) -> Judgement:
         parts.insert(0, replace(judged, why=choose(history).why if model is None else ""))
     verdicts = [verdict for part in parts for verdict in part.verdicts]
     trials = tuple(trial for part in parts for trial in part.trials)
-    return replace(parts[0], verdicts=verdicts if checkers else _reported(verdicts), trials=trials)
+    return replace(parts[0], verdicts=verdicts if checkers else _verdicts_to_report(verdicts), trials=trials)
 
 
-def _by_call(history: History, call: CheckerCall, request: Request) -> Judgement:
+def _judge_with_checker(history: History, call: CheckerCall, request: Request) -> Judgement:
     """Check with one checker. ``sequential`` with a built-in model is treated as a check of that model."""
-    named = call.options.get("model", "")
-    if call.name != SEQUENTIAL or call.options.keys() - {"model"} or named not in ("", *MODELS):
+    model_name = call.options.get("model", "")
+    if call.name != SEQUENTIAL or call.options.keys() - {"model"} or model_name not in ("", *MODELS):
         return _with_assumptions_tested(history, by_target(history, call, request), request)
     request = replace(request, is_sequential=True)
-    if model := named or request.model:
+    if model := model_name or request.model:
         judged = _with_assumptions_tested(history, by_target(history, model, request), request)
     else:
-        judged = _by_choice(history, choose_sequential(history), request)
+        judged = _judge_with_choice(history, choose_sequential(history), request)
     return replace(judged, model=None, why="")  # callers would look for a linearization of the model
 
 
@@ -206,8 +216,9 @@ def _with_assumptions_tested(
     return replace(judged, trials=(*judged.trials, *trials)).noting(notes_on(unchecked))
 
 
-def _by_choice(history: History, choice: Choice, request: Request) -> Judgement:
+def _judge_with_choice(history: History, choice: Choice, request: Request) -> Judgement:
     """Check with what the evidence suggests."""
+    # For a key-value store, a read of "" may be rewritten as a read of an absent key.
     as_read, history = history, empty_as_absent(history) if choice.target == "kv" else history
     judged = _with_initial_of_test(history, choice, _check_choice(history, choice, request), request)
     if history is not as_read:
@@ -276,17 +287,18 @@ def _with_initial_of_test(history: History, choice: Choice, judged: Judgement, r
         return judged
     from splitbrain.checkers.judge.hints import other_initial  # noqa: PLC0415 - only for these
 
-    started = history.with_lines(history.lines)
-    started.initial = other_initial(judged.history or history, judged.model)
-    if started.initial is None:
+    # A copy, so that the caller's history keeps its initial value.
+    with_initial = history.with_lines(history.lines)
+    with_initial.initial = other_initial(judged.history or history, judged.model)
+    if with_initial.initial is None:
         return judged
     note = (
-        f"assumed --initial {show(started.initial, 40)}, because Knossos passed this run and no "
+        f"assumed --initial {show(with_initial.initial, 40)}, because Knossos passed this run and no "
         "operation writes that value"
     )
     judged, chosen = (
-        _check_choice(started, choice, request).noting([note]),
-        f"was taken to be {show(started.initial, 40)}",
+        _check_choice(with_initial, choice, request).noting([note]),
+        f"was taken to be {show(with_initial.initial, 40)}",
     )
     return _noting_convention(judged, "the initial value", chosen, choice.target, "invalid")
 
@@ -304,10 +316,10 @@ def _with_anomaly_names(judged: Judgement, budget: Budget) -> Judgement:
 
     try:
         with overtime(budget):
-            found = anomalies.anomalies_of(first, history, model, keys)
+            named_anomalies = anomalies.anomalies_of(first, history, model, keys)
     except OverBudget:
         return judged
-    return replace(judged, verdicts=[anomalies.with_names(first, found), *others])
+    return replace(judged, verdicts=[anomalies.with_names(first, named_anomalies), *others])
 
 
 def _needs_processes(judged: Judgement) -> bool:
@@ -317,7 +329,7 @@ def _needs_processes(judged: Judgement) -> bool:
 
 
 def _as_checker(request: Request, name: str, history: History) -> Request:
-    """Take a name that is no model for an isolation level or a checker, as other tools do."""
+    """If a name that is not a model is an isolation level or a checker, return a request for that check."""
     from splitbrain.checkers.judge.catalogue import CHECKERS  # noqa: PLC0415 - most histories need none of these
     from splitbrain.checkers.transactions.isolation import is_known_name, models_in  # noqa: PLC0415
 
@@ -335,8 +347,11 @@ def _as_checker(request: Request, name: str, history: History) -> Request:
     return replace(request, model=None, checkers=(call,))
 
 
-def _reported(verdicts: Sequence[Verdict]) -> list[Verdict]:
-    """Drop the verdicts of the `BESIDE` checkers, unless they did not pass and no other checker found a violation."""
+def _verdicts_to_report(verdicts: Sequence[Verdict]) -> list[Verdict]:
+    """Return the verdicts to report. That of a `BESIDE` checker is dropped if it passed or another is invalid.
+
+    If that would leave nothing, all are returned.
+    """
     others = [verdict for verdict in verdicts if verdict.checker not in BESIDE]
     if others and merge(others).valid == "invalid":
         return others

@@ -39,13 +39,14 @@ from splitbrain.checkers.linear.online import Online
 from splitbrain.checkers.models import Register, model_by_name
 from splitbrain.checkers.verdict import Verdict
 
-#: If so many lines have the time 0, the history is taken to have no times.
+#: If more lines than this have the time 0 at the start, the history is taken to have no times.
 _HELD_MAX = 1_000
 #: The model that the judge chooses for reads and writes in JSON lines.
 _DEFAULT_MODEL = "etcd-register"
 #: Reads of values that no line has written yet are sought among so many lines at the start.
 _UNWRITTEN_LINES_MAX = 4_000
 _REGISTER_FS = READS | WRITES | {"cas"}
+#: The roles of ``--field`` that can be applied to one line at a time.
 _ROLES = ("process", "type", "f", "key", "value", "index", "time", "node", "revision")
 
 
@@ -76,7 +77,8 @@ def check_stream(
         ValueError: the model is unknown.
     """
     mapping = NO_MAPPING.extended(fields)
-    role = next((one.role for one in mapping.sources if one.role not in _ROLES), None)
+    # Reject a mapping with another role, or one that gives errors a meaning.
+    role = next((mapped.role for mapped in mapping.sources if mapped.role not in _ROLES), None)
     role = mapping.errors[0][0] if mapping.errors else role
     if role is not None:
         raise HistoryError(f"--field {role} needs the whole history: remove --online")
@@ -90,6 +92,7 @@ def check_stream(
             raise
         if stream.has_stopped and not is_finite:
             break
+    # A read of an unwritten value is a real violation only if the lines are one log.
     is_one_log = is_in_order or (stream.reader.has_indexes and (is_finite or stream.has_header))
     if stream.unwritten_read and not is_one_log:
         stream.doubts.setdefault("invalid", stream.unwritten_read)
@@ -103,9 +106,10 @@ class _Stream:
     Attributes:
         check: the checker. It is created once it is known whether events have times; until then they are ``held``.
         before: the last event that the checker got.
-        headed: whether the stream has a header.
+        has_header: whether the stream has a header.
         running: the pending invocation of each process.
         doubts: for a verdict, the message about the first line that could overturn it.
+        read_types: the types of the events of reads, to tell whether any read succeeded.
         written: the key and value of each write in the first `_UNWRITTEN_LINES_MAX` lines.
         unwritten_read: the message about the first read there of a value that no earlier line writes.
         checks_revisions: whether the header names the checker ``revisions``, and the user named no model.
@@ -139,8 +143,8 @@ class _Stream:
     def take(self, number: int, line: bytes) -> None:
         """Process the next line."""
         if number == 1:
-            header, line, first = split_header(line, self.source)
-            self.has_header = first > 1
+            header, line, first_event_line = split_header(line, self.source)
+            self.has_header = first_event_line > 1
             if self.model is None:
                 self._take_checkers([call.name for call in header.checkers])
             self.model = header.model if self.model is None else self.model
@@ -161,17 +165,20 @@ class _Stream:
                 op = msgspec.structs.replace(op, value=None)  # as the model string-kv has it
             self._note_unwritten_read(op, number)
         if self.check is not None:
+            # Earlier lines had times, and this one has none.
             if has_time < self.check.timed:
                 raise HistoryError(
                     f"{self.source}: line {number} has no time_ns: give it on all lines or none"
                 )
             self._add(self.check, op)
             return
+        # Hold events back until it is clear whether they have real times.
         self.held.append(op)
         if op.time_ns or not has_time or len(self.held) > _HELD_MAX:
             self._begin(timed=op.time_ns != 0)
 
     def _take_checkers(self, names: Sequence[str]) -> None:
+        """Reject a header that names any checker but ``revisions``."""
         others = [name for name in names if name != "revisions"]
         if others:
             raise HistoryError(
@@ -214,7 +221,7 @@ class _Stream:
                 )
 
     def _note_kind(self, op: Op, number: int) -> None:
-        """Note an operation that a register lacks. Without a model, one is assumed, but reads fit a counter too."""
+        """Note whether there are writes. Without a named model, an operation that registers lack raises a doubt."""
         self.has_writes = self.has_writes or op.f in WRITES
         if self.model is None and op.f not in _REGISTER_FS and "invalid" not in self.doubts:
             self.doubts["invalid"] = (
@@ -224,6 +231,8 @@ class _Stream:
 
     def _note_doubt(self, op: Op, number: int) -> None:
         """Note a completion that the judge of a whole history would have to check in a second way."""
+        # `part` names what is doubtful, as ``--field ignore=`` spells it: a write's result, an error that may be an
+        # answer (`REASONS`), or a result that may be a word for null (`SENTINELS`).
         invocation, part = self.running.get(op.process), ""
         if op.type == "ok" and op.f in WRITES and invocation is not None:
             is_plain = op.value is None or same(op.value, invocation.value) or is_acknowledgment(op.value)
@@ -262,6 +271,7 @@ class _Stream:
         check_answer(history, invocation, op)
 
     def _begin(self, *, timed: bool) -> Online:
+        """Create the checker, and pass it the events that were held back."""
         name = self.model or _DEFAULT_MODEL
         register = model_by_name(name, self.initial)
         if not isinstance(register, Register):
@@ -283,6 +293,7 @@ class _Stream:
         check.add(op)
 
     def _require_register(self) -> None:
+        """Withhold a violation if the register was only assumed and nothing was written: reads fit a counter too."""
         if self.model is None and not self.has_writes:
             raise AmbiguousHistoryError(
                 f"{self.source}: there is no write, so the object may not be a register: check the history without "
@@ -307,6 +318,7 @@ class _Stream:
             self.reader.check_unused_fields()
         unused = [Assumption(f'the field "{name}"') for name in self.reader.unused]
         verdict = replace(verdict, notes=notes_on(unused))
+        # A pass counts only if some operation succeeded and, if there are reads, some read did.
         if verdict.valid == "valid" and check.answers and self.read_types and "ok" not in self.read_types:
             return replace(verdict, valid="unknown", cause=no_read_succeeded("read"))
         if verdict.valid != "valid" or check.answers:

@@ -1,4 +1,7 @@
-"""Recorded arguments and results that a model or checker does not look at, as assumptions.
+"""Finds the recorded arguments and results that a model or checker ignores, and reports them as assumptions.
+
+An `Assumption` is a guess that the judge tests with other models. It names the verdicts that a wrong guess could
+overturn: `VALID`, `EITHER`, or ``()`` for none. `History.samples` is a subset of the events with every kind of event.
 
 A model declares what it uses in its attribute ``uses``; without that, it is taken to use everything. The other results
 of the operations of one name are of one of three kinds:
@@ -64,14 +67,15 @@ _COUNTER_NAMES = frozenset({"value", "count", "counter", "total", "new_value"})
 #: Updates that may return the previous value of their key.
 _REPLACING = WRITES | {"delete"}
 _PUTS = frozenset({"enqueue", "push"})
-#: A lower number that all puts return, other than 0 and 1, is rather a length than a status code.
+#: If all puts return the same number, and it is above 1 and below this, it is taken for a length, not a status code.
 _STATUS_CODE_MIN = 100
 #: Results that contradict the object's state so often, and never show it, follow a convention. Fewer may be a fault.
 _CONVENTION_MIN = 3
 #: The name in ``--field ignore=`` that confirms that an update which always returns null only acknowledges.
 _NULLS = "nulls"
 _LENGTHS_BUDGET = Budget(seconds=10.0)
-_SPELLINGS_MAX = 4  # of acknowledgments that are recognized on columns
+#: The shortcut `_columns_have_only_acknowledgments` gives up at this many distinct results.
+_SPELLINGS_MAX = 4
 
 
 class _Answer(NamedTuple):
@@ -126,9 +130,10 @@ def assumptions_of(history: History, name: str, uses: Mapping[str, Use]) -> Iter
             remedy = "name the field with the outcome, as in --field outcome=result.ok, or give --field ignore=results"
             yield Assumption(subject, EITHER, remedy=remedy)
             continue
+        # The models to try, because they check the part that this one ignores.
         models: Sequence[str] = _MODELS_WITH_OWNERS if (name, noun) == ("mutex", "argument") else ()
         if part.is_observation:
-            models = [one for one in _FULLER_MODELS.get(name, ()) if _checks_result(one, f)]
+            models = [fuller for fuller in _FULLER_MODELS.get(name, ()) if _checks_result(fuller, f)]
         # The result of a cas may say that it failed, which can overturn either verdict.
         is_conditional = f == "cas" and part.is_observation and bool(models)
         yield Assumption(
@@ -148,10 +153,10 @@ def _assumptions_on_nulls(history: History) -> Iterator[Assumption]:
     If other updates return previous values, a null may instead say that the key was absent, and hide a lost value.
     """
     updates = _answers(history, *WRITES, "delete")
-    results = {hashable(one.completion.value) for one in updates}
+    results = {hashable(update.completion.value) for update in updates}
     has_previous_values = not results.isdisjoint(_written_values(history) - {NO_RESULT, TRUE, FALSE})
-    for f in sorted({one.completion.f for one in updates}):
-        if all(one.completion.value is NO_RESULT for one in updates if one.completion.f == f):
+    for f in sorted({update.completion.f for update in updates}):
+        if all(update.completion.value is NO_RESULT for update in updates if update.completion.f == f):
             overwrites = _count_overwrites(updates, f, exists_at_first=history.initial is not None)
             is_doubtful = has_previous_values and 0 < overwrites < _CONVENTION_MIN
             yield Assumption(
@@ -183,6 +188,7 @@ def unused_parts(history: History, uses: Mapping[str, Use]) -> list[UnusedPart]:
     if "results" in history.ignored:
         return parts
     for f in sorted(history.client_fs() & uses.keys()):
+        # Whether the result may report a change. With "subtract", the object is a counter and not a set.
         may_report = f in {"delete", "remove"} or (f == "add" and "subtract" not in uses)
         if Use.RESULT not in uses[f] and not _columns_have_only_acknowledgments(
             history, f, may_report=may_report
@@ -192,6 +198,7 @@ def unused_parts(history: History, uses: Mapping[str, Use]) -> list[UnusedPart]:
 
 
 def _answers(history: History, *fs: str) -> list[_Answer]:
+    """Return the clients' successful operations that have one of these names."""
     invocations: dict[int | str, Op] = {}
     answers = []
     for op in history.lines:
@@ -205,17 +212,26 @@ def _answers(history: History, *fs: str) -> list[_Answer]:
 
 
 def _unused_arguments(history: History, uses: Mapping[str, Use]) -> list[UnusedPart]:
-    """Return the ignored arguments, unless they are constant or those of reads, which recorders often fill."""
-    unread = {f for f, use in uses.items() if use is Use.NOTHING}
-    if not any(op.f in unread and op.type == "invoke" and op.value is not None for op in history.samples):
+    """Return the ignored arguments, if they vary. Those of reads do not count, since recorders often fill them."""
+    fs_without_use = {f for f, use in uses.items() if use is Use.NOTHING}
+    if not any(
+        op.f in fs_without_use and op.type == "invoke" and op.value is not None for op in history.samples
+    ):
         return []
-    given = [one.invocation for one in _answers(history, *unread) if one.invocation.value is not None]
-    other = next((op for op in given if op.value != given[0].value), None)
-    return [] if other is None else [UnusedPart("arguments", other)]
+    given = [
+        answer.invocation
+        for answer in _answers(history, *fs_without_use)
+        if answer.invocation.value is not None
+    ]
+    differing = next((op for op in given if op.value != given[0].value), None)
+    return [] if differing is None else [UnusedPart("arguments", differing)]
 
 
 def _columns_have_only_acknowledgments(history: History, f: str, *, may_report: bool) -> bool:
-    """Whether the columns of a scanned history show that all results are acknowledgments."""
+    """Whether all results of `f` are acknowledgments; a shortcut for histories that are stored in integer columns.
+
+    False is also returned if the shortcut does not apply.
+    """
     pairs = pairs_of(history, needs_indexes=False) if isinstance(history.lines, Events) else None
     if pairs is None:
         return False
@@ -231,56 +247,64 @@ def _is_only_acknowledgment(result: Any, *, may_report: bool) -> bool:
 
 def _unused_results(history: History, answers: Sequence[_Answer], *, may_report: bool) -> list[UnusedPart]:
     """Classify results; with `may_report`, true and 1 may mean that the operation changed something."""
-    others = [
+    informative = [
         answer
         for answer in answers
         if not answer.is_silent
         and not _is_only_acknowledgment(answer.completion.value, may_report=may_report)
     ]
-    if not others or all(answer.returns_operand(1) for answer in answers):
+    if not informative or all(answer.returns_operand(1) for answer in answers):
         return []
     if failed := next(
-        (answer.completion for answer in others if _reports_failure(answer.completion.value)), None
+        (answer.completion for answer in informative if _reports_failure(answer.completion.value)), None
     ):
         return [UnusedPart("results", failed, is_failure=True)]
-    return _informative_results(history, answers, others, may_report=may_report)
+    return _informative_results(history, answers, informative, may_report=may_report)
 
 
 def _informative_results(
-    history: History, answers: Sequence[_Answer], others: Sequence[_Answer], *, may_report: bool
+    history: History, answers: Sequence[_Answer], informative: Sequence[_Answer], *, may_report: bool
 ) -> list[UnusedPart]:
-    """Classify results of which some, the `others`, are no plain acknowledgments."""
-    distinct, first = {hashable(answer.completion.value) for answer in answers}, others[0].completion
+    """Classify the results of `answers`. `informative` are the answers that are not plain acknowledgments."""
+    distinct, first = {hashable(answer.completion.value) for answer in answers}, informative[0].completion
     written = _written_values(history)
-    if len(distinct) == 1 and _is_status(history, others, written, may_report=may_report):
+    # One constant that looks like a status: an acknowledgment, a receipt, or rarely a wrong length.
+    if len(distinct) == 1 and _is_status(history, informative, written, may_report=may_report):
         may_be_length = first.f in {*_PUTS, "append"} and type(first.value) is int
-        if may_be_length and first.value == 1 and _may_be_wrong_ones(history, first.f):
+        if may_be_length and first.value == 1 and _may_be_faulty_length(history, first.f):
             return [UnusedPart("results", first, True)]
         may_be_flag = may_report and first.value in (0, 1)
         may_be_previous = first.f in _REPLACING and _has_written_type(first.value, written)
         return [UnusedPart("results", first)] if may_be_length or may_be_flag or may_be_previous else []
-    if _flags(answers, written):
+    if _truth_values(answers, written):
         is_evident = may_report and (FALSE in distinct or distinct == {0, 1})
         return [UnusedPart("results", first, True, is_evident)]
-    if _are_receipts(history, answers, others, written) or _are_current_values(history, answers, others):
+    if _are_receipts(history, answers, informative, written) or _are_current_values(
+        history, answers, informative
+    ):
         return [UnusedPart("results", first)]
+    # Anything else is an observation. It is evident if the results are written values and some mean "absent".
     has_absent = first.f != "cas" and not distinct.isdisjoint((None, ""))
     return [UnusedPart("results", first, True, has_absent and distinct <= {None, "", *written})]
 
 
-def _flags(answers: Sequence[_Answer], written: set[Hashable]) -> dict[Hashable, bool]:
-    """Return the truth value of each result, if they are flags. For a write, true means that the key existed."""
+def _truth_values(answers: Sequence[_Answer], written: set[Hashable]) -> dict[Hashable, bool]:
+    """Return the truth value of each result if the results are flags, and otherwise an empty map.
+
+    For a write, true means that the key existed.
+    """
     results = {hashable(answer.completion.value) for answer in answers}
     is_write = answers[0].completion.f in WRITES
     if is_write and (len(results) != 2 or results <= written or None in results):
         return {}
     if results <= {0, 1} or results <= {TRUE, FALSE, None}:
         # Stores differ in whether a write reports a new key or an existing one. The first write of a key shows which.
-        firsts = {
+        first_result_by_key = {
             hashable(answer.invocation.key): bool(answer.completion.value) for answer in reversed(answers)
         }
-        is_inverted = is_write and 2 * sum(firsts.values()) > len(firsts)
+        is_inverted = is_write and 2 * sum(first_result_by_key.values()) > len(first_result_by_key)
         return {result: bool(result) != is_inverted for result in results - {None}}
+    # Otherwise look for words for "did not exist", such as "created", and at most one for the opposite.
     negative = {
         result
         for result in results - written
@@ -309,10 +333,13 @@ def _is_status(
     """Whether a result that all operations share is a code for success, such as 0, 1 or "STORED"."""
     invocation, completion = answers[0]
     result, f = completion.value, completion.f
+    # A 0 or 1 may count the changed items. It is a status if all updates share it; a 1 must also have come from several
+    # removals that changed nothing.
     if may_report and result in (0, 1) and result is not False:
         updates = _answers(history, *WRITES, "add", *REMOVALS)
-        is_shared = all(same(one.completion.value, result) for one in updates)
-        return is_shared and (result == 0 or _idle_removals(updates) >= _CONVENTION_MIN)
+        is_shared = all(same(update.completion.value, result) for update in updates)
+        return is_shared and (result == 0 or _count_removals_of_absent(updates) >= _CONVENTION_MIN)
+    # A boolean may be a flag, and the number that an addition without an amount returns may be the counter.
     if isinstance(result, bool) or (
         f in {"add", "subtract"} and invocation.value is None and type(result) is int
     ):
@@ -332,7 +359,7 @@ def _has_written_type(result: Any, written: set[Hashable]) -> bool:
     return type(result) in map(type, written)
 
 
-def _idle_removals(updates: Sequence[_Answer]) -> int:
+def _count_removals_of_absent(updates: Sequence[_Answer]) -> int:
     """Count the removals of what was absent, by the order of completions."""
     exists: dict[Hashable, bool] = {}
     count = 0
@@ -344,31 +371,32 @@ def _idle_removals(updates: Sequence[_Answer]) -> int:
 
 
 def _are_receipts(
-    history: History, answers: Sequence[_Answer], others: Sequence[_Answer], written: set[Hashable]
+    history: History, answers: Sequence[_Answer], informative: Sequence[_Answer], written: set[Hashable]
 ) -> bool:
     """Whether results are receipts: revisions or IDs that differ from each other and the written values, or lengths."""
-    f, kinds = answers[0].completion.f, {type(answer.completion.value) for answer in answers}
-    if kinds == {dict} and all(hashable(answer.completion.value) not in written for answer in answers):
+    f, result_types = answers[0].completion.f, {type(answer.completion.value) for answer in answers}
+    if result_types == {dict} and all(hashable(answer.completion.value) not in written for answer in answers):
         return True
     if f in {*WRITES, "delete", "cas"} and len(answers) == 1:  # too few to show a pattern of their own
         answers = [
             answer for answer in _answers(history, *WRITES, "delete", "cas") if not answer.is_plain_swap
         ]
-        others, kinds = (
+        informative, result_types = (
             [answer for answer in answers if not answer.is_silent],
             {type(answer.completion.value) for answer in answers},
         )
-    if len(answers) < 2 or len(kinds) > 1 or 2 * len(others) <= len(answers):
+    # A pattern needs several results of one type, most of which are not acknowledgments.
+    if len(answers) < 2 or len(result_types) > 1 or 2 * len(informative) <= len(answers):
         return False
     results = {(hashable(answer.invocation.key), hashable(answer.completion.value)) for answer in answers}
-    if kinds == {int} and f in {*_PUTS, "append"}:
+    if result_types == {int} and f in {*_PUTS, "append"}:
         if min(answer.completion.value for answer in answers) < 0:
             return False
         if f == "append" and not _has_only_appends(history):  # a write or a removal resets the length
             return True
         is_unique = len(results) == len(answers)
         return (is_unique and _are_offsets_or_ids(history, answers)) or _are_lengths(history, f)
-    may_have_receipts = kinds == {dict} or (f in {*ACKNOWLEDGED, "delete"} and kinds != {bool})
+    may_have_receipts = result_types == {dict} or (f in {*ACKNOWLEDGED, "delete"} and result_types != {bool})
     are_mostly_unwritten = 2 * sum(result not in written for _, result in results) > len(answers)
     may_be_previous = f in _REPLACING and _has_written_type(answers[0].completion.value, written)
     return (
@@ -404,9 +432,10 @@ def _initial_length(history: History) -> int:
 
 
 def _are_offsets_or_ids(history: History, answers: Sequence[_Answer]) -> bool:
-    """Whether the distinct numbers that puts or appends return differ too much from lengths to be wrong ones."""
+    """Whether the distinct numbers that puts or appends return are offsets or IDs, rather than faulty lengths."""
     f = answers[0].completion.f
     longest = _initial_length(history) + sum(op.f == f and op.type == "invoke" for op in history.lines)
+    # At least half of the numbers exceed any possible length.
     if 2 * sum(answer.completion.value <= longest for answer in answers) <= len(answers):
         return True
     if _has_fall(history, lambda op: op.value if op.f == f else None):
@@ -417,6 +446,7 @@ def _are_offsets_or_ids(history: History, answers: Sequence[_Answer]) -> bool:
     )  # its length is not the number of appends
     if is_of_text or any(number == 0 for _, number in numbers):
         return True
+    # The numbers never fall. Unlike lengths, they may skip values, and keep rising after a take.
     gaps = sum(number > 1 and (key, number - 1) not in numbers for key, number in numbers)
     return gaps + _count_puts_after_takes(history, f) >= _CONVENTION_MIN
 
@@ -456,20 +486,23 @@ def _count_puts_after_takes(history: History, f: str) -> int:
     return count
 
 
-def _may_be_wrong_ones(history: History, f: str) -> bool:
-    """Whether the 1 that all puts return may be a length: one that is wrong, but too rarely to be an acknowledgment."""
+def _may_be_faulty_length(history: History, f: str) -> bool:
+    """Whether the 1 that every put returns may be a faulty length.
+
+    That is so if 1 cannot always be the length, yet too few puts contradict it to show that it is a mere convention.
+    """
     if f == "append" and not _has_only_appends(history):
         return False
     sizes: Counter[Hashable] = Counter()  # by key
-    crowded = 0  # the puts that found an element, by the order of completions
+    puts_into_nonempty = 0  # the puts that found an element, by the order of completions
     for invocation, completion in _answers(history, f, *TAKES):
         key = hashable(invocation.key)
         if completion.f == f:
-            crowded += _initial_length(history) + sizes[key] > 0
+            puts_into_nonempty += _initial_length(history) + sizes[key] > 0
             sizes[key] += 1
         else:
             sizes[key] -= completion.value is not None
-    return crowded < _CONVENTION_MIN and not _are_lengths(history, f)
+    return puts_into_nonempty < _CONVENTION_MIN and not _are_lengths(history, f)
 
 
 def _are_lengths(history: History, f: str) -> bool:
@@ -481,27 +514,29 @@ def _are_lengths(history: History, f: str) -> bool:
     return check_linearizable(counted, model, budget=_LENGTHS_BUDGET, explain=False).valid == "valid"
 
 
-def _are_current_values(history: History, answers: Sequence[_Answer], others: Sequence[_Answer]) -> bool:
+def _are_current_values(history: History, answers: Sequence[_Answer], informative: Sequence[_Answer]) -> bool:
     """Whether writes return the key's value at the time of their response: their own, or that of a concurrent write."""
     if (
-        others[0].completion.f not in WRITES
-        or any(one.completion.value is None for one in answers)
-        or len(others) == len(answers)
+        informative[0].completion.f not in WRITES
+        or any(item.completion.value is None for item in answers)
+        or len(informative) == len(answers)
     ):
         return False
-    unexplained = {id(one.completion) for one in others}
+    unexplained = {id(item.completion) for item in informative}
     writes = [call for call in calls_of(history) if call.f in WRITES and call.status != "fail"]
     # For a key and a value, the latest return among the writes invoked so far.
-    ends: dict[Hashable, float] = {}
-    invoked = 0
+    latest_returns: dict[Hashable, float] = {}
+    # Sweep over the writes that returned another value, in the order of their returns. Each needs a write of that value
+    # that overlaps it. `call.call` and `call.ret` are the positions of the invocation and the completion.
+    next_write = 0
     for call in sorted(
-        (one for one in writes if id(one.complete) in unexplained), key=lambda one: one.ret or 0
+        (item for item in writes if id(item.complete) in unexplained), key=lambda item: item.ret or 0
     ):
-        while invoked < len(writes) and (write := writes[invoked]).call < (call.ret or 0):
+        while next_write < len(writes) and (write := writes[next_write]).call < (call.ret or 0):
             written = hashable([write.key, write.argument])
-            ends[written] = max(ends.get(written, -1), write.ret or math.inf)
-            invoked += 1
-        if ends.get(hashable([call.key, call.result]), -1) < call.call:
+            latest_returns[written] = max(latest_returns.get(written, -1), write.ret or math.inf)
+            next_write += 1
+        if latest_returns.get(hashable([call.key, call.result]), -1) < call.call:
             return False
     return True
 
@@ -514,9 +549,10 @@ def with_unwrapped_results(history: History) -> History:
     }
     unwrapped: dict[int, Op] = {}  # by the identity of a completion
     for f in fs:
-        completions = [one.completion for one in _answers(history, f) if not one.is_silent]
+        completions = [answer.completion for answer in _answers(history, f) if not answer.is_silent]
         maps = [_fields_of(op.value) for op in completions]
         names = {name for fields in maps for name, value in fields.items() if _holds_result(f, name, value)}
+        # Unwrap only if exactly one field qualifies; `*names` is then that one name.
         for op, fields in zip(completions, maps, strict=True) if len(names) == 1 else ():
             result = fields.get(*names)
             is_refused = f == "cas" and result is False
@@ -549,11 +585,11 @@ def _reports_failure(result: Any) -> bool:
 
 @collector_paused()
 def with_plain_results(history: History, model: str) -> History:
-    """Spell results as the models with results take them: flags as booleans, and acknowledgments alike."""
+    """Normalize results for the models that check them: flags become booleans, and acknowledgments look alike."""
     plain: dict[int, Op] = {}  # by the identity of a completion
     if any(op.f == "contains" and op.type == "ok" and type(op.value) is int for op in history.samples):
         answers = _answers(history, "contains")
-        flags = {} if all(one.is_silent for one in answers) else _flags(answers, set())
+        flags = {} if all(answer.is_silent for answer in answers) else _truth_values(answers, set())
         plain |= {id(op): replace(op, value=flags.get(hashable(op.value), op.value)) for _, op in answers}
     fs = {REPORTING_SET: ("add", "remove"), REPORTING_KV: (*WRITES, "delete", "cas")}.get(model, ())
     observed = {
@@ -562,7 +598,7 @@ def with_plain_results(history: History, model: str) -> History:
     for f in history.client_fs().intersection(fs):
         answers = _answers(history, f)
         flags = (
-            _flags(answers, _written_values(history))
+            _truth_values(answers, _written_values(history))
             if answers and (f in observed or (f == "delete" and not observed))
             else {}
         )
@@ -583,6 +619,8 @@ def _plain_results(
     is_of_set = f in {"add", "remove"}
     if flags or is_of_set:
         return [flags.get(hashable(result), result if is_of_set else NO_RESULT) for result in results]
+    # The results are not observations, so all become `NO_RESULT`, the models' value for a plain acknowledgment. The
+    # exception is writes or deletes that return only null while no other update observes anything.
     if f not in observed and (observed or f == "cas" or any(result is not None for result in results)):
         return [NO_RESULT] * len(results)
     # A cas that never returns its expected value returns the value after the swap, rather than the previous one.

@@ -39,7 +39,7 @@ if TYPE_CHECKING:
     from splitbrain.checkers.formats.unpack import Place
 
 DRAWINGS = (".svg", ".dot", ".graphml")
-#: For longer histories, the user is told if the kernels are not compiled.
+#: For a history with more events than this, the user is warned if the checkers' compiled extensions are missing.
 _SLOW_EVENTS = 100_000
 _RUN_LOG = "log.jsonl"
 #: The limits of --show-order: operations for each key, and keys.
@@ -121,10 +121,12 @@ def check(args: argparse.Namespace, task: Task) -> Checked:
         if args.mib is not None:
             budget = replace(budget, bytes_max=args.mib << 20)
     except ValueError as error:
+        # Name the option instead of the field of `Budget`.
         raise ConfigError(str(error).replace("bytes_max", "mib").replace("budget ", "--", 1)) from None
-    running = budget.before_reading()
-    named = _requested_model(args, task)
-    history = read_within(running, lambda: _read(args, task, named))
+    running_budget = budget.before_reading()
+    requested_model = _requested_model(args, task)
+    history = read_within(running_budget, lambda: _read(args, task, requested_model))
+    # The budget ran out during reading, so the result is a verdict instead of a history.
     if isinstance(history, Verdict):
         return Checked(
             task.path, History((), source=str(task.path)), history, "", time.monotonic() - started_s
@@ -132,7 +134,7 @@ def check(args: argparse.Namespace, task: Task) -> Checked:
     if len(history) > _SLOW_EVENTS and not fast.installed():
         sys.stderr.write(f"splitbrain: {fast.slowness()}\n")
     try:
-        judged = _judge_task(args, task, history, named, running)
+        judged = _judge_task(args, task, history, requested_model, running_budget)
     except HistoryError as error:
         _explain(args, history, getattr(error, "trials", ()))
         raise
@@ -147,9 +149,10 @@ def check(args: argparse.Namespace, task: Task) -> Checked:
         if args.show_order and verdict.valid != "invalid"
         else ()
     )
-    shown = judged.history if judged.history is not None and terms_of(model) else history
+    # For a user-defined model, show the events as that model saw them.
+    shown_history = judged.history if judged.history is not None and terms_of(model) else history
     return Checked(
-        task.path, shown, verdict, judged.why, time.monotonic() - started_s, order, model, explained
+        task.path, shown_history, verdict, judged.why, time.monotonic() - started_s, order, model, explained
     )
 
 
@@ -157,11 +160,17 @@ def _explain(args: argparse.Namespace, history: History, trials: Sequence[Trial]
     """With --explain, print how the history was read, and return the lines."""
     if not getattr(args, "explain", False):
         return ()
-    from splitbrain.checkers.judge.explanation import explanation  # noqa: PLC0415 - few ask
+    from splitbrain.checkers.judge.explanation import explanation  # noqa: PLC0415 - rarely needed
 
     tested = [trial.assumption for trial in trials]
     lines = tuple(
-        explanation(history, [*(Trial(one, {}) for one in history.assumptions if one not in tested), *trials])
+        explanation(
+            history,
+            [
+                *(Trial(assumption, {}) for assumption in history.assumptions if assumption not in tested),
+                *trials,
+            ],
+        )
     )
     stream = sys.stderr if args.json else sys.stdout
     stream.write(f"how {one_line(history.source)} was read:\n")
@@ -197,11 +206,11 @@ def _with_hints(verdicts: Sequence[Verdict], history: History, model: Model | No
     invalid = next((verdict for verdict in verdicts if verdict.valid == "invalid"), None)
     if invalid is None:
         return list(verdicts)
-    from splitbrain.checkers.judge.hints import hints  # noqa: PLC0415 - only for these
+    from splitbrain.checkers.judge.hints import hints  # noqa: PLC0415 - only for invalid histories
 
     keys = invalid.failing_keys if invalid.checker == "linearizable" and invalid.keys > 1 else ()
     notes = hints(history, model, keys, invalid)
-    return [replace(one, notes=(*one.notes, *notes)) if one is invalid else one for one in verdicts]
+    return [replace(other, notes=(*other.notes, *notes)) if other is invalid else other for other in verdicts]
 
 
 def _linearization_lines(history: History, model: Model | None, budget: Budget) -> Iterator[str]:
@@ -210,7 +219,7 @@ def _linearization_lines(history: History, model: Model | None, budget: Budget) 
         raise ConfigError(
             "--show-order works only with a model, not with --checker; remove one of the two options"
         )
-    from splitbrain.checkers.linear.explain import call_text  # noqa: PLC0415 - few ask
+    from splitbrain.checkers.linear.explain import call_text  # noqa: PLC0415 - rarely needed
     from splitbrain.checkers.linear.linearization import linearizations  # noqa: PLC0415
 
     orders = linearizations(history, model, budget=budget)
@@ -240,14 +249,15 @@ def _judge_task(
     args: argparse.Namespace, task: Task, history: History, model: str | Model | None, budget: Budget
 ) -> Judgement:
     """Apply ``--initial`` and ``--checker``, and call the judge."""
-    named = args.model if args.model is not None else task.model
-    if args.checker not in (None, [SEQUENTIAL]) and named is not None:
+    model_name = args.model if args.model is not None else task.model
+    if args.checker not in (None, [SEQUENTIAL]) and model_name is not None:
         raise ConfigError("--checker and --model cannot both be given; give one of them")
     initial = args.initial if args.initial is not None else task.initial
     if initial is not None:
-        if args.checker is None and is_place(named or history.model or ""):
+        # `is_place` is true for the FILE.py:CLASS of a user-defined model.
+        if args.checker is None and is_place(model_name or history.model or ""):
             raise ConfigError(
-                f"--initial applies only to built-in models; {named or history.model} has its own initial()"
+                f"--initial applies only to built-in models; {model_name or history.model} has its own initial()"
             )
         history.initial = json_value(initial)
     try:
@@ -270,7 +280,7 @@ def _judge_task(
 
 
 def _with_log(args: argparse.Namespace, history: History, model: Model | None, budget: Budget) -> Verdict:
-    """Return the verdict on the history as the committed log narrows it."""
+    """Return the verdict after the run's log of committed requests has settled the indeterminate operations."""
     from splitbrain.checkers.formats.commit_log import read_log  # noqa: PLC0415 - most have no log
 
     if model is None or (args.model is None and history.model is None):
