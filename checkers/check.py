@@ -70,11 +70,14 @@ def check(
     """
     is_single = isinstance(checkers, str) or not isinstance(checkers, Iterable)
     calls = [] if checkers is None else [call_of(call) for call in ([checkers] if is_single else checkers)]
+    # Only the checker `sequential` can be combined with a model.
     if model is not None and calls and calls != [CheckerCall(SEQUENTIAL)]:
         raise ValueError("check was given a model and checkers: give one of them")
     budget = (budget or Budget()).before_reading()
+    # A user-defined model is loaded first, since the names that it mentions (its terms) affect how a file is read.
     model = loaded(model)
     read = read_within(budget, lambda: _history_of(history, mapping_of(fields, terms_of(model)), order))
+    # Reading has exceeded the budget.
     if isinstance(read, Verdict):
         return read
     if initial is not None:
@@ -116,11 +119,12 @@ def call_of(text: Any) -> CheckerCall:
         return text
     if not isinstance(text, str):
         return given_checker(text)
+    # FILE.py:CLASS names a user-defined checker.
     if is_own(text):
         return CheckerCall(absolute(text))
-    name, _, given = text.partition(":")
+    name, _, options_text = text.partition(":")
     try:
-        return CheckerCall(name, dict(map(setting, filter(None, given.split(",")))))
+        return CheckerCall(name, dict(map(setting, filter(None, options_text.split(",")))))
     except ValueError as error:
         raise CheckerCallError(f"checker {text!r}: {error}") from None
 

@@ -40,8 +40,10 @@ _TOKEN = re.compile(
           | (?P<end>\Z) )""",
     re.VERBOSE | re.DOTALL,
 )
+#: A keyword, symbol or number.
 _ATOM = re.compile(r"[\s,]*([^\s,;\"\[\](){}\\#^][^\s,;\"\[\](){}\\]*)")
 _BLANK = re.compile(r"[\s,]*+(?:;[^\n]*+[\s,]*+)*+")
+#: The start of a list or vector.
 _LIST = re.compile(_BLANK.pattern + r"[\[(]")
 _NUMBER = re.compile(r"[-+]?[0-9]+(?:N|(?:\.[0-9]*)?(?:[eE][-+]?[0-9]+)?M?)\Z")
 _HEXADECIMAL = re.compile(r"[-+]?0[xX][0-9A-Fa-f]{1,1000}N?\Z")
@@ -77,6 +79,7 @@ def read_members(text: str) -> Iterator[Any]:
         match = _LIST.match(text, reader.at)
         if match is not None:
             opened_at, reader.at = match.end() - 1, match.end()
+            # `form` returns whether there was a form, and the form.
             while (found := reader.form(1))[0]:
                 yield found[1]
             reader.closed(text[opened_at], opened_at)
@@ -120,6 +123,7 @@ def form_offsets(text: str, at: int = 0) -> Iterator[int]:
     reader = _Reader(text)
     reader.at = at
     while (match := _TOKEN.match(text, reader.at)) and (kind := str(match.lastgroup)) not in {"end", "close"}:
+        # Such a token is no value. A discard (#_) or metadata (^) also hides the next form, which is skipped below.
         if kind in {"tag", "prefix", "discard", "meta"}:
             reader.at = match.end()
         else:
@@ -185,6 +189,7 @@ class _Reader:
                 self._ended(token, tag)
                 return False, None
             if kind in {"discard", "meta"}:
+                # Skip the discarded form, or the metadata.
                 self._required(depth, token)
             elif kind == "prefix":
                 return True, _prefixed(self._required(depth, token), token)
@@ -194,6 +199,7 @@ class _Reader:
                 return True, self._value(kind, token, depth)
 
     def _ended(self, closer: str, tag: str) -> None:
+        """Record the closing bracket, or "" at the end of the text, where a pending `tag` is an error."""
         if tag and not closer:
             raise EdnEndsError(str(self.error(f"a value must follow {tag!r}")))
         self.closer = closer
@@ -212,6 +218,7 @@ class _Reader:
         self.closer = ""
 
     def _required(self, depth: int, token: str) -> Any:
+        """Read the form that must follow `token`."""
         found, value = self.form(depth + 1)
         if not found:
             raise self.error(f"a value must follow {token!r}")
@@ -257,6 +264,7 @@ def _prefixed(value: Any, token: str) -> Any:
     if not isinstance(value, dict):
         return value
     prefix = token.lstrip("#:")
+    # In the namespace "app", the key ":a" becomes ":app/a", and ":_/a" becomes ":a". All other keys stay.
     return {
         f":{prefix}/{key[1:]}"
         if isinstance(key, str) and key.startswith(":") and "/" not in key
@@ -269,6 +277,7 @@ def _prefixed(value: Any, token: str) -> Any:
 
 @lru_cache(1 << 16)
 def _atom(token: str) -> Any:
+    """Return the constant or number that a token spells; keywords and symbols stay text."""
     if token in _CONSTANTS:
         return _CONSTANTS[token]
     if _NUMBER.match(token):
@@ -287,8 +296,8 @@ def _unescape(text: str) -> str:
     except ValueError:  # an escape that JSON does not know
         pass
 
-    def one(match: re.Match[str]) -> str:
+    def decode_escape(match: re.Match[str]) -> str:
         name = match.group(1)
         return chr(int(name[1:], 16)) if len(name) == 5 else _ESCAPES.get(name, name)
 
-    return re.sub(r"\\(u[0-9A-Fa-f]{4}|.)", one, text, flags=re.DOTALL)
+    return re.sub(r"\\(u[0-9A-Fa-f]{4}|.)", decode_escape, text, flags=re.DOTALL)

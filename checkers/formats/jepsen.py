@@ -34,6 +34,7 @@ from splitbrain.checkers.formats.unpack import text_of
 from splitbrain.checkers.history import TYPES, HistoryError
 from splitbrain.checkers.verdict.words import counted
 
+#: The groups: the logger's prefix, the process, the type, f, and the rest of the line (the value and the error).
 _LOG_LINE = re.compile(
     r"(?:^|(\bjepsen\.util(?: -|:)?[ \t]+))(\d+|:[\w-]+)[ \t]+(:\w+)[ \t]+(:\S+)(?:[ \t]+([^\n]*))?",
     re.MULTILINE,
@@ -70,6 +71,7 @@ def parse_edn(data: bytes, source: str) -> Parsed:
         is_old = is_old_edn(text)
         for form in read_forms(text) if is_old else read_members(text):
             if isinstance(form, list) and is_old:
+                # The form is a vector of events, or a single event.
                 rows = form if all(isinstance(row, list) for row in form) else [form]
                 records.extend(dict(zip(COLUMNS, row, strict=False)) for row in rows)
                 continue
@@ -87,7 +89,7 @@ def parse_edn(data: bytes, source: str) -> Parsed:
 
 
 def line_in_edn(data: bytes, place: int) -> str:
-    """Name the line of a record in EDN."""
+    """Return the position, such as ``line 7``, of the record number `place` (from 0) in EDN."""
     return _where(text_of(data, ""), place)
 
 
@@ -96,7 +98,7 @@ def _where(text: str, place: int) -> str:
 
 
 def _where_inside(text: str, place: int) -> str:
-    """Name an operation in the vector of a file that is one map."""
+    """Return the position of an operation in a file that is one map around a vector of operations."""
     fields = form_offsets(text, next(_record_offsets(text)) + 1)
     offsets = (at for field in fields if text[field] in "[(" for at in form_offsets(text, field + 1))
     return line_of_record(text, offsets, place)
@@ -105,6 +107,7 @@ def _where_inside(text: str, place: int) -> str:
 def _record_offsets(text: str) -> Iterator[int]:
     is_old = is_old_edn(text)
     for at in form_offsets(text):
+        # Descend into a list of events. In the old format, a vector whose members are not all vectors is one event.
         if text[at] in "[(" and (not is_old or all(text[row] in "[(" for row in form_offsets(text, at + 1))):
             yield from form_offsets(text, at + 1)
         else:
@@ -134,10 +137,10 @@ def parse_log(data: bytes, source: str) -> Log:
         HistoryError: there are none, or one has an unknown type.
     """
     text = text_of(data, source)
-    whole = text if text.endswith("\n") else _without_cut_line(text)
+    complete_text = text if text.endswith("\n") else _without_cut_line(text)
     where, parse_rest = partial(_where_in_log, text), cache(_value_and_error)
     rows = []
-    for place, (process, kind, f, rest, offset) in enumerate(_log_lines(whole)):
+    for place, (process, kind, f, rest, offset) in enumerate(_log_lines(complete_text)):
         if kind[1:] not in TYPES:
             raise HistoryError(
                 f"{source}: {where(place)} has the type {kind!r}: use one of {', '.join(TYPES)}"
@@ -151,9 +154,10 @@ def parse_log(data: bytes, source: str) -> Log:
             f"{source}: no line has the form of a Jepsen log operation (PROCESS :type :f value); give "
             "a Jepsen log, or choose another --format"
         )
-    skipped = max(0, whole.count("\n") - whole.count("\n\n") - len(rows))
-    truncation = "" if whole is text else _truncation_note(source, len(rows))
-    return Log(rows, where, truncation, skipped, _suspect_line(whole) if skipped else None)
+    # Blank lines do not count as skipped.
+    skipped = max(0, complete_text.count("\n") - complete_text.count("\n\n") - len(rows))
+    truncation = "" if complete_text is text else _truncation_note(source, len(rows))
+    return Log(rows, where, truncation, skipped, _suspect_line(complete_text) if skipped else None)
 
 
 def _suspect_line(text: str) -> int | None:
@@ -176,6 +180,7 @@ def _without_cut_line(text: str) -> str:
     start = text.rfind("\n") + 1
     line, before = text[start:], text[:start]
     match = _LOG_LINE.search(line)
+    # A line that does not match may still be the start of an event: a process number, or the logger's name.
     if not line.strip() or (match is None and not re.match(r"\s*(?:\d+\s*(?::|$)|.*\bjepsen\.util\b)", line)):
         return text  # the line is no event
     rest = (match.group(5) or "") if match is not None else ""
@@ -183,7 +188,10 @@ def _without_cut_line(text: str) -> str:
 
 
 def _ends_whole(rest: str, before: str) -> bool:
-    """Whether the last value of a log is complete: it is closed, or it occurs earlier and begins no longer token."""
+    """Whether the last value of a log, at the start of `rest`, is certainly complete.
+
+    It is if it is closed, or if its last token occurs in the text `before` it and is no prefix of a longer token there.
+    """
     try:
         _, after = read_first(rest)
     except EdnError:
@@ -202,6 +210,7 @@ def _log_lines(text: str) -> Iterator[tuple[str, str, str, str, int]]:
     """Yield the process, type, f, remaining text and offset of each event."""
     for match in _LOG_LINE.finditer(text):
         logger, process, kind, f, rest = match.groups()
+        # After the logger's prefix, an unknown type is passed on, so that `parse_log` reports it.
         if logger is not None or kind[1:] in TYPES:
             yield process, kind, f, (rest or "").rstrip(), match.start()
 

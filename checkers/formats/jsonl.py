@@ -52,19 +52,23 @@ any_decoder = msgspec.json.Decoder(float_hook=number)
 
 
 def line_in_jsonl(data: bytes, place: int) -> str:
-    """Name the line of a record in JSON lines."""
+    """Return the position, such as ``line 7``, of the record number `place` (from 0) in JSON lines."""
     _, body, first_line = split_header(data, "")
     return _nonblank_line(body, first_line, place)
 
 
 def line_in_json(data: bytes, place: int) -> str:
-    """Name the line of a value in JSON."""
+    """Return the position, such as ``line 7``, of the value number `place` (from 0) in JSON."""
     text = text_of(data, "")
     return line_of_record(text, json_offsets(text, ("", "[")), place)
 
 
 def line_numbers(body: bytes, first_line: int, count: int) -> Where:
-    """Return a function that names the line of each of `count` records. It keeps the text only for blank lines."""
+    """Return a function from the number of a record (from 0) to its position, such as ``line 7``.
+
+    `count` is the number of records. The function holds on to the text only if that has blank lines.
+    """
+    # Without blank lines, the number follows from the place alone.
     if body.count(b"\n") + (not body.endswith(b"\n")) == count:
         return lambda place: f"line {first_line + place}"
     return partial(_nonblank_line, body, first_line)
@@ -116,6 +120,7 @@ def object_on(raw: bytes, line: int, source: str) -> dict[Any, Any]:
             raise bad_line(source, line, raw, error) from None
     if isinstance(value, dict):
         return value
+    # It is JSON but no object. Decode it as an event, only to get the decoder's message.
     try:
         line_decoder.decode(raw)
     except UNREADABLE as error:
@@ -137,16 +142,17 @@ def parse_json(data: bytes, source: str) -> Parsed:
     records = (
         document if isinstance(document, list) else list(_top_level_values(text_of(data, source), source))
     )
-    header, skipped = NO_HEADER, 0
+    header, header_count = NO_HEADER, 0
     if records and isinstance(records[0], dict) and "splitbrain" in records[0]:
-        header, records, skipped = header_of(records[0], source), records[1:], 1
+        header, records, header_count = header_of(records[0], source), records[1:], 1
 
     def where(place: int) -> str:
-        return line_in_json(data, place + skipped)
+        return line_in_json(data, place + header_count)
 
     def where_inside(place: int) -> str:
         text = text_of(data, source)
-        start = next(itertools.islice(json_offsets(text, ("", "[")), skipped, None))
+        start = next(itertools.islice(json_offsets(text, ("", "[")), header_count, None))
+        # The file is one map around the events: find the members of the array in that map.
         return line_of_record(text, (start + at for at in json_offsets(text[start:], ("{[",))), place)
 
     for place, record in enumerate(records):
@@ -222,6 +228,7 @@ def header_of(found: dict[str, Any], source: str) -> Header:
         HistoryError: it is no valid header of this version.
     """
     try:
+        # The last field of `Header`, `others`, is not read from the file: it lists the unknown names.
         other_names = [name for name in found if name not in Header.__struct_fields__[:-1]]
         header = msgspec.convert(found | {"others": other_names}, Header, strict=False)
     except msgspec.ValidationError as error:
@@ -269,6 +276,7 @@ def bad_line(source: str, number: int, raw: bytes, error: Exception) -> HistoryE
     text = raw[:60].decode("utf-8", "replace").rstrip()
     if isinstance(error, UnicodeDecodeError) or "utf-8" in reason.lower():
         return not_utf8(raw, number, source)
+    # If even the first line is no event, the file is probably not a history at all.
     kind = NoHistoryError if number == 1 else HistoryError
     return kind(
         f"{source}: line {number}{column} is not a history event ({reason}): {text!r}; correct or remove it"

@@ -25,6 +25,7 @@ def too_deep_line(json_text: bytes, depth_max: int = DEPTH_MAX) -> int | None:
     unescaped = json_text.replace(b"\\\\", b"").replace(b'\\"', b"")
     # Removing adjacent quotes changes nothing outside strings, and leaves few parts to split.
     structure = unescaped.translate(None, _NO_STRUCTURE).replace(b'""', b"")
+    # Of the parts between quotes, every second one lies outside strings.
     brackets = b"".join(structure.split(b'"')[::2])
     steps = memoryview(brackets.translate(_STEPS)).cast("b")
     if max(accumulate(steps), default=0) <= depth_max:
@@ -56,6 +57,7 @@ def check_json_lines(json_lines: bytes, source: str, first_line: int = 1) -> Non
     Raises:
         HistoryError: a line is nested too deeply.
     """
+    # With only opening brackets and newlines left, a line that could be too deep shows as a long run of "[".
     if len(json_lines) <= DEPTH_MAX or b"[" * (DEPTH_MAX + 1) not in json_lines.translate(
         _AS_BRACKET, _NO_OPENER
     ):

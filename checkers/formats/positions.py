@@ -46,6 +46,7 @@ def json_offsets(text: str, parents: Sequence[str]) -> Iterator[int]:
     >>> list(json_offsets('[{"a": [1]}, 2] {}', ("", "["))), list(json_offsets('{"a": [1]}', ("{[",)))
     ([1, 13, 16], [7])
     """
+    # The brackets that are open at this point, outermost first, such as "{[".
     enclosing = ""
     for match in _JSON_TOKEN.finditer(text):
         first = text[match.start()]
@@ -59,9 +60,9 @@ def json_offsets(text: str, parents: Sequence[str]) -> Iterator[int]:
 
 
 def locate(lines: Sequence[Op], where: Where, index: int, type_: str) -> str | None:
-    """Name the record of the operation with this index and type; None if several have both.
+    """Return the position of the event with this index; None if no single event fits.
 
-    `lines` are in the order of the file.
+    `type_` decides between events that share the index. `lines` are in the order of the file.
     """
     places = [place for place, op in enumerate(lines) if op.index == index]
     if len(places) > 1:

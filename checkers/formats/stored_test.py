@@ -36,6 +36,7 @@ class StoredTest(msgspec.Struct, frozen=True):
 
     def setting(self, name: str) -> Any:
         """Return an entry of the test map, or None."""
+        # Search the text for the keyword, and parse only the value that follows it.
         match = re.search(rf"[\s{{]:{re.escape(name)}\s", self.settings)
         try:
             return match and read_first(self.settings[match.end() :])[0]
@@ -74,17 +75,19 @@ def stored_test(source: str) -> StoredTest | None:
     folder: Any = place_of(Path(source)).parent
     results = _head(folder / "results.edn", _RESULTS_BYTES)
     log = _head(folder / "jepsen.log", _TEST_BYTES).partition("Running test:")[2]
+    # In the log, the test map ends at the next line that begins with a date.
     settings = _head(folder / "test.edn", _TEST_BYTES) or re.split(r"\n\d{4}-\d\d-\d\d ", log, maxsplit=1)[0]
     if not (results or settings or (folder / "test.jepsen").exists() or (folder / "test.fressian").exists()):
         return None
-    test = StoredTest("", settings, results)
-    names = (test.setting("workload"), test.setting("name"), Path(source).resolve().parent.parent.name)
+    unnamed = StoredTest("", settings, results)
+    names = (unnamed.setting("workload"), unnamed.setting("name"), Path(source).resolve().parent.parent.name)
     return StoredTest(
         next(name for name in names if isinstance(name, str)).removeprefix(":"), settings, results
     )
 
 
 def _head(file: Any, size: int) -> str:
+    """Return the first `size` bytes of a file as text; "" if it is missing or unreadable."""
     try:
         if not file.is_file():
             return ""

@@ -59,13 +59,15 @@ def place_of(file: Path) -> Place:
 def history_of_run(folder: Place) -> tuple[Place, ...]:
     """Return the files of the history of the run in this folder; none if it is not the folder of a run."""
     names = {entry.name for entry in folder.iterdir()}
+    # `PACKED` is the suffix of a compressed file of a run.
     candidates = [
         name if name in names else name + PACKED for name in _HISTORIES if names & {name, name + PACKED}
     ]
-    stored = [folder / name for name in candidates if _size(folder / name)]
+    nonempty = [folder / name for name in candidates if _size(folder / name)]
     names |= {name.removesuffix(PACKED) for name in names}
-    if stored and (len(stored) > 1 or names & _RUN_FILES):
-        return (stored[0],)
+    # It is a run if it has its history in several formats, or one of the other files of a run.
+    if nonempty and (len(nonempty) > 1 or names & _RUN_FILES):
+        return (nonempty[0],)
     if names >= _FINISHED_RUN_FILES:  # its history is lost, which the reader reports
         return (folder / _HISTORIES[0],)
     return tuple(_clients(folder))
@@ -81,6 +83,7 @@ def _size(file: Place) -> int:
 
 
 def _clients(folder: Place) -> Iterator[Place]:
+    """Yield the file of operations of each client, if the folder is an etcd report."""
     for client in _sorted(folder):
         if client.name.startswith("client-") and (client / _CLIENT_FILE).is_file():
             yield client / _CLIENT_FILE
@@ -109,6 +112,7 @@ def unread_files(files: Sequence[Place]) -> list[Place]:
         if file.is_file()
         and file.name != _CLIENT_FILE
         and str(file) not in read
+        # Go writes an empty list as null.
         and _size(file) > len("null\n")
     ]
 

@@ -68,6 +68,7 @@ class JsonRows:
         self._file, self._rest = file, b""
         self.has_null_words = False
         words = [word.encode() for word in (*NULL_WORDS, *_BOOLEANS, "true", "false", "null")]
+        # The text that precedes each column's value in a JSON object.
         labels = [json.dumps(name).encode() + b":" for name in names]
         self._translator = RowTranslator(labels, ord(separator), words, lru_cache(1 << 10)(self._json_of))
 
@@ -85,7 +86,9 @@ class JsonRows:
         while True:
             chunk = self._file.read(max(size, len(self._rest)))
             data = self._rest + (chunk or b"\n")
+            # `translate` returns the number of bytes that it consumed; an incomplete row waits for the next chunk.
             self._rest = data[self._translator.translate(data) :]
+            # At the end of the file, nothing may be left over.
             if len(self._rest) > (LINE_BYTES_MAX if chunk else 0):
                 raise ValueError("a row does not end")
             lines: bytes = self._translator.output()

@@ -31,6 +31,7 @@ def detect_format(data: bytes, source: str, mapping: FieldMapping) -> str:
             if head.startswith(b"JEPSEN")
             else ""
         )
+        # A tar archive has this magic word at offset 257.
         hint = "; unpack this tar archive, or pack a zip file" if head[257:262] == b"ustar" else hint
         raise NoHistoryError(
             f"{source}: this is a binary file, not a history; the supported formats are "
@@ -64,7 +65,10 @@ def detect_format(data: bytes, source: str, mapping: FieldMapping) -> str:
 
 def format_of_head(text: str) -> str | None:
     """Return the format that the start of a text shows, or None."""
+    # Skip leading whitespace and EDN comments.
     body = re.sub(r"\A(?:\s|;[^\n]*+)*+", "", text)
+    # The first test that passes decides. A log with the logger's name is tested first, since it may begin like JSON or
+    # EDN.
     forms: tuple[tuple[str, Callable[[], object]], ...] = (
         ("jepsen-log", lambda: "jepsen.util" in text and is_log(text)),
         (
@@ -72,6 +76,7 @@ def format_of_head(text: str) -> str | None:
             lambda: re.match(r'\[\s*\{\s*"', body) or (re.match(r'\{\s*"', body) and _spans_lines(body)),
         ),
         ("jsonl", lambda: re.match(r'\{\s*"', body)),
+        # A map with a keyword as its first key, perhaps in a list and after discarded forms or a tag; or an empty list.
         ("edn", lambda: re.match(r"(?:#_\s*\S+\s*)*[\[(]?\s*(?:#[\w.:]+\s*)?\{\s*:|[\[(]\s*[\])]", body)),
         ("edn", lambda: is_old_edn(body)),
         ("plume", lambda: is_plume(body)),

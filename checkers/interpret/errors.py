@@ -33,6 +33,7 @@ _MEANINGS = {
     "absent": (LOOKUPS | REMOVALS, "there was no value"),
     "mismatch": (frozenset({"cas"}), "the value was not the expected one"),
 }
+#: The pattern for every error that is not ruled out, and the number of error texts above which it replaces them.
 _ALL, _LISTED_MAX = "*", 3
 _NULL_WORDS = frozenset(
     {"nil", "(nil)", "<nil>", "null", "none", "empty", "absent", "miss", "missing", "undefined"}
@@ -55,6 +56,7 @@ def with_stated_meanings(lines: Sequence[Op], mapping: FieldMapping) -> Sequence
         for meaning, pattern in mapping.errors if _has_error(op) else ():
             if op.f not in _MEANINGS[meaning][0] or not _matches(str(op.error), pattern, meaning):
                 continue
+            # Built-in models take a mismatch as a failure. User-defined ones (with `terms`) get the result False.
             if meaning == "mismatch" and mapping.terms is None:
                 return replace(op, type="fail", error=meaning)
             return replace(op, type="ok", value=None if op.f in LOOKUPS else False, error=None)
@@ -64,6 +66,7 @@ def with_stated_meanings(lines: Sequence[Op], mapping: FieldMapping) -> Sequence
 
 
 def _matches(error: str, pattern: str, meaning: str) -> bool:
+    """Whether an error matches the TEXT of ``--field absent=`` or ``mismatch=``, which may have wildcards."""
     if pattern == _ALL:
         return not rules_out(meaning, error)
     return error == pattern or fnmatchcase(error.lower(), pattern.lower())
@@ -100,6 +103,7 @@ def assumptions_on_errors(
     if REASONS in history.ignored or not any(map(_has_error, history.samples)):
         return
     lines = history.lines
+    # Events in columns offer one example of each combination of type, name, error and node.
     events = lines.one_of_each_label() if isinstance(lines, Events) else lines
     failures = {(op.type, op.f, op.error): op for op in events if _has_error(op) and op.error not in flags}
     errors_of_writes = {op.error for op in failures.values() if op.f in WRITES}
@@ -125,6 +129,7 @@ def assumptions_on_errors(
                 )
                 is_plausible = may_be_answer(op, needs_hint=needs_hint)
             (tried if is_plausible else untried).add(str(op.error))
+        # `overturns` lists the verdicts on which the judge must try the other reading; () only reports the guess.
         for texts, overturns in ((sorted(tried), VALID), (sorted(untried - tried), ())):
             if texts:
                 fields = tuple(
@@ -146,6 +151,7 @@ def is_absent_by(op: Op, mappings: Collection[str]) -> bool:
 
 
 def _is_lookup(op: Op) -> bool:
+    """Whether the event is the successful completion of a lookup."""
     return op.type == "ok" and op.f in LOOKUPS
 
 
@@ -175,8 +181,9 @@ def assumptions_on_sentinels(history: History) -> Iterator[Assumption]:
     }
     has_removals = not history.client_fs().isdisjoint(TAKES | REMOVALS)
     for op in filter(_is_lookup, events):
-        is_zero = op.value in (0, -1) or (op.value == "" and op.f not in READS)
-        if (returns_null_word(op) or (has_removals and is_zero)) and _spelling(op) not in written:
+        # Numbers and texts that programs return for "nothing".
+        is_usual_sentinel = op.value in (0, -1) or (op.value == "" and op.f not in READS)
+        if (returns_null_word(op) or (has_removals and is_usual_sentinel)) and _spelling(op) not in written:
             yield Assumption(
                 f"the result {show(op.value, 60)} of {op.f}",
                 INVALID,
@@ -188,6 +195,7 @@ def assumptions_on_sentinels(history: History) -> Iterator[Assumption]:
 
 
 def _is_plainly_negative(op: Op) -> bool:
+    """Whether a completion reports a mismatch or an absent value in a form that needs no guess."""
     if op.f == "cas":
         return op.type == "fail" and is_mismatch(op, bare=False)
     return _is_lookup(op) and op.value in (None, "")

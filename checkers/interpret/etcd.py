@@ -95,7 +95,7 @@ def records_of(data: bytes, name: str, source: str) -> Iterator[Located]:
                 "report cannot be checked, so give the complete report"
             ) from None
         if isinstance(value, list):
-            yield from (Located(one, f"{name}, record {number}") for number, one in enumerate(value, 1))
+            yield from (Located(record, f"{name}, record {number}") for number, record in enumerate(value, 1))
         elif value is not None:
             yield Located(value, f"{name}, line {line}")
 
@@ -135,6 +135,7 @@ def read_report(
 
 
 def _convert(located: Located, kind: type[_RecordT], *, source: str, ignored: Collection[str]) -> _RecordT:
+    """Convert a record to the struct `kind`, after removing the unknown fields that are `ignored`."""
     record = located.record
     if isinstance(record, dict) and "ClientID" in record:  # Go reads both spellings
         record["ClientId"] = record.pop("ClientID")
@@ -173,6 +174,7 @@ def _remove(record: Any, name: str) -> bool:
 def _span_of_operation(record: OperationRecord, place: str, source: str) -> _Span:
     request, response = record.input, record.output
     returned = record.returned
+    # A failed request may have no usable return time.
     if response.error and not record.call <= returned < _NEVER:
         returned = record.call
     flaw = schema.flaw_of(request, response) or (returned < record.call and "it returned before its call")
@@ -180,6 +182,7 @@ def _span_of_operation(record: OperationRecord, place: str, source: str) -> _Spa
         raise HistoryError(f"{source}: {place} cannot be checked, since {flaw}: correct the report")
     outcome: OpType = "fail" if response.client_error else "ok"
     if response.error:
+        # A request that writes nothing has had no effect; any other may have (rule 2).
         is_read = request.type == "range" or (
             request.txn and not any(True for _ in request.txn.written_keys())
         )
@@ -199,6 +202,7 @@ def _span_of_operation(record: OperationRecord, place: str, source: str) -> _Spa
 
 
 def _span_of_watch(record: WatchRecord, place: str, *, omits_false: bool) -> _Span:
+    """Return a watch as one operation. With `omits_false`, an event without ``IsCreate`` gets it as false."""
     responses = msgspec.to_builtins(record.responses or [])
     for response in responses if omits_false else ():
         for event in response.get("Events") or ():
@@ -214,9 +218,8 @@ def _ordered_events(spans: Sequence[_Span]) -> tuple[list[Op], list[str]]:
     An operation has the process of its client, unless that is busy or ended indeterminately. Each watch has its own.
     """
     unused_process = 1 + max((span.client or 0 for span in spans), default=0)
-    state_by_client: dict[
-        int | None, tuple[int, int]
-    ] = {}  # by client: its process, and until when that is busy
+    # For each client: its process, and the time until which that is busy.
+    state_by_client: dict[int | None, tuple[int, int]] = {}
     events = []
     for number, span in enumerate(sorted(spans, key=lambda span: span.call)):
         process, busy_until = state_by_client.get(span.client, (span.client or 0, span.call - 1))
@@ -224,6 +227,7 @@ def _ordered_events(spans: Sequence[_Span]) -> tuple[list[Op], list[str]]:
             process, unused_process = unused_process, unused_process + 1
         state_by_client[span.client] = process, _NEVER if span.outcome == "info" else span.returned
         events += [(span.call, False, number, process, span), (span.returned, True, number, process, span)]
+    # Sort by time, and put invocations before completions, so that equal times are concurrent (rule 2).
     events.sort(key=lambda event: event[:3])
     lines = [
         Op(index, time, process, span.outcome, span.f, None, span.response, span.error, None, span.revision)

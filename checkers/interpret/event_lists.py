@@ -75,11 +75,14 @@ def as_operations(parsed: Parsed, source: str, mapping: FieldMapping) -> Parsed 
     Raises:
         HistoryError: the IDs do not pair.
     """
-    outer, inner = _split_mapping(mapping)
-    fields = _pairing_fields([_normalized(outer.renamed(record)) for record in parsed.records[:_SAMPLE]])
+    event_mapping, operation_mapping = _split_mapping(mapping)
+    fields = _pairing_fields(
+        [_normalized(event_mapping.renamed(record)) for record in parsed.records[:_SAMPLE]]
+    )
     if fields is None:
         return None
-    rows = list(map(_normalized, outer.apply(parsed.records, source)))
+    rows = list(map(_normalized, event_mapping.apply(parsed.records, source)))
+    # `fields` holds the name of the ID field, and that of the kind field.
     identifiers = [hashable(row.get(fields[0])) for row in rows]
     is_call = [word(row.get(fields[1])) in _CALLS for row in rows]
     calls, returns = paired(identifiers, is_call, lambda place: f"{source}: {parsed.where(place)}")
@@ -88,11 +91,15 @@ def as_operations(parsed: Parsed, source: str, mapping: FieldMapping) -> Parsed 
         _operation(rows[call], None if ret < 0 else rows[ret], fields, (times[call], times[ret]))
         for call, ret in zip(calls, returns, strict=True)
     ]
-    return Parsed(inner.apply(records, source), parsed.format, lambda place: parsed.where(calls[place]))
+    return Parsed(
+        operation_mapping.apply(records, source), parsed.format, lambda place: parsed.where(calls[place])
+    )
 
 
 class Templates:
-    """The counterpart of `as_operations` for records that stand for layouts (`checkers.interpret.layouts`).
+    """The counterpart of `as_operations` for the fast reader (`checkers.interpret.layouts`).
+
+    That reader groups records of the same shape, and passes one example of each shape.
 
     Attributes:
         fields: the names of the ID and of the kind; None if the records are no event list.
@@ -125,8 +132,8 @@ class Templates:
 
 def _split_mapping(mapping: FieldMapping) -> tuple[FieldMapping, FieldMapping]:
     """Return the mapping of the events' fields, and that of the operations' inputs and outputs."""
-    inner = tuple(one for one in mapping.sources if one.path.startswith(("input.", "output.")))
-    outer = tuple(one for one in mapping.sources if one not in inner)
+    inner = tuple(source for source in mapping.sources if source.path.startswith(("input.", "output.")))
+    outer = tuple(source for source in mapping.sources if source not in inner)
     return replace(mapping, sources=outer), replace(mapping, sources=inner)
 
 
@@ -139,6 +146,7 @@ def paired(identifiers: Sequence[Any], is_call: Sequence[int], where: Where) -> 
     calls, returns = array("q"), array("q")
     pending: dict[Any, int] = {}
     for place, identifier in enumerate(identifiers):
+        # A call needs an ID that is not pending, and a return needs one that is.
         if is_call[place] == (identifier in pending):
             fault = "repeats the ID of a pending call" if is_call[place] else "has the ID of no pending call"
             raise HistoryError(
@@ -162,6 +170,7 @@ def _operation(call: _Row, ret: _Row | None, fields: tuple[str, str], times: Seq
     }
     if ret is not None:
         kind, rest = word(ret.get(fields[1])), {name: ret[name] for name in ret if name not in fields}
+        # A kind such as "timeout" marks the return and also gives its outcome.
         _add_return(operation, rest | ({} if kind in _RETURNS else {"outcome": kind}), times[1])
     return operation
 
@@ -171,7 +180,7 @@ def _normalized(record: Record) -> _Row:
 
 
 def _pairing_fields(rows: Sequence[_Row]) -> tuple[str, str] | None:
-    """Return the names of the ID and of the kind, unless the events pair by their processes."""
+    """Return the names of the ID and of the kind; None if there are none, or if the events pair by process."""
     identifier = next(
         (name for name in _IDS if rows and all(row.get(name) is not None for row in rows)), None
     )
@@ -179,6 +188,7 @@ def _pairing_fields(rows: Sequence[_Row]) -> tuple[str, str] | None:
         "type" in row and row.get("process") is not None and word(row["type"]) in OUTCOMES for row in rows
     ):
         return None
+    # A field is the kind if each of its values means a call, a return or an outcome, and some return has a call.
     for name in _KINDS:
         calls = {hashable(row[identifier]) for row in rows if word(row.get(name)) in _CALLS}
         others = [row for row in rows if word(row.get(name)) not in _CALLS]
@@ -215,10 +225,12 @@ def _with_input(row: _Row) -> _Row:
 
 
 def _add_return(operation: _Row, row: _Row, time: int | None) -> None:
+    """Merge the fields of a return, `row`, into the record of its call."""
     if "value" in row and all(row.get(name) is None for name in RESPONSES):
         row["output" if "input" in operation else "result"] = row.pop("value")
     if field_of(name_field(operation)[1]) in READS:  # its argument must not pass for its result
         operation.pop("value", None)
+    # The return's fields override the call's, except that `_CALL_FIELDS` only fill gaps.
     for name, value in row.items():
         if operation.get(name) is None or (value is not None and name not in _CALL_FIELDS):
             operation[name] = value

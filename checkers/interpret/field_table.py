@@ -78,8 +78,9 @@ class FieldTable:
         self._ok = self.clients
 
     def answered(self) -> list[int]:
-        """Return the places of the completions that are ``ok`` so far."""
+        """Return the places of the clients' completions that are still ``ok``."""
         lines = self.lines
+        # Interpretation may turn an `ok` into another outcome but never back, so the list only shrinks.
         self._ok = [place for place in self._ok if lines[place].type == "ok"]
         return self._ok
 
@@ -98,7 +99,7 @@ class FieldTable:
             raise SampleError
 
     def subject(self, name: str, place: int) -> str:
-        """Name a field with its value on one line, for a message."""
+        """Describe a field for a message, with its value on one line as an example."""
         return f'the field "{name}" ({show(freeze(self.columns[name][place]), 30)} on {self.where(place)})'
 
     def is_known_early(self, column: Sequence[Any]) -> bool:
@@ -120,6 +121,7 @@ class FieldTable:
         is_on_all_others = len(unconditional) == sum(
             self.lines[place].f not in CONDITIONAL for place in self.answered()
         )
+        # The flag is on some conditional operation. On the others it is always absent, or always false.
         return (
             len(unconditional) < len(places)
             and (is_on_all_others or not unconditional)
@@ -148,6 +150,7 @@ def outcome_of_code(name: str, value: Any) -> str | None:
     if type(value) is int:
         if vocabulary.flag_outcome(name) is not None and value in (0, 1):
             return outcome_of_flag(name, bool(value)).replace("refused", "fail")
+        # 2xx is a success, and 5xx leaves the outcome unknown. `outcome_of` knows 404 and 412.
         return "ok" if 200 <= value < 300 else "info" if 500 <= value < 600 else outcome_of(str(value))
     return outcome_of(value)
 

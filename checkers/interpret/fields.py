@@ -80,6 +80,7 @@ class Source(msgspec.Struct, frozen=True):
         if not self.words:
             return value
         meaning = self.words.get(word(value), None if value is None else self.words.get(_ANY_WORD))
+        # The meaning "null" stands for None.
         return value if meaning is None else None if meaning == "null" else meaning
 
 
@@ -133,7 +134,7 @@ class FieldMapping(msgspec.Struct, frozen=True):
             return records
         seen: set[str] = set()
         mapped = [self._applied(record, seen) for record in records]
-        missing = next((one for one in self.sources if one.path not in seen), None)
+        missing = next((field_source for field_source in self.sources if field_source.path not in seen), None)
         if missing is not None:
             names = dict.fromkeys(name for record in records[:100] for name, _ in leaves(record))
             raise HistoryError(
@@ -143,7 +144,7 @@ class FieldMapping(msgspec.Struct, frozen=True):
         return mapped
 
     def renamed(self, record: Record) -> Record:
-        """Apply the mapping to a single record, where a key is renamed like the roles of the layout."""
+        """Apply the mapping to a single record. Unlike `apply`, also rename the key's field to ``key``."""
         applied = dict(self._applied(record, set()))
         for source in self.sources:
             if source.role == "key":
@@ -151,19 +152,23 @@ class FieldMapping(msgspec.Struct, frozen=True):
         return applied
 
     def _applied(self, record: Record, seen: set[str]) -> Record:
-        rest = dict(record)
+        """Return a mapped copy of the record, and add the paths of the fields that it had to `seen`."""
+        mapped = dict(record)
         paths = dict.fromkeys((*(source.path for source in self.sources), *sorted(self.ignored)))
-        values = {path: _pop(rest, path, seen) for path in paths}
+        values = {path: _pop(mapped, path, seen) for path in paths}
         for source in self.sources:
             value = values[source.path]
             if source.role in EXTRA_ROLES:
-                rest[RESERVED + source.path] = value
+                mapped[RESERVED + source.path] = value
+                # The field `value` also stays in place, as an exception to rule 3.
                 if source.path == "value":
-                    rest["value"] = value
+                    mapped["value"] = value
+            # A time is set even if it is null, as for an operation that never returned.
             elif value is not None or source.role.startswith(("call", "return", "duration")):
-                _pop(rest, source.role, set())
-                rest[source.role] = source.translate(value)
-        return rest
+                # Drop any field that already has the name of the role.
+                _pop(mapped, source.role, set())
+                mapped[source.role] = source.translate(value)
+        return mapped
 
 
 NO_MAPPING = FieldMapping()
@@ -183,6 +188,8 @@ def _normalize_path(text: str) -> str:
 
 
 def _parse_source(text: str, role: str, rest: str) -> Source:
+    """Parse the option `text`, which was split at its first ``=`` into `role` and `rest`."""
+    # `rest` is FIELD[:WORD=MEANING,...]; a leading colon belongs to an EDN keyword.
     path, _, listed = rest.removeprefix(":").partition(":")
     pairs = [pair.partition("=") for pair in listed.split(",") if listed]
     is_role = role in (*LAYOUT_ROLES, *EXTRA_ROLES) or _ROLE_WITH_UNIT.fullmatch(role)
@@ -214,7 +221,7 @@ def _pop(record: dict[Any, Any], path: str, seen: set[str], prefix: str = "") ->
 def has_only(record: Record, names: Collection[str], paths: Collection[str]) -> bool:
     """Whether each field has one of the `names`, or else consists only of nested fields that are among the `paths`."""
     others = (dict(leaves({name: value})) for name, value in record.items() if name not in names)
-    return all(found and all(path in paths for path in found) for found in others)
+    return all(nested and all(path in paths for path in nested) for nested in others)
 
 
 def leaves(record: Record, prefix: str = "", depth: int = _GROUP_DEPTH_MAX) -> Iterator[tuple[str, Any]]:

@@ -51,6 +51,7 @@ def history_of(given: Lines, fields: Fields = (), order: str = "auto") -> Histor
     if not isinstance(given, Iterable):
         raise HistoryError(f"{_short_repr(given)} is not a history: {_REMEDY}")
     lines: tuple[Any, ...] = tuple(given)
+    # A list of paths is joined into one history.
     if lines and all(isinstance(line, str | Path) for line in lines) and os.path.exists(lines[0]):  # noqa: PTH110 - never raises
         return read_joined(lines, order=order, fields=fields)
     kind: type = Mapping if lines and isinstance(lines[0], Mapping) else Op
@@ -60,6 +61,7 @@ def history_of(given: Lines, fields: Fields = (), order: str = "auto") -> Histor
     if kind is Mapping:
         return _of_dicts(lines, fields, order)
     ignored = mapping_of(fields).ignored
+    # Clients that have names get numbers.
     clients = number_clients(lines, ignored)
     history = History.of(clients.lines)
     history.notes, history.assumptions, history.ignored = clients.notes, clients.assumptions, ignored
@@ -79,10 +81,11 @@ def interpreted(history: History) -> History:
         ),
     )
     result = reading.history(history.source, "lines", FieldMapping(ignored=history.ignored))
-    other = history.with_lines(result.lines)
-    other.notes, other.reinterpret = (*history.notes, *result.notes), result.reinterpret
-    other.assumptions = tuple(dict.fromkeys((*history.assumptions, *result.assumptions)))
-    return other
+    # Return a copy of the original, with the interpreted events, and the notes and assumptions of both.
+    copy = history.with_lines(result.lines)
+    copy.notes, copy.reinterpret = (*history.notes, *result.notes), result.reinterpret
+    copy.assumptions = tuple(dict.fromkeys((*history.assumptions, *result.assumptions)))
+    return copy
 
 
 def _of_file(file: Any, fields: Fields, order: str) -> History:

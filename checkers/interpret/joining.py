@@ -40,6 +40,7 @@ def read_joined(
         HistoryError: a file is no history, or the files have no common order.
     """
     source = str(paths[0]) + (f" and {counted(len(paths) - 1, 'other path')}" if paths[1:] else "")
+    # A file that is reached by several paths is read once.
     files = list(
         {Path(str(file)).resolve(): file for path in paths for file in _files_at(Path(path))}.values()
     )
@@ -47,6 +48,7 @@ def read_joined(
     with collector_paused():
         history = parts.scanned(order) or parts.interpreted(order)
     history.notes = (f"{counted(len(files), 'file')} were joined into one history", *history.notes)
+    # `reread` reads the files again for a user-defined model, given the names that it mentions (its terms).
     history.reread = (
         None
         if mapping_of(fields).terms
@@ -89,6 +91,7 @@ class _Parts:
         whole, layouts = io.BytesIO(), set[tuple[str, bytes]]()
         for _, text, form in self._texts():
             header = text.data[: text.data.find(b"\n") + 1] if form == "csv" else b""
+            # Skip the header of each table but the first.
             whole.write(memoryview(text.data)[len(header) * bool(layouts) :])
             layouts.add((form if text.data.endswith(b"\n") and not text.cut else "", header))
         whole.seek(0)
@@ -108,17 +111,20 @@ class _Parts:
 
     @cached_property
     def _parsed(self) -> dict[str, Parsed]:
+        """The records of each file, by its name."""
         parts = {}
         for name, text, form in self._texts():
             parsed = readers.parse(text.data, form, name, self._mapping)
             if (inside := records_inside(parsed.records)) is not None:
                 parsed = _unwrapped(parsed, inside)
+            # `text.cut` means that the compressed file ended early.
             parts[name] = parsed._replace(
                 truncation=parsed.truncation or f"{name}: the file is truncated" * text.cut
             )
         return parts
 
     def _where(self, place: int) -> str:
+        """Return the line and the file of a record, given its number among those of all files."""
         for name, part in self._parsed.items():
             if place < len(part.records):
                 return f"{part.where(place)} of {name}"
@@ -153,11 +159,13 @@ class _Parts:
         return history_from(reading, self._source, order, self._mapping)
 
     def _records(self, name: str, part: Parsed, order: str) -> Sequence[Record]:
+        """Return a file's records, each with a process; reject them if nothing orders them among other files."""
         fields = {field_of(field) for record in part.records for field in record}
         fields |= {source.role for source in self._mapping.sources}
         has_order = order == "lines" or any(map(holds_times, fields)) or fields & {"time_ns", "index"}
         if part.records and not has_order:
             raise _without_order(name)
+        # Without a field for the client or for an ID, the file is one client.
         if fields.isdisjoint(CLIENTS) and not has_id(fields):
             return [{**record, "process": name} for record in part.records]
         return part.records
@@ -169,7 +177,7 @@ def _unwrapped(parsed: Parsed, inside: Sequence[Record]) -> Parsed:
     initial = common.pop("initial", None)
     header = parsed.header if initial is None else Header("history", initial=initial)
     return parsed._replace(
-        records=[{**common, **one} for one in inside], where=parsed.where_inside, header=header
+        records=[{**common, **record} for record in inside], where=parsed.where_inside, header=header
     )
 
 

@@ -43,7 +43,7 @@ def by_key(lines: Sequence[Op]) -> list[Op] | None:
 
 
 def _must_be_keyed(op: Op) -> bool | None:
-    """Whether an invocation's value must be a pair of key and value; None if it cannot be one."""
+    """Classify an invocation's value: True if it must carry a key, False if it may, and None if it cannot."""
     value = op.value
     if op.f == "cas" and _is_list(value, 3):
         return True
@@ -63,7 +63,7 @@ def _is_list(value: Any, size: int) -> bool:
 
 
 def apart(op: Op) -> Op:
-    """Move the key out of an event's value."""
+    """Return the event with the key moved out of its value, into `Op.key`; unchanged if the value has none."""
     if op.f == "cas" and _is_list(op.value, 3):
         key, *value = op.value
         return msgspec.structs.replace(op, key=key, value=value)

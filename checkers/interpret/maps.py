@@ -46,11 +46,13 @@ def read_parsed(parsed: Parsed, source: str, mapping: FieldMapping) -> Reading:
     else:
         reading = read_parsed(Parsed(inside, parsed.format, parsed.where_inside), source, mapping)
         reading = _with_envelope(reading, parsed.records[0], mapping)
+    # In Jepsen's formats, a cas that fails without an error has found another value.
     reading = replace(reading, bare_mismatch=parsed.format in {"edn", "jepsen-log"})
     return with_header(reading, parsed.header).cut_off(parsed.truncation)
 
 
 def _read_records(parsed: Parsed, source: str, mapping: FieldMapping) -> Reading:
+    """Read records as spans or as events; calls and returns with IDs are first joined into spans."""
     operations = as_operations(parsed, source, mapping)
     parsed = operations or parsed._replace(records=mapping.apply(parsed.records, source))
     records = parsed.records
@@ -72,6 +74,7 @@ def with_header(reading: Reading, header: Header) -> Reading:
     """Override the format's defaults with the values in the header."""
     implied = reading.metadata
     metadata = Metadata(
+        # If the header names a model or checkers, the format's default for the other one is dropped too.
         model=header.model or (None if header.checkers else implied.model),
         initial=implied.initial if header.initial is None else header.initial,
         checkers=header.checkers or (() if header.model else implied.checkers),
@@ -97,6 +100,7 @@ def read_events(parsed: Parsed, source: str, mapping: FieldMapping) -> Reading:
         try:
             lines.append(operation(record, place, Position(source, where, place)))
         except HistoryError as error:
+            # Prefer the parser's message, which is more exact, unless the mapping has changed the record.
             raise (None if mapping.needs_records else parsed.syntax_error(place)) or error from None
     numbered = not any(is_blank(record.get("index")) for record in records)
     times_ns = [None if is_blank(time) else time for time in (record.get("time_ns") for record in records)]
@@ -122,12 +126,14 @@ def add_extras(columns: dict[str, list[Any]], record: Record, place: int, count:
             continue
         is_nested = isinstance(value, dict) and name not in {"result", "exception"}
         for path, inner in leaves({name: value}) if is_nested else ((name, value),):
+            # Skip fields that hold times (`column_of`).
             if path in columns or column_of(path) is None:
                 column_for(columns, path, count)[place] = inner
 
 
 def _with_envelope(reading: Reading, envelope: Record, mapping: FieldMapping) -> Reading:
     """Use the initial value of a file that is one map around its operations, and report its other fields."""
+    # All fields but the list of operations.
     fields = {
         field_of(name): value for name, value in envelope.items() if not isinstance(value, list) or not value
     }
@@ -135,6 +141,7 @@ def _with_envelope(reading: Reading, envelope: Record, mapping: FieldMapping) ->
     unused = [
         Assumption(
             f"the top-level field {name}",
+            # A field such as `initial_state` could overturn either verdict; the others are only reported.
             EITHER if name.startswith("init") else (),
             remedy=f"give its value with --initial, and add --field ignore={name}",
         )
@@ -162,7 +169,7 @@ def records_inside(records: Sequence[Record]) -> Sequence[Record] | None:
     if len(records) != 1 or any(field_of(name) == "type" for name in records[0]):
         return None
     lists = [value for value in records[0].values() if isinstance(value, list) and value]
-    if len(lists) != 1 or not all(isinstance(one, dict) for one in lists[0]):
+    if len(lists) != 1 or not all(isinstance(member, dict) for member in lists[0]):
         return None
     return lists[0]
 

@@ -60,8 +60,12 @@ def events_of_run(data: bytes, source: str) -> Sequence[Op] | None:
     """Return the events of a file in the form that a run writes: all fields, numbered clients, and indexes from 0."""
     reading = read_native(data, source)
     events = () if reading is None else reading.lines
-    invoking = {type(op.process) for op in events if op.type == "invoke" and op.process != "nemesis"}
-    return events if invoking == {int} and all(op.index == place for place, op in enumerate(events)) else None
+    process_types = {type(op.process) for op in events if op.type == "invoke" and op.process != "nemesis"}
+    return (
+        events
+        if process_types == {int} and all(op.index == place for place, op in enumerate(events))
+        else None
+    )
 
 
 def _decode_native(body: bytes) -> list[Op] | None:
@@ -77,6 +81,7 @@ def _decode_native(body: bytes) -> list[Op] | None:
 def _count_nonblank(body: bytes) -> int:
     """Count the non-empty lines, since msgspec accepts two objects on one line, or one across two."""
     count = body.count(b"\n") + (not body.endswith(b"\n") and body != b"")
+    # Counting newlines is enough unless there are blank lines.
     return (
         count
         if b"\n\n" not in body and b"\n\r" not in body
@@ -115,6 +120,7 @@ def decode_line(
     """
     nesting.check_json_lines(raw, source, number)
     if not mapping.needs_records and _has_known_names(raw):
+        # Try a line with all the fields that splitbrain writes, and then one whose index or time is left out.
         try:
             op, has_time = _op_decoder.decode(raw), True
         except UNREADABLE:
@@ -125,10 +131,12 @@ def decode_line(
             op, has_time = _op_of(line, place), line.time_ns is not None
         if type(op.process) is int and not op.f.startswith(":"):
             return op, has_time
+    # The general path, for other spellings and mapped fields.
     fields = with_normal_names(mapping.renamed(object_on(raw, number, source)))
     has_time = fields.get("time_ns") is not None
     op = operation(fields | {"time": None}, place, f"{source}: line {number}")
     result = fields.get("result")
+    # A read may have its value in `result`, unless that is a word such as "ok" beside a field `value`.
     is_outcome = "value" in fields and outcome_of(result) == "ok"
     is_answer = op.type == "ok" and op.f in READS and op.value is None and not is_outcome
     return msgspec.structs.replace(op, value=result) if is_answer else op, has_time
@@ -160,6 +168,7 @@ def extra_fields(raw: bytes, mapping: FieldMapping) -> dict[str, Any]:
 
 
 def _has_known_names(raw: bytes) -> bool:
+    """Whether the line is a JSON object that has only the fields of `Op`, or ``time``."""
     try:
         _known_names_decoder.decode(raw)
     except UNREADABLE:

@@ -33,10 +33,12 @@ def _roles_of_value(mapping: FieldMapping) -> set[str]:
 
 def without_arguments(lines: Sequence[Op], mapping: FieldMapping) -> Sequence[Op]:
     """Apply ``--field result=value`` to invocations of increments and deletes, unless a field has their arguments."""
-    if "result" not in _roles_of_value(mapping) or any(one.role == "argument" for one in mapping.sources):
+    if "result" not in _roles_of_value(mapping) or any(
+        source.role == "argument" for source in mapping.sources
+    ):
         return lines
-    has_keys = any(op.f in WRITES for op in lines)  # the removal from a set has an argument
-    fs = INCREMENTS | REMOVALS if has_keys else INCREMENTS
+    has_writes = any(op.f in WRITES for op in lines)  # the removal from a set has an argument
+    fs = INCREMENTS | REMOVALS if has_writes else INCREMENTS
     return [replace(op, value=None) if op.type == "invoke" and op.f in fs else op for op in lines]
 
 
@@ -52,6 +54,8 @@ def assumptions_on_only_values(history: History, mapping: FieldMapping) -> Itera
     deleted = _only_values(events, REMOVALS)
     if not written or deleted <= {None}:  # without writes, it is a removal from a set, which has an argument
         return
+    # A constant 0 or "" only fills the field. A value that is sometimes null or false, or that was written, looks like
+    # the result of the delete.
     is_padding = deleted in ({0}, {""})
     if not is_padding and (None in deleted or FALSE in deleted or not deleted.isdisjoint(written)):
         # The puts of such a file have no field for a result either.
@@ -62,14 +66,14 @@ def assumptions_on_only_values(history: History, mapping: FieldMapping) -> Itera
 
 def _only_values(events: Sequence[Op], fs: Collection[str]) -> set[Hashable]:
     """Return the values of the successful operations of these names; none if one has a result beside its value."""
-    arguments = {
-        op.index: hashable(op.value) for op in events if op.type == "invoke"
-    }  # by the place of the record
+    # An invocation and its completion share their index, the place of their record.
+    arguments = {op.index: hashable(op.value) for op in events if op.type == "invoke"}
     results = {op.index: hashable(op.value) for op in events if op.type == "ok" and op.f in fs}
     return set(results.values()) if results.items() <= arguments.items() else set()
 
 
 def _assumption(operation: str, overturns: tuple[str, ...], result: str, *fields: str) -> Assumption:
+    """Return the assumption that ``value`` is the argument. Its alternative is that it is the `result` described."""
     alternative = Alternative(("result=value", *fields), meaning=f"if it is {result}")
     subject = f"the value of each {operation}"
     return Assumption(

@@ -52,8 +52,10 @@ def operand_of(value: Any, layouts: Layouts, field_of: Callable[[Any], int | Non
     """
     position = None if value is None else field_of(value)
     if position is not None:
+        # The operand for "the field at this position": positions are counted in steps of 4, from `events.LIST`.
         return 4 * position + events.LIST
     if isinstance(value, list | dict):
+        # A dict is flattened to key, value, key, value, ...
         parts = value if isinstance(value, list) else [part for entry in value.items() for part in entry]
         operands = array("q", (operand_of(part, layouts, field_of) for part in parts))
         return layouts.composite(isinstance(value, dict), operands)
@@ -69,6 +71,7 @@ def label_of(op: Op, table: EventTable) -> int:
     Raises:
         UnusualError: a word begins like one of the table's own.
     """
+    # Each product is a flag bit, which is set if its condition holds.
     label = _TYPES[op.type] | events.FINAL * op.final | events.HAS_REVISION * (op.revision is not None)
     for word, shift in ((op.f, events.F_SHIFT), (op.error, events.ERROR_SHIFT), (op.node, events.NODE_SHIFT)):
         if word is not None:

@@ -44,17 +44,21 @@ def read_plume(data: bytes, source: str, mapping: FieldMapping = NO_MAPPING) -> 
 
 def _likely_order(steps: Steps) -> list[Name]:
     """Guess the order of commits. Keep the file's order, or interleave its sessions if it lists them one by one."""
+    # A `Name` is a pair of a session and a transaction number.
     sessions: dict[int, list[Name]] = {}
     for name in steps:
         sessions.setdefault(name[0], []).append(name)
-    if sum(one[0] != other[0] for one, other in pairwise(steps)) >= 2 * len(sessions):
+    # A file that switches sessions this often is already interleaved.
+    if sum(earlier[0] != later[0] for earlier, later in pairwise(steps)) >= 2 * len(sessions):
         return list(steps)
+    # Otherwise, assume that all sessions advance at the same relative pace.
     progress = {name: place / len(names) for names in sessions.values() for place, name in enumerate(names)}
     return sorted(steps, key=lambda name: (progress[name], name[0]))
 
 
 def _lines(order: Sequence[Name], steps: Steps) -> tuple[list[Op], list[Name]]:
     """Return the events, and the transaction of each. A transaction begins when its session's previous one ends."""
+    # For each session, a stack of the transactions that have not begun, with the next one on top.
     waiting: dict[int, list[Name]] = {}
     for name in reversed(order):
         waiting.setdefault(name[0], []).append(name)

@@ -42,12 +42,13 @@ def read(data: bytes, form: str, source: str, mapping: FieldMapping) -> Reading:
     """
     if form not in RECORD_FORMATS:
         return (plume.read_plume if form == plume.FORMAT else _read_log)(data, source, mapping)
+    # Try the fast path for splitbrain's own JSON lines first.
     native = read_native(data, source) if form == "jsonl" and not mapping.needs_records else None
     return native or read_parsed(parse(data, form, source, mapping), source, mapping)
 
 
 def position(data: bytes, form: str, mapping: FieldMapping, place: int) -> str:
-    """Name the line of a record."""
+    """Return the position of a record in its file, such as ``line 7``."""
     if form == "csv":
         return table.row_in_table(data, mapping, place)
     return (
@@ -58,16 +59,18 @@ def position(data: bytes, form: str, mapping: FieldMapping, place: int) -> str:
 
 
 def _read_log(data: bytes, source: str, mapping: FieldMapping) -> Reading:
-    log, process = jepsen.parse_log(data, source), cache(process_of)
+    log, cached_process_of = jepsen.parse_log(data, source), cache(process_of)
     lines = [
-        Op(n, 0, process(name), TYPES[kind], f, None, value, error)
+        Op(n, 0, cached_process_of(name), TYPES[kind], f, None, value, error)
         for n, (name, kind, f, value, error) in enumerate(log.rows)
     ]
     reading = Reading(lines, "jepsen-log", where=log.where, bare_mismatch=True)
     if mapping.needs_records:
+        # Field options apply to records, so turn the events back into records.
         records = [{name: getattr(op, name) for name in jepsen.COLUMNS} for op in lines]
         reading = read_parsed(Parsed(records, reading.format, log.where), source, mapping)
     if log.skipped and "lines" not in mapping.ignored:
+        # Skipped lines are only reported, unless one looks like an operation: that could overturn either verdict.
         skipped = Assumption(f"{counted(log.skipped, 'log line')} with no operation")
         if log.suspect is not None:
             remedy = "write it as PROCESS :type :f value with a number for the process, or give --field ignore=lines"

@@ -77,13 +77,14 @@ def take_from_spans(
     Raises:
         HistoryError: the model needs names, and the records have numeric codes of unknown meaning.
     """
+    # `is_whole`: the model gets each input and output as recorded, and not just the value inside it (rule 3).
     is_whole = not _is_key_value(rows, terms)
-    recorded = [name_field(row)[1] for row in rows]
-    if not is_whole and int in map(type, recorded) and any(map(terms.mentions, CODES)):
+    recorded_names = [name_field(row)[1] for row in rows]
+    if not is_whole and int in map(type, recorded_names) and any(map(terms.mentions, CODES)):
         expect_usual_codes(rows, source, values_of)
         notes[f"the model got the codes 0, 1 and 2 as get, put and append{_OPT_OUT}"] = None
-        recorded = [CODES[f] if type(f) is int and 0 <= f < len(CODES) else f for f in recorded]
-    names = [_name(row, f) for row, f in zip(rows, recorded, strict=True)]
+        recorded_names = [CODES[f] if type(f) is int and 0 <= f < len(CODES) else f for f in recorded_names]
+    names = [_name(row, f) for row, f in zip(rows, recorded_names, strict=True)]
     spellings, outputs = _spellings(set(names), terms), _Outputs(rows, names, terms, form)
     if not is_whole and _inner_fields(rows, (*REQUESTS, *_OUTPUTS)):
         notes[
@@ -91,14 +92,16 @@ def take_from_spans(
         ] = None
     for f, name in sorted(spellings.items()):
         notes[f"the model got the operation {f} as {name}{_OPT_OUT}"] = None
-    paired = {f for row, f in zip(rows, names, strict=True) if _has_pair(row)}
+    # The names of the operations whose argument is [old, new], as for a cas.
+    fs_with_pairs = {f for row, f in zip(rows, names, strict=True) if _has_pair(row)}
     values = []
     for row, f in zip(rows, names, strict=True):
         key_path, key = find(row, REQUESTS, ("key",))
         name_path = name_field(row)[0]
+        # Without a group for the input, one field may be both the argument and the result (rule 2).
         is_shared = row.keys().isdisjoint(REQUESTS)
         argument = _take_input(
-            row, terms, is_whole=is_whole, is_pair=f in paired and (is_shared or not is_whole)
+            row, terms, is_whole=is_whole, is_pair=f in fs_with_pairs and (is_shared or not is_whole)
         )
         result = outputs.take(row, f, argument if is_shared else None, is_whole=is_whole)
         _remove(row, key_path, name_path)
@@ -113,26 +116,29 @@ def move_to_values(rows: Sequence[Row], terms: ModelTerms, form: str) -> None:
     outputs = _Outputs(completions, names, terms, form)
     for row, f in zip(completions, names, strict=True):
         row["value"] = outputs.take(row, f, row.get("value"), is_whole=True)
-    paired = {str(row.get("f")) for row in rows if row.keys().isdisjoint(REQUESTS) and _has_pair(row)}
+    fs_with_pairs = {str(row.get("f")) for row in rows if row.keys().isdisjoint(REQUESTS) and _has_pair(row)}
     for row in rows:
         if field_of(row.get("type")) == "invoke":
-            row["value"] = _take_input(row, terms, is_whole=True, is_pair=str(row.get("f")) in paired)
+            row["value"] = _take_input(row, terms, is_whole=True, is_pair=str(row.get("f")) in fs_with_pairs)
         if row.get("f") is None and "type" in row:
             row["f"] = "txn" if terms.mentions("txn") else UNNAMED
 
 
 def _name(row: Row, f: Any) -> str:
+    """Return the operation's name: `f`, or else the row's ``type``, which is removed, unless that is an outcome."""
     if f is None and field_of(row.get("type")) not in OUTCOMES:
         f = row.pop("type", None)
     return word_of(f) or UNNAMED
 
 
 def _spellings(names: Collection[str], terms: ModelTerms) -> dict[str, str]:
+    """Map recorded names to their usual spellings, such as ``Put`` to ``put``, where rule 3 allows it."""
     usual = {f: usual_name(f) for f in names if terms.allows_shorthand_for(f)}
     return {f: name for f, name in usual.items() if terms.mentions(name) and name not in names}
 
 
 def _inner_fields(rows: Sequence[Row], groups: Sequence[str]) -> set[Any]:
+    """Return the names of all fields inside these groups."""
     return {
         name for row in rows for group in groups if isinstance(row.get(group), dict) for name in row[group]
     }
@@ -143,10 +149,12 @@ def _is_key_value(rows: Sequence[Row], terms: ModelTerms) -> bool:
     inputs, outputs = _inner_fields(rows, REQUESTS), _inner_fields(rows, _OUTPUTS)
     if not all(terms.allows_shorthand_for(str(name)) for name in inputs | outputs):
         return False
+    # If an argument is itself a map, maps are data and not wrappers.
     if any(isinstance(row.get(name), dict) for row in rows for name in ARGUMENTS):  # then maps are the values
         return False
     if name_field(rows[0])[1] is None and "type" not in rows[0]:
         return False
+    # Both inputs and outputs must either have only key-value fields, or have a field for the value.
     return all(
         names <= _KEY_VALUE_FIELDS or not names.isdisjoint(values)
         for names, values in (
@@ -167,6 +175,7 @@ def _remove(row: Row, *paths: str) -> None:
 
 
 def _take(row: Row, groups: Sequence[str], names: Sequence[str]) -> Any:
+    """Remove the first of these fields, inside the groups or beside them, and return its value."""
     path, value = find(row, groups, names)
     _remove(row, path)
     return value
@@ -176,21 +185,27 @@ def _has_pair(row: Row) -> bool:
     """Whether the input is an old and a new value in two fields. Go writes zeros into unused fields."""
     old, new, value = (find(row, REQUESTS, names)[1] for names in (OLD, NEW, ARGUMENTS))
     if new is None:
+        # The new value may be in the field of the argument. Inside a group, an old value of 0 may be padding.
         return (
             old not in (None, "")
             and not isinstance(value, list)
             and bool(old or row.keys().isdisjoint(REQUESTS))
         )
+    # An explicit new value counts if there is no argument, or if the argument is only a zero for padding.
     return value is None or (not value and bool(old or new))
 
 
 def _take_input(row: Row, terms: ModelTerms, *, is_whole: bool, is_pair: bool) -> Any:
+    """Remove the input from a row and return it; with `is_pair`, as ``[old, new]``."""
     groups = () if is_whole else REQUESTS
     is_structured = is_whole and "type" not in row and row.get("input") is not None
     argument = row.pop("input") if is_structured else _take(row, groups, _INPUTS)
-    own = {name: spelling for name, spelling in _input_fields(terms).items() if name in row}
-    if (argument is None or terms.mentions("value")) and any(row[name] is not None for name in own):
-        fields = {spelling: row.pop(name) for name, spelling in own.items()}
+    # Other fields of the row that the model's code mentions form the input, as a map.
+    mentioned_fields = {name: spelling for name, spelling in _input_fields(terms).items() if name in row}
+    if (argument is None or terms.mentions("value")) and any(
+        row[name] is not None for name in mentioned_fields
+    ):
+        fields = {spelling: row.pop(name) for name, spelling in mentioned_fields.items()}
         return fields if argument is None else fields | {"value": argument}
     if not is_pair:
         return argument
@@ -216,6 +231,7 @@ class _Outputs:
         self._terms = terms
         self._inputs = {value for row in rows for name in _INPUTS if isinstance(value := row.get(name), str)}
         fields = [field for field in _OUTPUTS if not self._holds_outcomes([row.get(field) for row in rows])]
+        # Reversed, so that the field that comes first in `_OUTPUTS` overwrites the others.
         self._fields = {
             f: field
             for field in reversed(fields)
@@ -224,6 +240,7 @@ class _Outputs:
         }
 
     def _is_outcome(self, value: Any) -> bool:
+        """Whether a value is a word such as ``timeout`` that is no input, and that the model does not mention."""
         return (
             outcome_of(value) is not None
             and value not in self._inputs
@@ -258,6 +275,7 @@ def with_keys(lines: Sequence[Op]) -> list[Op] | None:
     invocations = (op for op in lines if op.type == "invoke" and type(op.process) is int)
     if not may_have_keys(lines):
         return None
+    # As evidence, require one invocation of the form [key, null] or [key, [...]].
     if not any(len(op.value) == 2 and isinstance(op.value[1], list | None) for op in invocations):
         return None
     invoked: dict[int | str, list[Any]] = {}
@@ -266,6 +284,7 @@ def with_keys(lines: Sequence[Op]) -> list[Op] | None:
         if op.type == "invoke" and type(op.process) is int:
             invoked[op.process] = op.value
         argument, value = invoked.get(op.process), op.value
+        # Split an event if its value has the length and the key of its process's last invocation.
         if (
             argument
             and isinstance(value, list)

@@ -210,8 +210,10 @@ def complete(history: History) -> tuple[Sequence[Op], tuple[str, ...]]:
         HistoryError: more than one reading is possible.
     """
     lines = history.lines
+    # "Nameless" events are those without a process.
     nameless = [op for op in lines if op.process == _NO_PROCESS]
     clients = [op for op in lines if op.process == _NO_PROCESS or type(op.process) is int]
+    # A single completion is not evidence enough that invocations were left out, unless it is a transaction.
     lacks_invocations = all(op.type != "invoke" for op in clients) and (
         len(clients) > 1 or (len(clients) == 1 and is_transaction(clients[0].value))
     )
@@ -246,38 +248,42 @@ def named_txn(lines: Sequence[Op]) -> Sequence[Op]:
 
 def _with_invocations(lines: Sequence[Op]) -> list[Op]:
     """Insert each completion's invocation after its process's previous completion, or at the start."""
+    # Without a process, each operation gets one of its own.
     completions = [
         msgspec.structs.replace(op, process=place) if op.process == _NO_PROCESS else op
         for place, op in enumerate(lines)
     ]
-    following: dict[int, int] = {}  # the position of the same process's next completion
-    last: dict[int | str, int] = {}
-    first: list[int] = []
+    next_completion: dict[int, int] = {}  # the position of the same process's next completion
+    latest_by_process: dict[int | str, int] = {}
+    first_completions: list[int] = []
     for place, op in enumerate(completions):
         if type(op.process) is int:
-            if op.process in last:
-                following[last[op.process]] = place
+            if op.process in latest_by_process:
+                next_completion[latest_by_process[op.process]] = place
             else:
-                first.append(place)
-            last[op.process] = place
+                first_completions.append(place)
+            latest_by_process[op.process] = place
+    # Whether all reads and writes have the value [key, value]; then the invocation of a read keeps the key.
     keyed = all(
         _is_pair(op.value) for op in completions if type(op.process) is int and op.f in READS | WRITES
     )
-    events = [_invocation_of(completions[place], completions[0].time_ns, keyed=keyed) for place in first]
+    events = [
+        _invocation_of(completions[place], completions[0].time_ns, keyed=keyed) for place in first_completions
+    ]
     for place, op in enumerate(completions):
         events.append(op)
-        if place in following:
-            events.append(_invocation_of(completions[following[place]], op.time_ns, keyed=keyed))
+        if place in next_completion:
+            events.append(_invocation_of(completions[next_completion[place]], op.time_ns, keyed=keyed))
     return events
 
 
-def _invocation_of(answer: Op, time_ns: int, *, keyed: bool) -> Op:
+def _invocation_of(completion: Op, time_ns: int, *, keyed: bool) -> Op:
     """Build the invocation of a completion, without the result of a read."""
-    value = answer.value
-    if answer.f in READS and not is_transaction(value):
+    value = completion.value
+    if completion.f in READS and not is_transaction(value):
         value = [value[0], None] if keyed else None
     return msgspec.structs.replace(
-        answer, type="invoke", time_ns=time_ns, value=value, error=None, revision=None
+        completion, type="invoke", time_ns=time_ns, value=value, error=None, revision=None
     )
 
 
@@ -292,7 +298,7 @@ def _with_processes(history: History) -> list[Op]:
     free: list[int] = []
     just_freed: list[int] = []  # reusing one at the same time would invent an order between two clients
     time_ns = 0
-    count = 0
+    process_count = 0
     for op in history.lines:
         if op.process != _NO_PROCESS:
             events.append(op)
@@ -301,24 +307,26 @@ def _with_processes(history: History) -> list[Op]:
             free += just_freed
             just_freed, time_ns = [], op.time_ns
         if op.type == "invoke":
-            process = free.pop() if free else count
-            count = max(count, process + 1)
+            process = free.pop() if free else process_count
+            process_count = max(process_count, process + 1)
             pending[process] = op
         else:
-            fits = [process for process, invocation in pending.items() if invocation.f == op.f]
-            if len(fits) > 1:
-                fits = [
-                    process for process in fits if freeze(pending[process].value) == freeze(op.value)
-                ] or fits
-            if len(fits) != 1:
-                matched = "more than one pending invocation" if fits else "no pending invocation"
+            # Match by name, and break a tie by value.
+            candidates = [process for process, invocation in pending.items() if invocation.f == op.f]
+            if len(candidates) > 1:
+                candidates = [
+                    process for process in candidates if freeze(pending[process].value) == freeze(op.value)
+                ] or candidates
+            if len(candidates) != 1:
+                matched = "more than one pending invocation" if candidates else "no pending invocation"
                 raise HistoryError(
                     f"{history.where(op.index, op.type)}: this completion of {op.f} matches {matched}, "
                     "and the history has no process field to pair events by; add a process to each "
                     "line"
                 )
-            process = fits[0]
+            process = candidates[0]
             del pending[process]
+            # After an unknown outcome the operation may still be running, so its process is never reused.
             if op.type != "info":
                 just_freed.append(process)
         events.append(msgspec.structs.replace(op, process=process))

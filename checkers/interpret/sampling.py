@@ -70,6 +70,7 @@ def interpret_columns(
     assert isinstance(lines, Events), "a scanner has read them"
     assert len(codes) == len(columns), "a scanner has read them"
     is_mapped = any(source.role in EXTRA_ROLES for source in mapping.sources)
+    # Fields such as a latency cannot change an event, so they are only reported.
     if not is_mapped and all(map(is_annotation, codes)) and not needs_interpretation(lines.samples):
         names = (name for name, column in codes.items() if _is_on_clients(column, lines))
         return Interpretation(lines, assumptions=tuple(Assumption(f'the field "{name}"') for name in names))
@@ -79,10 +80,13 @@ def interpret_columns(
 
 
 def _is_on_clients(codes: Column, events: Events) -> bool:
+    """Whether a column has a value on some event outside `Events.encoded`, the events that the scanner left out."""
     return len(codes) - count_of(codes, NIL) > sum(codes[place] != NIL for place in events.encoded)
 
 
 class _Sampler:
+    """The layouts of one history's operations, from which a sample is drawn and its changes are generalized."""
+
     def __init__(self, events: Events, columns: Mapping[str, Column], mapping: FieldMapping) -> None:
         self._events, self._table, self._columns, self._mapping = events, events.table, columns, mapping
         self._pairs = Pairs(self._table)
@@ -95,6 +99,7 @@ class _Sampler:
         self._partial = {
             name for name, codes in columns.items() if len(self._first_values(codes)) > FEW_VALUES_MAX
         }
+        # `OperationLayouts` takes all columns in one array, and a flag for each whose values belong to the layout.
         joined = full(0, 0)
         for codes in columns.values():
             joined += codes
@@ -106,6 +111,7 @@ class _Sampler:
             raise SampleError
 
     def _first_values(self, codes: Column) -> Column:
+        """Return the places where the first distinct values occur, up to one more than `FEW_VALUES_MAX`."""
         return first_occurrences(self._table, codes, FEW_VALUES_MAX + 1)
 
     def _words(self) -> Iterator[int]:
@@ -123,10 +129,14 @@ class _Sampler:
 
     def _places(self) -> list[int]:
         """Return the places of the sample's events."""
+        # For each event: the number of its operation, and its row. Events share a row if they are the invocations, or
+        # the completions, of one layout.
         operation, rows = self._operations.operation, self._operations.row
         row_codes = array(
             "q", (self._table.code(row, 0) for row in range(2 * self._layouts.first_record.size + 1))
         )
+        # Choose the first operations, the first of each row (invariant 4), and some that show each partial field to
+        # vary (invariant 5).
         chosen = set(range(min(FIRST_OPERATIONS, len(self._invocations))))
         chosen.update(take(operation, first_occurrences(self._table, take(row_codes, rows), len(row_codes))))
         for name in self._partial:
@@ -134,9 +144,13 @@ class _Sampler:
             chosen.update(
                 take(operation, self._first_values(codes)), self._first_values(take(codes, self._invocations))
             )
-        return sorted({*self._events.encoded, *(place for one in chosen for place in self._events_of(one))})
+        # The events that the scanner could not parse (`encoded`) are always included.
+        return sorted(
+            {*self._events.encoded, *(place for number in chosen for place in self._events_of(number))}
+        )
 
     def _events_of(self, operation: int) -> list[int]:
+        """Return the places of an operation's invocation and, if it has one, its completion."""
         return [place for place in (self._invocations[operation], self._completions[operation]) if place >= 0]
 
     def _has_repeats(self, name: str) -> bool:
@@ -147,6 +161,7 @@ class _Sampler:
         """Interpret the sample, and change all events accordingly."""
         places, examples = self._places(), self._layouts.first_record.column()
         starts = group_starts(self._layouts.layout.column(), len(examples))
+        # The first operation of a layout stands for all of them; the rest of the sample has the weight 0.
         weights = {
             place: starts[layout + 1] - starts[layout]
             for layout, example in enumerate(examples)
@@ -157,7 +172,7 @@ class _Sampler:
             {name.removeprefix(RESERVED) for name in self._partial},
             self._has_repeats,
         )
-        found = interpret(
+        interpretation = interpret(
             [self._events[place] for place in places],
             {
                 name: [self._table.decode_value(codes[p]) for p in places]
@@ -169,11 +184,15 @@ class _Sampler:
             is_whole=is_whole,
             sample=sample,
         )
-        return found._replace(lines=self._changed_like(dict(zip(places, found.lines, strict=True))))
+        return interpretation._replace(
+            lines=self._changed_like(dict(zip(places, interpretation.lines, strict=True)))
+        )
 
     def _changed_like(self, changed: Mapping[int, Op]) -> Events:
+        """Return all events, each changed as its layout's example was. `changed` holds the sample by place."""
         table, layouts, rows = self._table, self._layouts, self._operations.row
         labels = table.label.column()
+        # For each row: the bits of the label to flip, and the operands that build the new key and the new value.
         masks, keys, values = (full(2 * layouts.first_record.size + 1, NIL) for _ in range(3))
         for layout, example in enumerate(layouts.first_record.column()):
             fields = {freeze(table.decode_value(code)): n for n, code in enumerate(layouts.example(layout))}
@@ -181,7 +200,7 @@ class _Sampler:
             for place in self._events_of(example):
                 op, row = changed[place], rows[place]
                 masks[row] = labels[place] ^ label_of(op, table)
-                keys[row], values[row] = (operand_of(one, layouts, field_of) for one in (op.key, op.value))
+                keys[row], values[row] = (operand_of(part, layouts, field_of) for part in (op.key, op.value))
         evaluate = partial(layouts.codes, self._operations.operation, rows)
         variant = table.variant(with_bits_flipped(labels, rows, masks), evaluate(keys), evaluate(values))
         return Events(variant, self._events.encoded)

@@ -51,7 +51,7 @@ def find(row: Mapping[str, Any], groups: Sequence[str], names: Sequence[str]) ->
     """Return the path and value of the first of these fields, inside one of the groups or else beside them."""
     for group in groups:
         if isinstance(row.get(group), dict):
-            path, value = find({field_of(name): one for name, one in row[group].items()}, (), names)
+            path, value = find({field_of(name): member for name, member in row[group].items()}, (), names)
             if path:
                 return f"{group}.{path}", value
     flat = (name for name in names if not (name in groups and isinstance(row.get(name), dict)))
@@ -82,6 +82,7 @@ def expect_usual_codes(
             path = field
             argument_path, argument = find(row, REQUESTS, ARGUMENTS)
             result_path, result = find(row, RESPONSES, ANSWERS) if code == 0 else ("", None)
+            # If the argument was found in the same field as the result of a get, the get has no argument.
             arguments.setdefault(code, []).extend(
                 values_of(place, None if argument_path == result_path else argument)
             )
@@ -103,12 +104,14 @@ def _unlike_usual_codes(arguments: Mapping[int, list[Any]], results: list[Any], 
         return "no operation with the code 1 has an argument"
     if appends and not (any(appends) and all(isinstance(value, str | None) for value in appends)):
         return "the operations with the code 2 have no strings to append"
+    # Other files pass only as a plain register: nothing is appended, and every result was put.
     if not is_porcupine or not all(isinstance(value, str | None) for value in (*puts, *results)):
         is_register = results and not appends and set(map(repr, results)) <= set(map(repr, puts))
         return "" if is_register else "the records are not those of Porcupine's key-value model"
-    put, appended = set(filter(None, puts)), set(filter(None, appends))
-    joined = set(results) - put - appended
-    is_swapped = _any_ends_with(joined, put) and not _any_ends_with(joined, appended)
+    put_texts, appended = set(filter(None, puts)), set(filter(None, appends))
+    # A result that no single operation wrote is a concatenation, and should end with an appended text.
+    concatenations = set(results) - put_texts - appended
+    is_swapped = _any_ends_with(concatenations, put_texts) and not _any_ends_with(concatenations, appended)
     return "the results look as if the code 1 appends" if is_swapped else ""
 
 

@@ -85,20 +85,24 @@ def duration_units(
     Raises:
         HistoryError: a unit is unknown.
     """
-    call, duration = (
+    # Dates and texts with units are decoded to nanoseconds, so their unit is 1. A unit of 0 is still unknown.
+    call_unit, duration_unit = (
         unit or int(kind is str)
         for unit, kind in zip((written.call_unit, written.return_unit), kinds, strict=True)
     )
     start = 0 if kinds[0] is str or is_blank(first_call) else int(as_number(first_call))
+    # The unit, if any, in which the first call would be a plausible Unix time.
     epoch_unit = next((10**n for n in (0, 3, 6, 9) if start * 10**n // SECOND in _EPOCH_SECONDS), 0)
-    if not call and not duration and (kinds[0] is kinds[1] or not epoch_unit):
-        call = duration = SECOND if float in kinds else 1
+    if not call_unit and not duration_unit and (kinds[0] is kinds[1] or not epoch_unit):
+        # Neither has a unit, so assume that they share one. Fractions suggest seconds.
+        call_unit = duration_unit = SECOND if float in kinds else 1
     elif epoch_unit == SECOND and kinds[0] is int:
         # Nanoseconds since the start of a test have this magnitude too.
         epoch_unit = 0
-    call = call or epoch_unit
-    unknown = [("call", written.call_field)] * (not call) + [("duration", written.duration_field)] * (
-        not duration
+    call_unit = call_unit or epoch_unit
+    # The role and the field of each unit that is still unknown.
+    unknown = [("call", written.call_field)] * (not call_unit) + [("duration", written.duration_field)] * (
+        not duration_unit
     )
     if unknown:
         role, name = unknown[0]
@@ -106,7 +110,7 @@ def duration_units(
             f"{source}: durations cannot be added to start times, because the unit of the field {name} is unknown; "
             f"give it as in --field {role}_ms={name}, with s, ms, us or ns"
         )
-    return call, duration
+    return call_unit, duration_unit
 
 
 def assumptions_on_unit(
@@ -125,13 +129,14 @@ def assumptions_on_unit(
         if client is not None and ret is not None and call < ret < NO_RETURN:
             by_client.setdefault(client, []).append((call, ret))
     # For consecutive operations of a client: the time between their starts, divided by the first one's duration.
-    room = [
+    gap_ratios = [
         (later - call) / (ret - call)
         for spans in by_client.values()
         for (call, ret), (later, _) in pairwise(sorted(spans))
     ]
-    are_too_long = len(room) >= 2 and sorted(room)[len(room) // 2] < 1
-    are_too_short = len(room) >= 2 and min(room) > 500
+    # Too long: the median operation overlaps the next one. Too short: each fits 500 times before the next.
+    are_too_long = len(gap_ratios) >= 2 and sorted(gap_ratios)[len(gap_ratios) // 2] < 1
+    are_too_short = len(gap_ratios) >= 2 and min(gap_ratios) > 500
     overturns = VALID if are_too_long else INVALID if are_too_short else ()
     remedy = f"give it as in --field duration_ms={name}, with s, ms, us or ns"
     return (
@@ -149,13 +154,18 @@ def _with_durations(written: RecordedTimes, source: str) -> list[int | None]:
     pairs = zip(calls, moments(written.returns, unit), strict=True)
     return [
         *calls,
-        *(NO_RETURN if call is None or took is None or took < 0 else call + took for call, took in pairs),
+        *(
+            NO_RETURN if call is None or duration is None or duration < 0 else call + duration
+            for call, duration in pairs
+        ),
     ]
 
 
 def decode_times(written: RecordedTimes, source: str, where: Where) -> tuple[list[int], list[int | None]]:
     """Return the nanoseconds of the calls and of the returns; None if an operation did not return."""
     called, returned, call_unit, return_unit, _, duration_field = written
+    # Decode calls and returns as one list, so that they get the same scale. A missing return borrows the time of its
+    # call, and becomes None again in `rets`.
     times = [*called, *(call if ret is None else ret for call, ret in zip(called, returned, strict=True))]
     try:
         if duration_field:
@@ -199,6 +209,6 @@ def decode_times(written: RecordedTimes, source: str, where: Where) -> tuple[lis
 def _columns(names: Iterable[str], *, is_call: bool) -> tuple[list[str], int]:
     """Return the names of the fields with call times, or with return times, in order of precedence, and their unit."""
     fields = [(end, name) for name in names if (end := end_of(name)) is not None and end.is_call == is_call]
-    fields.sort(key=lambda one: one[0].rank)
+    fields.sort(key=lambda field: field[0].rank)
     unit = fields[0][0].unit if fields else 0
     return [name for end, name in fields if end.unit == unit], unit

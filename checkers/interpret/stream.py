@@ -41,16 +41,18 @@ class LineReader:
         self.has_indexes = True
         #: For each extra field that may have a role: its value, and the number of lines that have this value.
         self._unexplained: dict[str, tuple[Any, int]] = {}
+        # The numbers given to clients that have names: -1, -2, ...
         self._numbers: dict[int | str, int] = {}
         self._has_keys = False
         self._last_index: int | None = None
+        # Whether the latest index exceeds the one before, so that the indexes decide the order.
         self._is_numbered = False
         self._last_time: Any = None
         self._completers: set[int | str] = set()  # the processes with a completion at that time
+        #: Whether an invocation followed another process's completion at the same time.
         self._has_ties = False
-        self._run = (
-            0  # a run is a stretch of lines whose times never go back; this is the number of the current one
-        )
+        #: A run is a stretch of lines whose times never go back; this is the number of the current one.
+        self._run = 0
         #: For each field by which the lines may be grouped, the run in which each of its values first occurred.
         self._first_runs: dict[str, dict[Any, int]] = {
             name: {} for name in ("process", "f", "type", "node", "key")
@@ -70,6 +72,7 @@ class LineReader:
         if type(op.process) is not int:
             if op.process == "":
                 raise HistoryError(f"{where} has no process: give each line its process, or {_OFFLINE}")
+            # A named process that is no client, such as the nemesis, keeps its name.
             if op.process not in self._numbers and not self._is_named_client(op):
                 return op, has_time
             op = replace(op, process=self._numbers.setdefault(op.process, -1 - len(self._numbers)))
@@ -88,6 +91,7 @@ class LineReader:
         return may_be_client(op) and op.f in vocabulary.OPERATIONS and not is_ignored
 
     def _check_order(self, op: Op, extras: dict[str, Any], where: str, *, has_index: bool) -> None:
+        """Reject a line whose index or time goes back, and note ties. The time is removed from `extras`."""
         time = next((extras.pop(name) for name in list(extras) if column_of(name) is not None), None)
         if self._last_index is not None and has_index:
             if op.index < self._last_index:
@@ -109,6 +113,7 @@ class LineReader:
             self._completers.clear()
         if op.type != "invoke":
             self._completers.add(op.process)
+        # Some process other than this one has a completion at this time.
         elif len(self._completers) > (op.process in self._completers):
             self._has_ties = True
         self._last_time = self._last_time if time is None else time
@@ -133,6 +138,7 @@ class LineReader:
             )
 
     def _check_extras(self, op: Op, extras: dict[str, Any], where: str) -> None:
+        """Reject an extra field that could change the verdict, and remember the others as unused."""
         for name, value in leaves(extras):
             if value is None or name in self.mapping.ignored:
                 continue
@@ -145,6 +151,7 @@ class LineReader:
                 self.unused[name] = None
                 if _may_have_role(name):
                     first, count = self._unexplained.get(name, (value, 0))
+                    # Count the lines that have the field's first value; see `check_unused_fields`.
                     self._unexplained[name] = first, count + (value == first)
 
     def check_unused_fields(self) -> None:
@@ -190,6 +197,7 @@ def _may_have_role(name: str) -> bool:
 
 
 def _is_before(time: Any, other: Any) -> bool:
+    """Whether `time` is earlier than `other`. An unreadable time counts as earlier."""
     if type(time) is type(other) and isinstance(time, int | float):
         return bool(time < other)
     try:

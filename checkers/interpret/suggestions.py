@@ -34,6 +34,7 @@ def suggest_layout(records: Sequence[Record]) -> list[str]:
     """
     rows = [dict(leaves(record)) for record in records[:_SAMPLE]]
     names = dict.fromkeys(name for row in rows for name in row if not name.startswith(RESERVED))
+    # So many different names are data, not fields.
     if len(names) > _SAMPLE // 10:
         return []
     columns = {name: [row.get(name) for row in rows] for name in names}
@@ -41,29 +42,41 @@ def suggest_layout(records: Sequence[Record]) -> list[str]:
     if operation is None:
         return []
     if is_span(records[0]):
+        # `operation` is f=PATH[:WORDS]. It needs no mapping if the readers already know that field.
         return [] if is_known(vocabulary.leaf(operation.partition("=")[2].partition(":")[0])) else [operation]
-    when = _type(columns) or _times(columns)
-    return [mapping for mapping in (operation, *when) if mapping not in {"f=f", "type=type"}] if when else []
+    timing_mappings = _type(columns) or _times(columns)
+    return (
+        [mapping for mapping in (operation, *timing_mappings) if mapping not in {"f=f", "type=type"}]
+        if timing_mappings
+        else []
+    )
 
 
 def _operation(columns: _Columns) -> str | None:
+    """Suggest the mapping for the field that names the operation, such as ``f=cmd``; None if none fits."""
+    # The field `f` is tried first.
     for name in sorted(columns, key="f".__ne__):
         words = set(map(word, columns[name]))
         if words <= _SHORT_NAMES.keys():
             return f"f={name}:" + ",".join(f"{short}={f}" for short, f in _SHORT_NAMES.items())
+        # More than half of the field's distinct values must be known operations.
         if name == "f" or 2 * len(words & vocabulary.OPERATIONS) > len(words):
             return f"f={name}"
     return None
 
 
 def _type(columns: _Columns) -> list[str]:
+    """Suggest the mapping for the field that tells invocations from completions; [] if none fits."""
     for name, values in columns.items():
         words = set(map(word, values))
         if words & _INVOCATIONS and words <= _INVOCATIONS | _COMPLETIONS | OUTCOMES.keys():
             meanings = {
-                one: "invoke" if one in _INVOCATIONS else OUTCOMES.get(one, "ok") for one in sorted(words)
+                spelling: "invoke" if spelling in _INVOCATIONS else OUTCOMES.get(spelling, "ok")
+                for spelling in sorted(words)
             }
-            listed = ",".join(f"{one}={meaning}" for one, meaning in meanings.items() if one not in TYPES)
+            listed = ",".join(
+                f"{spelling}={meaning}" for spelling, meaning in meanings.items() if spelling not in TYPES
+            )
             return [f"type={name}:{listed}" if listed else f"type={name}"]
     return []
 
@@ -84,6 +97,7 @@ def _times(columns: _Columns) -> list[str]:
             continue
         gaps = [end - start for start, end in zip(calls, returns, strict=True) if end is not None and end > 0]
         if gaps and min(gaps) >= 0 and max(gaps) > 0 and max(calls) > min(calls):
+            # Rank by the median duration, as a share of the range of the calls.
             candidates.append((sorted(gaps)[len(gaps) // 2] / (max(calls) - min(calls)), call, ret))
     if not candidates:
         return []
@@ -97,6 +111,7 @@ def suggest_missing(lines: Sequence[Op], columns: _Columns) -> list[str]:
     mappings = []
     if all(op.process == "" for op in sample):
         fitting = [name for name, values in columns.items() if _alternates(sample, values)]
+        # Prefer the field with the fewest distinct values, since a unique ID would fit too.
         fitting.sort(key=lambda name: len(set(map(hashable, columns[name][:_SAMPLE]))))
         mappings += [f"process={name}" for name in fitting[:1]]
     writes = [place for place, op in enumerate(sample) if op.type == "invoke" and op.f in VALUE_STORING]
@@ -126,7 +141,11 @@ def _alternates(lines: Sequence[Op], processes: Sequence[Any]) -> bool:
 
 
 def _likeness_to_values(lines: Sequence[Op], column: Sequence[Any], writes: Sequence[int]) -> tuple[int, ...]:
-    """Rank a field: written values are what reads return, and they differ from each other."""
+    """Rank a field as the holder of written values; higher is likelier.
+
+    The criteria, in order: reads return many of its values; on reads, at least half of its values were written; it has
+    many distinct values on writes; it has few on reads.
+    """
     written = {hashable(column[place]) for place in writes if not isinstance(column[place], bool)}
     reads = [place for place, op in enumerate(lines) if op.type == "ok" and op.f in READS]
     returned = {hashable(lines[place].value) for place in reads}

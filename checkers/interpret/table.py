@@ -8,7 +8,7 @@ Rules of this module
        the repeated headers of concatenated tables are skipped.
     2. Words such as ``nil`` and ``NULL`` are null, unless an operation writes exactly that word.
     3. A last row without a newline may be truncated. It counts only if another row has as many cells, and its value
-       either ends in a bracket or quote, or occurs earlier and begins no longer value.
+       either ends in a bracket or quote, or occurs earlier and is not a prefix of an earlier, longer value.
 """
 
 from __future__ import annotations
@@ -46,6 +46,7 @@ def header_of(text: str, mapping: FieldMapping = NO_MAPPING) -> tuple[int, str] 
             names = [roles.get(name, name) for name in names_in(line, separator)]
             known = FIELDS.intersection(names)
             has_events = len(known) >= _KNOWN_FIELDS_MIN and "type" in known and bool(known & {"f", "value"})
+            # The header may be that of events, of calls and returns with IDs, or of spans.
             if (
                 has_events
                 or may_be_event_list(names)
@@ -97,34 +98,34 @@ def parse_table(data: bytes, source: str, mapping: FieldMapping = NO_MAPPING) ->
             f"{source}: the table has no header row with process, type, f and value; add a first row "
             "with these column names"
         )
-    place, separator = header_position
-    filled = list(rows_of(io.StringIO(text, newline=""), separator, place, source))
-    if not filled:
+    header_line, separator = header_position
+    rows = list(rows_of(io.StringIO(text, newline=""), separator, header_line, source))
+    if not rows:
         raise HistoryError(f"{source}: the CSV file has a quote that is never closed; export it again")
-    header = filled[0][1]
-    names, filled = list(map(field_of, header)), [(line, row) for line, row in filled if row != header]
+    header = rows[0][1]
+    names, rows = list(map(field_of, header)), [(line, row) for line, row in rows if row != header]
     truncation = ""
     if (
         not text.endswith("\n")
-        and len(filled) > 1
-        and not ends_whole(names, (row for _, row in filled), filled[-1][1])
+        and len(rows) > 1
+        and not ends_whole(names, (row for _, row in rows), rows[-1][1])
     ):
-        filled.pop()
+        rows.pop()
         lost = "the last row has no newline and may be truncated"
         truncation = (
-            f"{source}: {lost}, so only the {counted(len(filled), 'complete row')} before it could be checked"
+            f"{source}: {lost}, so only the {counted(len(rows), 'complete row')} before it could be checked"
         )
-    for line, row in filled:
+    for line, row in rows:
         if any(map(is_too_deep, row)):
             raise nesting.too_deep(source, line)
-    names = _without_duplicates(names, filled, source)
-    records = _records(names, [row for _, row in filled], mapping)
-    numbers = [line for line, _ in filled]
-    return Parsed(records, "csv", lambda place: f"row {numbers[place]}", truncation=truncation)
+    names = _without_duplicates(names, rows, source)
+    records = _records(names, [row for _, row in rows], mapping)
+    numbers = [line for line, _ in rows]
+    return Parsed(records, "csv", lambda header_line: f"row {numbers[header_line]}", truncation=truncation)
 
 
 def row_in_table(data: bytes, mapping: FieldMapping, place: int) -> str:
-    """Name the row of a record."""
+    """Return the position, such as ``row 7``, of the record number `place` (from 0)."""
     text = text_of(data, "")
     start, separator = header_of(text, mapping) or (0, ",")
     rows = rows_of(io.StringIO(text, newline=""), separator, start + 1, "")
@@ -144,6 +145,7 @@ def _without_duplicates(
         first_column = unique.index(name)
         if first_column == column or not is_known(name):
             continue
+        # For each row: its number, its cell in the first column of this name, and its cell in the repeated one.
         cells = [
             (number, *(row[n].strip() if n < len(row) else "" for n in (first_column, column)))
             for number, row in rows
@@ -164,6 +166,7 @@ def _without_duplicates(
 
 def ends_whole(names: Sequence[str], rows: Iterable[Sequence[str]], last: Sequence[str]) -> bool:
     """Whether the last of the rows is complete, by rule 3."""
+    # `pairwise` yields all rows but the last.
     earlier_rows, last_column = (row for row, _ in itertools.pairwise(rows)), len(last) - 1
     if (
         last_column >= len(names)
@@ -179,6 +182,7 @@ def ends_whole(names: Sequence[str], rows: Iterable[Sequence[str]], last: Sequen
         return any(
             len(row) == len(last) and all(row[n] == last[n] for n in compared_columns) for row in earlier_rows
         )
+    # A final "1" may be what is left of "12", so no earlier value may extend it.
     similar = {
         (row[last_column], len(row))
         for row in earlier_rows
@@ -192,12 +196,14 @@ def ends_whole(names: Sequence[str], rows: Iterable[Sequence[str]], last: Sequen
 def _records(
     names: Sequence[str], rows: Sequence[Sequence[str]], mapping: FieldMapping = NO_MAPPING
 ) -> list[dict[str, Any]]:
+    """Turn rows of cells into records, with null for the words of rule 2."""
     records = [{name: value_of(cell) for name, cell in zip(names, row, strict=False)} for row in rows]
     with_null_words = (record for record in records if any(map(_is_null_word, record.values())))
+    # Rule 2: the words for null that some operation writes, and that therefore stay text.
     written = {
-        one["value"]
-        for one in map(mapping.renamed, with_null_words)
-        if _is_null_word(one.get("value")) and _writes_value(one)
+        renamed["value"]
+        for renamed in map(mapping.renamed, with_null_words)
+        if _is_null_word(renamed.get("value")) and _writes_value(renamed)
     }
     for record in records:
         for name, value in record.items():

@@ -14,6 +14,7 @@ from splitbrain.checkers.history import READS
 from splitbrain.checkers.history.synonyms import REFUSABLE, REMOVALS, TAKES
 from splitbrain.checkers.interpret.records import OUTCOMES, field_of
 
+#: The names of the operations that built-in models know, and their synonyms.
 OPERATIONS = (
     READS
     | REFUSABLE
@@ -75,10 +76,12 @@ _HINTS = {
         r"match|condition|compar|(?<!un)expect|differ|(?<![a-z])cas(?![te])|version|^exists$|(?<!\d)412(?!\d)"
     ),
 }
+#: Values that suggest a failure. `^_\d+$` is a negative number, whose minus sign was normalized to an underscore.
 _FAILURE = re.compile(
     r"^[45]\d\d$|^_\d+$|fail|err|abort|roll_?(?:ed_?)?back|reject|refus|den(?:y|ied)|conflict|cancel|discard|drop|"
     r"expire|unavailable|deadline|exceeded|time_?d?_?out|^(?:no|not)_|^n[oa]c?k$"
 )
+#: The patterns and sets from here on are matched against normalized field names.
 _STATUS_NAME = re.compile(r"(?:^|_)(?:status|state|outcome|result|code|rc)(?:$|_)")
 _FLAG_PREFIX = re.compile(r"^(?:is|was|has|did|cas)_|\?$")
 _FLAG_NAMES = {"swapped": "ok", "err": "info"}
@@ -134,6 +137,8 @@ def _outcome_of_word(text: str) -> str | None:
         return "absent" if name == "404" else "mismatch"
     if not _KEYWORDS.search(name):  # most texts are data
         return None
+    # "get 'k1': key not found" has the clauses "get" and "keynotfound". A bare "not found" must be the whole text,
+    # since in a clause it could be about anything.
     clauses = [re.sub("[^a-z]", "", clause) for clause in re.split("[:=,;(]", _DATA.sub("", name))]
     if any(map(_NO_KEY.fullmatch, clauses)) or _NOT_FOUND.fullmatch("".join(clauses)):
         return "absent"
@@ -149,7 +154,9 @@ def rules_out(meaning: str, text: str) -> bool:
     outcome = outcome_of(text)
     if outcome == "info" or (outcome, meaning) == ("fail", "absent"):
         return True
-    pattern = _NOT_ABOUT_DATA if any(hints_at(one, text) for one in _HINTS) else _UNRELATED
+    # An error with a hint needs stronger evidence to be dismissed. One that names either meaning outright (the keys of
+    # `_HINTS`) is never dismissed.
+    pattern = _NOT_ABOUT_DATA if any(hints_at(any_meaning, text) for any_meaning in _HINTS) else _UNRELATED
     return outcome not in _HINTS and pattern.search(field_of(text)) is not None
 
 

@@ -25,7 +25,7 @@ _RIVAL_SECONDS = 5.0
 def advice_on(
     history: History, assumptions: Sequence[Assumption], verdict: Verdict, request: Request
 ) -> list[str]:
-    """Name the first alternative that disagrees, and the first that could not be decided in the time for a note."""
+    """Return notes on the first rival that gives another verdict, and on the first undecided one before it."""
     deadline_s = now_s() + min(request.budget.seconds_left(), _RIVAL_SECONDS)
     relevant = (
         assumption
@@ -39,6 +39,7 @@ def advice_on(
         for rival in assumption.alternatives
         if not _is_ruled_out(rival, verdict)
     ):
+        # Each rival gets half of the remaining time, so that some is left for the others.
         seconds, validity = (deadline_s - now_s()) / 2, "unknown"
         if seconds > 0 and len(history) <= RIVAL_LINES_MAX:
             budget = replace(request.budget, seconds=seconds, started_s=now_s())
@@ -52,6 +53,7 @@ def advice_on(
                 continue
         if validity == "unknown":
             doubt = "The verdict may differ with that option; a quick trial was inconclusive"
+            # Only the first undecided rival gets a note.
             notes = notes or [f"use {rival.option} {rival.meaning}. {doubt}"]
         elif validity != verdict.valid:
             return [*notes, f"the history is {validity} with {rival.option}; use that option {rival.meaning}"]

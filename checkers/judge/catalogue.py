@@ -83,6 +83,7 @@ def _deferred(module: str, name: str) -> Callable[..., Verdict]:
     return check
 
 
+#: Values for `CheckerEntry.uses`: of these updates, the argument is checked and the result is not.
 _ADDITIONS = {"add": Use.ARGUMENT, "subtract": Use.ARGUMENT}
 _SET_UPDATES = {"add": Use.ARGUMENT, "remove": Use.ARGUMENT}
 
@@ -328,6 +329,7 @@ def run_checker(
     """
     entry = CHECKERS.get(call.name)
     try:
+        # A checker that searches is given the budget. Any other is interrupted by `guarded`.
         if entry is not None and (entry.is_linearizability or entry.is_search):
             # It enforces the budget itself, so that the budget does not interrupt its counterexample.
             return _run(call, history, confirm, budget or Budget())
@@ -335,12 +337,15 @@ def run_checker(
         with guarded(budget, len(history)):
             return _run(call, history, confirm, budget)
     except (OverBudget, UnknownFormError) as error:
+        # Rule 1: `is_parsed` tells a history that was read from a file from that of a run.
         if isinstance(error, UnknownFormError) and history.is_parsed:
             raise UnknownFormError(f"{history.source}: {error}") from None
         return Verdict(valid="unknown", checker=call.name, cause=str(error))
 
 
 def _run(call: CheckerCall, history: History, confirm: ConfirmationScope, budget: Budget) -> Verdict:
+    """Validate the call, prepare the history and the options, and run the checker."""
+    # A user-defined checker is given as an object, or named as FILE.py:CLASS.
     if isinstance(call, CheckerObject) or is_own(call.name):
         return run_own(call, history)
     entry = CHECKERS.get(call.name)
@@ -351,11 +356,13 @@ def _run(call: CheckerCall, history: History, confirm: ConfirmationScope, budget
         hint = f"did you mean {close[0]!r}?" if close else f"known checkers: {', '.join(CHECKERS)}"
         raise CheckerCallError(f"unknown checker {call.name!r}; {hint}")
     options, ignored_fs = _options(call, entry)
-    fs = history.client_fs()
+    client_fs = history.client_fs()
     if ignored_fs:
         history = _without(history, ignored_fs)
+    # Rename synonyms to the operation names that the checker knows. The checkers of transactions (those with the option
+    # `allow`) need that although they accept any name.
     if not entry.any_name or "allow" in entry.options:
-        history = in_terms_of(history, entry.knows, fs)
+        history = in_terms_of(history, entry.knows, client_fs)
     cause = _unsupported_operation(call.name, entry, history) or _unsupported_initial(call.name, history)
     if cause:
         return Verdict(valid="unknown", checker=call.name, cause=cause)
@@ -363,14 +370,14 @@ def _run(call: CheckerCall, history: History, confirm: ConfirmationScope, budget
         options |= {"confirm": confirm, "budget": budget}
     if entry.is_search:
         options["budget"] = budget
-    # Only the checkers of transactions have the option `allow`.
+    # The checkers of transactions and of etcd take a time limit.
     if "allow" in entry.options or call.name == etcd.CHECKER:
         options["seconds"] = budget.seconds_left()
     defaults = {name: value for name, value in entry.options.items() if name not in entry.inferred}
     verdict = _checked(entry, history, defaults | options, budget)
-    absent = sorted(ignored_fs - fs) if fs else []
-    note = f"ignore={'+'.join(absent)} has no effect, because the history has no operation with such a name"
-    return replace(verdict, notes=(*verdict.notes, note)) if absent else verdict
+    ignored_but_absent = sorted(ignored_fs - client_fs) if client_fs else []
+    note = f"ignore={'+'.join(ignored_but_absent)} has no effect, because the history has no operation with such a name"
+    return replace(verdict, notes=(*verdict.notes, note)) if ignored_but_absent else verdict
 
 
 def _checked(entry: CheckerEntry, history: History, options: dict[str, Any], budget: Budget) -> Verdict:
@@ -378,10 +385,12 @@ def _checked(entry: CheckerEntry, history: History, options: dict[str, Any], bud
     check = partial(entry.check, **options)
     is_transactional = "allow" in options
     if entry.uses_real_time and not entry.is_linearizability and not is_transactional:
+        # Equal times (ties) can hide a violation of a client's own order, so a pass may be checked again for that.
         return with_client_order(history, check, lambda found: found.valid == "invalid")
     verdict = check(history)
     if not is_transactional or not (verdict.cause or "").endswith(NOT_UNIQUE):
         return verdict
+    # The checker of transactions gave up, because the written values are not unique.
     from splitbrain.checkers.workloads.repeated_values import check_repeated  # noqa: PLC0415 - few histories need it
 
     return check_repeated(history, check, budget, model=options["model"], allow=options["allow"])
@@ -403,15 +412,18 @@ def _options(call: CheckerCall, entry: CheckerEntry) -> tuple[dict[str, Any], fr
         if name not in entry.options:
             known = ", ".join(("ignore", *entry.options))
             raise CheckerCallError(f"checker {call.name} has no option {name!r}; its options are {known}")
+        # A value must have the type of its default. The bank's total may have a fraction, although its default has
+        # none.
         expected = float if name == "total" else type(entry.options[name])
         if type(value) is not expected and not (expected is float and type(value) is int):
             kind = _TYPE_DESCRIPTIONS[expected]
             raise CheckerCallError(f"option {name} of checker {call.name} is {value!r}; give {kind}")
-    names = frozenset(filter(None, ignored.split("+")))
-    if "allow" in entry.options and names & ANOMALIES:
-        options["allow"] = "+".join(filter(None, (options.get("allow"), *sorted(names & ANOMALIES))))
-        names -= ANOMALIES
-    return options, names
+    ignored_names = frozenset(filter(None, ignored.split("+")))
+    # Rule 3: move the names of anomalies from `ignore` to `allow`.
+    if "allow" in entry.options and ignored_names & ANOMALIES:
+        options["allow"] = "+".join(filter(None, (options.get("allow"), *sorted(ignored_names & ANOMALIES))))
+        ignored_names -= ANOMALIES
+    return options, ignored_names
 
 
 def checkers_that_know(operations: Iterable[str]) -> tuple[str, ...]:

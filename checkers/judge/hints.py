@@ -43,6 +43,7 @@ def hints(
     if excerpt is None:
         return ()
     calls = calls_of(excerpt.history)
+    # The operations whose results are examined. An excerpt may hold others only for the values that they write.
     readers = [call for call in calls if excerpt.readers is None or call.invoke.index in excerpt.readers]
     notes = [*_hints_on_failed_writes(calls, readers, bare=history.bare_mismatch)]
     if model is not None and history.initial is None:
@@ -55,25 +56,33 @@ def hints(
 
 def _hints_on_failed_writes(calls: Sequence[Call], readers: Sequence[Call], *, bare: bool) -> Iterator[str]:
     """Report reads of values that only a failed operation wrote, as when a timeout is recorded as ``fail``."""
-    failed: dict[tuple[Hashable, Hashable], list[Call]] = {}
+    # An item is a pair of a key and a value.
+    failed_writes: dict[tuple[Hashable, Hashable], list[Call]] = {}
     for call in sorted(calls, key=_invocation_index):
         for item in values_written(call) if call.status == "fail" else ():
-            failed.setdefault(item, []).append(call)
-    writers = _first_writers(calls, failed) if failed else {}
+            failed_writes.setdefault(item, []).append(call)
+    writers = _first_writers(calls, failed_writes) if failed_writes else {}
     reported: set[int] = set()
-    for call in readers if failed else ():
+    for call in readers if failed_writes else ():
         for item in values_seen(call):
-            earlier = bisect.bisect_left(failed.get(item, ()), call.complete.index, key=_invocation_index)
-            writer, known = failed[item][earlier - 1] if earlier else None, writers.get(item, ())
+            # Blame the last failed write of the item that began before the read ended.
+            earlier_count = bisect.bisect_left(
+                failed_writes.get(item, ()), call.complete.index, key=_invocation_index
+            )
+            writer, other_writers = (
+                failed_writes[item][earlier_count - 1] if earlier_count else None,
+                writers.get(item, ()),
+            )
             if writer is None or writer.invoke.index in reported or len(reported) == _FAILED_WRITES_MAX:
                 continue
-            if any(other is not call and other.invoke.index < call.complete.index for other in known):
+            # A write that did not fail may explain the read.
+            if any(other is not call and other.invoke.index < call.complete.index for other in other_writers):
                 continue
             reported.add(writer.invoke.index)
             seen = show(item[1], _CHARS)
             origin = f"{writer.span} wrote, but that write"
-            if earlier > 1:
-                origin = f"{earlier} failed operations wrote; the last of them, {writer.span},"
+            if earlier_count > 1:
+                origin = f"{earlier_count} failed operations wrote; the last of them, {writer.span},"
             yield f"operation {call.span} saw {seen}, which only {origin} {_describe_failure(writer, bare)}"
 
 
@@ -82,6 +91,7 @@ def _invocation_index(call: Call) -> int:
 
 
 def _describe_failure(writer: Call, bare: bool) -> str:  # noqa: FBT001 - as `is_mismatch` has it
+    """Say how a write failed. `bare` is whether a cas that failed without an error found another value."""
     if is_mismatch(writer.complete, bare=bare):
         return "was rejected; check whether it took effect anyway or was retried"
     error = f" (error: {writer.complete.error})" if writer.complete.error else ""
@@ -117,6 +127,7 @@ def other_initial(history: History, model: Model, part: History | None = None) -
     With `part`, an excerpt of the history, the value is sought only there.
     """
     operations = (history if part is None else part).operations
+    # Only a model of registers has a code for the first operation.
     codes = [register_code(model, operation) for operation in operations[:1]]
     if not codes or codes[0] is None or model.initial() is not None:
         return None
@@ -125,6 +136,7 @@ def other_initial(history: History, model: Model, part: History | None = None) -
     read = (op.result for op in operations if op.f in READS and op.status == "ok" and op.result is not None)
     unwritten = list(itertools.islice(dict.fromkeys(value for value in read if value not in written), 2))
     expected = [op.argument[0] for op in operations if op.f == "cas" and isinstance(op.argument, tuple)]
+    # If all values that were read were also written, try the first unwritten value that a cas expected.
     candidates: list[Any] = (
         unwritten or [value for value in dict.fromkeys(expected) if value not in written][:1]
     )

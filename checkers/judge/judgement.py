@@ -26,6 +26,7 @@ from splitbrain.checkers.models.validation import UserModel
 from splitbrain.checkers.verdict import Verdict, merge
 
 NOTHING_ANSWERED = "no operation succeeded: there is nothing to check"
+#: The names of the operations whose results reveal the state.
 _OBSERVERS = READS | {
     "final-read",
     "read-init",
@@ -87,14 +88,15 @@ class Judgement:
 
     def _has_checked_absence(self, history: History) -> bool:
         """Whether a read failed because its key was absent, and a trial has passed with that as its result."""
-        passed = {
+        # The values of --field under which a trial found the history valid.
+        passing_options = {
             mapping
             for assumption, outcomes in self.trials
             for alternative in assumption.alternatives
             if outcomes.get(alternative.option) == "valid"
             for mapping in alternative.fields
         }
-        return bool(passed) and any(is_absent_by(op, passed) for op in history.lines)
+        return bool(passing_options) and any(is_absent_by(op, passing_options) for op in history.lines)
 
 
 def limited_by_evidence(verdict: Verdict, history: History) -> Verdict:
@@ -128,6 +130,7 @@ def lacks_real_time(verdict: Verdict, history: History) -> bool:
     if verdict.parts:
         return any(lacks_real_time(part, history) for part in verdict.parts)
     if verdict.checker in {"list-append", "rw-register"}:
+        # Of the isolation levels, only the strict and strong ones involve real time; the strong-session ones do not.
         return any(
             re.match("strict-|PL-SS|strong-(?!session)", model) for model in verdict.model.split(" and ")
         )
@@ -149,10 +152,12 @@ def no_read_succeeded(f: str) -> str:
 
 
 def _failed_read(history: History) -> str:
+    """Return the name of a read that was attempted, if no read succeeded; otherwise ""."""
     has_transactions = any(is_transaction(op.value) for op in history.samples)
     events = history.lines if has_transactions else history.samples
-    failed = ""
+    attempted_read = ""
     for op in map(events.__getitem__, range(len(events))):  # iterating would decode all events first
+        # For each step of a transaction, or else for the one operation: whether it reads.
         reads = (
             [step[0].lstrip(":")[0] == "r" for step in op.value]
             if is_transaction(op.value)
@@ -162,11 +167,15 @@ def _failed_read(history: History) -> str:
             if op.type == "ok":
                 return ""
             if all(reads):
-                failed = op.f if op.f in _OBSERVERS else "transaction with a read"
-    return failed
+                attempted_read = op.f if op.f in _OBSERVERS else "transaction with a read"
+    return attempted_read
 
 
 def _failed_query(history: History) -> str:
+    """Do as `_failed_read` does, without relying on names. A *query* is an operation that has no argument.
+
+    The state counts as observed if a query succeeded, or if any result differs from its argument.
+    """
     arguments: dict[int | str, object] = {}
     queries, succeeded = set(), set()
     for op in history.lines:

@@ -24,7 +24,7 @@ if TYPE_CHECKING:
 
 _HISTORY, _RESULTS = "history.jsonl", "results.json"
 _VALIDITIES: dict[Any, Validity] = {True: "valid", False: "invalid"}
-_LINES = 20  # of a stored check that are quoted
+_LINES = 20  # the number of lines that are quoted from a stored check
 
 
 def verdicts_of_run(
@@ -46,8 +46,10 @@ def verdicts_of_run(
         return
     current = {verdict.checker: verdict.valid for verdict in repeated}
     for stored in _read_verdicts(run / _RESULTS):
-        now = current.get(stored.checker)
-        is_replaced = now is not None and (is_requested or now == "invalid" or stored.valid == "unknown")
+        repeated_validity = current.get(stored.checker)
+        is_replaced = repeated_validity is not None and (
+            is_requested or repeated_validity == "invalid" or stored.valid == "unknown"
+        )
         # A run stores no lines for a check that only confirms another.
         is_redundant = stored.cause is None and "invalid" in current.values()
         if stored.valid != "valid" and not is_replaced and not is_redundant:
@@ -55,6 +57,7 @@ def verdicts_of_run(
 
 
 def _read_verdicts(file: Place) -> list[Verdict]:
+    """Return the verdicts in a run's results.json; one ``unknown`` if the file is missing or damaged."""
     try:
         results = json.loads(file.read_bytes())
         verdicts = [_verdict_of(name, check) for name, check in results["checks"].items()]
@@ -64,6 +67,7 @@ def _read_verdicts(file: Place) -> list[Verdict]:
     except (OSError, ValueError, KeyError, TypeError, AttributeError, RecursionError):
         cause = f"{file} is damaged, so it is unknown whether the run finished"
     else:
+        # Add the run's overall verdict only if none of its checks accounts for it.
         is_explained = any(verdict.valid == overall.valid for verdict in verdicts)
         return verdicts if is_explained else [*verdicts, overall]
     return [Verdict(valid="unknown", checker="harness", cause=cause)]
@@ -73,6 +77,7 @@ def _verdict_of(name: str, check: Mapping[str, Any]) -> Verdict:
     # Repeating one of two checkers that disagreed settles nothing.
     if check.get("confirmation", {}).get("is_disagreement"):
         name = "confirmation"
+    # Quote each line only up to the marker `BEFORE`.
     lines = [str(line).partition(BEFORE)[0].strip() for line in check.get("lines", ())[:_LINES]]
     cause = f"reported by the run: {'; '.join(lines)}" if lines else None
     return Verdict(valid=_VALIDITIES.get(check["valid"], "unknown"), checker=short(name), cause=cause)
@@ -88,9 +93,9 @@ def compared_with_test(verdict: Verdict, test: StoredTest) -> Verdict:
         return replace(verdict, notes=(*verdict.notes, note))
     if recorded in {None, verdict.valid}:
         return verdict
-    link = ", except for these checks:" if recorded == "valid" else " because of these checks:"
-    parts = f"{link} {', '.join(failed)}" if failed else ""
-    sentence = f"Jepsen's results.edn for this run says {recorded}{parts}"
+    connective = ", except for these checks:" if recorded == "valid" else " because of these checks:"
+    failed_clause = f"{connective} {', '.join(failed)}" if failed else ""
+    sentence = f"Jepsen's results.edn for this run says {recorded}{failed_clause}"
     if verdict.valid == "valid":
         cause = (
             f"this check found no violation, but {sentence}; pass --model or --checker to ignore results.edn"

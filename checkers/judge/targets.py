@@ -82,13 +82,16 @@ def by_target(history: History, target: str | Model | CheckerCall, request: Requ
     if isinstance(target, CheckerCall):
         return _by_checker(history, target, request)
     model = model_by_name(target, history.initial) if isinstance(target, str) else target
+    # `uses` says, for each operation that the model knows, whether its argument and its result are checked.
     is_built_in, uses = not isinstance(model, UserModel), uses_of(model) or {}
+    # Rename synonyms to the operation names that the model knows.
     history = in_terms_of(history, uses, history.client_fs())
     if is_built_in:
         history = with_plain_results(with_unwrapped_results(history), model.name)
     verdict = _by_model(history, model, request)
     if verdict.valid == "invalid" and is_built_in:
         _expect_comparable_reads(history)
+    # Report the arguments and results that the model has left out.
     unused = tuple(assumptions_of(history, model.name, uses)) if uses else ()
     return Judgement([verdict], model, history=history, unused=unused)
 
@@ -131,8 +134,8 @@ def _by_checker(history: History, call: CheckerCall, request: Request) -> Judgem
     uses = CHECKERS[call.name].uses if call.name in CHECKERS else None
     if uses is None:
         return Judgement([verdict])
-    named = in_terms_of(history, uses, history.client_fs())
-    return Judgement([verdict], unused=tuple(assumptions_of(named, call.name, uses)))
+    renamed = in_terms_of(history, uses, history.client_fs())
+    return Judgement([verdict], unused=tuple(assumptions_of(renamed, call.name, uses)))
 
 
 def _expect_comparable_reads(history: History) -> None:
@@ -150,7 +153,7 @@ def _expect_comparable_reads(history: History) -> None:
     if (
         is_wrapped
         and written
-        and not any(isinstance(one, list | tuple | dict) for one in (*written, history.initial))
+        and not any(isinstance(value, list | tuple | dict) for value in (*written, history.initial))
     ):
         raise refusal(
             history,

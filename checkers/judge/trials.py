@@ -43,11 +43,13 @@ def settle(
         for assumption in assumptions
         if validity in assumption.overturns and not assumption.is_advice
     ]
+    # First, the doubts that cannot be tested, and those that need one agreeing alternative but have none.
     for doubt in doubts:
         if not doubt.alternatives or (
             doubt.needs_one and validity not in map(outcomes.verdict_under, doubt.alternatives)
         ):
             raise outcomes.disagreement([doubt])
+    # Then the other doubts: each combination of their alternatives must agree, or not apply.
     for count, (involved, alternative) in enumerate(
         _combinations([assumption for assumption in doubts if not assumption.needs_one])
     ):
@@ -68,6 +70,7 @@ def _combinations(doubts: Sequence[Assumption]) -> Iterator[tuple[Sequence[Assum
 
 
 def _choices(involved: Sequence[Assumption]) -> Iterator[Alternative]:
+    """Yield each way to pick one alternative of every assumption, combined into a single alternative."""
     for chosen in itertools.product(*(doubt.alternatives for doubt in involved)):
         yield reduce(Alternative.combined, chosen)
 
@@ -101,15 +104,17 @@ class _Outcomes:
         return tuple(map(self._trial_of, self._assumptions))
 
     def refusal(self, message: str) -> AmbiguousHistoryError:
+        """Return the error that withholds a verdict, with the trials so far attached."""
         error = refusal(self._history, message)
         error.trials = self.trials()
         return error
 
     def _trial_of(self, assumption: Assumption) -> Trial:
-        options = (one.option for one in assumption.alternatives)
+        options = (alternative.option for alternative in assumption.alternatives)
         return Trial(assumption, {option: self._known[option] for option in options if option in self._known})
 
     def disagreement(self, involved: Sequence[Assumption]) -> AmbiguousHistoryError:
+        """Return the error that says how the verdict depends on these assumptions."""
         listed = "; ".join(
             f"{self.verdict_under(other)} with {other.option}{other.meaning and f' ({other.meaning})'}"
             for other in itertools.islice(_choices(involved), _LISTED_MAX)

@@ -180,6 +180,7 @@ def _seconds(text: str) -> float:
 
 def main(args: argparse.Namespace) -> int:
     """Run the command, and return its exit code."""
+    # `latest` is short for store/latest, the link to the newest run.
     paths = [
         Path("store", path) if path == _LATEST and not path.exists() else path
         for path in (args.file, *args.more)
@@ -200,15 +201,18 @@ def task_of(path: Path, *, searches: bool) -> one.Task | None:
         return one.Task(path)
     files = stores.history_of_run(stores.folder_of(path))
     if not files and searches:
+        # Two are enough to tell whether there is exactly one.
         found = list(itertools.islice(stores.find(stores.folder_of(path)), 2))
         files = found[0] if len(found) == 1 else ()
     return one.Task(path, files) if files else None
 
 
 def _check_path(args: argparse.Namespace, path: Path) -> int:
+    """Check one path: as a stream, as a single history, or as a folder of histories."""
     if args.online:
         from splitbrain.harness.commands.check.online import check_online  # noqa: PLC0415 - few ask
 
+        # None means that the file must be checked as a whole after all.
         if (code := check_online(args, path)) is not None:
             return code
     task = task_of(path, searches=args.report is not None)
@@ -219,16 +223,19 @@ def _check_path(args: argparse.Namespace, path: Path) -> int:
 
 
 def _check_task(args: argparse.Namespace, task: one.Task) -> int:
+    """Check one history, write the requested outputs, and return the exit code."""
     _validate_outputs(args)
     if args.expect is not None:
         raise ConfigError(
             f"--expect is for a directory, and {task.path} is not one; remove it, or give the directory"
         )
     checked = one.check(args, task)
+    # Print the verdict. With --json, standard output is left to the JSON object.
     one.tell(checked, to_stderr=args.json)
     if args.drawing is not None:
         one.draw(args.drawing, checked)
     if args.report is not None:
+        # A bare --report has the value True, which selects the default name for the HTML page.
         page_file = args.report if isinstance(args.report, Path) else None
         sys.stderr.write(f"page: {one_line(str(one.write_page(checked, page_file)))}\n")
     if args.json:
@@ -237,6 +244,7 @@ def _check_task(args: argparse.Namespace, task: one.Task) -> int:
 
 
 def _refuse_outputs(args: argparse.Namespace, folder: Path) -> None:
+    """Reject the options that write a file about one history, since a folder was given."""
     for option in ("drawing", "report"):
         if getattr(args, option) is not None:
             raise ConfigError(

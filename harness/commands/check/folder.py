@@ -46,10 +46,10 @@ def check_several(args: argparse.Namespace, paths: Sequence[Path]) -> int:
             )
     tasks: list[Task] = []
     for path in paths:
-        found = list(_tasks(args, path)) if path.is_dir() or stores.is_archive(path) else [Task(path)]
-        if not found:
+        path_tasks = list(_tasks(args, path)) if path.is_dir() or stores.is_archive(path) else [Task(path)]
+        if not path_tasks:
             raise ConfigError(f"{path} contains no history; remove it from the command line")
-        tasks += found
+        tasks += path_tasks
     return _check_all(args, tasks, None)
 
 
@@ -77,9 +77,10 @@ def _check_all(args: argparse.Namespace, tasks: Sequence[Task], folder: Path | N
         stream.write(f"{checked.verdict.valid:8} {checked.wall_s:7.3f} s  {one_line(str(name))}\n")
         if task.expected not in {None, checked.verdict.valid}:
             surprises.append(f"{name}: expected {task.expected}, found {checked.verdict.valid}")
+        # Show the details if two checkers disagreed, or if the history did not pass and no verdict was expected.
         if checked.verdict.has_disagreement or (task.expected is None and checked.verdict.valid != "valid"):
-            choice = [f"note: {one_line(checked.why)}"] if checked.why else []
-            stream.writelines(f"    {line}\n" for line in (*choice, *checked.verdict.lines()))
+            reason_for_model = [f"note: {one_line(checked.why)}"] if checked.why else []
+            stream.writelines(f"    {line}\n" for line in (*reason_for_model, *checked.verdict.lines()))
         elif task.expected is None:
             stream.writelines(f"    note: {one_line(note)}\n" for note in _new_notes(checked, noted))
     if not done and not faulty:
@@ -127,7 +128,7 @@ def _may_skip(task: Task) -> bool:
 
 
 def _new_notes(checked: Checked, noted: set[str]) -> list[str]:
-    """Return the choice and the notes of a valid history that are not yet in `noted`, and add them to it."""
+    """Return the reason for the chosen model and the verdict's notes, except those in `noted`; add them to it."""
     notes = [note for note in (checked.why, *checked.verdict.notes) if note and note not in noted]
     noted.update(notes)
     return notes
@@ -137,6 +138,7 @@ def _exit_code(done: Sequence[Checked], *, expected: bool, faulty: bool, surpris
     """Return the exit code. An internal error takes precedence, then a violation, then unreadable input."""
     if any(checked.verdict.has_disagreement for checked in done):
         return EXIT_INTERNAL
+    # A truncated history is bad input, unless a violation was found and --expect was not given.
     if any(checked.cut_short for checked in done) and (
         expected or not any(c.verdict.valid == "invalid" for c in done)
     ):
@@ -148,6 +150,7 @@ def _exit_code(done: Sequence[Checked], *, expected: bool, faulty: bool, surpris
 
 
 def _tasks(args: argparse.Namespace, path: Path) -> Iterator[Task]:
+    """Yield a task for each history below the path, or for each row of the table of ``--expect``."""
     if args.expect is None:
         for files in stores.find(stores.folder_of(path)):
             yield Task(Path(str(stores.run_of(files))), files)
@@ -169,6 +172,7 @@ def _tasks(args: argparse.Namespace, path: Path) -> Iterator[Task]:
         )
     for row in filter(str.strip, rows[1:]):
         cells = dict(zip(header, row.split("\t"), strict=False))
+        # The cell holds the model's name, and optionally initial=VALUE.
         words = cells.get("model", "").replace(",", " ").split()
         initial = next((word.removeprefix("initial=") for word in words if word.startswith("initial=")), None)
         expected = _EXPECTED.get(cells.get("verdict", ""))

@@ -54,6 +54,7 @@ def check_online(args: argparse.Namespace, path: Path) -> int | None:
     except OSError as error:
         raise ConfigError(f"{path} cannot be read ({error.strerror}); give the path of a history") from None
     except HistoryError as error:
+        # An ambiguous history can be checked as a whole instead, but only a regular file can be read again.
         if not isinstance(error, AmbiguousHistoryError) or str(path) == "-" or not stored(path).is_file():
             raise
         sys.stderr.write(
@@ -62,6 +63,7 @@ def check_online(args: argparse.Namespace, path: Path) -> int | None:
         return None
     except ValueError as error:
         raise ConfigError(str(error)) from None
+    # If this is a stored run, the checks that did not pass in the run count too.
     verdict = merge([verdict, *verdicts_of_run(str(path), [verdict], is_requested=args.model is not None)])
     stream = sys.stderr if args.json else sys.stdout
     stream.writelines(f"{line}\n" for line in verdict.lines())
