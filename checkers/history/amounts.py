@@ -16,9 +16,8 @@ _CONTEXT = Context(prec=100, Emax=MAX_EMAX, Emin=MIN_EMIN)
 #: A float with at least this many significant digits, and more than `_EXACT_DECIMAL_PLACES` decimal places, is assumed
 #: to come from binary floating point, and to end in rounding errors.
 _NOISY_DIGITS, _EXACT_DECIMAL_PLACES = 14, 8
-_NOISE_MAX = Decimal(
-    "1e-9"
-)  # the tolerance for such a float; above 10,000 it grows in proportion to the value
+# This is the tolerance for such a float. Above 10,000 it grows in proportion to the value.
+_NOISE_MAX = Decimal("1e-9")
 
 
 def is_amount(value: Any) -> bool:

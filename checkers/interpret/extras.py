@@ -568,9 +568,8 @@ class _Fields(FieldTable):
         # Receipts are numbers that are not status codes: revisions, which never repeat, or lengths of a queue.
         numbers = [rest[place] for place in updates if type(rest[place]) is int]
         are_serial = len(set(numbers)) == len(numbers) >= _SERIAL_MIN
-        are_lengths = (
-            len(numbers) > len(set(numbers)) > 1 and fs_with_results <= INSERTIONS
-        )  # the judge tests them
+        # The numbers may be lengths; the judge tests them later.
+        are_lengths = len(numbers) > len(set(numbers)) > 1 and fs_with_results <= INSERTIONS
         are_receipts = (are_serial or are_lengths) and not any(
             number <= 0 or outcome_of_code(name, number) for number in numbers
         )

@@ -1,12 +1,13 @@
 """Checks one reading of a history with one *target*: a model or a checker. The judge calls the algorithms only here.
 
-A *reading* is the history that results from one set of guesses about a file. A *trial* repeats a check under another
-reading.
+A history file may leave open how it is meant, such as which field holds an operation's result or what the initial
+value is, so splitbrain has to guess. A *reading* is the history that results from one set of such guesses. A *trial*
+repeats a check under another reading, to see whether the verdict depends on a guess.
 """
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING, Literal
 
@@ -30,7 +31,9 @@ from splitbrain.checkers.plugins.user_checker import CheckerObject, is_own
 from splitbrain.checkers.verdict import ConfirmationScope, Verdict
 
 if TYPE_CHECKING:
+    from splitbrain.checkers.history.assumptions import Assumption
     from splitbrain.checkers.linear.commit_log import LoggedRequest
+    from splitbrain.checkers.models.effects import Use
 
 #: The one checker that can be combined with a model.
 SEQUENTIAL = "sequential"
@@ -68,6 +71,8 @@ def is_user_code(target: str | Model | CheckerCall) -> bool:
     """Whether a loaded model or a checker is user-defined."""
     if isinstance(target, CheckerCall):
         return isinstance(target, CheckerObject) or is_own(target.name)
+    # Only a user's model has terms (the names that its code mentions). One that declares itself a register has none,
+    # and so counts as built in.
     return terms_of(target) is not None
 
 
@@ -91,15 +96,19 @@ def by_target(history: History, target: str | Model | CheckerCall, request: Requ
     verdict = _by_model(history, model, request)
     if verdict.valid == "invalid" and is_built_in:
         _expect_comparable_reads(history)
-    # Report the arguments and results that the model has left out.
-    unused = tuple(assumptions_of(history, model.name, uses)) if uses else ()
+    unused = _ignored_parts(history, model.name, uses) if uses else ()
     return Judgement([verdict], model, history=history, unused=unused)
+
+
+def _ignored_parts(history: History, target_name: str, uses: Mapping[str, Use]) -> tuple[Assumption, ...]:
+    """Return the arguments and results that the target ignores, each as the assumption that it does not matter."""
+    return tuple(assumptions_of(history, target_name, uses))
 
 
 def _by_model(history: History, model: Model, request: Request) -> Verdict:
     explain = request.detail != "verdict"
     if request.is_sequential:
-        from splitbrain.checkers.workloads.sequential import check_sequential  # noqa: PLC0415 - few ask
+        from splitbrain.checkers.workloads.sequential import check_sequential  # noqa: PLC0415 - rarely needed, so loaded on demand
 
         return check_sequential(history, model=model, budget=request.budget, explain=explain)
     if request.log is not None:
@@ -135,14 +144,14 @@ def _by_checker(history: History, call: CheckerCall, request: Request) -> Judgem
     if uses is None:
         return Judgement([verdict])
     renamed = in_terms_of(history, uses, history.client_fs())
-    return Judgement([verdict], unused=tuple(assumptions_of(renamed, call.name, uses)))
+    return Judgement([verdict], unused=_ignored_parts(renamed, call.name, uses))
 
 
 def _expect_comparable_reads(history: History) -> None:
     """Reject a history whose reads all wrap their values, as in ``{"value": 3}`` for a written 3.
 
     Raises:
-        AmbiguousHistoryError: they do.
+        AmbiguousHistoryError: every read returned a list or a map, but no written or initial value is one.
     """
     events = [op for op in history.samples if op.value is not None and type(op.process) is int]
     reads = [op for op in events if op.type == "ok" and op.f in {*READS, "dequeue", "pop"}]

@@ -441,9 +441,8 @@ def _are_offsets_or_ids(history: History, answers: Sequence[_Answer]) -> bool:
     if _has_fall(history, lambda op: op.value if op.f == f else None):
         return False
     numbers = {(hashable(answer.invocation.key), answer.completion.value) for answer in answers}
-    is_of_text = f == "append" and any(
-        op.f in READS and isinstance(op.value, str) for op in history.samples
-    )  # its length is not the number of appends
+    # The length of a text is not the number of appends.
+    is_of_text = f == "append" and any(op.f in READS and isinstance(op.value, str) for op in history.samples)
     if is_of_text or any(number == 0 for _, number in numbers):
         return True
     # The numbers never fall. Unlike lengths, they may skip values, and keep rising after a take.

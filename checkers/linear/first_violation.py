@@ -14,7 +14,7 @@ from splitbrain.checkers.linear.search import search
 from splitbrain.checkers.models import Model
 from splitbrain.checkers.models.validation import retrying, validate_model
 
-#: The limits of one key's search. They are generous, so that in practice only the step limit applies.
+#: The limits of one key's search. They are generous, so that in practice only the limit `configurations` applies.
 BYTES_MAX = 1 << 28
 SECONDS_MAX = 3600.0
 
@@ -24,12 +24,14 @@ def first_violations(
 ) -> dict[Hashable, int]:
     """Return, for each failing key, the `Op.index` of the completion that made its history impossible.
 
-    A key that cannot be decided within `configurations` search steps is omitted. If `keys` is given, in the notation of
-    `Verdict.failing_keys`, only those keys are searched.
+    `configurations` limits the search of each key: it is the number of search states that may be visited. A key that
+    cannot be decided within that limit is omitted. If `keys` is given, in the notation of `Verdict.failing_keys`, only
+    those keys are searched.
     """
     history, model = as_register(history, validate_model(model))
 
-    def by_intervals(ordered: History) -> dict[Hashable, int]:
+    def search_each_key(ordered: History) -> dict[Hashable, int]:
+        # `retrying` calls `_fails_at` again if the search discovers a new trait of the model (`NewTraitError`).
         indexes = {
             key: retrying(_fails_at, operations, model, configurations)
             for key, operations in groups_of(ordered, model).items()
@@ -37,17 +39,23 @@ def first_violations(
         }
         return {key: index for key, index in indexes.items() if index is not None}
 
-    # If a client's consecutive operations share a timestamp, their intervals do not show their order. This call
-    # restores that order where it matters; `bool` tells it that a non-empty result is a failure.
-    return with_client_order(history, by_intervals, bool)
+    # The search orders operations by their time intervals, which do not show the order of a client's consecutive
+    # operations that share a timestamp. If the history has such ties and passes, it is checked again in that order.
+    return with_client_order(history, check=search_each_key, is_violation=_has_failing_key)
 
 
-def _fails_at(operations: Sequence[Operation], model: Model, configurations: int) -> int | None:
+def _has_failing_key(failing_index_by_key: dict[Hashable, int]) -> bool:
+    return bool(failing_index_by_key)
+
+
+def _fails_at(operations: Sequence[Operation], model: Model, configurations_max: int) -> int | None:
     """Return the index of the first completion that no linearization explains; None if valid or undecided."""
     problem = compile_problem(operations, model)
-    outcome = search(problem, Meter(configurations, BYTES_MAX, time.monotonic() + SECONDS_MAX))
+    outcome = search(problem, Meter(configurations_max, BYTES_MAX, time.monotonic() + SECONDS_MAX))
     if outcome.valid is not False:
         return None
-    # `outcome.level` is the number of returns that the search passed, so it indexes the first return that it did not.
-    by_return = Levels(problem).rets
-    return problem.operations[by_return[min(outcome.level, len(by_return) - 1)]].complete_index
+    # `rets` lists the indexes of the completed operations, in the order in which they returned.
+    in_return_order = Levels(problem).rets
+    # The search explained the first `outcome.level` returns, so the next one is the first that it could not explain.
+    failing_op_index = in_return_order[min(outcome.level, len(in_return_order) - 1)]
+    return problem.operations[failing_op_index].complete_index

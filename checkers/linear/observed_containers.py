@@ -54,9 +54,8 @@ def guided_order(model: Machine, operations: Sequence[Operation], meter: Meter) 
     order: list[Operation] = []
     with suppress(Exhausted):
         while stack:
-            del order[
-                len(stack) - 1 :
-            ]  # after backtracking, keep only the operations that lead to this depth
+            # After backtracking, keep only the operations that lead to this depth.
+            del order[len(stack) - 1 :]
             move = next((move for move in stack[-1] if hash(move[1]) not in visited_hashes), None)
             if move is None:
                 stack.pop()

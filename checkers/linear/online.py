@@ -84,9 +84,8 @@ class _Completion:
     name: Hashable  # the key
     call: int  # the moment of the invocation
     moment: int  # twice the time of the completion; its moment as a return is one more
-    follows: tuple[
-        Hashable, ...
-    ]  # the value of the client's previous operation, if the two are tied; else empty
+    # The value of the client's previous operation, if the two are tied; otherwise empty.
+    follows: tuple[Hashable, ...]
 
 
 @dataclass(slots=True)

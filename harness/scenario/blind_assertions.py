@@ -1,14 +1,14 @@
-"""Find blind assertions: those on a global variable that only nodes change, so that the test cannot see the changes.
+"""Finds blind assertions. An assertion is *blind* if it reads a global variable that only simulated nodes change.
 
-Each simulated process has its own copy of a module's variables, so this passes although two nodes have added
-themselves:
+Each simulated process has its own copy of a module's variables, so the test cannot see those changes. For example,
+this assertion passes although two nodes have added themselves to the set:
 
     LEADERS = set()
     ...
     assert len(LEADERS) < 2         # the test's copy is empty
 
-A variable in the test's own module exists to observe the nodes, so the verdict becomes unknown. A variable of another
-module may be read for other reasons, so it only gets a note.
+A variable in the test's own module exists to observe the nodes, so a blind assertion on it makes the verdict unknown.
+A variable of another module may be read for other reasons, so a blind assertion on it only adds a note.
 """
 
 from __future__ import annotations
@@ -39,29 +39,36 @@ def find(memory: Memory, test: Callable[..., Any] | None, conditions: Sequence[A
     changed_keys = memory.changed_by_nodes_only()
     if not changed_keys:
         return []
-    # Each a function, and a global name that it reads: ("LEADERS",), or ("app", "LEADERS") for `app.LEADERS`.
+    # Each reference is a function and the path of a global name that the function reads. The path of `LEADERS` is
+    # ("LEADERS",), and that of `app.LEADERS` is ("app", "LEADERS").
     references: list[tuple[Any, tuple[str, ...]]]
     references = [(condition, (name,)) for condition in conditions for name in condition.__code__.co_names]
     if isinstance(test, types.FunctionType):
         references += [(test, path) for path in _asserted_globals(test.__code__)]
     blind_by_message = {}
-    for function, (name, *attributes) in references:
-        variables, function_module = function.__globals__, function.__globals__.get("__name__")
-        if attributes and isinstance(owner := variables.get(name), types.ModuleType):
-            variables, name = vars(owner), attributes[0]  # noqa: PLW2901 - the variable of an imported module
-        is_user_variable = variables.get("__name__") in user_modules
-        if is_user_variable and not changed_keys.isdisjoint(_keys_of(variables, name)):
-            message = (
-                f"the test asserts on {variables['__name__']}.{name}, which only nodes changed, but {REMEDY}"
-            )
-            blind_by_message[message] = BlindAssertion(message, variables["__name__"] == function_module)
+    for function, path in references:
+        module_variables, name = _locate_variable(function, path)
+        module_name = module_variables.get("__name__")
+        if module_name in user_modules and not changed_keys.isdisjoint(_keys_of(module_variables, name)):
+            message = f"the test asserts on {module_name}.{name}, which only nodes changed, but {REMEDY}"
+            is_in_test_module = module_name == function.__globals__.get("__name__")
+            blind_by_message[message] = BlindAssertion(message, is_in_test_module)
     return [*blind_by_message.values()]
+
+
+def _locate_variable(function: Any, path: tuple[str, ...]) -> tuple[dict[str, Any], str]:
+    """Return the globals of the module that holds the variable at this path, and the variable's name in that module."""
+    name, *attributes = path
+    if attributes and isinstance(imported_module := function.__globals__.get(name), types.ModuleType):
+        return vars(imported_module), attributes[0]
+    return function.__globals__, name
 
 
 def _keys_of(variables: dict[str, Any], name: str) -> Iterator[tuple[int, Any]]:
     """Yield the keys under which `Memory` tracks a variable, its items and its attributes.
 
-    A key is the `id` of a container, and a name in it or None for the whole container.
+    A key is a pair. Its first part is the `id` of a container. Its second part is a name in that container, or None
+    if the key stands for the whole container.
     """
     if name in variables:
         yield id(variables), name
@@ -75,20 +82,23 @@ def _asserted_globals(code: types.CodeType) -> list[tuple[str, ...]]:
     """Return the global names, each with its first attribute, in the function's own `assert` statements."""
     try:
         lines = inspect.getblock(linecache.getlines(code.co_filename)[code.co_firstlineno - 1 :])
-        tree = ast.parse("if True:\n" + "".join(f" {line}" for line in lines))  # parses at any indentation
+        # The function may be indented, so it is parsed as the body of an `if`.
+        tree = ast.parse("if True:\n" + "".join(f" {line}" for line in lines))
     except (SyntaxError, ValueError):
         return []
-    function = next((syntax for syntax in ast.walk(tree) if isinstance(syntax, ast.AsyncFunctionDef)), None)
+    function = next(
+        (ast_node for ast_node in ast.walk(tree) if isinstance(ast_node, ast.AsyncFunctionDef)), None
+    )
     paths: list[tuple[str, ...]] = []
     for statement in _asserts_in(function) if function is not None else ():
-        lambdas = [syntax for syntax in ast.walk(statement.test) if isinstance(syntax, ast.Lambda)]
+        lambdas = [ast_node for ast_node in ast.walk(statement.test) if isinstance(ast_node, ast.Lambda)]
         # Skip the bodies of lambdas, which a simulated node may run with its own copy of the variables.
-        in_lambdas = {inner for syntax in lambdas for inner in ast.walk(syntax)}
-        for syntax in (syntax for syntax in ast.walk(statement.test) if syntax not in in_lambdas):
-            if isinstance(syntax, ast.Attribute) and isinstance(syntax.value, ast.Name):
-                paths.append((syntax.value.id, syntax.attr))
-            elif isinstance(syntax, ast.Name):
-                paths.append((syntax.id,))
+        in_lambdas = {inner for ast_node in lambdas for inner in ast.walk(ast_node)}
+        for ast_node in (ast_node for ast_node in ast.walk(statement.test) if ast_node not in in_lambdas):
+            if isinstance(ast_node, ast.Attribute) and isinstance(ast_node.value, ast.Name):
+                paths.append((ast_node.value.id, ast_node.attr))
+            elif isinstance(ast_node, ast.Name):
+                paths.append((ast_node.id,))
     local_names = {*code.co_varnames, *code.co_cellvars, *code.co_freevars}
     return [path for path in paths if path[0] not in local_names]
 

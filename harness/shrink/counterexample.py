@@ -6,14 +6,15 @@ written. The failing operation is the one that revealed the violation. Final rea
 
 There are two families of candidates, and each goes from small to large:
 
-1. If the run recorded which planned operation each invocation was (`positions`), operations get the times and the
-   clients that they really had. The failing operation was often the first after a failover, which may take longer in
-   the next run, so it is repeated a few times. The latest acknowledged writes stay. So do writes that a fault
-   interrupted: they may take effect much later, and no checker names them. Each candidate is first tried with only
-   the faults around the counterexample, and without the time before them.
-2. All steps keep their times. The first candidate has the counterexample and the first operation of each of its
-   clients, which opened the connection to some node. Later ones keep more operations of the same keys. If a final
-   read failed, the load's last operation on those keys stays too, because final reads start when the load ends.
+1. Candidates *at recorded times* need to know which planned operation each invocation was (`positions`). Operations
+   get the times and the clients that they really had. The failing operation was often the first after a failover,
+   which may take longer in the next run, so it is repeated a few times. The latest acknowledged writes stay. So do
+   writes that a fault interrupted: they may take effect much later, and no checker names them. Each candidate is first
+   tried with only the faults around the counterexample, and without the time before them.
+2. In candidates *at planned times*, all steps keep their times. The first candidate has the counterexample and the
+   first operation of each of its clients, which opened the connection to some node. Later ones keep more operations
+   of the same keys. If a final read failed, the load's last operation on those keys stays too, because final reads
+   start when the load ends.
 
 Throughout, `history` is the list of the failing run's events, and an invocation is given by its index in that list.
 `positions` maps such an index to the operation's index in `Plan.ops`. A checker reports its counterexample as a
@@ -40,12 +41,43 @@ from splitbrain.harness.shrink import edits
 from splitbrain.harness.verdict.linearizable import check_model
 from splitbrain.nemesis.plan.schedule import FaultEvent
 
-REACH_BACK_MS = 20_000  # family 2 keeps the faults that ended at most this long before its first operation
-NEAR_MS = 3_000  # the same for family 1
+#: A candidate at planned times keeps the faults that ended at most this long before its first operation.
+REACH_BACK_MS = 20_000
+NEAR_MS = 3_000  # the same limit for a candidate at recorded times
 LEAD_IN_MS = 1_000  # idle time that is left before the first step and after the last
 TAIL_MS = 8_000  # a write that a final read misses was usually lost within this time
 REPEATS_MS = (500, 1_500, 3_000)  # the delays of the repetitions of the failing operation
-RECENT_WRITES, INTERRUPTED_WRITES = 6, 3  # how many of each family 1 keeps
+RECENT_WRITES, INTERRUPTED_WRITES = 6, 3  # how many of each a candidate at recorded times keeps
+
+
+@dataclasses.dataclass(frozen=True)
+class _Counterexample:
+    """The few operations of a run that contradict each other.
+
+    Attributes:
+        violation: the failure that they show.
+        failing_index: the invocation of the failing operation, if there is one.
+        ops: the planned operations, by the index of their invocation.
+        keys: the keys of those operations.
+    """
+
+    violation: Failure
+    failing_index: int | None
+    ops: dict[int, PlannedOp]
+    keys: frozenset[Any]
+
+    def shares_key(self, op: PlannedOp) -> bool:
+        """Whether the operation uses one of the counterexample's keys."""
+        return bool(self.keys & keys_of(op))
+
+    def restrict(self, plan: Plan, *, keep: Callable[[PlannedOp], bool]) -> Plan:
+        """Return the plan with only those operations of the load that `keep` accepts.
+
+        The liveness check is dropped too, and so are the final operations on keys outside the counterexample.
+        """
+        final = tuple(op for op in plan.final if not keys_of(op) or self.shares_key(op))
+        ops = tuple(op for op in plan.ops if keep(op))
+        return replace(plan, ops=ops, final=final, liveness=None, config=replace(plan.config, liveness=False))
 
 
 def candidates(
@@ -62,80 +94,92 @@ def candidates(
     if violation.inside:  # a crash or a broken invariant, which has no counterexample
         yield from _for_node_failure(plan, violation)
         return
-    # Collect the counterexample. `missing` and `failing` are lists of at most one invocation.
-    if missing := _missing_add(history, violation):
-        violation = _first_miss(history, violation, missing[0])
-    failing = _invocation_of(history, violation)
-    invocations = (*_contradicting_on_key(plan, history, result, violation), *failing, *missing)
-    counterexample_ops = {index: planned[index] for index in invocations if index in planned}
-    if not counterexample_ops:
+    counterexample = _find_counterexample(plan, history, result, violation, planned)
+    if not counterexample.ops:
         return
-    keys = {key for op in counterexample_ops.values() for key in keys_of(op)}
-    workers = {op.worker for op in counterexample_ops.values()}
+    if positions:
+        yield from _candidates_at_recorded_times(plan, counterexample, history, result, planned, positions)
+    yield from _candidates_at_planned_times(plan, counterexample)
 
-    # Find the operations of the load and the faults with which family 2 begins.
-    first_ops = {
-        worker: next(op for op in plan.ops if op.worker == worker)
-        for worker in _workers_with_ops(plan, workers)
-    }
-    essential_ops = [op for op in (*counterexample_ops.values(), *first_ops.values()) if op in plan.ops]
-    with_near_faults = _with_faults_near(
-        plan, min(op.at_us for op in essential_ops) if essential_ops else 0, violation
-    )
+
+def _find_counterexample(
+    plan: Plan,
+    history: Sequence[Op],
+    result: Results | None,
+    violation: Failure,
+    planned: Mapping[int, PlannedOp],
+) -> _Counterexample:
+    """Collect the operations that the checker names, the failing operation, and an add that the failing read lacks."""
+    missing_add_index = _missing_add(history, violation)
+    if missing_add_index is not None:
+        violation = _first_miss(history, violation, missing_add_index)
+    failing_index = _failing_invocation(history, violation)
+    invocations = (*_contradicting_on_key(plan, history, result, violation), failing_index, missing_add_index)
+    ops = {index: planned[index] for index in invocations if index is not None and index in planned}
+    keys = frozenset(key for op in ops.values() for key in keys_of(op))
+    return _Counterexample(violation, failing_index, ops, keys)
+
+
+def _candidates_at_recorded_times(
+    plan: Plan,
+    counterexample: _Counterexample,
+    history: Sequence[Op],
+    result: Results | None,
+    planned: Mapping[int, PlannedOp],
+    positions: Mapping[int, int],
+) -> Iterator[tuple[str, Plan]]:
+    """Yield plans with the counterexample, and the latest acknowledged and interrupted writes on its keys."""
+    failing_index = counterexample.failing_index
+    if failing_index is None or failing_index not in planned:
+        return
+    same_keys = counterexample.restrict(plan, keep=counterexample.shares_key)
+    acknowledged = [
+        index
+        for index in _acknowledged_writes(history, failing_index)
+        if index in planned and counterexample.shares_key(planned[index])
+    ]
+    # Only the operations of the load have positions, so this leaves out the final reads.
+    needed = {*counterexample.ops, *acknowledged[-RECENT_WRITES:]} & positions.keys()
+    if not needed:
+        return
+    faults = _faults_since(plan, planned[min(needed)].at_us // 1000)
+    interrupted = [
+        index
+        for index in _interrupted_writes(history[:failing_index], faults)
+        if index in positions and counterexample.shares_key(planned[index])
+    ]
+    needed.update(interrupted[-INTERRUPTED_WRITES:])
+    minimal = replace(same_keys, ops=tuple(planned[index] for index in sorted(needed)))
+    minimal = _around_failing_op(minimal, planned[failing_index], counterexample.violation)
+    yield from _growing_candidates(minimal, same_keys, result)
+
+
+def _candidates_at_planned_times(plan: Plan, counterexample: _Counterexample) -> Iterator[tuple[str, Plan]]:
+    """Yield plans whose steps keep their times: first the counterexample, then ever more operations on its keys."""
+    violation, shares_key = counterexample.violation, counterexample.shares_key
+    workers = {op.worker for op in counterexample.ops.values()}
+    first_ops = [
+        next(op for op in plan.ops if op.worker == worker) for worker in _workers_with_ops(plan, workers)
+    ]
+    essential_ops = [op for op in (*counterexample.ops.values(), *first_ops) if op in plan.ops]
+    with_near_faults = _with_faults_near(plan, min((op.at_us for op in essential_ops), default=0), violation)
     if violation.time_ns > plan.config.time_limit_s * 1e9:  # a final read failed
-        essential_ops += [op for op in plan.ops if keys & keys_of(op)][-1:]
-
-    def keeping(source: Plan, keep: Callable[[PlannedOp], bool]) -> Plan:
-        """Keep the load's operations that `keep` accepts and the final ones on `keys`; drop the liveness check."""
-        final = tuple(op for op in source.final if not keys_of(op) or keys & keys_of(op))
-        return replace(
-            source, ops=tuple(op for op in source.ops if keep(op)), final=final, liveness=None,
-            config=replace(source.config, liveness=False),
-        )  # fmt: skip
-
-    # Family 1: the counterexample, the latest acknowledged writes on its keys, and the latest interrupted ones.
-    if positions and failing and failing[0] in planned:
-        failing_index = failing[0]
-        failing_op = planned[failing_index]
-        same_keys = keeping(plan, lambda op: bool(keys & keys_of(op)))
-        acknowledged = [
-            index
-            for index in _acknowledged_writes(history, failing_index)
-            if index in planned and keys & keys_of(planned[index])
-        ]
-        needed = {*counterexample_ops, *acknowledged[-RECENT_WRITES:]} & positions.keys()  # only of the load
-        if needed:
-            faults = _faults_since(plan, planned[min(needed)].at_us // 1000)
-            interrupted = [
-                index
-                for index in _interrupted_writes(history[:failing_index], faults)
-                if index in positions and keys & keys_of(planned[index])
-            ]
-            needed.update(interrupted[-INTERRUPTED_WRITES:])
-            minimal = replace(same_keys, ops=tuple(planned[index] for index in sorted(needed)))
-            yield from _growing_candidates(
-                _around_failing_op(minimal, failing_op, violation), same_keys, result
-            )
-    # Family 2.
+        essential_ops += [op for op in plan.ops if shares_key(op)][-1:]
     essential_ids = set(map(id, essential_ops))
-    yield (
-        "keep only the counterexample",
-        edits.writes_for_cas(keeping(with_near_faults, lambda op: id(op) in essential_ids)),
-    )
+
+    essential = counterexample.restrict(with_near_faults, keep=lambda op: id(op) in essential_ids)
+    yield "keep only the counterexample", edits.writes_for_cas(essential)
     yield (
         "keep the counterexample's clients and keys",
-        keeping(with_near_faults, lambda op: op.worker in workers and bool(keys & keys_of(op))),
+        counterexample.restrict(with_near_faults, keep=lambda op: op.worker in workers and shares_key(op)),
     )
-    yield "keep the counterexample's keys", keeping(with_near_faults, lambda op: bool(keys & keys_of(op)))
+    yield "keep the counterexample's keys", counterexample.restrict(with_near_faults, keep=shares_key)
     if with_near_faults != plan:
-        yield (
-            "keep the counterexample's keys, and all faults",
-            keeping(plan, lambda op: bool(keys & keys_of(op))),
-        )
+        yield "keep the counterexample's keys, and all faults", counterexample.restrict(plan, keep=shares_key)
 
 
 def _growing_candidates(minimal: Plan, same_keys: Plan, result: Results | None) -> Iterator[tuple[str, Plan]]:
-    """Yield family 1: ever longer parts of the counterexample's plan, then a plan with all operations on its keys."""
+    """Yield ever longer parts of the counterexample's plan, then a plan with all operations on its keys."""
     start_ms, end_ms = minimal.ops[0].at_us // 1000, minimal.ops[-1].at_us // 1000 + TAIL_MS
     # Each plan is tried first without its long tail, if it has one.
     for plan in [edits.clipped(minimal, end_ms), minimal] if end_ms < edits.limit_ms(minimal) else [minimal]:
@@ -313,22 +357,23 @@ def contradicting(result: Results | None) -> list[int]:
     return [box["index"] for figure in figures for box in figure.get("boxes", ())]
 
 
-def _invocation_of(history: Sequence[Op], violation: Failure) -> list[int]:
-    """Return the invocation of the failing operation in a list, which is empty if there is none."""
+def _failing_invocation(history: Sequence[Op], violation: Failure) -> int | None:
+    """Return the invocation of the failing operation, if there is one."""
     end = min(violation.index, len(history) - 1)
     process = history[end].process if history else None
     index = next((index for index in range(end, -1, -1) if _is_invocation(history[index], process)), None)
-    return [] if index is None else [history[index].index]
+    return None if index is None else history[index].index
 
 
-def _missing_add(history: Sequence[Op], violation: Failure) -> list[int]:
-    """Return the first acknowledged add whose element the failing read lacks, in a list that may be empty."""
+def _missing_add(history: Sequence[Op], violation: Failure) -> int | None:
+    """Return the invocation of the first acknowledged add whose element the failing read lacks, if there is one."""
     read = history[violation.index] if violation.index < len(history) else None
     if read is None or read.type != "ok" or not isinstance(read.value, list | tuple):
-        return []
-    read_elements, invocation = list(map(repr, read.value)), _invocation_of(history, violation)
+        return None
+    read_elements = list(map(repr, read.value))
+    read_start = _failing_invocation(history, violation) or 0
     open_invocations: dict[Any, int] = {}
-    for entry in history[: invocation[0] if invocation else 0]:
+    for entry in history[:read_start]:
         if entry.type == "invoke" and entry.key == read.key:
             open_invocations[entry.process] = entry.index
             continue
@@ -340,8 +385,8 @@ def _missing_add(history: Sequence[Op], violation: Failure) -> list[int]:
             and _is_scalar(value)
             and repr(value) not in read_elements
         ):
-            return [start]
-    return []
+            return start
+    return None
 
 
 def _first_miss(history: Sequence[Op], violation: Failure, add: int) -> Failure:

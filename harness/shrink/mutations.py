@@ -20,13 +20,8 @@ from splitbrain.harness.plan import Plan
 from splitbrain.harness.plan.operations import PlannedOp
 from splitbrain.harness.shrink import edits
 
-JITTERS_MS = (
-    0.5,
-    2.0,
-    10.0,
-    40.0,
-    150.0,
-)  # choices for the largest shift of a step (an operation or a fault)
+# The choices for the largest shift of a step (an operation or a fault).
+JITTERS_MS = (0.5, 2.0, 10.0, 40.0, 150.0)
 # The probability of keeping only a window around one fault. It is higher for a plan with more than `LARGE_OPS`
 # operations, because only a window of such a plan is cheap to run.
 WINDOW_PROBABILITY, WINDOW_PROBABILITY_LARGE = 0.5, 0.9

@@ -23,33 +23,43 @@ from splitbrain.nemesis.plan import schedule
 DIGEST_CHARS = 8  # of the digest in a run directory's name
 
 
-def plan_of(config: Config, seed: int, ran: ScenarioResult | None = None) -> Plan:
-    """Return the plan of a seed. Given the finished run `ran`, return a plan that repeats that run.
+def plan_of(config: Config, seed: int, finished_run: ScenarioResult | None = None) -> Plan:
+    """Return the plan of a seed. If `finished_run` is given, return a plan that repeats that run.
 
     That plan lists the run's nodes, its faults, and the events that a search over event orders delayed (`late`).
     """
     config = replace(for_campaign(config), seed=seed)
-    if ran is not None and config.scenario is not None:
+    # The `events` of a result are the run's faults.
+    nodes, faults = (finished_run.nodes, finished_run.events) if finished_run is not None else ((), ())
+    if finished_run is not None and config.scenario is not None:
+        is_invalid = finished_run.valid == "invalid"
         # An invalid run is repeated from its delayed events alone, without the search that found them.
-        search = config.scenario.search if ran.valid != "invalid" else None
-        config = replace(
-            config, scenario=replace(config.scenario, late=ran.late, search=search, fault_plan=None)
-        )
-        if not ran.events and ran.valid == "invalid":  # the failure needs no fault, so a replay requires none
+        search = None if is_invalid else config.scenario.search
+        scenario = replace(config.scenario, late=finished_run.late, search=search, fault_plan=None)
+        config = replace(config, scenario=scenario)
+        if is_invalid and not faults:  # the failure needs no fault, so a replay requires none
             config = replace(config, require_effect=False)
-    nodes, faults = (ran.nodes, ran.events) if ran is not None else ((), ())
-    return Plan(plans.PLAN_VERSION, seed, config, nodes, NetworkParams(), DiskParams(), faults, (), ())
+    # A scenario issues its own operations, so the plan lists none.
+    return Plan(
+        version=plans.PLAN_VERSION,
+        seed=seed,
+        config=config,
+        nodes=nodes,
+        network=NetworkParams(),
+        disk=DiskParams(),
+        faults=faults,
+        ops=(),
+        final=(),
+    )
 
 
 def create(config: Config, failure: ExplainedRun) -> Execution:
     """Store a run in the configuration's store. A test that fails in the same way again adds no directory."""
-    plan = plan_of(config, failure.ran.seed, failure.ran)
-    content = plans.encode(plan) + f"{failure.ran.trace}{failure.ran.ops}{failure.ran.lines}".encode(
-        errors="replace"
-    )
-    run_dir = store.create(
-        Path(config.store), plan, digest=hashlib.sha256(content).hexdigest()[:DIGEST_CHARS]
-    )
+    finished_run = failure.ran
+    plan = plan_of(config, finished_run.seed, finished_run)
+    run_text = f"{finished_run.trace}{finished_run.ops}{finished_run.lines}"
+    digest = hashlib.sha256(plans.encode(plan) + run_text.encode(errors="replace")).hexdigest()
+    run_dir = store.create(Path(config.store), plan, digest=digest[:DIGEST_CHARS])
     return write(config, failure, run_dir)
 
 
@@ -60,22 +70,26 @@ def write(config: Config, failure: ExplainedRun, run_dir: Path) -> Execution:
         SetupError: it cannot be written.
         DisagreementError: the checkers disagree on the history.
     """
-    ran = failure.ran
-    plan = plan_of(config, ran.seed, ran)
+    finished_run = failure.ran
+    plan = plan_of(config, finished_run.seed, finished_run)
     with store.under_way(run_dir):
         store.save(run_dir, files.PLAN, plans.encode_for(plan, run_dir))
         store.save(run_dir, files.STORY, failure.text())
-        if ran.events:
-            store.save(run_dir, files.FAULTS, schedule.encode(ran.events))
-        # The clock is never read, because the operations have their times already.
-        recorder = Recorder(run_dir / files.HISTORY, model=ran.model or "", now_ns=int)
+        if faults := finished_run.events:
+            store.save(run_dir, files.FAULTS, schedule.encode(faults))
+        recorder = Recorder(run_dir / files.HISTORY, model=finished_run.model or "", now_ns=_unused_clock)
         try:
-            for op in ran.ops:
+            for op in finished_run.ops:
                 recorder.append(op)
         finally:
             recorder.close()
-        execution = seal(plan, run_dir, recorder, ran.record, ran.checks, wall_s=0.0)
+        execution = seal(plan, run_dir, recorder, finished_run.record, finished_run.checks, wall_s=0.0)
         from splitbrain.harness.report import page  # noqa: PLC0415 - a passing test needs no page
 
         page.save(run_dir)
     return execution
+
+
+def _unused_clock() -> int:
+    """Stand in for the recorder's clock, which is not needed because the operations have their times already."""
+    return 0

@@ -273,14 +273,14 @@ class Watch(Protocol):
         violated_us: when it was detected, on the simulator's clock.
         on_violated: called at that moment.
         opened_us: when the run began on that clock, or 0 before that; times in messages count from there.
-        is_idle: if set before the nodes start, nothing is checked, which makes the run faster.
+        is_disabled: if set before the nodes start, nothing is checked, which makes the run faster.
     """
 
     violations: list[InvariantViolation]
     violated_us: int | None
     on_violated: Callable[[], None] | None
     opened_us: int
-    is_idle: bool
+    is_disabled: bool
 
     def finish(self) -> None:
         """Check the final state of the nodes, after the run."""

@@ -483,10 +483,8 @@ class Server:
 
         Steps of one fault on one node never overlap: an injection that timed out must not take effect after its undo.
         """
-        fault_and_node = (
-            name,
-            node[0],
-        )  # `node` lists the fields of a `Node`, of which the first is its name
+        # `node` lists the fields of a `Node`, of which the first is its name.
+        fault_and_node = (name, node[0])
         if fault_and_node in self._fault_calls_in_flight:
             return {"error": "TimeoutError: an earlier call has not returned"}
         self._fault_calls_in_flight.add(fault_and_node)

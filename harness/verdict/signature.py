@@ -25,10 +25,11 @@ from splitbrain.harness.verdict.checks import Check
 
 ANOMALY_CHARS = 160
 
+# How `describe` words a failed check.
 _OUTCOMES = {
     "linearizable": UNCLASSIFIED,
     "invariants": "violated invariant",
-}  # how `describe` words a failed check
+}
 #: The directories of an absolute path, such as `/tmp/run/`, `~/run/` or `C:\run\`.
 _FOLDERS = re.compile(r"(?<![\w/])(?:[A-Za-z]:\\|~?/)(?:[^\s/\\'\"]+[/\\])+")
 #: A hexadecimal address, a hash or UUID, or a number with any dots (1.5, 10.0.0.1).

@@ -157,7 +157,7 @@ class Core(Membership, Elections, Reads):
         self._send_heartbeats()
 
     def _do_chores(self, role: Leader) -> None:
-        """Abort an overdue transfer, and promote learners.
+        """Do the leader's periodic duties: abort an overdue leadership transfer, and promote learners.
 
         This also runs before the heartbeats for reads, because steady reads postpone the heartbeat timer forever.
         """
@@ -195,7 +195,8 @@ class Core(Membership, Elections, Reads):
     @property
     def is_changing_config(self) -> bool:
         """Whether a membership change is in progress, as far as this server knows."""
-        # The configuration is joint, or its entry is not committed yet.
+        # The configuration is joint, or its entry is not committed yet. `_configs` holds pairs (log index,
+        # configuration), so `_configs[-1][0]` is the index of the entry with the active configuration.
         return bool(self.config.outgoing) or self._configs[-1][0] > self.commit_index
 
     @property
@@ -218,18 +219,22 @@ class Core(Membership, Elections, Reads):
     def ready(self) -> Ready | None:
         """End the turn and return its output, or None if there is nothing to do."""
         role = self.role
-        # A leader has work left if there are new entries, new reads, or heartbeats that may extend its read lease.
+        # A leader has work left if there are new entries (`_unsaved`), new reads, or heartbeats that may extend its
+        # read lease (`sent_us` holds the send times of the heartbeat rounds that are not confirmed yet).
         if type(role) is Leader and (self._unsaved or role.waiting_reads or role.sent_us):
             self._finish_turn_as_leader(role)
+        # `_records` holds what is ready for the disk. `_unsaved` holds new log entries that are not in a record yet.
         records: Sequence[Record] = ()
         if self._unsaved or self._records or self._unsaved_hard_state:
             records = self._take_records()
         committed = self._take_committed() if self.commit_index > self._committed_out else ()
         # Release the reads that were waiting for a confirmation of leadership or for committed entries.
         if type(role) is Leader:
+            # `rounds_moved` means that a majority may have confirmed a heartbeat round since the last check.
             if role.read_rounds and (role.rounds_moved or committed):
                 self._finish_rounds(role)
         elif type(role) is Follower and role.answered_reads:
+            # The follower asked the leader for the index of these reads. Release those whose index is now committed.
             self._finish_asked(role)
         if not (self._messages or records or self._held or committed or self._reads):
             return None
@@ -245,6 +250,7 @@ class Core(Membership, Elections, Reads):
             if self._lease_holds(role):
                 self._read_by_lease(role)
             else:
+                # The heartbeats below postpone the timer that would abort an overdue transfer and promote learners.
                 self._do_chores(role)
                 self._start_round(role)
                 self._send_heartbeats()

@@ -1,9 +1,13 @@
 """The cluster of Maelstrom nodes: it starts their processes, and routes their messages over a simulated network.
 
-A Maelstrom node is a program that exchanges JSON messages on its standard input and output. A `Machine` holds a node's
-state across restarts. The `Pace` runs the processes between the simulator's events: on virtual time under the *tracer*
-(a ptrace program) if possible, and otherwise on real time. *Services* are Maelstrom's built-in stores, such as
-``lin-kv``. Clients are named c1, c2 and so on; c0 sends the setup requests.
+A Maelstrom node is a program that exchanges JSON messages on its standard input and output. *Services* are Maelstrom's
+built-in stores, such as ``lin-kv``. Clients are named c1, c2 and so on; c0 sends the setup requests.
+
+A `Machine` holds a node's state across restarts. Its `live_process` is None while the node is down. Its `process` is
+the same process, for code that knows that the node is up; it asserts that there is one.
+
+A `Pace` is the scheduler of the node processes: it feeds them their input and lets them run between the simulator's
+events. They run on virtual time under the *tracer* (a ptrace program) if possible, and otherwise on real time.
 
 1. A node joins the run once it has responded to ``init``. Until then, messages for it wait.
 2. A request to a node that is down fails definitely, with `NotSent`. Input that a killed node had not handled is lost.
@@ -71,10 +75,12 @@ def tracer_of(plan: Plan) -> Path | str:
     clock = workloads.settings_of(plan.config).get("clock", "auto")
     if clock not in CLOCKS:
         raise ConfigError(f"clock is {clock!r}; give {', '.join(CLOCKS)}")
-    tracer = "the clock option is real" if clock == "real" else find_tracer()
-    if clock == "virtual" and isinstance(tracer, str):
-        raise SetupError(f"clock is 'virtual', but {tracer}; give auto or real to run on real time")
-    return tracer
+    if clock == "real":
+        return "the clock option is real"  # the reason for real time, which the run reports as "clock_reason"
+    tracer_or_reason = find_tracer()
+    if clock == "virtual" and isinstance(tracer_or_reason, str):
+        raise SetupError(f"clock is 'virtual', but {tracer_or_reason}; give auto or real to run on real time")
+    return tracer_or_reason
 
 
 class _NoInvariants:
@@ -85,7 +91,7 @@ class _NoInvariants:
         self.violated_us: int | None = None
         self.on_violated: Callable[[], None] | None = None
         self.opened_us = 0
-        self.is_idle = False
+        self.is_disabled = False
 
     def finish(self) -> None:
         """There is nothing to check."""
@@ -121,11 +127,11 @@ class MaelstromCluster(SimulatedCluster[Any]):
         self.journal = Journal(loop, run_dir)
         network.wire = self.journal  # sees each message when it is sent and when it arrives
         network.observer = self.journal.lost  # is called for each lost message
-        tracer = tracer_of(plan)
+        tracer_or_reason = tracer_of(plan)
         self.pace: Pace = (
-            RealTimePace(loop, self._route, tracer)
-            if isinstance(tracer, str)
-            else VirtualTimePace(loop, self._route, tracer, streams)
+            RealTimePace(loop, self._route, tracer_or_reason)
+            if isinstance(tracer_or_reason, str)
+            else VirtualTimePace(loop, self._route, tracer_or_reason, streams)
         )
         self.machines = {name: Machine(name, SimClock(loop)) for name in self._nodes}
         for name, machine in self.machines.items():
@@ -397,7 +403,8 @@ class MaelstromCluster(SimulatedCluster[Any]):
             "messages_per_op": round(self.network.sent / max(1, self.journal.requests), 2),
             **self.pace.facts(),
         }
-        # "timers_lost_s" is how far the nodes' timers have run ahead of simulated time.
+        # Despite its name, "timers_lost_s" counts no lost timers. It is the number of seconds by which the nodes'
+        # timers have run ahead of simulated time, which is always 0 on virtual time.
         if facts["timers_lost_s"] > DRIFT_SHARE_MAX * self.now_ns() / 1e9:
             facts["messages_per_op"] = None
         return facts

@@ -193,7 +193,7 @@ class SimulatedCluster(OptionalFeatures, Generic[M]):
 
     def watch_nothing(self) -> None:
         """Turn the invariant monitor off for speed, so that only the history is checked. Call this before `open`."""
-        self._watch.is_idle = True
+        self._watch.is_disabled = True
 
     def end_when_violated(self) -> None:
         """Interrupt the run as soon as an invariant is violated."""

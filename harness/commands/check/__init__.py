@@ -210,7 +210,7 @@ def task_of(path: Path, *, searches: bool) -> one.Task | None:
 def _check_path(args: argparse.Namespace, path: Path) -> int:
     """Check one path: as a stream, as a single history, or as a folder of histories."""
     if args.online:
-        from splitbrain.harness.commands.check.online import check_online  # noqa: PLC0415 - few ask
+        from splitbrain.harness.commands.check.online import check_online  # noqa: PLC0415 - rarely needed
 
         # None means that the file must be checked as a whole after all.
         if (code := check_online(args, path)) is not None:

@@ -448,9 +448,8 @@ class Host(NetHost):
         self.world.emit(self.name, f"is {how}" if how == "killed" else how)
         self.inbox.clear()
         self._busy_until_us = self.disk_busy_until_us = 0
-        self.held = (
-            self._event_us > 0
-        )  # slowness outlasts the process; a pause and a wait for the disk do not
+        # Slowness outlasts the process; a pause and a wait for the disk do not.
+        self.held = self._event_us > 0
         self.ports.clear()
         self.datagram_ports.clear()
         for dying in (process, *self.children):

@@ -267,9 +267,8 @@ class WorldLoop(NetLoop):
         self._world.log(f"{context.get('message')}: {error!r}", self._process_of_error(context).host.name)
         logger = logging.getLogger("asyncio")
         if logger.hasHandlers():
-            logger.error(
-                context.get("message"), exc_info=error or False
-            )  # with a traceback if there is an error
+            # The message gets a traceback if there is an error.
+            logger.error(context.get("message"), exc_info=error or False)
 
     def _process_of_error(self, context: dict[str, Any]) -> SimProcess:
         """Return the process of the task or callback that an error report is about, or else the running one."""

@@ -148,9 +148,8 @@ class World(HostWorld):
         if name in self.hosts:
             raise ValueError(f"there are two hosts named {name!r}; give each its own name")
         host = self._add_host(name, program)
-        host.is_disturbed = (
-            self._test.is_disturbed
-        )  # earlier faults may affect the new host's connections too
+        # Earlier faults may affect the new host's connections too.
+        host.is_disturbed = self._test.is_disturbed
         if self._is_running:
             host.start()
         return host

@@ -157,9 +157,8 @@ class RaftClient:
             )
             if open_outcome.type != "ok":
                 self._in_request = False
-                return as_failure(
-                    open_outcome
-                )  # `fail` even after a timeout: the command itself was not sent
+                # This is `fail` even after a timeout, because the command itself was not sent.
+                return as_failure(open_outcome)
             self._session = open_outcome.value["session"]
         outcome = await self._send_with_retries(self._session or self.client_id, command)
         if outcome.error == "expired" and self._options.session_ttl_ms:

@@ -128,9 +128,8 @@ class StoreModel:
             self._sessions[client] = self._lifetime(self._sessions[client].ttl_ms)
         # A command that exceeds the quota is rolled back. A store that is already over it may still shrink.
         records_before = dict(self._records)
-        bytes_max = (
-            max(entry.quota_bytes, self.used_bytes) if entry.quota_bytes else 0
-        )  # a quota of 0 is none
+        # A quota of 0 means that there is no limit.
+        bytes_max = max(entry.quota_bytes, self.used_bytes) if entry.quota_bytes else 0
         reply = self._execute(entry.command, client)
         if entry.quota_bytes and self.used_bytes > bytes_max:
             self._records, self._changed, reply = records_before, {}, api.OverLimit("")

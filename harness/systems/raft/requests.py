@@ -25,7 +25,7 @@ class Watch(Protocol):
     def last_committed(self) -> int:
         """The highest index that any node has committed."""
 
-    def broken(self, violation: InvariantViolation) -> None:
+    def report_violation(self, violation: InvariantViolation) -> None:
         """Report a violation."""
 
 
@@ -44,7 +44,7 @@ def with_request_checks(node_class: type[Node], watch: Watch) -> type[Node]:
             if request.client:  # without a client, a retry cannot be recognized
                 first = executed_at.setdefault((request.client, request.seq), index)
                 if first != index:
-                    watch.broken(_repeated_write(self.node.name, request, first, index))
+                    watch.report_violation(_repeated_write(self.node.name, request, first, index))
             return base_execute(self, request)
 
     class RequestChecked(node_class):  # type: ignore[valid-type, misc]
@@ -62,7 +62,7 @@ def with_request_checks(node_class: type[Node], watch: Watch) -> type[Node]:
         def _answer_read(self, context: int) -> None:  # `context` is the read's number
             committed = self._committed_before.pop(context, 0)
             if self.applied_index < committed:
-                watch.broken(_stale_read(self.name, self.applied_index, committed))
+                watch.report_violation(_stale_read(self.name, self.applied_index, committed))
             base_answer_read(self, context)
 
     return RequestChecked

@@ -44,8 +44,8 @@ def _node_class(bug: str | None, watch: InvariantWatch) -> type[Node]:
     """Return the node class with the seeded bug, a deliberate defect, and with the monitor's checks if those are on."""
     if bug not in watch.node_classes:
         node_class = assemble([bug] if bug is not None else [])  # `Node`, with these bugs mixed in
-        # An idle monitor checks nothing.
-        watch.node_classes[bug] = node_class if watch.is_idle else watched(node_class, watch)
+        # A disabled monitor checks nothing.
+        watch.node_classes[bug] = node_class if watch.is_disabled else watched(node_class, watch)
     return watch.node_classes[bug]
 
 

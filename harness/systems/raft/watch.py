@@ -2,7 +2,8 @@
 
 After each event of a node, `raft.invariants` compares its state with its own past and with all other nodes. The other
 monitors of this package (`promises`, `leadership`, `disks`, ...) run from here too. Only the first violation is
-recorded, because later ones follow from it; the run continues. Every monitor reports to `InvariantWatch.broken`.
+recorded, because later ones follow from it; the run continues. Every monitor reports to
+`InvariantWatch.report_violation`.
 
 A node's `core` is its Raft state, and its `machine` is the replicated state machine. A *turn* is the node's handling of
 an event, which ends with `Node._finish_turn`.
@@ -44,7 +45,7 @@ class InvariantWatch:
         violations: the first violation, if any.
         violated_us: when it was detected, by the clock `now_us`.
         on_violated: an optional callback for that moment.
-        is_idle: if set before the nodes start, nothing is checked, which makes the run faster.
+        is_disabled: if set before the nodes start, nothing is checked, which makes the run faster.
         checks_replies: state machines are compared with a model; to be set before the nodes start.
         write_histories: what each node wrote to its log, in the full-stack simulation.
         node_classes: a cache of the monitored node classes, by the name of their seeded bug. The classes refer to this
@@ -55,13 +56,13 @@ class InvariantWatch:
         self.violations: list[InvariantViolation] = []
         self.violated_us: int | None = None
         self.on_violated: Callable[[], None] | None = None
-        self.is_idle = False
+        self.is_disabled = False
         self.checks_replies = False
         self.write_histories: defaultdict[str, WriteHistory] = defaultdict(WriteHistory)
         self.node_classes: dict[str | None, type[Node]] = {}
         self._now_us = now_us
         self._invariants = Invariants(now_us)
-        self._promises = Promises()
+        self._promises = Promises()  # checks that a majority of disks backs each election and commit
         self._leadership = Leadership()
         # When entry 1, 2, ... was first seen to be committed; it may have been committed earlier.
         self._committed_us: list[int] = []
@@ -71,7 +72,10 @@ class InvariantWatch:
 
     @property
     def opened_us(self) -> int:
-        """The origin of the times in a violation's report; 0 during startup."""
+        """The time at which the cluster finished its startup, or 0 until then.
+
+        The cluster sets it. The times in a violation's report are counted from it.
+        """
         return self._invariants.from_us
 
     @opened_us.setter
@@ -85,7 +89,7 @@ class InvariantWatch:
 
     def check(self, core: Core) -> None:
         """Check a node after an event."""
-        if self.violations or self.is_idle:
+        if self.violations or self.is_disabled:
             return
         try:
             self._invariants.check(core)
@@ -94,7 +98,7 @@ class InvariantWatch:
                 or self._leadership.check(core, self._nodes.values())
                 or check_sole_lease(core, self._nodes.values())
             ):
-                self.broken(violation)
+                self.report_violation(violation)
                 return
             committed_us = self._committed_us
             if core.commit_index > len(committed_us):
@@ -102,7 +106,7 @@ class InvariantWatch:
                     committed_us.append(self._now_us())
         except InvariantViolated as violated:
             name = violated.property_name
-            self.broken(
+            self.report_violation(
                 InvariantViolation(name, str(violated).removeprefix(f"{name}: "), preceding=violated.before)
             )
 
@@ -111,23 +115,23 @@ class InvariantWatch:
         """The highest index that any node has committed."""
         return self._invariants.last_committed
 
-    def started(self, node: Node) -> None:
+    def register_node(self, node: Node) -> None:
         """Register a new incarnation of a node."""
         self._nodes[node.name] = node
         self._promises.listen(node.name, node.host.storage)
 
-    def restored(self, name: str, index: int) -> None:
+    def note_restored_snapshot(self, name: str, index: int) -> None:
         """Note that a node has restored a snapshot. Its state is compared only after it has applied another entry.
 
         A snapshot may include effects of later entries, if applying those again is harmless.
         """
         self._restored[name] = index
 
-    def applied(self, name: str, index: int, digest: str) -> None:
+    def compare_digest(self, name: str, index: int, digest: str) -> None:
         """Compare a node's digest at an index with that of the first node that reached the index."""
         first_node, expected = self._digests.setdefault(index, (name, digest))
         if digest != expected and not self.violations:
-            self.broken(
+            self.report_violation(
                 InvariantViolation(
                     "Equal States",
                     f"{first_node} and {name} have applied the same entries up to index {index}, but "
@@ -146,13 +150,13 @@ class InvariantWatch:
         for index, group in by_index.items():
             if index in self._digests or len(group) > 1:  # otherwise there is nothing to compare with
                 for node in group:
-                    self.applied(node.name, index, node.machine.digest())
+                    self.compare_digest(node.name, index, node.machine.digest())
         for node in nodes.values():
             core: Core | None = getattr(node, "core", None)  # None if the disk could not be read
             if core is not None and (stuck := check_transfer(core)):
-                self.broken(stuck)
+                self.report_violation(stuck)
 
-    def broken(self, violation: InvariantViolation) -> None:
+    def report_violation(self, violation: InvariantViolation) -> None:
         """Record the first violation, with its time."""
         if self.violations:
             return
@@ -192,41 +196,45 @@ def watched(node_class: type[Node], watch: InvariantWatch) -> type[Node]:
 
     unmonitored_apply = node_class.machine_class.apply
 
-    class Digested(with_snapshot_checks(node_class.machine_class, watch.broken)):  # type: ignore[misc]
+    class Digested(with_snapshot_checks(node_class.machine_class, watch.report_violation)):  # type: ignore[misc]
         __slots__ = ()
 
         def apply(self, data: bytes) -> Any:
             answer = unmonitored_apply(self, data)
             index = self.node.applied_index + 1  # the node advances it afterwards
             if not index % DIGEST_EVERY:
-                watch.applied(self.node.name, index, self.digest())
+                watch.compare_digest(self.node.name, index, self.digest())
             return answer
 
     class Watched(node_class):  # type: ignore[valid-type, misc]
         _last_checked: tuple[Any, ...] = (None,) * 5  # commit index, log changes, term, vote, role
-        machine_class = with_model_checks(Digested, watch.broken) if watch.checks_replies else Digested
+        machine_class = (
+            with_model_checks(Digested, watch.report_violation) if watch.checks_replies else Digested
+        )
 
         def start(self) -> None:
             self.machine.node = self  # for `Digested.apply`
             self._disk_monitor = DiskMonitor(self)
-            watch.started(self)
+            watch.register_node(self)
             super().start()
 
         def _restore(self, snapshot: Snapshot) -> None:
             super()._restore(snapshot)
-            watch.restored(self.name, snapshot.index)
+            watch.note_restored_snapshot(self.name, snapshot.index)
 
         def _finish_turn(self) -> None:
             finish_turn(self)
             core = self.core
             commit_index, changes, term, voted_for, role = self._last_checked
+            # A leadership transfer that is stuck changes none of the values in `_last_checked`. So a leader is
+            # checked after every turn during a transfer, or the monitor would not notice that it is overdue.
             if (
                 core.commit_index != commit_index
                 or core.log.changes != changes
                 or core.role is not role
                 or core.term != term
                 or core.voted_for != voted_for
-                or (type(role) is Leader and role.transfer_to is not None)  # a stuck transfer changes nothing
+                or (type(role) is Leader and role.transfer_to is not None)
             ):
                 self._last_checked = (
                     core.commit_index,
@@ -237,6 +245,6 @@ def watched(node_class: type[Node], watch: InvariantWatch) -> type[Node]:
                 )
                 watch.check(core)
                 if not watch.violations and (violation := self._disk_monitor.check()):
-                    watch.broken(violation)
+                    watch.report_violation(violation)
 
     return Watched

@@ -110,8 +110,8 @@ class WholeServer(OperatedNode):
         return super().leader_term() if node is not None and hasattr(node, "core") else None
 
     def _report_recovery(self, problem: str) -> None:
-        if not self._machine.is_disk_damaged and not self._watch.is_idle:
-            self._watch.broken(InvariantViolation("Recovery", f"{self._machine.name} {problem}"))
+        if not self._machine.is_disk_damaged and not self._watch.is_disabled:
+            self._watch.report_violation(InvariantViolation("Recovery", f"{self._machine.name} {problem}"))
 
     def _observe(self, event: str, **fields: Any) -> None:
         """Pass an event of the server to the simulated machine, and let the invariant monitor check the node."""
@@ -119,9 +119,9 @@ class WholeServer(OperatedNode):
         if event == "stopped":
             return
         if event == "started":
-            self._watch.started(self.node)
+            self._watch.register_node(self.node)
         elif event == "restored":
-            self._watch.restored(self.node.name, fields["index"])
+            self._watch.note_restored_snapshot(self.node.name, fields["index"])
         self._watch.check(self.node.core)
         # The node has entered a joint configuration, where a fault may be waiting to crash it.
         if event == "configured" and fields.get("outgoing"):
