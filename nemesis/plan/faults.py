@@ -466,7 +466,7 @@ class DiskDamage(Aimed, frozen=True, kw_only=True, tag_field="fault", tag="disk-
                 f"disk-damage: {self.amount} bits and {len(self.places)} places; give one place for each bit"
             )
 
-    def to_damage(self) -> Damage:
+    def what(self) -> Damage:
         """Return the damage to apply to each affected disk."""
         return Damage(self.damage, self.amount, self.places, self.path)
 

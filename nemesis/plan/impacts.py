@@ -315,7 +315,7 @@ def _resolve_disk(
         description = (
             f"{label} {fault.damage} {fault.amount} {'bits' if fault.damage == 'bit-flip' else 'bytes'}"
         )
-        return Impact(description, killed=hit, damages=dict.fromkeys(hit, fault.to_damage()), details=details)
+        return Impact(description, killed=hit, damages=dict.fromkeys(hit, fault.what()), details=details)
     disks = dict.fromkeys(hit, fault.rule())
     match fault:
         case Disk():
