@@ -115,6 +115,7 @@ def test_a_rolling_restart_gives_each_node_its_grace_period(run, tmp_path):
     }
 
 
+@LONG
 def test_an_adapter_runs_commands_on_a_node(run):
     results = run("Declared", "healthy", *OWN, "--fault", "phases(any(),inspect:db)")
     assert results["fault_events"][0]["evidence"] == ["n3: inspect returned"]
@@ -149,6 +150,7 @@ def test_a_database_with_roles_and_a_fixed_primary_keeps_its_load_and_its_kinds_
     assert max(profiled(drawn, seed, ()).rate_hz for seed in range(5)) > config.rate_hz
 
 
+@LONG
 def test_a_checker_still_judges_a_plan_that_has_no_final_reads(tmp_path):
     config = splitbrain.Config(
         system=f"{FILE}:Shop", cluster="virtual", workload=OWN[1], checkers=OWN[3:], faults=(), time_limit_s=1

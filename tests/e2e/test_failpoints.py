@@ -9,6 +9,7 @@ from pathlib import Path
 import pytest
 
 from splitbrain.harness.config.credentials import masking
+from tests.tiers import cases
 
 pytestmark = pytest.mark.usefixtures("host_tracer")
 
@@ -125,7 +126,7 @@ def test_what_cannot_be_injected_is_rejected(run):
         assert (done.returncode, message in done.stderr) == (254, True), done
 
 
-@pytest.mark.parametrize(("defect", "code"), [("none", 0), ("in-place", 1)])
+@pytest.mark.parametrize(("defect", "code"), cases([("none", 0), ("in-place", 1)], default=[("in-place", 1)]))
 def test_a_sweep_has_failpoints_by_default(cli, project, inline_workers, defect, code):
     options = ("--seeds", "0:2", "--time-limit", 4, "--rate", 20, "--system-option", f"defect={defect}")
     done = cli("sweep", *LOAD, *options, cwd=project)

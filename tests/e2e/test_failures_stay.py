@@ -118,7 +118,14 @@ def state_in(failures):
     return json.loads(file.read_text())["state"]
 
 
-@pytest.mark.parametrize(("order", "options"), [(1, []), (-1, []), (1, ["--pull-request"])])
+@pytest.mark.parametrize(
+    ("order", "options"),
+    [
+        (1, []),
+        pytest.param(-1, [], marks=pytest.mark.long),
+        pytest.param(1, ["--pull-request"], marks=pytest.mark.long),
+    ],
+)
 def test_still_fails_wins_over_fixed(cli, project, night, order, options):  # noqa: F811
     assert night(project.user, BROKEN).returncode == 1
     project.commit()

@@ -14,6 +14,7 @@ import pytest
 import splitbrain
 from splitbrain.harness.errors import EXIT_CODES
 from splitbrain.harness.nightly import recheck
+from tests.tiers import cases
 
 NODES = Path(__file__).parents[2] / "examples/maelstrom"
 VERDICT_OF_EXIT_CODE = {code: verdict for verdict, code in EXIT_CODES.items()}
@@ -265,7 +266,13 @@ def under_pytest(tmp_path_factory):
     return answers
 
 
-@pytest.mark.parametrize("name", SCENARIOS)
+@pytest.mark.parametrize(
+    "name",
+    cases(
+        SCENARIOS,
+        default=SCENARIOS.keys() - {"test_decorator_faults", "test_value_never_written", "test_race"},
+    ),
+)
 @pytest.mark.usefixtures("inline_workers")
 def test_a_scenario(cli, name, under_pytest):
     case, test = SCENARIOS[name], f"test_cases.py:{name}"

@@ -53,7 +53,9 @@ def project(tmp_path, monkeypatch):
     return tmp_path / "project"
 
 
-@pytest.mark.parametrize("value", [URL, "env:DB_URL"], ids=["literal", "reference"])
+@pytest.mark.parametrize(
+    "value", [URL, pytest.param("env:DB_URL", marks=pytest.mark.long)], ids=["literal", "reference"]
+)
 def test_a_failing_night_shows_its_password_nowhere(cli, project, monkeypatch, value):
     monkeypatch.setenv("DB_URL", URL)
     monkeypatch.setenv("GITHUB_STEP_SUMMARY", "job-page.md")

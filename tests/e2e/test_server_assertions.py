@@ -47,7 +47,12 @@ def test_a_failure_outlasts_a_restart(cli, tmp_path, cluster):
 @pytest.mark.parametrize(
     ("statement", "code", "text"),
     [
-        ("sdk.always(True, 'a', {}); sdk.sometimes(True, 'b', {}); sdk.reachable('c', {})", 0, "0 invalid"),
+        pytest.param(
+            "sdk.always(True, 'a', {}); sdk.sometimes(True, 'b', {}); sdk.reachable('c', {})",
+            0,
+            "0 invalid",
+            marks=pytest.mark.long,
+        ),
         ("sdk.unreachable('a leak', {'bytes': 7})", 1, "property check failed (a leak)"),
         ("sdk.sometimes(False, 'a snapshot', {})", 2, "never held in any of 1 seed: a snapshot"),
     ],

@@ -89,6 +89,7 @@ def stamped(expression):
     return f"Server.recovered = lambda _, entries, stamp={expression}: [(key, stamp) for key, _ in entries]"
 
 
+@pytest.mark.long
 def test_a_replay_depends_only_on_the_paths_and_variables_that_a_node_uses(
     cli, run, tmp_path, tmp_path_factory, monkeypatch
 ):

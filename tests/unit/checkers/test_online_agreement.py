@@ -64,7 +64,7 @@ def in_turn(*steps):
 
 
 @pytest.mark.parametrize("seeds", cases([1, 6], default=[1]))
-@pytest.mark.parametrize("is_correct", [True, False])
+@pytest.mark.parametrize("is_correct", cases([True, False], default=[False]))
 def test_rearranged_logs(is_correct, seeds):
     for seed in range(seeds):
         rng = random.Random(seed)

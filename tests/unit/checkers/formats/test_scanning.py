@@ -36,7 +36,7 @@ def as_edn(lines):
     ).encode()
 
 
-@pytest.mark.parametrize("files", cases([1_000, 30_000], default=[1_000]))
+@pytest.mark.parametrize("files", cases([400, 30_000], default=[400]))
 def test_scanners_and_general_readers_agree(files):
     counts = collections.Counter(map(module_from_file(FUZZ).compare, range(files)))
     for form in ("edn", "plume", *["jsonl"] * fast.installed()):

@@ -16,6 +16,7 @@ from splitbrain.harness.clusters.maelstrom import node as node_process
 from splitbrain.harness.clusters.tracing import find_tracer
 from splitbrain.harness.errors import ConfigError, SetupError
 from splitbrain.harness.verdict.report import node_clock_lines
+from tests.tiers import cases
 from tests.unit.harness.maelstrom.programs import ECHO, HEAD, READY, lines_of, results, run
 
 BOTH_CLOCKS = pytest.mark.parametrize("clock", ["auto", "real"])
@@ -78,7 +79,7 @@ def messages(found):
 
 
 @pytest.mark.usefixtures("virtual_time")
-@pytest.mark.parametrize("wait", WAITS)
+@pytest.mark.parametrize("wait", cases(WAITS, default=WAITS.keys() - {"busy"}))
 def test_every_way_to_wait_follows_the_simulator(node, tmp_path, wait):
     program = node(HEAD, READY, TICKER.format(wait=WAITS[wait]))
     facts = results(run(program, tmp_path, nodes=1, seconds=2, rate=0))["facts"]

@@ -93,7 +93,7 @@ def test_hasty_changes_set_off_faults_as_other_changes_do():
             ("SNAPSHOTS", "old-order-kept"),
             ("ECHOES", "purged-prefix-taken-for-conflict"),
         ],
-        default=[("MEMBERS", "joint-skipped"), ("VOTES", "vote-before-fsync")],
+        default=[("VOTES", "vote-before-fsync")],
     ),
 )
 def test_clients_see_a_bug_under_its_focus_and_nothing_without_the_bug(monkeypatch, name, bug):
