@@ -9,6 +9,8 @@ from __future__ import annotations
 from dataclasses import dataclass, field
 from typing import Any
 
+from splitbrain.harness.config.own_code import short
+
 #: Values of `Failure.what` other than the names of models and checkers. `INVARIANT` is a prefix of an invariant's name.
 CRASH, LIVENESS, INVARIANT = "a node died", "liveness", "invariant "
 #: The anomaly of a violation of a model that could not be classified.
@@ -61,8 +63,8 @@ class Failure:
         return self.time_ns if self.cause_ns is None else self.cause_ns
 
     def is_like(self, other: Failure) -> bool:
-        """Whether both are the same anomaly of the same check."""
-        return self.what == other.what and is_same_anomaly(self.anomaly, other.anomaly)
+        """Whether both are the same anomaly of the same check. A user's checker may have moved with its project."""
+        return short(self.what) == short(other.what) and is_same_anomaly(self.anomaly, other.anomaly)
 
 
 def is_same_anomaly(first: str, second: str) -> bool:

@@ -11,7 +11,7 @@ import pytest
 
 import splitbrain
 from splitbrain.harness.config.credentials import masking
-from splitbrain.harness.record.failure import CRASH
+from splitbrain.harness.record.failure import CRASH, Failure
 from splitbrain.harness.record.results import read_results
 from splitbrain.harness.report import page
 from tests.support import defective_store
@@ -265,6 +265,14 @@ def test_the_page_of_a_crash_says_so_and_offers_to_shrink_it(stale, tmp_path):
     text = page.save(run_dir).read_text()
     assert "a node crashes" in first_screen(run_dir)
     assert "splitbrain shrink " in text
+
+
+def test_a_failure_of_a_users_checker_is_the_same_after_its_project_has_moved():
+    stored, moved, other = (
+        Failure(None, 0, 0, spec, "payment # was lost")
+        for spec in ("/old/shop.py:Once", "/new/shop.py:Once", "/new/shop.py:Balanced")
+    )
+    assert (stored.is_like(moved), stored.is_like(other)) == (True, False)
 
 
 def test_the_faults_of_a_failed_test_on_a_cluster_are_shrunk(cli, tmp_path):
