@@ -132,7 +132,7 @@ def test_make_docker_proves_its_faults_and_confirms_its_verdict(engine, tmp_path
 def test_make_docker_finds_a_stale_read_within_three_seeds(engine, tmp_path):
     done = found_within(
         3,
-        lambda seed: make_docker(tmp_path, "--bug", "stale-read", "--seed", str(seed + 1)),
+        lambda seed: make_docker(tmp_path, "--bug", "stale-read", "--seed", str(seed + 1), "--verbose"),
         until=lambda done: done.returncode == 1,
     )
     assert "and confirmed the counterexample" in done.stdout

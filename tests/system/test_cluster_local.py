@@ -314,6 +314,7 @@ def test_a_fault_without_means_is_refused_before_the_run(tmp_path):
 
 
 @pytest.mark.skipif(not shutil.which("cc"), reason="no C compiler; on Debian: apt-get install gcc libc6-dev")
+@pytest.mark.long
 def test_every_other_kind_bites_for_real(tmp_path, until_all_was_seen):
     """Slow processes, crash points, lost power, disks that stand still, drifting clocks, changes of membership."""
     kinds = ("mix(slow,crash,power-loss,disk-stall,clock-drift)", "membership", "isolate-new-leader")

@@ -39,7 +39,7 @@ def test_clients_return_to_a_restarted_node(tmp_path):
 
 def test_the_final_reads_find_a_node_that_no_client_asked_after_its_restart(tmp_path):
     options = ("--system-option", "forgets=true", "--concurrency", "2", *kill_of_n3(tmp_path, 300, 600))
-    code, summary, said, _ = run(tmp_path, *LOAD, *options, system=STORE)
+    code, summary, said, _ = run(tmp_path, *LOAD, *options, "--verbose", system=STORE)
     assert (code, "server version: forgetful" in said) == (1, True), said
     assert min(answers_of_n3(summary)) > 3.5
 

@@ -121,6 +121,7 @@ class Quiet:
         pass
 
 
+@pytest.mark.long
 def test_five_times_kill_9_of_the_leader_under_load(tmp_path, capsys):
     """The register workload is judged valid, and nothing that was acknowledged is lost."""
     config = Config(

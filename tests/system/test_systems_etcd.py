@@ -49,6 +49,7 @@ def left_by(pid):
     return found
 
 
+@pytest.mark.long
 def test_twenty_seconds_of_faults_are_valid_and_proved(tmp_path, until_all_was_seen):
     def once():
         options = ("--cluster", "local", "--time-limit", "20", "--rate", "100", "--fault-interval", "4")
