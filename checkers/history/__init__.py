@@ -86,7 +86,7 @@ class Op(msgspec.Struct, frozen=True, omit_defaults=True, gc=False):
 
 
 class ModelTerms(msgspec.Struct, frozen=True):
-    """What the file reader must know about a user-defined model; see `checkers.interpret.recorded`.
+    """The properties of a user-defined model that the file reader needs; see `checkers.interpret.recorded`.
 
     The reader normally applies *shorthands*: it translates common names and values into those of the built-in models.
     It must not translate those that the user's model interprets itself.

@@ -234,7 +234,7 @@ def _early_values(lines: Sequence[Op], initial: Any, *, is_cumulative: bool) -> 
     """Yield the reads of a value whose first write begins later. Falsy values may be initial, and are skipped."""
     initials = set(map(hashable, initial)) if isinstance(initial, list | tuple) else {hashable(initial)}
     written: set[Hashable] = set()
-    # By key and value, the first read of what nobody has begun to write. The search goes beyond the sample only to find
+    # By key and value, the first read of a value whose write has not begun. The search leaves the sample only to find
     # those writes.
     unexplained: dict[Hashable, Op] = {}
     for place in range(len(lines)):

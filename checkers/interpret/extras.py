@@ -553,7 +553,7 @@ class _Fields(FieldTable):
     def _apply_results_of_updates(self, name: str, rest: list[Any]) -> None:
         """Make the values that updates return their results, and clear them in `rest`, the remainder of the column.
 
-        A value that nobody wrote may stay in `rest`, because it may still be a status.
+        A value that no client wrote may stay in `rest`, because it may still be a status.
         """
         updates = [place for place in self.answered() if self.lines[place].f in ACKNOWLEDGED]
         fs_with_results = {
@@ -607,7 +607,7 @@ class _Fields(FieldTable):
     def _apply_result(self, place: int, value: Any) -> Any:
         """Make the value the answer of a line and return None; or return the value if it may be something else."""
         op = self.lines[place]
-        # A word such as "timeout" that nobody wrote is an outcome, not a result.
+        # A word such as "timeout" that no client wrote is an outcome, not a result.
         if op.f in OPERATIONS and outcome_of(value) is not None and value not in self._written:
             if op.f in REMOVALS and outcome_of(value) == "absent":
                 self.lines[place] = replace(op, value=False)

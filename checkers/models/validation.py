@@ -233,7 +233,7 @@ class UserModel:
 
     @cached_property
     def terms(self) -> ModelTerms:
-        """What the history reader must know of the model."""
+        """The properties of the model that the history reader needs."""
         from splitbrain.checkers.models import terms  # noqa: PLC0415  (rule 4)
 
         return terms.terms_of(self._model)

@@ -34,7 +34,7 @@ MicroOperation = tuple[str, Any, Any]  # f, key, value
 #: The canonical name of each micro-operation, which may also occur as an operation of its own.
 SINGLE = {"r": "r", "read": "r", "w": "w", "write": "w", "append": "append"}
 EVIDENCE_LINES = 20  # the longest counterexample in a verdict
-#: The last words of `Verdict.cause` if a history breaks rule 5. Callers recognize them, and pass such a history on to
+#: The suffix of `Verdict.cause` if a history breaks rule 5. Callers recognize them, and pass such a history on to
 #: `checkers.workloads.repeated_values`.
 NOT_UNIQUE = "must be unique"
 _EXAMPLES_MAX = 3  # of each kind of anomaly

@@ -77,7 +77,7 @@ class _ReadList:
 
 
 class _Sessions:
-    """What each session has appended and read, and the violations found so far."""
+    """The appends and reads of each session, and the violations found so far."""
 
     def __init__(self) -> None:
         # The guarantee, the read that violates it, a message, and the missing or misplaced value.

@@ -35,7 +35,7 @@ class RefusedError(RuntimeError):
 
 @dataclass(frozen=True, slots=True)
 class Observations:
-    """What a cluster observed during a run. A field keeps its default if the cluster cannot observe it.
+    """Observations of a cluster during a run. A field keeps its default if the cluster cannot observe it.
 
     Attributes:
         exits: the nodes that exited although the nemesis did not kill them.

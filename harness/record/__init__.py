@@ -1,1 +1,1 @@
-"""What is recorded of a run: its history, the outcome of its faults, and the files of its run directory."""
+"""The record of a run: its history, the outcome of its faults, and the files of its run directory."""

@@ -1,4 +1,4 @@
-"""What plot.svg and the charts of the HTML report share: axes, labels, colours, and the bands that show faults."""
+"""Shared parts of plot.svg and the HTML charts: axes, labels, colours, and the bands that show faults."""
 
 from __future__ import annotations
 

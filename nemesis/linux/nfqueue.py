@@ -217,7 +217,7 @@ def parse_packet_counts(output: str) -> dict[str, int]:
 
 @dataclass(slots=True)
 class _PreviousPacket:
-    """What happened to a queue's previous packet, which correlated delays and losses depend on."""
+    """The outcome of a queue's previous packet, which correlated delays and losses depend on."""
 
     jitter_draw: float  # the random number in [0, 1) that determined its jitter
     was_lost: bool

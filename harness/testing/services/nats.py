@@ -154,7 +154,7 @@ class _Client:
         receivers += [random.choice(group) for group in groups.values()]
         for subscription in receivers:
             subscription.client.deliver(subscription, subject, reply, data, header_size)
-        # Answer a request that nobody receives with a status message, if the client has asked for that.
+        # Answer a request that no subscriber receives with a status message, if the client has asked for that.
         if not receivers and reply is not None and self._options.get("no_responders"):
             for subscription in list(self.subscriptions.values()):
                 if subscription.matches(reply):
