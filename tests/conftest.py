@@ -114,6 +114,13 @@ def unload_user_code():
         yield
 
 
+@pytest.fixture(autouse=True)
+def forget_secrets(monkeypatch):
+    """The secrets of one test must not mask the output of the next, or keep it from storing its nodes' data."""
+    monkeypatch.setattr("splitbrain.harness.config.credentials.masking._known", set())
+    monkeypatch.setattr("splitbrain.harness.config.credentials.masking._public", set())
+
+
 @pytest.fixture(scope="session")
 def cli():
     """Run a command in this process: `cli("run", "--seed", 1, cwd=tmp_path)` returns a `CommandResult`."""

@@ -25,13 +25,13 @@ _OWN_FILES = (EVENTS, "nodes/status.jsonl")
 @contextlib.contextmanager
 def masked_afterwards(run_dir: Path) -> Iterator[None]:
     """Mask the files of the run's nodes when the block ends in any way."""
-    if not (secrets := masking.known()):
-        yield
-        return
     with contextlib.ExitStack() as stack:
-        with contextlib.suppress(OSError):  # a full disk
-            directory = Path(stack.enter_context(scratch.temporary("secrets")))  # has mode 0700
-            (directory / _NOTE).write_text(json.dumps([str(run_dir.resolve()), *secrets]), encoding="ascii")
+        if secrets := masking.known():
+            with contextlib.suppress(OSError):  # a full disk
+                directory = Path(stack.enter_context(scratch.temporary("secrets")))  # has mode 0700
+                (directory / _NOTE).write_text(
+                    json.dumps([str(run_dir.resolve()), *secrets]), encoding="ascii"
+                )
         try:
             yield
         finally:
@@ -51,6 +51,8 @@ def sweep() -> list[str]:
 
 def _mask(run_dir: Path, secrets: Collection[str]) -> list[str]:
     """Mask each file, or else remove it; return a message for each that could not be masked."""
+    if not secrets:
+        return []
     problems = []
     for file in sorted((run_dir / "nodes").rglob("*")):
         if file.is_symlink() or not file.is_file() or file.relative_to(run_dir).as_posix() in _OWN_FILES:

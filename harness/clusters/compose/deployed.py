@@ -27,6 +27,7 @@ from docker.errors import APIError, NotFound
 from docker.models.containers import Container
 
 from splitbrain.harness.clusters.deployment import HEALTH_CHARS, STOP_GRACE_S, RestartPolicy, ServiceSpec
+from splitbrain.harness.clusters.deployment_secrets import register_container_secrets
 from splitbrain.harness.clusters.docker import images
 from splitbrain.harness.clusters.docker.engine import (
     ENGINE_ERRORS,
@@ -279,6 +280,7 @@ def find_containers(client: Engine, names: Sequence[str]) -> dict[str, Container
             raise ConfigError(
                 f"container {name} is {containers[name].status}; start it with: docker start {name}"
             )
+        register_container_secrets(name, containers[name].attrs["Config"])
     return containers
 
 

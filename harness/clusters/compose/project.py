@@ -26,6 +26,7 @@ from docker.models.networks import Network
 from docker.models.volumes import Volume
 
 from splitbrain.harness.clusters.deployment import Deployment, from_compose
+from splitbrain.harness.clusters.deployment_secrets import register_secrets
 from splitbrain.harness.clusters.docker.engine import (
     Engine,
     connect_engine,
@@ -67,6 +68,7 @@ def deployment_of(file: Path) -> Deployment:
     if not file.is_file():
         raise ConfigError(f"compose file {file}: no such file; give it with --file")
     document = _document(file)
+    register_secrets(document, file.parent)
     # Only Compose 2 and later name the project, and leave out the services of inactive profiles.
     profiles = None if "name" in document else os.environ.get("COMPOSE_PROFILES", "").split(",")
     deployment = from_compose(document, profiles)

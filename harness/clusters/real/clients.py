@@ -25,10 +25,11 @@ from typing import Any
 
 from splitbrain.harness.clusters.base import RefusedError
 from splitbrain.harness.clusters.real.machines import Machines, PipedProcess
-from splitbrain.harness.config.credentials.masking import read_tail
+from splitbrain.harness.config.credentials.masking import mask, mask_truncated, read_tail
 from splitbrain.harness.errors import SetupError
 from splitbrain.harness.systems.base import Digests
 from splitbrain.harness.systems.node_commands import CommandResult
+from splitbrain.harness.systems.serving import ERROR_CHARS
 
 # Some kinds of request, as the protocol spells them.
 NODE_STATUS, OPEN_CLIENT, CLOSE_CLIENT, COMMAND_RESULT = "look", "open", "close", "ran"
@@ -37,6 +38,15 @@ KINDS_WITHOUT_RESPONSE = (OPEN_CLIENT, CLOSE_CLIENT, COMMAND_RESULT)
 VERSION_CHARS = 200  # a longer version is truncated
 TAIL_BYTES = 4096  # how much of the log's end is read to find its last line
 POLL_TIMEOUT_S = 5.0  # for a poll of a node's digests or version
+
+
+def _masked(response: Any) -> Any:
+    """Mask the messages in a response. The clients' process knows the adapter's secrets, but not the deployment's."""
+    if isinstance(response, dict):
+        for field in ("error", "version"):
+            if isinstance(text := response.get(field), str):
+                response[field] = mask_truncated(text) if len(text) >= ERROR_CHARS else mask(text)
+    return response
 
 
 class Clients:
@@ -154,7 +164,7 @@ class Clients:
                 continue
             future = self._pending_responses.get(request_id)
             if future is not None and not future.done():
-                future.set_result(payload)
+                future.set_result(_masked(payload))
         await process.wait()
         for future in list(self._pending_responses.values()):
             if not future.done():

@@ -15,7 +15,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from typing import BinaryIO
 
 from splitbrain.harness.clusters.real.node import RealNode
-from splitbrain.harness.config.credentials.masking import mask
+from splitbrain.harness.config.credentials.masking import declare_public, mask
 from splitbrain.harness.record.facts import LogMatch
 from splitbrain.nemesis.node_exits import excuse_of
 
@@ -32,6 +32,7 @@ class LogPatterns:
     def __init__(self, patterns: Sequence[str], nodes: Mapping[str, RealNode]) -> None:
         self._patterns = [re.compile(pattern) for pattern in patterns]
         self._nodes = nodes
+        declare_public([*patterns, *nodes])  # signatures and reports quote these
         self._searched = dict.fromkeys(nodes, 0)  # the byte offset up to which `search_new` has read
 
     def search_new(self) -> list[LogMatch]:

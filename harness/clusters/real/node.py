@@ -12,7 +12,7 @@ import math
 from dataclasses import dataclass, field
 from pathlib import Path
 
-from splitbrain.harness.config.credentials.masking import read_tail
+from splitbrain.harness.config.credentials.masking import mask, read_tail
 from splitbrain.nemesis.node_exits import Exposure
 
 TAIL_BYTES = 4096
@@ -83,7 +83,8 @@ class RealNode:
     def has_logged(self, text: str) -> bool:
         """Return whether the text is near the end of the latest incarnation's output."""
         size = min(self.log_size() - self.incarnations[-1].log_offset, EXIT_BYTES_MAX)
-        return bool(text) and any(text in line for line in read_tail(self.log, size))
+        masked = mask(text)  # as the lines are
+        return bool(text) and any(masked in line for line in read_tail(self.log, size))
 
     def begin_incarnation(self) -> None:
         """Note that a new process is about to start."""

@@ -23,6 +23,7 @@ from splitbrain.harness.clusters.virtual.images import cache, tree
 from splitbrain.harness.clusters.virtual.volumes import check_bind_mount
 from splitbrain.harness.config import Config
 from splitbrain.harness.config.credentials.detection import is_secret
+from splitbrain.harness.config.credentials.masking import mask
 from splitbrain.harness.config.paths import is_image_archive
 from splitbrain.harness.errors import ConfigError
 from splitbrain.harness.systems.base import Service
@@ -165,10 +166,12 @@ def digests(blueprints: Mapping[str, Blueprint], store: Path) -> dict[str, str]:
             continue
         spec = blueprint.spec
         public_variables = {
-            name: value for name, value in spec.environment.items() if not is_secret(name, value)
+            name: mask(value) for name, value in spec.environment.items() if not is_secret(name, value)
         }
         public_arguments = [
-            word for word in (*(spec.entry_point or ()), *(spec.command or ())) if not is_secret("", word)
+            mask(word)
+            for word in (*(spec.entry_point or ()), *(spec.command or ()))
+            if not is_secret("", word)
         ]
         by_phrase[f"the command or environment{suffix}"] = _digest(
             [msgspec.json.encode([public_arguments, public_variables, spec.user])]

@@ -1,6 +1,7 @@
 """Keep passwords and tokens out of stored runs, reports and output. docs/secrets.md describes this for users.
 
     detection    which settings are secret, and which parts of their values
+    common_words words that are public, even if they are also a password
     references   `env:NAME` in place of a value, and the private copies of literal secrets
     settings     applies references to a whole configuration
     masking      removes known secrets from the text of servers, drivers and tests

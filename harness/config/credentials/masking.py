@@ -2,6 +2,10 @@
 
 Secrets are collected in a process-wide registry (`register`). Masking also finds their common spellings: URL-encoded,
 quoted for Python, a shell or SQL, and escaped in up to three levels of JSON.
+
+A secret such as `postgres` is also a *public word*: all or part of a common word, or of a name that `declare_public`
+was given. It is masked only where it stands as a credential. Masking it everywhere would reveal it by the gaps, and
+would change failure signatures and the names of failpoint sites.
 """
 
 from __future__ import annotations
@@ -13,6 +17,7 @@ from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import Any
 
+from splitbrain.harness.config.credentials.common_words import COMMON_WORDS
 from splitbrain.harness.config.credentials.detection import embedded_secrets, is_secret
 
 MASK = "***"
@@ -23,8 +28,11 @@ _CHUNK_BYTES = 1 << 20
 _ESCAPED_BYTES_MAX = 18
 # For each character that has a short escape, the character that follows the backslash.
 _SHORT_ESCAPES = {'"': '"', "/": "/", "'": "'", "\b": "b", "\f": "f", "\n": "n", "\r": "r", "\t": "t"}
+# What precedes a credential, as in `PASSWORD=`, `--requirepass ` or `"token": "`.
+_CREDENTIAL_NAME = rb"""(?i:pass(?:word|wd|phrase)?|pwd?|secret|token|_key|_auth)(?: is)?[\\"',=: ]{1,12}"""
 
 _known: set[str] = set()
+_public: set[str] = set()  # in lower case
 
 
 def register(value: Any) -> None:
@@ -47,6 +55,11 @@ def register_arguments(words: Sequence[str]) -> None:
     register_secrets(dict(word.split("=", 1) for word in words if "=" in word))
 
 
+def declare_public(names: Iterable[str]) -> None:
+    """Note names that a run shows in any case, such as those of its nodes."""
+    _public.update(name.lower() for name in names)
+
+
 def known() -> frozenset[str]:
     """Return the registered secrets."""
     return frozenset(_known)
@@ -59,6 +72,16 @@ def mask(text: str) -> str:
     return _replace(_encoded(text), known(), lambda _found: MASK.encode()).decode(errors="surrogatepass")
 
 
+def mask_truncated(text: str) -> str:
+    """Like `mask`, for a text that another process has shortened, perhaps in the middle of a secret."""
+    text = mask(text)
+    spellings = set(_spellings(known())) - _public_spellings(known(), frozenset(_public))
+    for start in range(len(text) - SECRET_CHARS_MIN + 1):
+        if any(spelling.startswith(text[start:]) for spelling in spellings):
+            return text[:start] + MASK
+    return text
+
+
 def mask_bytes(data: bytes, secrets: Iterable[str] | None = None) -> bytes:
     """Overwrite secrets, by default the registered ones, with one asterisk per byte, which preserves offsets."""
     return _replace(data, frozenset(_known if secrets is None else secrets), lambda found: b"*" * len(found))
@@ -67,12 +90,31 @@ def mask_bytes(data: bytes, secrets: Iterable[str] | None = None) -> bytes:
 def _replace(data: bytes, secrets: frozenset[str], mask_of: Callable[[bytes], bytes]) -> bytes:
     """Replace every spelling of the secrets with the result of `mask_of` for the matched bytes."""
     has_escapes = b"\\" in data
+    public_spellings = _public_spellings(secrets, frozenset(_public))
     for spelling in _spellings(secrets):
-        if has_escapes:
+        if spelling in public_spellings:
+            if _encoded(spelling) in data:
+                data = _credential_pattern(spelling).sub(lambda match: match[1] + mask_of(match[2]), data)
+        elif has_escapes:
             data = _json_escaped_pattern(spelling).sub(lambda match: mask_of(match[0]), data)
         else:
             data = data.replace(encoded := _encoded(spelling), mask_of(encoded))
     return data
+
+
+@functools.lru_cache(maxsize=1)
+def _public_spellings(secrets: frozenset[str], names: frozenset[str]) -> frozenset[str]:
+    """Return the spellings that are public words. A URL's user name is registered with its @."""
+    words = "\0".join(COMMON_WORDS | names)
+    return frozenset(
+        spelling for spelling in _spellings(secrets) if spelling.lower().removesuffix("@") in words
+    )
+
+
+def _credential_pattern(word: str) -> re.Pattern[bytes]:
+    """Match a word (group 2) after the name of a credential, or as the password of a URL."""
+    escaped = re.escape(_encoded(word))
+    return re.compile(rb"(%b|:(?=%b@))(%b)(?!\w)" % (_CREDENTIAL_NAME, escaped, escaped))
 
 
 def _encoded(text: str) -> bytes:
@@ -181,6 +223,7 @@ def _spellings_of(secret: str) -> Iterator[str]:
         data = text.encode(errors="replace")
         yield from (
             text,
+            " ".join(text.split()),  # in an error that was reduced to one line
             repr(text)[1:-1],  # inside a Python string
             repr(data)[2:-1],  # inside a Python bytes literal
             text.replace("'", "'\"'\"'"),  # quoted for a shell
