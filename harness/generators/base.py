@@ -32,6 +32,7 @@ import msgspec
 
 Kind = Literal["invoke", "ok", "fail", "info", "sleep", "log"]
 NEMESIS = "nemesis"
+"""The thread and the process that inject faults."""
 EMPTY_MAX = 10_000  # more consecutive empty generators than this are an error
 
 
@@ -68,6 +69,7 @@ class Pending:
 
 
 PENDING = Pending()
+"""What a generator returns in place of an event if it has none now, but may have one later."""
 
 
 class Draws:

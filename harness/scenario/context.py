@@ -34,6 +34,7 @@ from splitbrain.harness.sim.world import World
 from splitbrain.harness.sim.world.host import Host
 
 Test = Callable[[], Coroutine[Any, Any, Any]]
+"""The async function that a scenario returns. The run ends when it returns."""
 Scenario = Callable[["Sim"], Test]
 
 OPS_MAX = 1_000_000  # events in the history; an operation has two

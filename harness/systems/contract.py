@@ -59,7 +59,6 @@ from splitbrain._compat.attributes import OldAttributeNames
 from splitbrain.harness.systems.node_commands import CommandChannel, CommandFailed
 from splitbrain.harness.systems.node_roles import roles_of
 
-#: How the runtimes of Go, Rust, C, Java and Python report a panic or a failed assertion.
 PANICS = (
     r"^panic: ",
     r"^fatal error: ",
@@ -69,6 +68,7 @@ PANICS = (
     r"java\.lang\.AssertionError",
     r"^AssertionError\b",
 )
+"""How the runtimes of Go, Rust, C, Java and Python report a panic or a failed assertion."""
 
 
 class Refused(Exception):
