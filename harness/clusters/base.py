@@ -103,6 +103,10 @@ class OptionalFeatures(Protocol):
         """Compare the nodes' data a last time, after the load has ended and the faults are healed."""
         return
 
+    async def watch_restarted_nodes(self) -> None:
+        """At the end of a run, wait until the nodes that their policies have restarted either stay up or crash."""
+        return
+
     def log_matches(self) -> Sequence[LogMatch] | str | None:
         """Return the log lines that match the system's patterns; an error message; or None if it has no patterns."""
         return None

@@ -105,6 +105,7 @@ class Recovery:
     write_error: str | None = None
     is_healed: bool = True
     read_error: str | None = None
+    has_restart_policies: bool = False
 
 
 @dataclass(frozen=True, slots=True)

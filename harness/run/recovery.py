@@ -124,6 +124,14 @@ class FinalPhase:
             await self._probe_writes(record.recovery)
         with waiting(self._announce, "the replicas to reach the same position"):
             await cluster.compare_replicas()
+        recovery = record.recovery
+        if (
+            recovery
+            and recovery.has_restart_policies
+            and not (recovery.unready or recovery.read_error or recovery.write_error)
+        ):
+            with waiting(self._announce, "the restarted nodes to show that they stay up"):
+                await cluster.watch_restarted_nodes()
 
     async def perform_briefly(self, workers: Sequence[Worker]) -> None:
         """Make only the final reads, for a run that has failed; they distinguish a lost write from a stale read."""

@@ -2,6 +2,9 @@
 
 This is only the bookkeeping; `Supervisor` starts the nodes. A service with a restart policy may exit on purpose when
 something that it needs is unavailable, so such an exit is not a failure during or shortly after a fault.
+
+A node that exits some time after every start would get that excuse too, since a run has faults throughout. So an excuse
+puts a node on *probation*: at the end of the run, it must stay up for longer than it did before any excused exit.
 """
 
 from __future__ import annotations
@@ -18,6 +21,8 @@ STABLE_S = 3.0  # until then, a restarted node may be in a crash loop
 #: For how long after the end of a fault, or after the deployment's start, an exit still counts as explained. A node may
 #: notice a fault only when a timeout expires, and a dependency needs time to recover.
 AFTER_FAULT_S, AFTER_START_S = 35.0, 5.0
+#: A probation lasts this many times the longest uptime before an excused exit, plus `STABLE_S`: uptimes vary.
+PROBATION_FACTOR = 1.25
 
 
 class Restarts:
@@ -35,6 +40,8 @@ class Restarts:
         self._attempts: Counter[str] = Counter()  # restarts by policy since the nemesis last killed the node
         self._delays_s: dict[str, float] = {}
         self._restarted_s: dict[str, float] = {}
+        self._launched_s: dict[str, float] = {}  # the latest start of any kind
+        self._probations_s: dict[str, float] = {}  # the uptime that each node on probation must reach
         self._ready_s = math.inf
         # When each fault ended, by kind and node; infinity while it is active.
         self._fault_ends_s: dict[tuple[str, str], float] = {}
@@ -54,6 +61,36 @@ class Restarts:
             self._fault_ends_s[kind, node] = math.inf
         elif self._fault_ends_s.get((kind, node)) == math.inf:
             self._fault_ends_s[kind, node] = self._now_s()
+
+    def note_launch(self, node: str) -> None:
+        """Record that a node has been started, by its policy or otherwise."""
+        self._launched_s[node] = self._now_s()
+        self.note_fault("down", node, is_active=False)
+
+    def note_excused_exit(self, node: str) -> None:
+        """Put a node on probation, because only `is_explained` excuses the exit that it has just made."""
+        uptime_s = self._now_s() - self._launched_s[node]
+        self._probations_s[node] = max(
+            PROBATION_FACTOR * uptime_s + STABLE_S, self._probations_s.get(node, 0.0)
+        )
+
+    def is_on_probation(self, node: str) -> bool:
+        """Return whether a node that runs, or is about to, has yet to show that it stays up."""
+        if node not in self._probations_s:
+            return False
+        # A node that was paused or slowed down may have had no chance to exit.
+        delays_end_s = (self._fault_ends_s.get((kind, node), -math.inf) for kind in ("pause", "slow"))
+        since_s = max(self._launched_s[node], *delays_end_s)
+        return node in self.due_s or self._now_s() - since_s < self._probations_s[node]
+
+    def probation_timeout_s(self) -> float:
+        """Return the time after the last fault within which each node passes its probation, or exits unexcused."""
+        return AFTER_FAULT_S + 2 * DELAY_S_MAX + max(self._probations_s.values(), default=0.0)
+
+    @property
+    def has_active_fault(self) -> bool:
+        """Whether some fault has not ended."""
+        return math.inf in self._fault_ends_s.values()
 
     def is_explained(self, node: str) -> bool:
         """Return whether something that the node may depend on is unavailable, or recently was."""

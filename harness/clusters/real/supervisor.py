@@ -23,7 +23,7 @@ from splitbrain.harness.clusters.real.machines import Machines
 from splitbrain.harness.clusters.real.restarts import Restarts
 from splitbrain.harness.errors import SplitbrainError
 from splitbrain.nemesis.linux.network import NetworkError
-from splitbrain.nemesis.node_exits import Cause, NodeExit
+from splitbrain.nemesis.node_exits import Cause, NodeExit, unexcused
 from splitbrain.nemesis.target import HEALTHY_DISK, DiskRule
 
 SHUTDOWN_TIMEOUT_S, SHUTDOWN_POLLS = 3.0, 300
@@ -102,6 +102,25 @@ class Supervisor:
         )
         if self.exits[-1].excuse == "clock-skew" and not will_restart:
             self._stopped_by_skew.add(name)
+        if self.exits[-1].excuse == "dependency":
+            self.restarts.note_excused_exit(name)
+
+    async def watch_restarted_nodes(self) -> None:
+        """After the faults, wait until each node has passed its probation (see `restarts`), or one has crashed."""
+        started_s = _loop_time()
+        while not (unexcused(self.exits) or self.problems or self.restarts.has_active_fault):
+            if not (names := [name for name in self._nodes if await self._is_on_probation(name)]):
+                return
+            if _loop_time() - started_s > (timeout_s := self.restarts.probation_timeout_s()):
+                self.problems.append(
+                    f"{names[0]} was still restarting {timeout_s:.0f} s after the last fault"
+                )
+            await asyncio.sleep(SUPERVISION_POLL_S)
+
+    async def _is_on_probation(self, name: str) -> bool:
+        is_supervised = await self.is_up(name) or name in self.restarts.due_s
+        may_keep_exiting = "damaged-data" in self._nodes[name].faults_at()
+        return is_supervised and not may_keep_exiting and self.restarts.is_on_probation(name)
 
     async def supervise(self) -> None:
         """Apply restart policies, and start the nodes whose dependencies are back, until cancelled."""
@@ -203,7 +222,7 @@ class Supervisor:
         self._events.starting(name)
         await self._machines.start(name)
         node.is_up = True
-        self.restarts.note_fault("down", name, is_active=False)
+        self.restarts.note_launch(name)
 
     async def start_afresh(self, reset: Callable[[str], Awaitable[None]]) -> None:
         """Before the cluster is ready: kill, reset and start all nodes, and forget their exits."""

@@ -1,6 +1,7 @@
 """The description of a deployment, and the restarts that follow from it."""
 
 import asyncio
+import math
 from unittest import mock
 
 import pytest
@@ -9,8 +10,10 @@ from splitbrain.harness.clusters.deployment import HealthCheck, RestartPolicy, f
 from splitbrain.harness.clusters.real import supervisor
 from splitbrain.harness.clusters.real.node import RealNode
 from splitbrain.harness.clusters.real.restarts import AFTER_FAULT_S, Restarts
+from splitbrain.harness.clusters.real.run_loop import cancel
 from splitbrain.harness.commands.init.entry_service import entry_service
 from splitbrain.harness.errors import SetupError
+from splitbrain.harness.sim.kernel import loop as sim_loop
 from splitbrain.harness.systems import by_name
 
 
@@ -89,3 +92,39 @@ def test_only_a_recent_fault_elsewhere_explains_an_exit():
     assert (restarts.is_explained("worker"), restarts.is_explained("db")) == (True, False)
     now_s += AFTER_FAULT_S
     assert not restarts.is_explained("worker")
+
+
+@pytest.mark.parametrize(
+    ("lifetimes_s", "is_crash"),
+    [
+        ([4] * 99, True),
+        ([10] * 99, True),
+        ([90] * 9, True),
+        ([1, 50] * 9, True),
+        ([30, 1, 1, 30], False),
+        ([], False),
+    ],
+)
+def test_exits_that_outlast_the_faults_are_crashes(tmp_path, monkeypatch, lifetimes_s, is_crash):
+    monkeypatch.setattr(supervisor, "Disk", mock.create_autospec(supervisor.Disk))
+    loop, lifetimes, deaths_s = sim_loop.SimLoop(), iter(lifetimes_s), []
+    nodes = {"a": RealNode("a", tmp_path / "a")}
+    machines = mock.AsyncMock(nodes=nodes, service=by_name("etcd").service, limits=mock.Mock(hint=str))
+    machines.specs = from_compose({"services": {"a": {"restart": "always"}}}).nodes
+    machines.read_assertions.return_value = b""
+    machines.start.side_effect = lambda _: deaths_s.append(loop.time() + next(lifetimes, math.inf))
+    machines.exit_status.side_effect = lambda _: "exit code 1" if loop.time() >= deaths_s[-1] else None
+    processes = supervisor.Supervisor(machines, mock.Mock(), int)
+
+    async def main():
+        await processes.launch("a")
+        task = asyncio.create_task(processes.supervise())
+        processes.restarts.note_ready()
+        processes.restarts.note_fault("network", is_active=True)
+        await asyncio.sleep(100)
+        processes.restarts.note_fault("network", is_active=False)
+        await processes.watch_restarted_nodes()
+        await cancel(task)
+
+    sim_loop.run(main(), loop)
+    assert (any(ended.excuse is None for ended in processes.exits), processes.problems) == (is_crash, [])
