@@ -78,6 +78,11 @@ class DaskWorkers:
         self._has_executor = False
         self._worker_seen_s = time.monotonic()
 
+    @property
+    def is_local(self) -> bool:
+        """False: a run reaches this machine's store only with its result."""
+        return False
+
     def results(
         self,
         tasks: Iterable[Task],

@@ -7,6 +7,7 @@ under many seeds, with one overall verdict (`harness.campaign.tally`).
 from __future__ import annotations
 
 import contextlib
+import functools
 import time
 from collections.abc import Callable, Generator, Iterable, Iterator
 from dataclasses import dataclass, field
@@ -16,8 +17,10 @@ from msgspec.structs import replace
 
 from splitbrain.harness.campaign.tally import Tally
 from splitbrain.harness.config.requirements import for_single_run
+from splitbrain.harness.process.interrupts import postponed
 from splitbrain.harness.subjects import run_task
 from splitbrain.harness.subjects.base import DISAGREEMENT, Result, Task, error_result
+from splitbrain.harness.subjects.stored_failures import StoredFailures
 
 STORED_MAX = 100  # run directories of one campaign; later failures are listed with their seeds
 
@@ -26,6 +29,10 @@ Work = Callable[[Task], Result]
 
 class Workers(Protocol):
     """Local processes (`pool.Workers`) or a Dask cluster."""
+
+    @property
+    def is_local(self) -> bool:
+        """Whether the workers write directly into this machine's store."""
 
     def results(
         self,
@@ -110,6 +117,8 @@ def run_tasks(
     tasks = _with_determinism_checks(tasks)
     if workers is None:
         results = (work(task) for task in tasks)
+    elif workers.is_local:
+        results = _with_stored_failures(tasks, workers, work, idle)
     else:
         results = workers.results(tasks, work=work, failed=error_result, idle=idle)
     with contextlib.closing(results):
@@ -117,6 +126,28 @@ def run_tasks(
             yield result
             if result.signature == DISAGREEMENT:
                 return
+
+
+def _with_stored_failures(
+    tasks: Iterable[Task], workers: Workers, work: Work, idle: Callable[[], None]
+) -> Generator[Result, None, None]:
+    """Yield the workers' results. On Ctrl-C, yield the failures that unfinished tasks have stored, and then raise it.
+
+    Ctrl-C is postponed while the caller handles a result, so that it is always raised here.
+    """
+    with contextlib.closing(StoredFailures()) as stored:
+        results = workers.results(
+            tasks, work=functools.partial(stored.run, work), failed=error_result, idle=idle
+        )
+        try:
+            with contextlib.closing(results):
+                for result in results:
+                    with postponed():
+                        yield stored.settle(result)
+        except KeyboardInterrupt:
+            with postponed():
+                yield from stored.take_all()
+            raise
 
 
 def _with_determinism_checks(tasks: Iterable[Task]) -> Iterator[Task]:

@@ -72,6 +72,11 @@ class Workers(NamedTuple):
     make: MakeExecutor
     queued: int = 1
 
+    @property
+    def is_local(self) -> bool:
+        """True: the workers write directly into this machine's store."""
+        return True
+
     def results(
         self,
         tasks: Iterable[T],

@@ -30,7 +30,7 @@ from splitbrain.harness.config import SCENARIO_S_MAX, Config, durations, flags
 from splitbrain.harness.config.requirements import for_campaign
 from splitbrain.harness.config.seeds import seed_range
 from splitbrain.harness.config.table import SCENARIO_SETTINGS
-from splitbrain.harness.errors import JSON_VALID, ConfigError, SetupError, Valid
+from splitbrain.harness.errors import JSON_VALID, ConfigError, Interrupted, SetupError, Valid
 from splitbrain.harness.record import files
 from splitbrain.harness.subjects import settings, subject_of
 from splitbrain.harness.subjects.base import Result, Task
@@ -124,7 +124,12 @@ def main(args: argparse.Namespace) -> int:
     task = Task(config, seeds[0] if seeds else 0, keep=not config.is_scenario)
     campaign = Campaign(task, is_single_run=args.seed is not None, stops_at_failure=not args.keep_going)
     command = _Command(args, campaign, out)
-    command.run(seeds)
+    try:
+        command.run(seeds)
+    except (KeyboardInterrupt, Interrupted):
+        if not campaign.tally.has_failure:
+            raise
+        campaign.tally.is_interrupted = True
     reports = command.report()
     tally = campaign.tally
     if args.json:
@@ -256,7 +261,8 @@ class _Command:
             # before a thin run, which only tested too little.
             groups = sorted(groups, key=lambda group: (group.first.is_thin, group.first.seed))[:1]
         if groups:
-            reports = [self._explain(group, self._args.budget / len(groups)) for group in groups]
+            shrink_s = 0.0 if tally.is_interrupted else self._args.budget / len(groups)
+            reports = [self._explain(group, shrink_s) for group in groups]
         else:
             reports = [self._overall()]
         for index, report in enumerate(reports):

@@ -11,6 +11,7 @@ and is marked as `interrupted`.
 from __future__ import annotations
 
 import copy
+import dataclasses
 from collections.abc import Sequence
 from pathlib import Path
 
@@ -42,6 +43,7 @@ from splitbrain.harness.run.progress import Announcer, Progress, QuietProgress
 from splitbrain.harness.subjects.base import Reduction, Rerun, Result, StoredRun, Task, effects_of, result_of
 from splitbrain.harness.subjects.coverage import Observer
 from splitbrain.harness.subjects.settings import rerun_command
+from splitbrain.harness.subjects.stored_failures import note_stored
 from splitbrain.harness.verdict import exercise
 from splitbrain.harness.verdict.checks import Check
 
@@ -71,15 +73,18 @@ class ClusterSubject:
         """Run and check one seed; if `Task.keep` is set, store a failure."""
         plan = self.draw(task)
         is_in_memory = plan.config.repeatability == "exact" and plan.config.scenario is None
-        result = _run_simulated(plan, task) if is_in_memory else self._run_stored(plan, keep=task.keep)
-        if result.valid == "valid" or task.plan is not None:
-            return result
-        return replace(result, command=rerun_command(plan.config, plan.seed))
+        return _run_simulated(plan, task) if is_in_memory else self._run_stored(plan, task)
 
     def execute(self, plan: Plan, run_dir: Path, progress: Progress) -> Execution:
         """Run and check a plan, and fill its run directory."""
         execution = self.check_exactness(plan, self._record(plan, run_dir, progress), progress)
-        present(execution)
+        try:
+            present(execution)
+        except KeyboardInterrupt:
+            if not summarize(execution).is_failure:
+                raise
+            # The failure is stored, so report it even without its page.
+            return dataclasses.replace(execution, results=replace(execution.results, interrupted=True))
         return execution
 
     def timeline(self, plan: Plan) -> str:
@@ -134,13 +139,16 @@ class ClusterSubject:
     def _record(self, plan: Plan, run_dir: Path, progress: Progress) -> Execution:
         return execute(plan, run_dir, progress, live=self._generator)
 
-    def _run_stored(self, plan: Plan, *, keep: bool) -> Result:
+    def _run_stored(self, plan: Plan, task: Task) -> Result:
         self.validate(plan)
         with UNINTERRUPTED:
             run_dir = store.create(Path(plan.config.store), plan)
             execution = self._record(plan, run_dir, QuietProgress())
-            result = summarize(execution)
-            if result.valid != "valid" and keep:
+            result = _with_command(summarize(execution), plan, task)
+            if result.valid != "valid" and task.keep:
+                # The signal that interrupts a run may also end a node, which is no crash.
+                if result.valid == "invalid" or not execution.results.interrupted:
+                    note_stored(task, result)
                 present(self.check_exactness(plan, execution, QuietProgress()))
                 return result
             store.discard(run_dir)
@@ -180,6 +188,13 @@ def _result_of(plan: Plan, checks: Sequence[Check]) -> Result:
     )
 
 
+def _with_command(result: Result, plan: Plan, task: Task) -> Result:
+    """Add the command that repeats a seed which is not valid. No seed repeats a plan that the task has given."""
+    if result.valid == "valid" or task.plan is not None:
+        return result
+    return replace(result, command=rerun_command(plan.config, plan.seed))
+
+
 def _run_simulated(plan: Plan, task: Task) -> Result:
     """Run a plan in memory, and collect the cluster states that it covers; a failure is run again to store it."""
     observer = Observer()
@@ -198,12 +213,9 @@ def _run_simulated(plan: Plan, task: Task) -> Result:
         # names the run directory; the `raise` below is for when the run could not be stored.
         _, problems = _store_failure(plan, result.valid)
         raise DisagreementError("; ".join([disputed.details["cause"], *problems]))
-    run_dir, problems = _store_failure(plan, result.valid) if result.is_failure and task.keep else (None, ())
     recovered_ns = record.liveness.recovered_ns if record.liveness is not None else None
-    return replace(
-        result,
-        evidence=(*result.evidence, *problems),
-        run_dir=run_dir,
+    result = replace(
+        _with_command(result, plan, task),
         ops=sum(op.type == "invoke" and isinstance(op.process, int) for op in ops),
         answered=run.recorder.count("ok"),
         faults=sum(fault.started_ns is not None for fault in record.faults),
@@ -211,6 +223,11 @@ def _run_simulated(plan: Plan, task: Task) -> Result:
         recovered_ms=None if recovered_ns is None else round(recovered_ns / 1e6, 3),
         features=observer.features(ops),
     )
+    if not (result.is_failure and task.keep):
+        return result
+    with UNINTERRUPTED:
+        run_dir, problems = _store_failure(plan, result.valid)
+        return note_stored(task, replace(result, evidence=(*result.evidence, *problems), run_dir=run_dir))
 
 
 def _store_failure(plan: Plan, verdict: Valid) -> tuple[str | None, tuple[str, ...]]:

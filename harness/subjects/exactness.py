@@ -26,7 +26,12 @@ def check(
 
     If `first` is a replay, `original_sha256` is the digest of the original history. If they match, no run is needed.
     """
-    differences = [] if first.results.history_sha256 == original_sha256 else _differences(first, run_again)
+    try:
+        differences = (
+            [] if first.results.history_sha256 == original_sha256 else _differences(first, run_again)
+        )
+    except KeyboardInterrupt:  # while the second run was set up or checked; the first failure stands
+        differences = None
     if differences is None:
         results = replace(first.results, interrupted=True)
     else:

@@ -38,6 +38,7 @@ from splitbrain.harness.subjects.base import (
 )
 from splitbrain.harness.subjects.scenario_failure import ExplainedRun, explain
 from splitbrain.harness.subjects.settings import load_test
+from splitbrain.harness.subjects.stored_failures import note_stored
 from splitbrain.harness.verdict.checks import Check
 from splitbrain.harness.verdict.exercise import Exercise
 from splitbrain.nemesis.node_exits import count_excused
@@ -107,7 +108,9 @@ class ScenarioSubject:
         if not (result.is_failure and task.keep):
             return result
         try:
-            return replace(result, run_dir=str(self.store(config, self.explain(config, outcome))))
+            failure = self.explain(config, outcome)
+            with UNINTERRUPTED:
+                return note_stored(task, replace(result, run_dir=str(self.store(config, failure))))
         except SetupError as error:
             return replace(result, evidence=(*result.evidence, f"the run is not stored: {error}"))
 

@@ -305,7 +305,9 @@ def _run_on_cluster(test_call: Any, config: Config, seeds: int) -> BaseException
         subject.validate(plan)
         execution = subject.execute(plan, store.create(Path(config.store), plan), QuietProgress())
         if execution.results.interrupted:
-            raise Interrupted(f"interrupted; the run is stored in {execution.run_dir}")
+            result = summarize(execution)
+            failure = f" after seed {result.seed} failed ({result.signature})" if result.is_failure else ""
+            raise Interrupted(f"interrupted{failure}; the run is stored in {execution.run_dir}")
         report[:] = [*execution.report.splitlines(), f"stored in {execution.run_dir}"]
         return summarize(execution)
 
