@@ -44,6 +44,19 @@ def test_a_failure_outlasts_a_restart(cli, tmp_path, cluster):
     assert (done.returncode, 'n1: "books balance" does not hold' in done.stdout) == (1, True), done
 
 
+def test_a_virtual_node_cannot_buffer_or_erase_a_failure(cli, tmp_path):
+    statements = (
+        "import ctypes; libc = ctypes.CDLL(None); libc.fopen.restype = ctypes.c_void_p",
+        "output = os.environb[b'ANTITHESIS_SDK_LOCAL_OUTPUT']",
+        f"libc.fputs({json.dumps(FAILURE).encode()!r}, ctypes.c_void_p(libc.fopen(output, b'w')))",  # C++
+        "open(output, 'w').close()",  # Rust
+        "os.ftruncate(os.open(output, os.O_RDWR | os.O_CREAT), 0)",  # Go
+    )
+    write_server(tmp_path, "; ".join(statements))
+    done = cli("run", *SHORT, "--cluster", "virtual", "--fault", "none", "--nodes", 1, cwd=tmp_path)
+    assert (done.returncode, '"books balance" does not hold' in done.stdout) == (1, True), done
+
+
 @pytest.mark.parametrize(
     ("statement", "code", "text"),
     [

@@ -167,7 +167,7 @@ class DockerMachines(Machines):
         variables[SDK_OUTPUT_VARIABLE] = self._assertions_file(node, DATA, CONTROL)
         return variables | self.fuse.environment(DATA)
 
-    async def read_assertions(self, node: str) -> bytes:
+    async def read_assertions(self, node: str) -> bytes | None:
         return await asyncio.to_thread(
             self._containers.read, node, self._assertions_file(node, DATA, CONTROL)
         )

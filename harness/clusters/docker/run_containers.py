@@ -327,16 +327,16 @@ class RunContainers:
                 )
         return bytes(archive)
 
-    def read(self, node: str, path: str) -> bytes:
-        """Return the contents of a container's file; nothing if it has none."""
+    def read(self, node: str, path: str) -> bytes | None:
+        """Return the contents of a container's file; None if it has none."""
         try:
             archive = self.get(node, PurePosixPath(path))
         except NotFound:
-            return b""
+            return None
         with tarfile.open(fileobj=io.BytesIO(archive)) as tar:
             member = tar.next()
             file = tar.extractfile(member) if member is not None and member.isfile() else None
-            return file.read() if file is not None else b""
+            return file.read() if file is not None else None
 
     def reach(self) -> ShellReach:
         """Return the object that runs commands in the network namespace of a node."""

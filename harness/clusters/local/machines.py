@@ -203,7 +203,9 @@ class LocalMachines(Machines):
         variables[SDK_OUTPUT_VARIABLE] = self._assertions_file(node, data, control_directory)
         return dict(os.environ) | variables | self.fuse.environment(data)
 
-    async def read_assertions(self, node: str) -> bytes:
+    reads_assertions_cheaply = True
+
+    async def read_assertions(self, node: str) -> bytes | None:
         return read_local_assertions(self._environment(node, self._data_of(node))[SDK_OUTPUT_VARIABLE])
 
     def pids(self, node: str) -> Sequence[int]:

@@ -93,6 +93,8 @@ class RealCluster(RealTarget, OptionalFeatures):
         self.supervisor.restarts.note_ready()
         self.monitor.start()
         self._tasks.append(asyncio.create_task(self.events.follow_logs(self._on_membership_change)))
+        if not machines.plan.config.cluster_kind.has_virtual_time:  # there the tracer prevents overwrites
+            self._tasks.append(asyncio.create_task(self.supervisor.assertions.follow()))
         if machines.network is not None and machines.plan.faults:
             self._tasks.append(asyncio.create_task(machines.network.prepare_to_probe()))
 
@@ -142,7 +144,7 @@ class RealCluster(RealTarget, OptionalFeatures):
         for node in self.nodes:
             await loop.close_step(self.supervisor.is_up(node))  # records an exit that was not noticed yet
             await loop.close_step(self.supervisor.disks[node].note_exposure())
-            await loop.close_step(self.supervisor.assertions.collect(node))
+            await loop.close_step(self.supervisor.assertions.collect(node, is_last=True))
         problems = (
             *machines.fuse.problems(),
             *self.supervisor.assertions.problems,

@@ -237,15 +237,19 @@ class Machines(ABC):
 
     # -- assertions: a server that uses an Antithesis SDK writes their outcomes to a file
 
-    async def read_assertions(self, node: str) -> bytes:
-        """Return up to `ASSERTION_BYTES_MAX` of a node's assertions file; b"" if none is available."""
+    #: Whether `read_assertions` needs no request to an engine or another machine.
+    reads_assertions_cheaply = False
+
+    async def read_assertions(self, node: str) -> bytes | None:
+        """Return up to `ASSERTION_BYTES_MAX` of a node's assertions file; None if it has none."""
         del node
-        return b""
+        return None
 
     def _assertions_file(self, node: str, data: PurePath, outside: PurePath) -> str:
         """Return the path of a node's assertions file.
 
         That is the adapter's choice within `data`, or else a file in `outside`, a directory that no disk fault affects.
+        The tracer knows the latter by its name (`tracer/files.c`).
         """
         chosen = self.service.assertions_file
         return str(data / chosen if chosen else outside / f"{node}-assertions.jsonl")
@@ -294,10 +298,10 @@ def command_as_node(argv: Sequence[str], command: Sequence[str], timeout_s: floa
     return [*argv[:-1], order.encode()]
 
 
-def read_local_assertions(file: str | Path) -> bytes:
+def read_local_assertions(file: str | Path) -> bytes | None:
     """Implement `Machines.read_assertions` for a file of this machine."""
     if not Path(file).is_file():
-        return b""
+        return None
     with Path(file).open("rb") as output:
         return output.read(ASSERTION_BYTES_MAX)
 

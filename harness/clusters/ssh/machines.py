@@ -204,10 +204,11 @@ class SshMachines(Machines):
             self.shim_kinds, libraries, site_directory, node, self._data, notes_synced=self._notes_synced
         ) | {SDK_OUTPUT_VARIABLE: self._assertions_file(node, self._data, site_directory)}
 
-    async def read_assertions(self, node: str) -> bytes:
+    async def read_assertions(self, node: str) -> bytes | None:
         file = shlex.quote(self._environment(node)[SDK_OUTPUT_VARIABLE])
-        script = f"[ ! -f {file} ] || head -c {ASSERTION_BYTES_MAX} {file}"
-        return await self._site.pool.call(self._site.pool.run, node, script)
+        script = f"[ ! -f {file} ] || {{ echo; head -c {ASSERTION_BYTES_MAX} {file}; }}"
+        output = await self._site.pool.call(self._site.pool.run, node, script)
+        return output[1:] if output else None  # the newline tells an empty file from a missing one
 
     @property
     def _data(self) -> Path:

@@ -25,6 +25,7 @@ from splitbrain.harness.clusters.virtual.volumes import Volumes, size_of
 from splitbrain.harness.config.credentials.detection import is_secret
 from splitbrain.harness.errors import ConfigError
 from splitbrain.harness.plan import Plan
+from splitbrain.harness.sim.properties import SDK_OUTPUT_VARIABLE
 from splitbrain.harness.systems.base import Service
 from splitbrain.nemesis.linux import launcher, programs
 from splitbrain.nemesis.linux.damage import inflict
@@ -61,6 +62,8 @@ class ContainerMachines(VirtualMachines):
             view.add_mounts(blueprint.mounts, name, volumes)
             if name in self.nodes:
                 container.variables = self._node_variables(name, DATA) | container.variables
+                # The service or its image may have chosen another file.
+                self._assertion_files[name] = Path("/", container.variables[SDK_OUTPUT_VARIABLE])
                 self._add_disk(name, volumes.root, view.volumes)
 
     def _name_files(self, name: str) -> dict[str, str]:

@@ -273,7 +273,7 @@ class VirtualMachines(Machines):
         argv = command_as_node(self._argv(sys.executable, node, DATA), arguments, timeout_s)
         return Command(*environment.node_launch(argv, self._file_view(node)), str(DATA))
 
-    async def read_assertions(self, node: str) -> bytes:
+    async def read_assertions(self, node: str) -> bytes | None:
         return read_local_assertions(self._views[node].real_path(self._assertion_files[node]))
 
     async def kill(self, node: str) -> None:

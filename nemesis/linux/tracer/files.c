@@ -2,11 +2,13 @@
 #include "calls.h"
 
 #include <fcntl.h>
+#include <fnmatch.h>
 #include <libgen.h>
 #include <stdio.h>
 #include <string.h>
 #include <sys/sysmacros.h>
 #include <sys/un.h>
+#include <unistd.h>
 
 #define SELF "/proc/self/"
 
@@ -79,7 +81,33 @@ static int64_t leave_on_success(struct thread *thread, int64_t result) {
   return result < 0 ? result : thread->call.type->leave(thread, result);
 }
 
+/* Some Antithesis SDKs empty their output file in each process, or never flush it. So the file that the harness has
+ * chosen (harness/clusters/real/machines.py) is append-only, and has a block size at which glibc does not buffer. */
+#define ASSERTIONS_PATTERN "/proc/*/root//dev/*/*-assertions.jsonl"
+static struct stat assertions; /* st_mode is 0 until a program has opened it */
+
+static bool names_assertions(struct thread *thread) {
+  return fnmatch(ASSERTIONS_PATTERN, locate(thread).path, FNM_PATHNAME) == 0;
+}
+
+static bool is_assertions(const struct stat *file) {
+  return assertions.st_mode != 0 && file->st_ino == assertions.st_ino && file->st_dev == assertions.st_dev;
+}
+
+/* Appends an empty line in place of an ftruncate. That shows the harness a writer that does not buffer: Go's SDK. */
+static bool skip_truncation(struct thread *thread) {
+  if (thread->call.type->number != SYS_ftruncate || assertions.st_mode == 0) return false;
+  struct stat file = named_file(thread);
+  int copy = is_assertions(&file) ? copy_descriptor(thread, arg(thread, 1)) : -1;
+  if (copy < 0) return false;
+  bool is_written = write(copy, "\n", 1) == 1;
+  close(copy);
+  if (is_written) complete_call(thread, 0);
+  return is_written;
+}
+
 void perform_on_file(struct thread *thread) {
+  if (skip_truncation(thread)) return;
   thread->call.is_file_access = true;
   stop_after_call(thread, leave_on_success);
 }
@@ -89,7 +117,8 @@ void perform_on_name(struct thread *thread) {
   position flags = thread->call.type->file_flags;
   thread->call.file = named_file(thread);
   /* A server's output is usually a pipe, which `> /dev/stderr` does not empty. */
-  if (flags != 0 && is_log(&thread->call.file)) replace_arg(thread, flags, (arg(thread, flags) & ~O_TRUNC) | O_APPEND);
+  if (flags != 0 && (is_log(&thread->call.file) || (arg(thread, flags) & O_CREAT && names_assertions(thread))))
+    replace_arg(thread, flags, (arg(thread, flags) & ~O_TRUNC) | O_APPEND);
   perform_on_file(thread);
 }
 
@@ -103,6 +132,7 @@ int64_t leave_stat(struct thread *thread, int64_t result) {
   file.st_atim = times.accessed;
   file.st_mtim = times.modified;
   file.st_ctim = times.changed;
+  if (is_assertions(&file)) file.st_blksize = 1;
   if (is_container) {
     struct owner owner = owner_of(thread, locate(thread).path, file.st_mode);
     file.st_uid = owner.user;
@@ -154,6 +184,7 @@ int64_t leave_open(struct thread *thread, int64_t result) {
   int flags = open_flags(thread);
   struct stat file;
   if (!stat_descriptor(thread, result, &file) || !S_ISREG(file.st_mode)) return result;
+  if (flags & O_CREAT && names_assertions(thread)) assertions = file;
   bool is_new_name = flags & O_CREAT && thread->call.file.st_mode == 0;
   if (is_new_name) stamp_creation(thread, locate_open_file(thread->tid, result));
   if (is_new_name || (flags & O_TMPFILE) == O_TMPFILE) stamp_file(&file, FILE_CREATION);
