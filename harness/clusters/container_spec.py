@@ -172,7 +172,7 @@ def _volumes(
     entry: Mapping[str, Any], document: Mapping[str, Any], unsupported: list[str]
 ) -> Iterator[Mount]:
     for given in entry.get("volumes") or ():
-        volume = _long_form(given) if isinstance(given, str) else given
+        volume = long_form(given) if isinstance(given, str) else given
         kind, source, options = (
             volume.get("type", "volume"),
             volume.get("source") or "",
@@ -190,7 +190,7 @@ def _volumes(
             )
 
 
-def _long_form(text: str) -> dict[str, Any]:
+def long_form(text: str) -> dict[str, Any]:
     """Convert a volume from Compose's short syntax, `SOURCE:TARGET:MODES`, to its long one."""
     parts = text.split(":")
     if len(parts) == 1 or not parts[1].startswith("/"):

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
+from pathlib import Path
 from typing import Any, Literal, TypeAlias
 
 import msgspec
@@ -131,7 +133,8 @@ class Config(msgspec.Struct, metaclass=_ConfigMeta, frozen=True, dict=True, forb
         node_cpus, node_memory_mb: the resource limits of each node, on `local` and `docker`; None for no limit.
         hosts: for the cluster `ssh`, one `[user@]host[:port][=address]` for each node; for `compose`, the service or
             container of each node.
-        compose_file: the Compose file to start; on the cluster `compose`, None if the containers are already running.
+        compose_file: the Compose file to start, or several to merge; on the cluster `compose`, None if the containers
+            are already running.
         ssh_key: the private key file for the hosts; None to use the SSH agent and the default keys.
         ssh_known_hosts: a file of host keys, used in addition to the user's own.
         scenario: the settings of the user's async test, if the run executes one; see docs/simulator.md.
@@ -172,7 +175,7 @@ class Config(msgspec.Struct, metaclass=_ConfigMeta, frozen=True, dict=True, forb
     node_cpus: float | None = None
     node_memory_mb: int | None = None
     hosts: tuple[str, ...] = ()
-    compose_file: str | None = None
+    compose_file: str | tuple[str, ...] | None = None
     ssh_key: str | None = None
     ssh_known_hosts: str | None = None
     scenario: ScenarioConfig | None = None
@@ -209,6 +212,11 @@ class Config(msgspec.Struct, metaclass=_ConfigMeta, frozen=True, dict=True, forb
         return kind
 
     @property
+    def compose_files(self) -> tuple[Path, ...]:
+        """The Compose files, in the order in which they are merged."""
+        return tuple(Path(file).absolute() for file in as_tuple(self.compose_file))
+
+    @property
     def has_containers(self) -> bool:
         """Whether the user gives the servers as an image or a Compose file."""
         return self.image is not None or bool(self.compose_file)
@@ -229,6 +237,13 @@ class Config(msgspec.Struct, metaclass=_ConfigMeta, frozen=True, dict=True, forb
     def repeats_itself(self) -> bool:
         """Whether `repeatability` is `exact`."""
         return self.repeatability == "exact"
+
+
+def as_tuple(paths: str | Path | Sequence[str] | None) -> tuple[str, ...]:
+    """Return the paths of a setting that has none, one or several."""
+    if not paths:
+        return ()
+    return (str(paths),) if isinstance(paths, str | Path) else tuple(paths)
 
 
 def changed_settings(config: Config) -> dict[str, Any]:

@@ -68,6 +68,11 @@ class Setting:
         return get_origin(hint) or hint  # `tuple[str, ...]` becomes `tuple`
 
     @property
+    def is_one_or_many(self) -> bool:
+        """Whether the value is a text, or a list of them if the flag is repeated."""
+        return {str, tuple[str, ...]} <= set(get_args(_FIELDS[self.name].type))
+
+    @property
     def default(self) -> Any:
         """The value that applies if no file, flag or adapter gives one."""
         return {} if self.type is dict else _FIELDS[self.name].default
@@ -183,7 +188,8 @@ GROUPS: Mapping[str, tuple[Setting, ...]] = {
         ),
         Setting(
             "compose_file", "--file", "FILE", path="file", owner="system",
-            help="the compose file whose services are started for the run and stopped afterwards",
+            help="the Compose file whose services are started for the run and removed afterwards; repeat it to merge "
+            "files, as in Compose",
         ),
         Setting(
             "ssh_key", "--ssh-key", "FILE", path="file", owner="machine",

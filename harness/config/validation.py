@@ -18,7 +18,7 @@ import msgspec
 
 from splitbrain.harness.config.credentials.masking import mask_value
 from splitbrain.harness.config.durations import in_unit_of
-from splitbrain.harness.config.model import Config, ScenarioConfig
+from splitbrain.harness.config.model import Config, ScenarioConfig, as_tuple
 from splitbrain.harness.config.own_code import MAELSTROM
 from splitbrain.harness.config.paths import is_image_archive
 from splitbrain.harness.config.table import (
@@ -105,7 +105,9 @@ def require_runnable(config: Config) -> None:
     kind = config.cluster_kind
     for row, value in _values_to_check(config):
         if row.is_path and any(
-            len(os.fsencode(part)) > FILE_NAME_BYTES_MAX for part in (value or "").split("/")
+            len(os.fsencode(part)) > FILE_NAME_BYTES_MAX
+            for path in as_tuple(value)
+            for part in path.split("/")
         ):
             message = (
                 f"{row.name} has a file name of more than {FILE_NAME_BYTES_MAX} bytes; give a shorter one"

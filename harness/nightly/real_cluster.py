@@ -10,6 +10,8 @@ from __future__ import annotations
 from collections.abc import Sequence
 from pathlib import Path
 
+from msgspec.structs import replace
+
 from splitbrain.checkers.verdict.words import counted
 from splitbrain.harness.record.performed import performed
 from splitbrain.harness.reproduce import trials
@@ -32,7 +34,7 @@ def task_of(saved: Saved, run_dir: str | None) -> Task:
     (leader or follower) as its targets had in that run.
     """
     plan = saved.plan if run_dir is None else performed(saved.plan, Path(run_dir))
-    return trials.task_of(trials.moved(plan, cluster_for(saved)))
+    return trials.task_of(replace(trials.moved(plan, cluster_for(saved)), is_detached=True))
 
 
 def is_settled(failure: FailureRecord, results: Sequence[Result]) -> bool:

@@ -115,7 +115,12 @@ class Suite(msgspec.Struct, frozen=True):
             # The plan's faults and node names may exist only on its saved kind of cluster, so it stays on that kind.
             values |= {name: getattr(saved, name) for kind in kinds for name in ("cluster", *kind.settings)}
         config = replace(with_secrets_of(paths.with_files_of(saved, today), today), **values)
-        return replace(plan, config=config, suite_options=tuple(today.system_options))
+        return replace(
+            plan,
+            config=config,
+            suite_options=tuple(today.system_options),
+            is_detached=config.cluster != today.cluster,
+        )
 
 
 class Settings(msgspec.Struct, frozen=True):

@@ -68,6 +68,8 @@ class Plan(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unknown_field
             its suite. The other system options were drawn from the seed.
         is_application: whether the system was treated as an application.
         reseed: on virtual time, the moment from which the run draws its random numbers from another seed, or None.
+        is_detached: on the cluster `compose`, whether containers get copies of writable bind mounts, and no published
+            ports or external networks. It is set when splitbrain has chosen that cluster, and not the user.
     """
 
     version: int
@@ -88,6 +90,7 @@ class Plan(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unknown_field
     is_application: bool = False
     debugged_node: str | None = None
     reseed: Reseed | None = None
+    is_detached: bool = False
 
 
 class _StoredSettings(msgspec.Struct):

@@ -125,6 +125,8 @@ def _mkdir_unused(store: Path, name: str) -> Path:
 def _link_latest(store: Path, run_dir: Path) -> None:
     """Atomically point STORE/latest at the run; do nothing if the file system has no symbolic links."""
     link = store / "latest"
+    if link.exists() and not link.is_symlink():  # it is the user's
+        return
     temporary_link = store / f".latest-{os.getpid()}"
     with contextlib.suppress(OSError):
         temporary_link.unlink(missing_ok=True)

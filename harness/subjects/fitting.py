@@ -249,13 +249,19 @@ def _cache_key(plan: plans.Plan, system: Driver) -> str:
     files = [
         getattr(sys.modules.get(base.__module__), "__file__", None) for base in type(system.adapter).__mro__
     ]
-    files += [config.system.partition(".py:")[0] + ".py", config.compose_file]
+    files.append(config.system.partition(".py:")[0] + ".py")
+    if config.binaries is not None and config.cluster_kind.programs == "mounted":
+        files += sorted(Path(config.binaries).glob("*"))
     files += system.service.programs if system.service is not None else ()
     files += system.installed_programs(plan.nodes) if config.cluster_kind.programs == "machine" else []
-    modification_times = []
+    versions: list[object] = []
+    if config.has_containers or config.cluster_kind.names_nodes:
+        from splitbrain.harness.clusters.compose.versions import container_versions  # noqa: PLC0415 - slow to load
+
+        versions += container_versions(config)
     for file in filter(None, files):
         with contextlib.suppress(OSError):
-            modification_times.append((str(file), Path(file).stat().st_mtime_ns))
+            versions.append((str(file), Path(file).stat().st_ctime_ns))
     names = ("system", "system_options", "cluster", "nodes", "hosts", "image", "binaries", "node_cpus", "failover_s",
              "restart_s", "keys", "require_failover")  # fmt: skip
-    return repr(([getattr(config, name) for name in names], waives_failover(config), modification_times))
+    return repr(([getattr(config, name) for name in names], waives_failover(config), versions))

@@ -19,6 +19,7 @@ from splitbrain.harness.config.resolve import resolve_object
 from splitbrain.harness.config.seeds import fresh_seed
 from splitbrain.harness.config.validation import mistakes
 from splitbrain.harness.plan import Plan
+from splitbrain.harness.process.command_cache import begin_command
 from splitbrain.harness.record import store
 from splitbrain.harness.record.results import Run, run_of
 from splitbrain.harness.run.execute import checked
@@ -56,6 +57,7 @@ def draw_plan(config: Config, seed: int | None = None) -> Plan:
     Raises:
         ConfigError: the system, the workload or a kind of fault is unknown.
     """
+    begin_command()
     config, explicit = resolve_object(config)
     if config.cluster_kind.names_nodes:
         config = checked(config)
@@ -81,6 +83,7 @@ def run(test: Config | Plan, *, store_in: str | Path | None = None, generator: A
     Raises:
         SplitbrainError: the test is invalid (`ConfigError`), or there is a problem with the environment (`SetupError`).
     """
+    begin_command()
     config, explicit = resolve_object(test if isinstance(test, Config) else test.config)
     for mistake in mistakes(config):
         warnings.warn(str(mistake), stacklevel=2)

@@ -30,6 +30,7 @@ from msgspec.structs import replace
 from splitbrain.harness.campaign.loop import Campaign, Work
 from splitbrain.harness.config import Config, overlay
 from splitbrain.harness.errors import ConfigError, Interrupted, SetupError, SplitbrainError
+from splitbrain.harness.process.command_cache import begin_command
 from splitbrain.harness.scenario import blind_assertions
 from splitbrain.harness.scenario.checks import is_pytest_outcome
 from splitbrain.harness.sim.isolation.import_effects import remember_imports
@@ -166,6 +167,7 @@ def _decorate(test: AsyncTest, *, seeds: int, settings: Mapping[str, Any]) -> Ca
                 f"{test.__name__} runs its own event loop, but was called inside a running one; call it from a "
                 "plain function"
             )
+        begin_command()
         test_call = _TestCall(test, args, kwargs, (session.get() or Session()).fixtures)
         try:
             config = _configure(test, settings, has_arguments=bool(other_parameters))

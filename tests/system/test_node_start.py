@@ -6,7 +6,7 @@ import shutil
 
 import pytest
 
-from splitbrain.harness.clusters.docker import images
+from splitbrain.harness.clusters.docker import images, tags
 from splitbrain.harness.record.log_limit import LOG_BYTES_MAX
 from tests.support import defective_store
 
@@ -102,7 +102,7 @@ def test_an_image_gets_the_python_that_its_adapter_needs(run, engine, tmp_path):
     image, _ = engine.images.build(path=str(tmp_path), tag=name, rm=True)
     try:
         done, _ = run("docker", "--image", name)
-        engine.images.remove(f"splitbrain-system:python-{image.id[-images.TAG_LENGTH :]}")
+        engine.images.remove(f"splitbrain-system:python-{image.id[-tags.TAG_LENGTH :]}")
     finally:
         engine.images.remove(name)
     assert (done.returncode, "python3 was added" in done.stderr) == (0, True)

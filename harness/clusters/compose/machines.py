@@ -27,6 +27,9 @@ from typing import Any, TypeVar
 
 from docker.models.containers import Container
 
+from splitbrain.harness.clusters.compose import isolation
+from splitbrain.harness.clusters.compose.bind_copies import BindCopies
+from splitbrain.harness.clusters.compose.builds import built_images
 from splitbrain.harness.clusters.compose.deployed import Deployed, find_containers, restore, spec_of
 from splitbrain.harness.clusters.compose.fixed_addresses import fix_addresses
 from splitbrain.harness.clusters.compose.project import (
@@ -34,6 +37,8 @@ from splitbrain.harness.clusters.compose.project import (
     UP_TIMEOUT_S,
     Project,
     deployment_with_nodes,
+    document_of,
+    encode,
     error_tail,
 )
 from splitbrain.harness.clusters.deployment import Deployment
@@ -74,13 +79,13 @@ class ComposeMachines(Machines):
 
     def __init__(self, plan: Plan, service: Service, directory: Path, backend: Backend) -> None:
         super().__init__(plan, service, directory, backend)
-        file = plan.config.compose_file
-        self._deployment = deployment_with_nodes(Path(file), plan.nodes) if file else Deployment({})
+        files = plan.config.compose_files
+        self._deployment = deployment_with_nodes(files, plan.nodes) if files else Deployment({})
         self._client = connect_engine()
         self._helpers = RunContainers(self._client)
         self._outputs = Outputs(self)
         self._clients: ClientContainer | None = None
-        self._project = Project(Path(file)) if file else None
+        self._project = Project(files) if files else None
         self._deployed: Deployed | None = None
         self._scratch = scratch.make(plan.config.cluster)
         self._changes_begun = self._changes_done = 0  # counts of kills and starts, for `probe_link`
@@ -125,15 +130,29 @@ class ComposeMachines(Machines):
         """Start the run's own copy of the file."""
         nodes = self._deployment.nodes
         self.specs |= {node: nodes[node] for node in self._names}
+        document = await self._call(
+            "the bind mounts could not be copied", lambda: self._document_for(project)
+        )
         # Create the containers group by group. In a single call, docker-compose 1 would wait for the `depends_on`
         # conditions of services that it has not started.
         for group in self._deployment.start_order():
-            await self._compose(project, "up", "--no-start", "--no-deps", *group)
+            await self._compose(project, document, "up", "--no-start", "--no-deps", *group)
         await self._call("the volumes could not be inspected", self._refuse_shared_data)
         await self._call("the addresses could not be fixed", lambda: self._fix_addresses(project))
         await self._call("cannot read the output of the nodes", self._attach_all)
-        await self._compose(project, "up", "--detach", "--no-recreate")
+        await self._compose(project, document, "up", "--detach", "--no-recreate")
         await self._call("the restart policies could not be changed", self._take_over_restarts)
+
+    def _document_for(self, project: Project) -> isolation.Document:
+        config = self.plan.config
+        document = isolation.own_copy(document_of(*config.compose_files), built_images(*config.compose_files))
+        if self.plan.is_detached:
+            services = self._deployment.services.values()
+            mounts = [mount for service in services for mount in service.container.mounts]
+            isolation.detach(
+                document, BindCopies(self._client, project.name, mounts, Path(config.store)).source_of
+            )
+        return document
 
     def _fix_addresses(self, project: Project) -> None:
         """Give the project's containers static addresses, which survive restarts."""
@@ -171,13 +190,16 @@ class ComposeMachines(Machines):
             "services": services or {node: spec.name for node, spec in self.specs.items()},
         }
 
-    async def _compose(self, project: Project, *arguments: str) -> None:
+    async def _compose(self, project: Project, document: isolation.Document, *arguments: str) -> None:
         process = await asyncio.create_subprocess_exec(
-            *project.command(*arguments), stdout=asyncio.subprocess.DEVNULL, stderr=asyncio.subprocess.PIPE
+            *project.command(*arguments),
+            stdin=asyncio.subprocess.PIPE,
+            stdout=asyncio.subprocess.DEVNULL,
+            stderr=asyncio.subprocess.PIPE,
         )
         try:
             async with asyncio.timeout(UP_TIMEOUT_S):
-                _, messages = await process.communicate()
+                _, messages = await process.communicate(encode(document).encode())
         except TimeoutError:
             raise SetupError(
                 f"cluster 'compose': the services were not up within {UP_TIMEOUT_S:g} s"
@@ -188,8 +210,8 @@ class ComposeMachines(Machines):
                 await process.wait()
         if process.returncode:
             raise SetupError(
-                f"cluster 'compose': {self.plan.config.compose_file}: {error_tail(messages.decode(errors='replace'))}"
-                f"; see the logs in {self.directory / 'nodes'}"
+                f"cluster 'compose': {self.plan.config.compose_files[0]}: "
+                f"{error_tail(messages.decode(errors='replace'))}; see the logs in {self.directory / 'nodes'}"
             )
 
     def _project_containers(self) -> list[Container]:
@@ -270,7 +292,7 @@ class ComposeMachines(Machines):
                 self._helpers.remove()
             finally:
                 if self._project is not None:
-                    self._project.down()
+                    self._project.remove(self._client)
                 elif self._deployed is not None:
                     restore(self._client, self._deployed.ids, self.backend)
                 # This comes last, because until now `provider.sweep` needs the `IDS` file in it.

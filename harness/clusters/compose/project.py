@@ -1,8 +1,8 @@
 """Resolves, starts and removes a Compose file with `docker compose`, or with the older `docker-compose`.
 
 Each run has a Compose project of its own, with new containers, networks and volumes, which are removed with the run. A
-project that the user has started from the same file is never touched. The project's name identifies the machine and the
-process that own it, so that the leftovers of a killed run can be found.
+project that the user has started from the same file is never touched (`isolation`). The project's name identifies the
+machine and the process that own it, so that the leftovers of a killed run can be found.
 
 "Compose 1" is `docker-compose` 1.x, and "Compose 2" is its successor. A `Deployment` is the parsed Compose file.
 """
@@ -12,11 +12,12 @@ from __future__ import annotations
 import contextlib
 import functools
 import itertools
+import json
 import os
 import re
 import subprocess
 import zlib
-from collections.abc import Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import Any
 
@@ -28,20 +29,21 @@ from docker.models.volumes import Volume
 from splitbrain.harness.clusters.deployment import Deployment, from_compose
 from splitbrain.harness.clusters.deployment_secrets import register_secrets
 from splitbrain.harness.clusters.docker.engine import (
+    ENGINE_ERRORS,
     Engine,
-    connect_engine,
+    error_summary,
 )
-from splitbrain.harness.clusters.docker.leftovers import this_host
+from splitbrain.harness.clusters.docker.leftovers import remove, this_host
 from splitbrain.harness.clusters.real.host.docker_context import context_name
 from splitbrain.harness.config.credentials.masking import mask
 from splitbrain.harness.errors import ConfigError, SetupError
+from splitbrain.harness.process.command_cache import once_per_command
 from splitbrain.nemesis.linux import owners
 
 LABEL = "com.docker.compose.project"
 PREFIX = "splitbrain"
 QUERY_TIMEOUT_S = 60.0
-UP_TIMEOUT_S = 900.0  # images may have to be fetched or built
-DOWN = ("down", "--volumes", "--remove-orphans", "--rmi", "local", "--timeout", "0")
+UP_TIMEOUT_S = 900.0  # images may have to be pulled
 
 _numbers = itertools.count(1)  # tells apart the projects of one process
 
@@ -63,90 +65,84 @@ def compose_command() -> tuple[str, ...]:
     )
 
 
-def deployment_of(file: Path) -> Deployment:
-    """Let Compose resolve a file, or raise `ConfigError`."""
-    if not file.is_file():
-        raise ConfigError(f"compose file {file}: no such file; give it with --file")
-    document = _document(file)
-    register_secrets(document, file.parent)
+def label_of(files: Sequence[Path]) -> str:
+    """Name the files at the start of an error message."""
+    return f"compose file {' with '.join(map(str, files))}"
+
+
+def deployment_of(*files: Path) -> Deployment:
+    """Let Compose resolve and merge the files, or raise `ConfigError`."""
+    document = document_of(*files)
+    register_secrets(document, files[0].parent)
     # Only Compose 2 and later name the project, and leave out the services of inactive profiles.
     profiles = None if "name" in document else os.environ.get("COMPOSE_PROFILES", "").split(",")
     deployment = from_compose(document, profiles)
     if not deployment.nodes:
-        raise ConfigError(f"compose file {file} has no services; fix the file")
+        raise ConfigError(f"{label_of(files)} has no services; fix the file")
     return deployment
 
 
-def deployment_with_nodes(file: Path, names: Sequence[str]) -> Deployment:
+def deployment_with_nodes(files: Sequence[Path], names: Sequence[str]) -> Deployment:
     """Like `deployment_of`, but require the nodes of a stored plan."""
-    deployment = deployment_of(file)
+    deployment = deployment_of(*files)
     if missing := [node for node in names if node not in deployment.nodes]:
         raise ConfigError(
-            f"the plan has the node {missing[0]!r}, but {file} now has {', '.join(deployment.nodes)}; restore the "
-            "file, or start a new run"
+            f"the plan has the node {missing[0]!r}, but {files[0]} now has {', '.join(deployment.nodes)}; restore "
+            "the file, or start a new run"
         )
     return deployment
 
 
-def _document(file: Path) -> Any:
-    """Return the file as `compose config` resolves it.
-
-    That takes up to a second, so the result is reused until an environment variable or a neighbouring file changes.
-    """
-    patterns = (".env", "*.env", "*.yaml", "*.yml")
-    neighbours = [
-        (path, path.stat().st_mtime_ns)
-        for pattern in patterns
-        for path in file.parent.glob(pattern)
-        if path.is_file()
-    ]
-    return _resolved(file.absolute(), (file.stat().st_mtime_ns, *neighbours, *os.environ.items()))
+@once_per_command
+def document_of(*files: Path) -> Any:
+    """Return the output of `compose config`, which the caller must not change."""
+    for file in files:
+        if not file.is_file():
+            raise ConfigError(f"compose file {file}: no such file; give it with --file")
+    return yaml.safe_load(run_compose(files, "config"))
 
 
-@functools.lru_cache(maxsize=8)
-def _resolved(file: Path, _inputs: object) -> Any:
-    """Run `compose config`. `_inputs` is only part of the cache key."""
-    return yaml.safe_load(_run(file, "--project-name", PREFIX, "config", timeout_s=QUERY_TIMEOUT_S))
+def user_project(file: Path) -> str:
+    """Return the name that the user's own project has by default."""
+    folder = re.sub(r"[^a-z0-9_-]", "", file.resolve().parent.name.lower())
+    return os.environ.get("COMPOSE_PROJECT_NAME") or folder.lstrip("_-")
 
 
-def built_names(file: Path, service: str) -> list[str]:
-    """Return the two names that an image built for the user's own project may have.
-
-    They are `PROJECT-SERVICE` (Compose 2) and `PROJECT_SERVICE` (Compose 1). By default, the project is named after
-    the file's directory.
-    """
-    name = os.environ.get("COMPOSE_PROJECT_NAME") or re.sub(
-        r"[^a-z0-9_-]", "", file.resolve().parent.name.lower()
-    )
-    return [f"{name.lstrip('_-')}{separator}{service}" for separator in "-_"]
-
-
-def built_image(file: Path, service: str, names: Sequence[str]) -> str:
-    """Return which of these names the image of a service has. Like `compose up`, build it only if it is missing."""
-    with contextlib.closing(connect_engine()) as client:
-        if not any(map(client.images.list, names)):
-            user_project = built_names(file, "")[0].removesuffix("-")  # "PROJECT-" without the dash
-            _run(
-                file,
-                "--project-name",
-                user_project,
-                "build",
-                service,
-                timeout_s=UP_TIMEOUT_S,
-            )
-        existing_names = filter(client.images.list, names)
-        return next(existing_names, names[0])
-
-
-def _run(file: Path, *arguments: str, timeout_s: float) -> str:
-    command = [*compose_command(), "--file", str(file), *arguments]
+def run_compose(
+    files: Sequence[Path],
+    *arguments: str,
+    document: Mapping[str, Any] | None = None,
+    timeout_s: float = QUERY_TIMEOUT_S,
+) -> str:
+    """Run a subcommand that starts nothing, on the files or on a `document` made from them; return its output."""
+    options = [f"--file={file}" for file in files] if document is None else _from_input(files)
     try:
-        result = subprocess.run(command, capture_output=True, text=True, check=False, timeout=timeout_s)  # noqa: S603
+        result = subprocess.run(  # noqa: S603 - the user's own files
+            [*compose_command(), *options, "--project-name", PREFIX, *arguments],
+            input="" if document is None else encode(document),
+            capture_output=True,
+            encoding="utf-8",
+            errors="replace",
+            check=False,
+            timeout=timeout_s,
+        )
     except subprocess.TimeoutExpired:
-        raise SetupError(f"compose file {file}: Compose did not finish within {timeout_s:g} s") from None
+        raise SetupError(f"{label_of(files)}: Compose did not finish within {timeout_s:g} s") from None
     if result.returncode:
-        raise ConfigError(f"compose file {file}: {error_tail(mask(result.stderr))}; fix the file")
+        tails = (error_tail(mask(output)) for output in (result.stdout, result.stderr) if output.strip())
+        remedy = "fix the build" if "build" in arguments else "fix the file"
+        raise ConfigError(f"{label_of(files)}: {' '.join(tails)}; {remedy}")
     return result.stdout
+
+
+def _from_input(files: Sequence[Path]) -> list[str]:
+    """Return the options that read a document from standard input. It holds secrets, so it is never written to disk."""
+    return ["--file=-", f"--project-directory={files[0].parent}"]
+
+
+def encode(document: Mapping[str, Any]) -> str:
+    """Serialize a document as JSON, since YAML parsers disagree on which strings need quotes."""
+    return json.dumps(document, ensure_ascii=False, default=str)
 
 
 def error_tail(output: str) -> str:
@@ -163,43 +159,45 @@ def _host_prefix() -> str:
 class Project:
     """The Compose project of one run, named `splitbrain-HOST-PID-STARTED-NUMBER`; `is_leftover` parses that."""
 
-    def __init__(self, file: Path) -> None:
+    def __init__(self, files: Sequence[Path]) -> None:
         owner = owners.identity(os.getpid()).replace(":", "-")
         self.name = f"{_host_prefix()}{owner}-{next(_numbers)}"
-        self._command = [*compose_command(), "--file", str(file), "--project-name", self.name]
-        self._file = file
+        self._command = [*compose_command(), *_from_input(files), "--project-name", self.name]
 
     def command(self, *arguments: str) -> Sequence[str]:
-        """Return the command line that applies a Compose subcommand to the project."""
+        """Return the command line of a Compose subcommand, which reads the project's document from standard input."""
         return [*self._command, *arguments]
 
-    def down(self) -> None:
+    def remove(self, client: Engine) -> None:
         """Remove the project's containers, networks and volumes, or raise `SetupError`."""
-        result = subprocess.run(  # noqa: S603 - the user's own file
-            self.command(*DOWN), capture_output=True, text=True, check=False, timeout=UP_TIMEOUT_S
-        )
-        if result.returncode:
+        try:
+            for _, resource in resources_of(client, lambda name: name == self.name):
+                remove(resource)
+        except ENGINE_ERRORS as error:
             raise SetupError(
-                f"cluster 'compose': {self.name} was not removed: {error_tail(result.stderr)}; remove it with: "
+                f"cluster 'compose': {self.name} was not removed: {error_summary(error)}; remove it with: "
                 "splitbrain doctor --heal"
-            )
+            ) from None
 
 
-def leftovers_of(client: Engine) -> list[tuple[str, Container | Network | Volume]]:
-    """Return each leftover of a killed run with its kind; containers come first, because they keep the rest in use."""
-    kinds: tuple[tuple[str, Sequence[Container | Network | Volume]], ...] = (
-        ("container", client.containers.list(all=True, filters={"label": LABEL}, ignore_removed=True)),
-        ("network", client.networks.list(filters={"label": LABEL})),
-        ("volume", client.volumes.list(filters={"label": LABEL})),
-    )
-    return [
-        (kind, resource)
-        for kind, resources in kinds
-        for resource in resources
-        if is_leftover(
-            (resource.labels if isinstance(resource, Container) else resource.attrs["Labels"])[LABEL]
-        )
-    ]
+def resources_of(
+    client: Engine, is_wanted: Callable[[str], bool]
+) -> Iterator[tuple[str, Container | Network | Volume]]:
+    """Yield each resource of the wanted projects with its kind; containers first, because they keep the rest in use."""
+    # The newest container comes first, so that one that has borrowed volumes goes before their owner.
+    for container in client.containers.list(all=True, filters={"label": LABEL}, ignore_removed=True):
+        if is_wanted(container.labels[LABEL]):
+            yield "container", container
+    kinds: dict[str, Sequence[Network | Volume]] = {
+        "network": client.networks.list(filters={"label": LABEL}),
+        "volume": client.volumes.list(filters={"label": LABEL}),
+    }
+    for kind, resources in kinds.items():
+        for resource in resources:
+            name = resource.attrs["Labels"][LABEL]
+            # Releases up to 0.5.0 kept a fixed `name`, and the user's own project may have adopted that resource since.
+            if is_wanted(name) and str(resource.name).startswith(name):
+                yield kind, resource
 
 
 def is_leftover(name: str) -> bool:

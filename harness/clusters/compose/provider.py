@@ -13,17 +13,20 @@ from collections.abc import Collection, Mapping
 from pathlib import Path
 
 import msgspec
-from docker.models.containers import Container
 
 from splitbrain.harness.clusters import abilities
 from splitbrain.harness.clusters.abilities import Examination
+from splitbrain.harness.clusters.compose import isolation
+from splitbrain.harness.clusters.compose.builds import built_images
 from splitbrain.harness.clusters.compose.deployed import Deployed, can_pause, find_containers, restore
 from splitbrain.harness.clusters.compose.machines import IDS, ComposeMachines
 from splitbrain.harness.clusters.compose.project import (
     deployment_of,
-    leftovers_of,
+    document_of,
+    is_leftover,
+    resources_of,
 )
-from splitbrain.harness.clusters.docker import images
+from splitbrain.harness.clusters.docker import images, leftovers
 from splitbrain.harness.clusters.docker import provider as docker
 from splitbrain.harness.clusters.docker.engine import (
     STEP_ERRORS,
@@ -37,6 +40,7 @@ from splitbrain.harness.clusters.real.host import scratch
 from splitbrain.harness.config import Config
 from splitbrain.harness.errors import ConfigError, SetupError
 from splitbrain.harness.plan import Plan
+from splitbrain.harness.process.command_cache import once_per_command
 from splitbrain.harness.systems.base import Driver
 from splitbrain.nemesis.abilities import NETWORK
 from splitbrain.nemesis.linux import backend as backends
@@ -60,7 +64,7 @@ def with_nodes(config: Config) -> Config:
     """
     names = config.hosts
     if config.compose_file:
-        deployment = deployment_of(Path(config.compose_file))
+        deployment = deployment_of(*config.compose_files)
         services_by_node = deployment.nodes  # node name -> its service; one-shot jobs are not nodes
         nodes_by_name = {
             name: [node for node in services_by_node if name in (node, services_by_node[node].name)]
@@ -69,7 +73,7 @@ def with_nodes(config: Config) -> Config:
         if unknown := next((name for name in names if not nodes_by_name[name]), None):
             problem = "only a job called" if unknown in deployment.services else "no service"
             raise ConfigError(
-                f"{config.compose_file} has {problem} {unknown!r}; it has {', '.join(services_by_node)}: "
+                f"{config.compose_files[0]} has {problem} {unknown!r}; it has {', '.join(services_by_node)}: "
                 "name each service that is a node with --node"
             )
         names = tuple(node for name in names for node in nodes_by_name[name]) or tuple(services_by_node)
@@ -93,7 +97,7 @@ def _abilities(client: Engine) -> Mapping[str, str]:
 
 
 def check(plan: Plan) -> None:
-    """Reject a plan that cannot be performed on these containers; builds the helpers' image if it is missing.
+    """Reject a plan that cannot be performed on these containers; builds the images.
 
     Raises:
         ConfigError: a container does not suit, or a fault has no backend.
@@ -112,6 +116,16 @@ def check(plan: Plan) -> None:
         )
     except FaultError as error:
         raise ConfigError(str(error)) from None
+    if files := plan.config.compose_files:
+        isolation.own_copy(document_of(*files), built_images(*files))  # raises if that is impossible
+        if not plan.is_detached:
+            _print_notices(*files)
+
+
+@once_per_command
+def _print_notices(*files: Path) -> None:
+    for notice in isolation.notices(document_of(*files), deployment_of(*files).services):
+        _log(notice)
 
 
 def _log(line: str) -> None:
@@ -126,12 +140,9 @@ def sweep() -> list[str]:
         return []  # the sweep of `docker` reports it
     messages = []
     with contextlib.closing(client):
-        for kind, resource in leftovers_of(client):
+        for kind, resource in resources_of(client, is_leftover):
             try:
-                if isinstance(resource, Container):
-                    resource.remove(force=True, v=True)
-                else:
-                    resource.remove()
+                leftovers.remove(resource)
                 messages.append(f"removed {kind} {resource.name}")
             except STEP_ERRORS as error:
                 messages.append(f"could not remove {kind} {resource.name}: {error_summary(error)}")

@@ -15,6 +15,7 @@ import hashlib
 import platform
 import shutil
 import subprocess
+import tarfile
 import threading
 import time
 from collections.abc import Callable, Iterator
@@ -24,14 +25,13 @@ from docker.errors import ImageNotFound
 from docker.models.images import Image
 
 import splitbrain
-from splitbrain.harness.clusters.docker import builder
+from splitbrain.harness.clusters.docker import builder, tags
 from splitbrain.harness.clusters.docker.engine import (
     ENGINE_ERRORS,
     STEP_ERRORS,
     Engine,
     connect_engine,
     error_summary,
-    id_of,
     output_of,
 )
 from splitbrain.harness.clusters.docker.run_containers import temporary
@@ -44,8 +44,6 @@ IMAGE, LB_IMAGE = "splitbrain-node", "splitbrain-lb"
 NAME_LABEL = "splitbrain.image"  # the image's name, without its tag
 SHIMS_LABEL = "splitbrain.shims"  # the kinds of shim in the image, separated by spaces
 PYTHON_LABEL = "splitbrain.python"  # the version of the image's Python
-TAG_LENGTH = 12
-VERSIONS_KEPT = 6  # a build removes all but this many of the newest images with its name
 BASE = "splitbrain-base"  # the base image that the script docker/make-base makes without a registry
 REGISTRY_BASE = "python:3.11-slim"
 ROOT = PurePosixPath("/opt/splitbrain")  # where the image has our code
@@ -54,6 +52,7 @@ _PRINT_VERSION = (
 )
 BASE_TIMEOUT_S = 900
 PROGRESS_INTERVAL_S = 10.0
+_ARCHIVE_ERRORS: tuple[type[Exception], ...] = (*STEP_ERRORS, tarfile.TarError)
 
 Log = Callable[[str], None]  # shows a line of progress to the user
 
@@ -76,7 +75,7 @@ def library(kind: str) -> PurePosixPath:
 def node_image() -> str:
     """Return the name and tag of the node image for the installed code and Dockerfile."""
     inputs = bundle.digest().encode() + (dockerfiles() / "Dockerfile").read_bytes()
-    return f"{IMAGE}:{hashlib.sha256(inputs).hexdigest()[:TAG_LENGTH]}"
+    return f"{IMAGE}:{hashlib.sha256(inputs).hexdigest()[: tags.TAG_LENGTH]}"
 
 
 def why_unusable(client: Engine, image: str | None = None) -> str | None:
@@ -136,8 +135,9 @@ def find_base(client: Engine, wanted: str | None, log: Log) -> str:
     """
     if wanted is not None:
         return wanted
-    if client.images.list(name=BASE):
-        return BASE
+    for present in (BASE, REGISTRY_BASE):  # pulling again would move the user's tag
+        if client.images.list(name=present):
+            return present
     try:
         with progress(log, f"pulling {REGISTRY_BASE}"):
             client.images.pull(REGISTRY_BASE)
@@ -182,15 +182,11 @@ def get_or_pull(client: Engine, name: str, log: Log, remedy: str = "build it fir
 
 def _load_archive(client: Engine, archive: str) -> Image:
     try:
-        with Path(archive).open("rb") as file:
-            # An image with several tags is listed several times.
-            images_by_id = {candidate.id: candidate for candidate in client.images.load(file)}
-            (image,) = images_by_id.values()  # any other number raises `ValueError`, one of `STEP_ERRORS`
-    except STEP_ERRORS as error:
+        return client.images.get(tags.load_archive(archive))
+    except _ARCHIVE_ERRORS as error:
         raise SetupError(
             f"image archive {archive}: {error_summary(error)}; give one of `docker save` with a single image"
         ) from None
-    return image
 
 
 def _python_of(client: Engine, base: str) -> str:
@@ -228,11 +224,10 @@ def build(client: Engine, image: str, base: str) -> None:
                 "and give it with --base"
             ) from None
     built.tag(name, "latest")
-    oldest_first = sorted(client.images.list(name=name), key=lambda candidate: candidate.attrs["Created"])
-    for old in oldest_first[:-VERSIONS_KEPT]:
-        with contextlib.suppress(*ENGINE_ERRORS):  # another run is using it
-            client.images.remove(id_of(old), force=True)
-    client.images.prune(filters={"dangling": True, "label": f"{NAME_LABEL}={name}"})
+    if image == name:  # its only tag is `latest`, which the next build takes away
+        tags.tag_by_id(client, built, name)
+    else:
+        tags.remove_old_versions(client, name)
 
 
 @contextlib.contextmanager

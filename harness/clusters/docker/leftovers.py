@@ -14,6 +14,7 @@ from pathlib import Path
 from docker.errors import NotFound
 from docker.models.containers import Container
 from docker.models.networks import Network
+from docker.models.volumes import Volume
 
 from splitbrain.harness.clusters.docker.engine import (
     ENGINE_ERRORS,
@@ -109,12 +110,12 @@ def split_helpers(containers: Sequence[Container]) -> tuple[list[Container], lis
     return helpers, [container for container in containers if container not in helpers]
 
 
-def remove(resource: Container | Network) -> None:
-    """Remove a container with its volumes, or a network after disconnecting its owner's container."""
+def remove(resource: Container | Network | Volume) -> None:
+    """Remove a volume, a container with its anonymous volumes, or a network after disconnecting its owner."""
     if isinstance(resource, Container):
         resource.remove(force=True, v=True)
         return
-    if container := resource.attrs["Labels"].get(CONTAINER_LABEL):
+    if isinstance(resource, Network) and (container := resource.attrs["Labels"].get(CONTAINER_LABEL)):
         with contextlib.suppress(*ENGINE_ERRORS):  # it is gone, or was never connected
             resource.disconnect(container, force=True)
     resource.remove()

@@ -13,7 +13,7 @@ import shutil
 from collections.abc import Iterator, Sequence
 from pathlib import Path
 
-from splitbrain.harness.clusters.docker import builder, images
+from splitbrain.harness.clusters.docker import builder, images, tags
 from splitbrain.harness.clusters.docker.engine import (
     Engine,
     output_of,
@@ -56,7 +56,7 @@ def image_of(service: Service | None) -> str:
     digest = hashlib.sha256(_dockerfile(service).encode())
     for program in service.programs:
         digest.update(program.read_bytes())
-    return f"{NAME}:{digest.hexdigest()[: images.TAG_LENGTH]}"
+    return f"{NAME}:{digest.hexdigest()[: tags.TAG_LENGTH]}"
 
 
 def _dockerfile(service: Service) -> str:
@@ -102,7 +102,7 @@ def ensure(client: Engine, service: Service | None, log: images.Log) -> None:
 
 def with_python(client: Engine, image_id: str) -> str:
     """Return a copy of a Debian image with Python, which is built once; or raise `builder.BuildError`."""
-    tag = f"{NAME}:python-{image_id[-images.TAG_LENGTH :]}"
+    tag = f"{NAME}:python-{image_id[-tags.TAG_LENGTH :]}"
     if images.why_unusable(client, tag) is not None:
         install = "apt-get update && apt-get install -y --no-install-recommends python3"
         with scratch.temporary("image") as context:

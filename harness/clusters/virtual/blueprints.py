@@ -8,31 +8,30 @@ Compose file, and a `Service` is the adapter's description of how to run its ser
 from __future__ import annotations
 
 import hashlib
-import os
 import signal
-from collections.abc import Iterator, Mapping
+import sys
+from collections.abc import Mapping
 from pathlib import Path
 
 import msgspec
 
-from splitbrain.harness.clusters.compose import project
+from splitbrain.harness.clusters.bind_mounts import check_bind_mount, contents_digest
+from splitbrain.harness.clusters.compose import builds, project
 from splitbrain.harness.clusters.container_spec import SECRETS, ContainerSpec, Mount
-from splitbrain.harness.clusters.deployment import HealthCheck, ServiceSpec, health_check_of_image
+from splitbrain.harness.clusters.deployment import HealthCheck, health_check_of_image
 from splitbrain.harness.clusters.virtual.environment import JAVA_OPTIONS
 from splitbrain.harness.clusters.virtual.images import cache, tree
-from splitbrain.harness.clusters.virtual.volumes import check_bind_mount
 from splitbrain.harness.config import Config
 from splitbrain.harness.config.credentials.detection import is_secret
 from splitbrain.harness.config.credentials.masking import mask
 from splitbrain.harness.config.paths import is_image_archive
 from splitbrain.harness.errors import ConfigError
+from splitbrain.harness.process.command_cache import once_per_command
 from splitbrain.harness.systems.base import Service
 
 DATA = Path("/data")  # a node's data directory, with `--image`
 DEFAULT_PATH = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
 CONTAINERS_MAX = 254  # the addresses of one /24 subnet
-#: The digest of a bind mount covers at most this many files, and this many bytes of each.
-DIGEST_FILES_MAX, DIGEST_FILE_BYTES_MAX = 2000, 1 << 20
 
 
 class Blueprint:
@@ -112,8 +111,8 @@ def of_image(config: Config, service: Service) -> Blueprint:
 
 def of_services(config: Config) -> dict[str, Blueprint]:
     """Return the blueprint of each service of the Compose file, by name."""
-    file = Path(str(config.compose_file))
-    services = project.deployment_of(file).services
+    files = config.compose_files
+    file, services = files[0], project.deployment_of(*files).services
     if config.image is not None and not is_image_archive(config.image):
         raise ConfigError(
             f"image is {config.image!r}, but {file} names the images; remove --image, or give an archive that has them",
@@ -130,26 +129,29 @@ def of_services(config: Config) -> dict[str, Blueprint]:
         for mount in service.container.mounts:
             if mount.kind == "bind":
                 check_bind_mount(mount, Path(config.store), f"{file}: the service {name}")
-    images: dict[str, cache.Image] = {}
     blueprints = {}
     for name, service in services.items():
-        # Look each image up once. A service without an image name has its own, under a key that no image can have.
-        if (key := service.container.image or f"/{name}") not in images:
-            images[key] = _image_of(service, file, config.image)
-        where = f"{file}: the service {name}"
-        blueprints[name] = Blueprint(service.container, images[key], where, service.health_check)
+        image, where = _image_of(name, files, config.image), f"{file}: the service {name}"
+        blueprints[name] = Blueprint(service.container, image, where, service.health_check)
         if not blueprints[name].argv:
             raise ConfigError(f"{where} has no command, and neither has its image; give one")
     return blueprints
 
 
-def _image_of(service: ServiceSpec, file: Path, archive: str | None) -> cache.Image:
-    names = [service.container.image] if service.container.image else project.built_names(file, service.name)
-    if archive is not None:
-        return cache.from_archive(Path(archive), names)
-    return cache.from_engine(
-        project.built_image(file, service.name, names) if service.container.is_built else names[0]
+@once_per_command
+def _image_of(name: str, files: tuple[Path, ...], archive: str | None) -> cache.Image:
+    named_image = project.deployment_of(*files).services[name].container.image
+    if archive is None:
+        return cache.from_engine(builds.built_images(*files).get(name, named_image))
+    if (builder := builds.builders(*files).get(name)) is None:
+        return cache.from_archive(Path(archive), [named_image])
+    image = cache.from_archive(
+        Path(archive), builds.names_in_archive(files, builder, cache.tags_in(Path(archive)))
     )
+    sys.stderr.write(
+        f"images: {name} runs the code in {archive}; to build it from its source, remove --image\n"
+    )
+    return image
 
 
 def digests(blueprints: Mapping[str, Blueprint], store: Path) -> dict[str, str]:
@@ -173,40 +175,10 @@ def digests(blueprints: Mapping[str, Blueprint], store: Path) -> dict[str, str]:
             for word in (*(spec.entry_point or ()), *(spec.command or ()))
             if not is_secret("", word)
         ]
-        by_phrase[f"the command or environment{suffix}"] = _digest(
-            [msgspec.json.encode([public_arguments, public_variables, spec.user])]
-        )
+        by_phrase[f"the command or environment{suffix}"] = hashlib.sha256(
+            msgspec.json.encode([public_arguments, public_variables, spec.user])
+        ).hexdigest()[:12]
         for mount in spec.mounts:
             if mount.kind == "bind" and not mount.target.startswith(SECRETS):
-                by_phrase[f"the mount {mount.target}{suffix}"] = _digest(
-                    _contents(Path(mount.source), store.resolve())
-                )
+                by_phrase[f"the mount {mount.target}{suffix}"] = contents_digest(Path(mount.source), store)
     return by_phrase
-
-
-def _digest(parts: Iterator[bytes] | list[bytes]) -> str:
-    digest = hashlib.sha256()
-    for part in parts:
-        digest.update(part)
-    return digest.hexdigest()[:12]
-
-
-def _contents(source: Path, store: Path) -> Iterator[bytes]:
-    """Yield the beginning of each file of a bind mount.
-
-    Hidden files, `__pycache__` and the store are skipped, because they change even if the user edits nothing.
-    """
-    files = [source]
-    for directory, folders, names in os.walk(source):
-        folders[:] = sorted(
-            name
-            for name in folders
-            if not name.startswith((".", "__pycache__")) and Path(directory, name) != store
-        )
-        files += (Path(directory, name) for name in sorted(names) if not name.startswith("."))
-        if len(files) > DIGEST_FILES_MAX:
-            break
-    for file in files[:DIGEST_FILES_MAX]:
-        if os.access(file, os.R_OK) and file.is_file():
-            with file.open("rb") as content:
-                yield content.read(DIGEST_FILE_BYTES_MAX)

@@ -13,6 +13,7 @@ import signal
 from collections.abc import Mapping, Sequence
 from pathlib import Path
 
+from splitbrain.harness.clusters.bind_mounts import CopiedPaths, size_of
 from splitbrain.harness.clusters.container_spec import SECRETS
 from splitbrain.harness.clusters.real.machines import empty_directory
 from splitbrain.harness.clusters.virtual import container_view, file_view
@@ -21,7 +22,7 @@ from splitbrain.harness.clusters.virtual.container import Container
 from splitbrain.harness.clusters.virtual.container_view import ContainerView
 from splitbrain.harness.clusters.virtual.images import tree
 from splitbrain.harness.clusters.virtual.machines import VirtualMachines
-from splitbrain.harness.clusters.virtual.volumes import Volumes, size_of
+from splitbrain.harness.clusters.virtual.volumes import Volumes
 from splitbrain.harness.config.credentials.detection import is_secret
 from splitbrain.harness.errors import ConfigError
 from splitbrain.harness.plan import Plan
@@ -48,7 +49,8 @@ class ContainerMachines(VirtualMachines):
         self._blueprints = blueprints
 
     def _add_servers(self, scratch: Path) -> None:
-        volumes = Volumes(scratch / "volumes", self.directory.parent)
+        mounts = (mount for blueprint in self._blueprints.values() for mount in blueprint.mounts)
+        volumes = Volumes(scratch / "volumes", CopiedPaths(mounts, self.directory.parent))
         for name, blueprint in self._blueprints.items():
             container_directory = scratch / "containers" / name
             view = self._views[name] = ContainerView(

@@ -36,7 +36,7 @@ class DeploymentMachines(ContainerMachines):
     def __init__(
         self, plan: Plan, service: Service, directory: Path, tracer: Path, blueprints: Mapping[str, Blueprint]
     ) -> None:
-        self._deployment = deployment = deployment_with_nodes(Path(str(plan.config.compose_file)), plan.nodes)
+        self._deployment = deployment = deployment_with_nodes(plan.config.compose_files, plan.nodes)
         services = {
             name: spec for spec in deployment.services.values() for name in deployment.nodes_of(spec.name)
         }

@@ -34,8 +34,9 @@ _RESERVED = frozenset(
 def add_arguments(parser: argparse.ArgumentParser) -> None:
     parser.add_argument("name", metavar="NAME", nargs="?", help="the name of the database, such as mydb")
     parser.add_argument(
-        "--compose", type=Path, metavar="FILE",
-        help=f"write a test of the application in this Compose file instead; NAME defaults to {APPLICATION_NAME}",
+        "--compose", type=Path, metavar="FILE", action="append",
+        help="write a test of the application in this Compose file instead; repeat it to merge files. "
+        f"NAME defaults to {APPLICATION_NAME}",
     )  # fmt: skip
     parser.add_argument(
         "--port", type=int, metavar="N",
@@ -86,14 +87,15 @@ def _init_application(args: argparse.Namespace) -> int:
     if args.port is not None and not 0 < args.port < 1 << 16:
         raise ConfigError(f"port is {args.port}; give a number from 1 to 65535")
     # The service that clients connect to. If none is found, its role (the service's name) stays empty.
-    entry = entry_service(deployment_of(args.compose), args.port) or EntryService("", args.port or 0, "")
+    entry = entry_service(deployment_of(*args.compose), args.port) or EntryService("", args.port or 0, "")
     if not entry.port:
-        raise ConfigError(f"{args.compose} declares no port; give the one that clients use with --port")
+        raise ConfigError(f"{args.compose[0]} declares no port; give the one that clients use with --port")
+    files = [os.path.relpath(file, args.directory) for file in args.compose]
     fields = {
         "name": name,
         "klass": klass,
         "file": f"{name}.py",
-        "compose_file": json.dumps(os.path.relpath(args.compose, args.directory), ensure_ascii=False),
+        "compose_file": json.dumps(files if len(files) > 1 else files[0], ensure_ascii=False),
         "role": entry.role and json.dumps(entry.role),
         "port": str(entry.port),
         "path": json.dumps(entry.path),

@@ -94,6 +94,12 @@ def from_archive(file: Path, names: Sequence[str] = ()) -> Image:
             return cached_image or _add(cache, file, matches[0])
 
 
+def tags_in(file: Path) -> list[str]:
+    """Return the tags of all images of an archive, or raise `ConfigError`."""
+    with _explaining_errors(f"image archive {file}"):
+        return [tag for image in archive.images_in(file) for tag in image.tags]
+
+
 @functools.lru_cache(maxsize=16)
 def _images_in(file: Path, _modified_ns: int) -> list[archive.ArchivedImage]:
     """List the images of an archive. `_modified_ns` is only part of the cache key."""

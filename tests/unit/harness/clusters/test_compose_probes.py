@@ -23,7 +23,7 @@ def cluster(monkeypatch, tmp_path):
     for name in ("connect_engine", "scratch", "RunContainers"):
         monkeypatch.setattr(compose, name, mock.Mock())
     made = compose.ComposeMachines(
-        mock.Mock(config=mock.Mock(compose_file=None)), mock.Mock(), tmp_path, mock.Mock()
+        mock.Mock(config=mock.Mock(compose_files=())), mock.Mock(), tmp_path, mock.Mock()
     )
     made.network, made._deployed = mock.AsyncMock(), mock.Mock()
     return made

@@ -1,0 +1,177 @@
+"""Rewrites a resolved Compose file, so that a run shares nothing by accident with the user's own project.
+
+A project name alone is not enough, because a file can give fixed names to its volumes, networks, containers and images.
+
+                                  `own_copy`            and then `detach`
+    volumes                       new                   new
+    external, only read           shared                shared
+    containers, networks, images  renamed               renamed
+    external networks             shared                new
+    published ports               as in the file        none
+    writable bind mounts          the user's files      copies
+"""
+
+from __future__ import annotations
+
+import copy
+from collections.abc import Callable, Iterable, Iterator, Mapping
+from typing import Any
+
+from splitbrain.harness.clusters.container_spec import long_form, unescaped
+from splitbrain.harness.errors import ConfigError
+
+Document = dict[str, Any]  # the output of `compose config`, in which each `$` is doubled
+
+_NAMESPACE_KEYS = ("network_mode", "pid", "ipc")
+
+
+def own_copy(document: Mapping[str, Any], built_images: Mapping[str, str]) -> Document:
+    """Return the document for a run's own project; raise `ConfigError` if that would write to another's volumes."""
+    own = copy.deepcopy(dict(document))
+    for name, image in built_images.items():
+        service = own["services"][name]
+        service["image"] = image
+        for key in ("build", "pull_policy", "develop"):
+            service.pop(key, None)
+    _add_aliases(own)
+    _rename_containers(own["services"])
+    _rename_volumes(own)
+    for network in _section(own, "networks").values():
+        if not network.get("external"):
+            network.pop("name", None)
+    own.pop("name", None)
+    return own
+
+
+def detach(own: Document, source_of: Callable[[str], str]) -> None:
+    """Remove the remaining connections of an `own_copy` to this machine. `source_of` maps a path to its copy."""
+    for service in own["services"].values():
+        for key in ("ports", "external_links"):
+            service.pop(key, None)
+        if service.get("pull_policy") != "never":
+            service.pop("pull_policy", None)  # pulling again would move the user's tag
+        for index, mount in enumerate(_mounts(service)):
+            if mount["type"] == "bind":
+                source = source_of(unescaped(mount["source"])).replace("$", "$$")
+                # In the short form, Docker creates a missing source.
+                mode = "ro" if mount.get("read_only") else "rw"
+                service["volumes"][index] = f"{source}:{mount['target']}:{mode}"
+    for volume in own["volumes"].values():
+        if _bound_path(volume):
+            volume.clear()
+    own["networks"] = {
+        name: {"internal": bool(network.get("internal"))}
+        for name, network in _section(own, "networks").items()
+    }
+
+
+def notices(document: Mapping[str, Any], services: Iterable[str]) -> Iterator[str]:
+    """Yield what the user should know before an `own_copy` starts: what it can change, and what it will not find."""
+    volumes = _section(document, "volumes")
+    for name in services:
+        for mount in _mounts(document["services"][name]):
+            if mount.get("read_only"):
+                continue
+            source = mount.get("source", "")
+            volume = volumes.get(source, {})
+            if path := source if mount["type"] == "bind" else _bound_path(volume):
+                yield f"{name} can write to your files in {unescaped(path)}"
+            elif _is_existing_storage(volume):
+                yield f"{name} gets an empty volume in place of {source}; to use its data, mount it only with :ro"
+    for name, network in _section(document, "networks").items():
+        if network.get("external"):
+            yield f"the services can reach your containers in the network {network.get('name', name)}"
+
+
+def _section(document: Mapping[str, Any], name: str) -> dict[str, Any]:
+    return {key: entry or {} for key, entry in (document.get(name) or {}).items()}
+
+
+def _mounts(service: Mapping[str, Any]) -> list[dict[str, Any]]:
+    return [long_form(mount) if isinstance(mount, str) else mount for mount in service.get("volumes") or ()]
+
+
+def _add_aliases(document: Document) -> None:
+    """Keep the host names that depend on the names of containers and networks, such as `db.backend`."""
+    networks = _section(document, "networks")
+    for name, service in document["services"].items():
+        if "network_mode" in service:
+            continue
+        container_names = [service["container_name"]] if service.get("container_name") else []
+        if "name" in document and service.get("deploy", {}).get("replicas", service.get("scale", 1)) == 1:
+            container_names.append(f"{document['name']}-{name}-1")  # as in ${COMPOSE_PROJECT_NAME}-db-1
+        endpoints = _section(service, "networks") or {"default": {}}
+        for key, endpoint in endpoints.items():
+            network = networks.get(key, {})
+            aliases = [*endpoint.get("aliases", ()), *container_names]
+            if network.get("name"):
+                hosts = filter(None, (name, service.get("hostname"), *aliases))
+                aliases += [f"{host}.{network['name']}" for host in hosts]
+            endpoint["aliases"] = list(dict.fromkeys(aliases))
+        service["networks"] = endpoints
+
+
+def _rename_containers(services: Mapping[str, Any]) -> None:
+    """Let Compose name the containers, and make references by a container's name refer to its service."""
+    service_by_container = {
+        service.pop("container_name"): name
+        for name, service in services.items()
+        if "container_name" in service
+    }
+    for name, service in services.items():
+        for key in _NAMESPACE_KEYS:
+            kind, _, container = (service.get(key) or "").partition(":")
+            if kind == "container" and container in service_by_container:
+                service[key] = f"service:{service_by_container[container]}"
+        for link in list(service.get("external_links", ())):
+            if target := service_by_container.get(link.partition(":")[0]):
+                service["external_links"].remove(link)
+                service.setdefault("links", []).append(f"{target}:{link.rpartition(':')[2]}")
+        for index, reference in enumerate(service.get("volumes_from", ())):
+            if not reference.startswith("container:"):
+                continue
+            _, container, *mode = reference.split(":")
+            if container in service_by_container:
+                service["volumes_from"][index] = ":".join([service_by_container[container], *mode])
+            elif mode != ["ro"]:
+                raise ConfigError(
+                    f"the service {name} could write to the volumes of your container {container}; add :ro to its "
+                    "volumes_from, or give it volumes of its own"
+                )
+
+
+def _rename_volumes(document: Document) -> None:
+    """Let Compose name the volumes, and replace those that would write to existing storage by empty ones."""
+    services = document["services"].values()
+    written = {
+        mount.get("source")
+        for service in services
+        for mount in _mounts(service)
+        if not mount.get("read_only")
+    }
+    volumes = document["volumes"] = _section(document, "volumes")
+    for name, volume in volumes.items():
+        if name in written and _is_existing_storage(volume):
+            volume.clear()
+        elif not volume.get("external"):
+            volume.pop("name", None)
+    # Docker fills an empty volume from the image, even for a read-only mount.
+    for service in services:
+        for index, mount in enumerate(_mounts(service)):
+            if _is_existing_storage(volumes.get(mount.get("source", ""), {})):
+                service["volumes"][index] = mount | {"volume": mount.get("volume", {}) | {"nocopy": True}}
+
+
+def _bound_path(volume: Mapping[str, Any]) -> str:
+    """Return the directory of a volume that is a bind mount under another name, or ""."""
+    options = volume.get("driver_opts") or {}
+    is_bind = not {"bind", "rbind"}.isdisjoint(str(options.get("o", "")).split(","))
+    return str(options.get("device", "")) if is_bind else ""
+
+
+def _is_existing_storage(volume: Mapping[str, Any]) -> bool:
+    """Whether a volume is external, or its driver's options may name a device or a network share."""
+    options = volume.get("driver_opts")
+    return bool(
+        volume.get("external") or (options and options.get("type") != "tmpfs" and not _bound_path(volume))
+    )
