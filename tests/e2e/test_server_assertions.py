@@ -53,7 +53,7 @@ def test_a_virtual_node_cannot_buffer_or_erase_a_failure(cli, tmp_path):
         "os.ftruncate(os.open(output, os.O_RDWR | os.O_CREAT), 0)",  # Go
     )
     write_server(tmp_path, "; ".join(statements))
-    done = cli("run", *SHORT, "--cluster", "virtual", "--fault", "none", "--nodes", 1, cwd=tmp_path)
+    done = cli("run", *SHORT, "--cluster", "virtual", "--fault", "none", cwd=tmp_path)
     assert (done.returncode, '"books balance" does not hold' in done.stdout) == (1, True), done
 
 

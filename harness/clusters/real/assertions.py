@@ -24,6 +24,7 @@ from splitbrain.harness.config.credentials.masking import mask
 from splitbrain.harness.sim.properties import SDK_OUTPUT_VARIABLE, Outcomes
 
 TEXT_CHARS_MAX = 200
+BUFFER_BYTES = 4096  # of glibc's files
 POLL_S, REMOTE_POLL_S = 0.1, 2.0
 POLL_BYTES_PER_S = 1 << 20  # large files are polled less often
 
@@ -170,7 +171,9 @@ class ServerAssertions:
 
 
 def _looks_flushed(content: bytes) -> bool:
-    """Return whether a file ends with a whole event."""
+    """Return whether a file ends with a whole event, and not just with a full buffer of the C++ SDK."""
+    if len(content) % BUFFER_BYTES == 0 and b'"C++"' in content.partition(b"\n")[0]:
+        return False
     try:
         return content.endswith(b"\n") or bool(json.loads(content[content.rfind(b'{"antithesis_') :]))
     except (ValueError, RecursionError):
