@@ -1,4 +1,4 @@
-"""Build hook: compiles the kernels of the checkers, and stamps a distribution with its origin.
+"""Build hook: compiles the kernels of the checkers, adds the manual, and stamps a distribution with its origin.
 
 Run as a script, it compiles the kernels into the running Python's environment. The Makefile does that beside other
 work, after an installation without them.
@@ -39,6 +39,8 @@ class BuildHook(BuildHookInterface):
             build_data["force_include_editable"] = startup | extension
             return
         build_data["force_include"] |= extension
+        if self.target_name == "wheel":
+            build_data["force_include"] |= manual_files(Path(self.root))
         package = Path(self.root) / "splitbrain"
         module = runpy.run_path(str(package / "_origin.py"))
         if not (package / module["STAMP"]).exists():  # a source archive has it already
@@ -61,6 +63,12 @@ class BuildHook(BuildHookInterface):
     def finalize(self, version: str, build_data: dict[str, Any], artifact_path: str) -> None:  # noqa: ARG002
         """Remove the temporary stamp."""
         self._scratch.cleanup()
+
+
+def manual_files(root: Path) -> dict[str, str]:
+    """Return the path in the wheel of each page and image of the manual, which `splitbrain docs` reads."""
+    files = (file for file in sorted((root / "docs").rglob("*")) if file.suffix in (".md", ".png", ".svg"))
+    return {str(file): f"splitbrain/{file.relative_to(root).as_posix()}" for file in files}
 
 
 def compile_kernels(root: Path, scratch: Path) -> Path | None:

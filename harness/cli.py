@@ -35,6 +35,7 @@ have produced the history.
 EXIT_CODES_HELP = (
     "Exit codes: 0 valid, 1 invalid, 2 unknown, 254 bad arguments or input, 255 internal or setup error."
 )
+MANUAL_HELP = "`splitbrain docs NAME` prints the page docs/NAME.md of the manual."
 
 HELP_WIDTH = 79
 _ALLOCATIONS_PER_COLLECTION = 500_000
@@ -97,9 +98,10 @@ def parser(names: Sequence[str] = tuple(COMMANDS)) -> argparse.ArgumentParser:
     )
     # If one known command is requested, leave out the others, which saves time.
     listed = names if len(names) == 1 and names[0] in COMMANDS else COMMANDS
+    epilog = textwrap.fill(f"{MANUAL_HELP} {EXIT_CODES_HELP}", HELP_WIDTH)
     for name in listed:
         summary = COMMANDS[name]
-        subparser = subparsers.add_parser(name, description=summary, epilog=EXIT_CODES_HELP)
+        subparser = subparsers.add_parser(name, description=summary, epilog=epilog)
         if name in names:
             command = load(name)
             command.add_arguments(subparser)
@@ -188,6 +190,8 @@ def _on_unexpected(error: Exception, *, as_json: bool) -> int:
 
 
 def _report_error(message: str, code: int) -> int:
+    if page := re.search(r"\b(?:see|in) `?docs/([a-z-]+)\.md", message):  # the user may have no checkout
+        message += f" (`splitbrain docs {page[1]}` prints that page)"
     write_error(f"splitbrain: {_without_secrets(message)}")
     return code
 

@@ -84,8 +84,8 @@ class Interrupted(SplitbrainError):
     exit_code = EXIT_UNKNOWN
 
 
-def unknown_name(thing: str, name: str, known: Iterable[str]) -> str:
-    """Return the message for an unknown name. `thing` is its kind; for "bug", `splitbrain bugs` lists the known names.
+def unknown_name(thing: str, name: str, known: Iterable[str], command: str = "") -> str:
+    """Return the message for an unknown name. `command` lists the known names; by default it is the plural of `thing`.
 
     >>> unknown_name("bug", "stale-reed", ["stale-read", "vote-twice"])
     "unknown bug 'stale-reed'; did you mean 'stale-read'? See `splitbrain bugs`"
@@ -94,4 +94,4 @@ def unknown_name(thing: str, name: str, known: Iterable[str]) -> str:
 
     close = get_close_matches(name, list(known), n=1)
     hint = f"did you mean {close[0]!r}? See" if close else "see"
-    return f"unknown {thing} {name!r}; {hint} `splitbrain {thing}s`"
+    return f"unknown {thing} {name!r}; {hint} `splitbrain {command or thing + 's'}`"

@@ -7,7 +7,7 @@
 ... ]).valid
 'invalid'
 
-This module is the public API, which docs/python.md documents. These modules belong to it too:
+This module is the public API, which docs/api.md documents. These modules belong to it too:
 
     splitbrain.faults       faults, for plans that are written in Python
     splitbrain.generators   generators of operations, for workloads
@@ -29,6 +29,12 @@ import os
 from typing import TYPE_CHECKING, Any
 
 if TYPE_CHECKING:
+    from splitbrain import adapters as adapters
+    from splitbrain import checkers as checkers
+    from splitbrain import faults as faults
+    from splitbrain import generators as generators
+    from splitbrain import services as services
+    from splitbrain import strategies as strategies
     from splitbrain.checkers.check import check
     from splitbrain.checkers.history import History, HistoryError, Op, Operation
     from splitbrain.checkers.interpret.files import read_history, write_history
@@ -161,12 +167,14 @@ _MODULES = {
 }
 
 
-def __getattr__(name: str) -> Any:
-    """Import a public name on its first use."""
-    from splitbrain._lazily import found_at  # noqa: PLC0415 - nodes load this module and need nothing of it
+if not TYPE_CHECKING:  # or type checkers would accept every misspelt name
 
-    value = globals()[name] = found_at(__name__, _PLACES | _MODULES, name)
-    return value
+    def __getattr__(name: str) -> Any:
+        """Import a public name on its first use."""
+        from splitbrain._lazily import found_at  # noqa: PLC0415 - nodes load this module and need nothing of it
+
+        value = globals()[name] = found_at(__name__, _PLACES | _MODULES, name)
+        return value
 
 
 def __dir__() -> list[str]:

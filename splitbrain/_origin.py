@@ -67,7 +67,9 @@ def requirement(extras: str = "") -> str:
         return name
     commit, repository = origin()
     if commit and repository:
-        return f"{name} @ git+{repository}@{commit}"
+        # Older versions of pip, such as Python 3.11's, reject a git URL without a host.
+        url = re.sub(r"^file:///", "file://localhost/", repository)
+        return f"{name} @ git+{url}@{commit}"
     return f"{name} @ {_installed_from() or _PACKAGE.parent.as_uri()}"
 
 

@@ -162,8 +162,8 @@ class Operation(msgspec.Struct, frozen=True, gc=False):
     process: int
     f: str
     key: Hashable
-    argument: Hashable
-    result: Hashable
+    argument: Any
+    result: Any
     status: Status
     call: int
     ret: int | None

@@ -42,6 +42,7 @@ GROUPS: Mapping[str, Mapping[str, str]] = {
         "workloads": "list the workloads and their options",
         "faults": "list the kinds of fault",
         "bugs": "list the bugs that can be seeded into the built-in Raft store",
+        "docs": "list the pages of the manual, or print one",
     },
     "set up and measure": {
         "doctor": "show which clusters and faults this machine supports",

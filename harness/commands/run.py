@@ -27,13 +27,24 @@ from splitbrain.harness.subjects.base import Subject
 from splitbrain.harness.verdict import report
 from splitbrain.harness.verdict.signature import describe_and_quote
 
+EXAMPLES = """\
+examples:
+  splitbrain run --bug stale-read --seed 1
+      find a deliberate bug of the built-in Raft store, in the simulator
+  splitbrain run --system etcd --cluster local --nodes 3 --fault partition
+      test an installed etcd under network partitions
+  splitbrain run --system mydb.py:MyDb --cluster compose --file compose.yaml
+      test your own containers through your adapter; see docs/own-system.md
+"""
 STYLES = {"valid": "bold green", "invalid": "bold red", "unknown": "bold yellow"}
 RERUN_CHARS_MAX = 110  # in the one-screen summary; a longer rerun command appears only in report.txt
 REPLAY_LINES = 2  # `replay` prints this many extra lines, so its summary must be shorter to fit one screen
 
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
-    """Add the flags of all settings."""
+    """Add the examples, and the flags of all settings."""
+    parser.description = f"{parser.description}\n\n{EXAMPLES}"
+    parser.formatter_class = argparse.RawDescriptionHelpFormatter
     flags.add_run_flags(parser)
     add_verbose_flag(parser)
     parser.add_argument(

@@ -7,7 +7,7 @@ import sys
 from splitbrain.harness.errors import ConfigError
 
 #: The commands that work on Windows; `run` only with its default, the message-level simulator.
-PORTABLE_COMMANDS = ("check", "run")
+PORTABLE_COMMANDS = ("check", "docs", "run")
 
 
 def require_unix(feature: str) -> None:

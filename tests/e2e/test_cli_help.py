@@ -5,6 +5,7 @@ import os
 import re
 import subprocess
 import sys
+from pathlib import Path
 
 import pytest
 
@@ -61,6 +62,9 @@ def test_a_duration_takes_a_unit_and_a_bare_number_keeps_its_own(words, name, va
         ("run --workload bnk", "did you mean 'bank'?"),
         ("run --system postgres", "did you mean 'postgresql'?"),
         ("doctor --fault kil", "did you mean 'kill'?"),
+        ("docs modles", "did you mean 'models'? See `splitbrain docs`"),
+        ("docs ../README", "unknown page"),
+        ("run --system-option x", "`splitbrain docs raft-options` prints that page"),
         ("hunt --bug zzzz", "see `splitbrain bugs`"),
     ],
 )
@@ -109,3 +113,19 @@ def test_a_hidden_command_works(cli):
 
 def test_verify_does_not_offer_the_simulator(cli):
     assert not re.search(r"\bsim\b", cli("verify", "--help").stdout)
+
+
+def test_the_help_of_run_begins_with_examples_and_the_common_options(cli):
+    start, _, rest = cli("run", "--help").stdout.partition("\ncommon options:\n")
+    examples = re.findall(r"^  splitbrain (run .*)", start, re.MULTILINE)
+    assert len([parser(["run"]).parse_args(example.split()) for example in examples]) == 3
+    assert rest.startswith("  --system ")
+
+
+@pytest.mark.parametrize("name", ["nightly", "nightly.md", "docs/nightly.md#suites"])
+def test_docs_prints_a_page_as_it_is_cited(cli, name):
+    assert cli("docs", name).stdout == (Path(__file__).parents[2] / "docs/nightly.md").read_text()
+
+
+def test_docs_lists_the_pages_with_their_titles(cli):
+    assert re.search(r"^  install +Installation$", cli("docs").stdout, re.MULTILINE)

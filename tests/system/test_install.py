@@ -122,13 +122,16 @@ def test_the_main_job_in_an_empty_environment(wheel, tmp_path, source, which):
     python, command = tmp_path / "env/bin/python", tmp_path / "env/bin/splitbrain"
     pip = [python, "-m", "pip", "install", "-q"]
     call(*pip, OTHERS[0], cwd=tmp_path)
-    call(*pip, wheel if source == "wheel" else f"git+file://{ROOT}", cwd=tmp_path)
+    call(*pip, wheel if source == "wheel" else f"splitbrain @ git+file://localhost{ROOT}", cwd=tmp_path)
     assert "the checkers are already compiled" in call(command, "warmup", cwd=tmp_path)
     assert "VALID" in call(command, "run", "--time-limit", "5", "--seed", "1", cwd=tmp_path)
     commit = call("git", "rev-parse", "HEAD", cwd=ROOT).strip()
     assert json.loads((tmp_path / "store/latest/version.json").read_text())["commit"] == commit
     call(command, "init", "mydb", cwd=tmp_path)
-    assert f"@ git+file://{ROOT}@{commit}" in (tmp_path / ".github/workflows/mydb-nightly.yml").read_text()
+    assert (
+        f"@ git+file://localhost{ROOT}@{commit}"
+        in (tmp_path / ".github/workflows/mydb-nightly.yml").read_text()
+    )
     call(python, "-c", "import docker", cwd=tmp_path)
     old = "import checkers, harness.config; print(checkers.__name__, harness.config.__name__)"
     assert call(python, "-c", old, cwd=tmp_path) == "splitbrain.checkers splitbrain.harness.config\n"
@@ -162,3 +165,29 @@ def test_the_commands_of_the_manual_run_from_the_wheel(scripts, tmp_path, page, 
         if shutil.which("etcd") is None or os.geteuid() != 0:
             pytest.skip("not root, or no etcd; on Debian: apt-get install etcd-server")
     assert manual.run_page(page, tmp_path, scripts(manual.INSTALLS.get(page, "{wheel}"))) == []
+
+
+@pytest.mark.long
+def test_the_manual_is_installed(scripts, clone, tmp_path):
+    printed = call(scripts("{wheel}") / "splitbrain", "docs", "docs/models.md", cwd=tmp_path)
+    assert printed == (clone / "docs/models.md").read_text()
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("checker", ["mypy", "pyright"])
+def test_type_checkers_accept_the_installed_api_and_reject_mistakes(scripts, tmp_path, checker):
+    pyright = shutil.which("pyright") or shutil.which(ROOT / "build/servers/pyright/bin/pyright")
+    if checker == "pyright" and pyright is None:
+        pytest.skip("pyright is not installed; run .ci/prepare conda pyright")
+    program = (ROOT / "tests/support/typed_program.py").read_text()
+    (tmp_path / "program.py").write_text(program)
+    command = {
+        "mypy": [sys.executable, "-m", "mypy", "--strict", "--python-executable"],
+        "pyright": [pyright, "--pythonpath"],
+    }[checker]
+    argv = [*command, scripts("{wheel}") / "python", "program.py"]
+    env = os.environ | {"PYRIGHT_PYTHON_IGNORE_WARNINGS": "1"}  # or its launcher looks for updates
+    done = subprocess.run(argv, cwd=tmp_path, env=env, capture_output=True, text=True, check=False)
+    rejected = set(map(int, re.findall(r"program\.py:(\d+):(?:\d+ -)? error", done.stdout)))
+    wrong = {number for number, line in enumerate(program.splitlines(), 1) if line.endswith("# wrong")}
+    assert rejected == wrong, done.stdout + done.stderr

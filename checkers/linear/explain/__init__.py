@@ -264,7 +264,7 @@ def seen_value(operation: Operation) -> Hashable:
     """Return the value that a read returned, or that a compare-and-set expected."""
     if _is_cas(operation):
         return cast("tuple[Hashable, Hashable]", operation.argument)[0]
-    return operation.result
+    return cast("Hashable", operation.result)
 
 
 def stale_summary(reader: Operation, intervening: Operation | None) -> str:

@@ -14,7 +14,7 @@ from splitbrain import _origin
 ROOT = Path(__file__).parents[3]
 COMMIT = "0123456789abcdef0123456789abcdef01234567"
 BY_NAME_ALONE = re.compile(
-    r"(?:pip install|default:)(?: -\S+)* ['\"]?splitbrain(?:\[[^\]]*\]|(?![\[/]))(?! @)"
+    r"(?:pip install|default:)(?: -\S+)* ['\"]?splitbrain(?:\[[^\]]*\]|(?![\[/-]))(?! @)"
 )
 
 
@@ -42,7 +42,11 @@ def test_a_wheel_has_a_stamp(tmp_path):
 
 @pytest.mark.parametrize(
     ("repository", "source"),
-    [("ssh://git@example.org/a b.git", f"git+ssh://git@example.org/a b.git@{COMMIT}"), (None, "file://")],
+    [
+        ("ssh://git@example.org/a b.git", f"git+ssh://git@example.org/a b.git@{COMMIT}"),
+        ("file:///src/splitbrain", f"git+file://localhost/src/splitbrain@{COMMIT}"),
+        (None, "file://"),
+    ],
 )
 def test_a_generated_job_installs_from_the_source_of_this_copy(
     cli, tmp_path, monkeypatch, repository, source
@@ -53,7 +57,7 @@ def test_a_generated_job_installs_from_the_source_of_this_copy(
     job = (tmp_path / ".github/workflows/mydb-nightly.yml").read_text()
     (requirement,) = shlex.split(re.search(r"pip install (.*)", job)[1])
     assert requirement.startswith(f"splitbrain @ {source}")
-    assert ("replace the file:// URL" in result.stdout) is (repository is None)
+    assert ("replace the file:// URL" in result.stdout) is ("file://" in source)
 
 
 def test_the_release_switch_installs_by_name(monkeypatch):

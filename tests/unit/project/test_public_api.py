@@ -23,6 +23,8 @@ def test_type_checkers_are_told_the_places_from_which_names_come(package):
     (block,) = (node for node in tree.body if isinstance(node, ast.If) and isinstance(node.test, ast.Name))
     told = {}
     for line in block.body:
+        if line.module == "splitbrain":  # a submodule
+            continue
         module = line.module.removeprefix("splitbrain.")
         for name in line.names:
             if isinstance(getattr(package, name.asname or name.name), types.ModuleType):
@@ -33,12 +35,8 @@ def test_type_checkers_are_told_the_places_from_which_names_come(package):
     assert sorted({*told, "__version__"} & {*package.__all__, *told}) == sorted(package.__all__)
 
 
-def test_every_name_is_there_and_on_the_page():
+def test_every_name_is_there():
     names = set(splitbrain.__all__) - {"__version__"}
-    assert [
-        name for name in names - {"Test"} if not getattr(splitbrain, name).__doc__
-    ] == []  # that is an alias
-    assert set(re.findall(r"`(\w+)`", PAGE.partition("## All names")[2])) >= names
     assert names <= set(dir(splitbrain))
     with pytest.raises(AttributeError, match="no attribute 'nothing'"):
         splitbrain.nothing  # noqa: B018

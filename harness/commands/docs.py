@@ -1,0 +1,49 @@
+"""`splitbrain docs`: list the pages of the manual, or print one as Markdown."""
+
+from __future__ import annotations
+
+import argparse
+import sys
+from pathlib import Path
+
+import splitbrain
+from splitbrain.harness.commands.listing import print_listing
+from splitbrain.harness.errors import ConfigError, SetupError, unknown_name
+
+
+def add_arguments(parser: argparse.ArgumentParser) -> None:
+    parser.add_argument(
+        "page",
+        nargs="?",
+        metavar="PAGE",
+        help="the page to print, such as `tutorial` or `docs/models.md` (default: list the pages)",
+    )
+
+
+def main(args: argparse.Namespace) -> int:
+    """Print the list or the page."""
+    folder = _manual_folder()
+    pages = {page.relative_to(folder).with_suffix("").as_posix(): page for page in folder.rglob("*.md")}
+    if args.page is None:
+        # The design decisions in `adr/` are left out of the list, but can be printed.
+        print_listing("pages", {name: _title(pages[name]) for name in sorted(pages) if "/" not in name})
+        sys.stdout.write(f"Start with `splitbrain docs tutorial`. The files are in {folder}\n")
+        return 0
+    name = args.page.partition("#")[0].removeprefix("docs/").removesuffix(".md")
+    if name not in pages:
+        raise ConfigError(unknown_name("page", name, pages, "docs"))
+    sys.stdout.write(pages[name].read_text(encoding="utf-8"))
+    return 0
+
+
+def _manual_folder() -> Path:
+    """Return the folder `docs`, which is inside the package in a wheel, and beside it in a checkout."""
+    package = Path(splitbrain.__file__).parent
+    for folder in (package / "docs", package.parent / "docs"):
+        if (folder / "tutorial.md").is_file():
+            return folder
+    raise SetupError(f"the manual is missing from {package}; reinstall splitbrain")
+
+
+def _title(page: Path) -> str:
+    return page.read_text(encoding="utf-8").partition("\n")[0].removeprefix("# ")
