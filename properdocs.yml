@@ -42,26 +42,31 @@ nav:
       - secrets.md
       - own-workload.md
       - own-model.md
+      - python.md
       - coming-from.md
   - Reference:
       - glossary.md
+      - commands.md
       - settings.md
-      - python.md
+      - api.md
       - adapters.md
       - systems.md
       - store.md
       - limits.md
       - verdicts.md
       - workloads.md
+      - workload-options.md
       - models.md
       - transactions.md
       - algorithms.md
       - nemesis.md
+      - faults.md
       - disks.md
       - fault-plans.md
       - simulated.md
   - Raft store:
       - raft.md
+      - raft-options.md
       - raft-http.md
   - Project:
       - measurements.md

@@ -13,7 +13,7 @@ import splitbrain
 from splitbrain.harness.cli import parser
 from splitbrain.harness.commands import run
 from splitbrain.harness.config import Config, ScenarioConfig, flags
-from splitbrain.harness.config.table import GROUPS, SCENARIO_SETTINGS, SETTINGS
+from splitbrain.harness.config.table import SCENARIO_SETTINGS, SETTINGS
 from splitbrain.harness.errors import ConfigError
 from splitbrain.harness.plan.components import resolve
 from splitbrain.harness.subjects import settings, single_run, subject_of
@@ -246,29 +246,3 @@ def test_each_field_has_a_row():
     assert {*Config.__struct_fields__, *ScenarioConfig.__struct_fields__} - {"test", "on_cluster"} == set(
         SETTINGS
     )
-
-
-def test_the_reference_page_is_the_table(golden):
-    shared = ", ".join(
-        f"`{name}`" for name, row in SETTINGS.items() if row.scope == "both" and name != "scenario"
-    )
-    marker = "<!-- The rest is generated from harness/config/table.py; see CONTRIBUTING.md. -->\n"
-    page = (Path(__file__).parents[2] / "docs/settings.md").read_text(encoding="utf-8")
-    lines = [
-        page.partition(marker)[0] + marker,
-        "`splitbrain.Config` uses the names, commands use the flags, and files take either.",
-        f"A [scenario](simulator.md) takes only the last group and {shared}.",
-        "For a run on a cluster, `--fault-plan` exists only as a flag.",
-    ]
-    for title, rows in GROUPS.items():
-        lines += [
-            f"\n## {title[0].upper()}{title[1:]}\n",
-            "| name | flag | default | values | meaning |",
-            "|---" * 5 + "|",
-        ]
-        for row in rows:
-            default = "" if row.default is None else f"`{json.dumps(row.default)}`"
-            meaning = (f"with --cluster {' or '.join(row.clusters)}: " if row.clusters else "") + row.help
-            meaning = re.sub(r"docs/([\w-]+\.md)", r"[\1](\1)", meaning)
-            lines.append(f"| `{row.name}` | `{row.flag}` | {default} | {row.allowed} | {meaning} |")
-    golden("docs/settings.md", "\n".join(lines) + "\n")

@@ -1,22 +1,16 @@
-"""The pages about faults say what the code does: every kind, every field of a plan, and the means on every cluster."""
+"""The pages about faults say what the code does: the destructive kinds, and every field of a plan."""
 
-import itertools
 import json
 import re
 from pathlib import Path
-from random import Random
 from typing import get_args
 
 import msgspec
 import pytest
 
-from splitbrain.harness.clusters import CLUSTERS
-from splitbrain.harness.clusters import abilities as of_clusters
-from splitbrain.nemesis import abilities
-from splitbrain.nemesis.linux.backend import needs
 from splitbrain.nemesis.plan.fault_base import Aim, Aimed
 from splitbrain.nemesis.plan.faults import FAULT_TYPES, GROUP_TOPOLOGIES, Change, Degrading, Topology
-from splitbrain.nemesis.plan.kinds import FAULTS, HUES
+from splitbrain.nemesis.plan.kinds import FAULTS
 from splitbrain.nemesis.plan.schedule import FaultEvent, check_plan, decode
 from splitbrain.nemesis.plan.trigger import Trigger
 from splitbrain.nemesis.target import CrashPoint, DamageKind, Distribution, EventKind
@@ -24,13 +18,6 @@ from splitbrain.nemesis.target import CrashPoint, DamageKind, Distribution, Even
 DOCS = Path(__file__).parents[3] / "docs"
 PLANS = (DOCS / "fault-plans.md").read_text()
 NODES = ("n1", "n2", "n3", "n4", "n5")
-
-
-def lacking(kind):
-    """Return the clusters that cannot inject this kind."""
-    drawn = itertools.islice(kind.draw(NODES, Random(1)), 24)
-    needed = {need for fault in drawn for need in needs(fault, NODES)} - set(abilities.NETWORK)
-    return {cluster for cluster in CLUSTERS if needed - set(getattr(of_clusters, cluster.upper()))}
 
 
 def cells(page, header):
@@ -59,18 +46,8 @@ def fields(one, without=()):
             yield f"{field.name}={told}"
 
 
-def test_the_kinds_are_those_of_the_code():
+def test_the_destructive_kinds_are_those_of_the_code():
     page = (DOCS / "nemesis.md").read_text()
-    families = {family: words(examples) for family, examples in cells(page, "family | examples")}
-    assert list(families) == list(HUES)
-    assert all(FAULTS[name].category == family for family, names in families.items() for name in names)
-    not_virtual = words(page.partition("`--cluster virtual` rejects")[2].partition(". ")[0])
-    simulated = words(page.partition("Only the simulator supports")[2].partition(". ")[0])
-    for name, kind in FAULTS.items():
-        on_compose = kind.category in ("network", "process") and name != "crash"
-        expected = set(CLUSTERS) - {"sim"} if name in simulated else set() if on_compose else {"compose"}
-        assert lacking(kind) - {"virtual"} == expected - {"virtual"}, name
-        assert ("virtual" in lacking(kind)) == (name in not_virtual), name
     exceptions = words(page.partition("Only four kinds of fault")[2].partition(". ")[0])
     assert exceptions == [name for name, kind in FAULTS.items() if not kind.survivable]
 

@@ -23,6 +23,7 @@ from splitbrain.raft.http1 import Call, Refusal
 from splitbrain.raft.http_admin import Admin
 from splitbrain.raft.http_calls import _TRANSLATORS, command_of
 from splitbrain.raft.settings import _parser as flags
+from tests.support.reference.catalogues import subcommands
 
 DOCS = Path(__file__).parents[3] / "docs"
 PAGES = [DOCS.parent / "README.md", *sorted(DOCS.glob("*.md"))]
@@ -112,13 +113,6 @@ def test_the_calls_of_the_http_api_are_those_of_the_code():
         assert wrong in (None, 400), (method, path)
     assert whole <= called
     assert {path.split("/")[2] for _, path in called - whole} == set(_TRANSLATORS)
-
-
-def subcommands(of: argparse.ArgumentParser) -> dict[str, argparse.ArgumentParser]:
-    for action in of._actions:
-        if isinstance(action, argparse._SubParsersAction):
-            return dict(action.choices)
-    return {}
 
 
 BLOCK = re.compile(r"^```.*?^```|^    .*?$", re.MULTILINE | re.DOTALL)

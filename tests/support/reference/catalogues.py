@@ -1,0 +1,156 @@
+"""The reference of settings, commands, faults, workloads and Raft options. Each function yields blocks of Markdown."""
+
+import argparse
+import itertools
+import json
+from collections.abc import Iterable, Iterator
+from random import Random
+
+from msgspec.structs import replace
+
+from splitbrain import Config, Plan, draw_plan
+from splitbrain.harness.cli import parser
+from splitbrain.harness.clusters.registry import CLUSTERS, provider_of
+from splitbrain.harness.commands import COMMANDS, HIDDEN
+from splitbrain.harness.commands.faults import _describe
+from splitbrain.harness.commands.workloads import _checker_names
+from splitbrain.harness.config.table import GROUPS, SETTINGS, Setting
+from splitbrain.harness.systems.raft.simulated import SIM_OPTIONS
+from splitbrain.harness.systems.raft.tunables import TUNABLES
+from splitbrain.harness.workloads import WORKLOADS
+from splitbrain.harness.workloads.base import Option
+from splitbrain.nemesis.linux.backend import needs
+from splitbrain.nemesis.plan.kinds import HUES, KINDS, FaultKind
+from splitbrain.raft import settings as server
+from tests.support.reference.markdown import code, prose, table
+
+DRAWS = 24  # enough faults of one kind to show every capability that it needs
+
+
+def settings() -> Iterator[str]:
+    shared = ", ".join(
+        code(name) for name, row in SETTINGS.items() if row.scope == "both" and name != "scenario"
+    )
+    yield (
+        "`splitbrain.Config` uses the names, commands use the flags, and files take either.\n"
+        f"A [scenario](simulator.md) takes only the last group and {shared}.\n"
+        "For a run on a cluster, `--fault-plan` exists only as a flag."
+    )
+    for title, rows in GROUPS.items():
+        yield f"## {_capitalized(title)}"
+        yield table(("name", "flag", "default", "values", "meaning"), map(_setting_row, rows))
+
+
+def _setting_row(row: Setting) -> tuple[str, ...]:
+    default = "" if row.default is None else code(json.dumps(row.default))
+    condition = f"on {' or '.join(map(code, row.clusters))}: " if row.clusters else ""
+    return code(row.name), code(row.flag), default, row.allowed, condition + row.help
+
+
+def commands() -> Iterator[str]:
+    listed = {name: command for name, command in subcommands(parser()).items() if name not in HIDDEN}
+    yield table(("command", "purpose"), ((f"[`{name}`](#{name})", COMMANDS[name]) for name in listed))
+    of_run = {(action.dest, action.help) for action in listed["run"]._actions if action.dest in SETTINGS}
+    for name, command in listed.items():
+        yield from _command(name, COMMANDS[name], command, of_run)
+
+
+def subcommands(command: argparse.ArgumentParser) -> dict[str, argparse.ArgumentParser]:
+    for action in command._actions:
+        if isinstance(action, argparse._SubParsersAction):
+            return dict(action.choices)
+    return {}
+
+
+def _command(name: str, summary: str, command: argparse.ArgumentParser, of_run: set) -> Iterator[str]:
+    """Describe a command and its subcommands. The settings that it shares with `run` are only named."""
+    yield f"{'#' * (2 + name.count(' '))} {name}"
+    yield prose(f"{_capitalized(summary)}.")
+    actions = _arguments(command)
+    shared = [action for action in actions if (action.dest, action.help) in of_run]
+    yield _argument_table(action for action in actions if action not in shared)
+    if shared:
+        flags = ", ".join(code(action.option_strings[0]) for action in shared)
+        yield f"It takes these [settings](settings.md#settings): {flags}."
+    for action in command._actions:
+        if isinstance(action, argparse._SubParsersAction):
+            for choice in action._choices_actions:
+                yield from _command(f"{name} {choice.dest}", choice.help, action.choices[choice.dest], of_run)
+
+
+def _arguments(command: argparse.ArgumentParser) -> list[argparse.Action]:
+    special = (argparse._HelpAction, argparse._SubParsersAction)
+    return [one for one in command._actions if one.help != argparse.SUPPRESS and not isinstance(one, special)]
+
+
+def _argument_table(actions: Iterable[argparse.Action]) -> str:
+    return table(("argument", "meaning"), ((_spelling(one), (one.help or "") % vars(one)) for one in actions))
+
+
+def _spelling(action: argparse.Action) -> str:
+    """Return an argument as the user types it. argparse's own format differs between versions of Python."""
+    value = action.metavar or (
+        "{" + ",".join(action.choices) + "}" if action.choices else action.dest.upper()
+    )
+    value = {0: "", "?": f"[{value}]", "*": f"[{value} ...]", "+": f"{value} ..."}.get(action.nargs, value)
+    return ", ".join(code(f"{flag} {value}".strip()) for flag in action.option_strings or [""])
+
+
+def faults() -> Iterator[str]:
+    plan = draw_plan(Config(seed=1, time_limit_s=1))
+    plans = {name: replace(plan, config=replace(plan.config, cluster=name)) for name in CLUSTERS}
+    for category in HUES:
+        yield f"## {_capitalized(category)}"
+        kinds = (kind for kind in KINDS.values() if kind.category == category)
+        rows = ((code(kind.name), _clusters_of(kind, plans), _describe(kind)) for kind in kinds)
+        yield table(("fault", "clusters", "effect"), rows)
+
+
+def _clusters_of(kind: FaultKind, plans: dict[str, Plan]) -> str:
+    able = [code(name) for name, plan in plans.items() if _can_inject(kind, plan)]
+    unable = [code(name) for name in plans if code(name) not in able]
+    if len(able) <= len(unable):
+        return ", ".join(able)
+    return f"all but {' and '.join(unable)}" if unable else "all"
+
+
+def _can_inject(kind: FaultKind, plan: Plan) -> bool:
+    if kind.draw_windows and not plan.config.cluster_kind.is_traced:  # a failpoint
+        return False
+    drawn = itertools.islice(kind.draw(plan.nodes, Random(1)), DRAWS)
+    needed = {need for fault in drawn for need in needs(fault, plan.nodes)}
+    return needed <= set(provider_of(plan.config.cluster).abilities_for(plan))
+
+
+def workloads() -> Iterator[str]:
+    for workload in WORKLOADS.values():
+        yield f"## {workload.name}"
+        yield prose(
+            f"{_capitalized(workload.summary).removesuffix('.')}. Checks: {_checker_names(workload)}."
+        )
+        rows = itertools.starmap(_option_row, workload.options.items())
+        yield table(("option", "default", "range", "meaning"), rows)
+
+
+def _option_row(name: str, option: Option) -> tuple[str, ...]:
+    limits = f"{option.low:,} to {option.high:,}" if type(option.default) in (int, float) else ""
+    return code(name), code(json.dumps(option.default)), limits, option.help
+
+
+def raft_options() -> Iterator[str]:
+    yield "## Options of runs and servers"
+    yield table(("option", "default", "in the simulator", "meaning"), map(_tunable_row, sorted(TUNABLES)))
+    yield "## Options of servers only"
+    actions = (action for action in _arguments(server._parser()) if action.dest not in TUNABLES)
+    yield table(("flag", "meaning"), ((code(action.option_strings[0]), action.help) for action in actions))
+
+
+def _tunable_row(name: str) -> tuple[str, ...]:
+    default = server._default(name)
+    simulated = getattr(SIM_OPTIONS, name, default)
+    difference = "" if simulated == default else code(json.dumps(simulated))
+    return code(name), code(json.dumps(default)), difference, server._OPTION_HELP[name]
+
+
+def _capitalized(text: str) -> str:
+    return text[0].upper() + text[1:]

@@ -1,0 +1,199 @@
+"""The reference of the Python API, as blocks of Markdown.
+
+Griffe reads the signatures and docstrings from the source, so the text is the same on every version of Python.
+"""
+
+import dataclasses
+import functools
+import importlib
+import inspect
+import re
+import textwrap
+from collections.abc import Iterator
+from pathlib import Path
+
+import griffe
+import msgspec
+
+import splitbrain
+from tests.support.reference.markdown import code, prose, table
+
+MODULES = (
+    "splitbrain",
+    *(f"splitbrain.{file.stem}" for file in sorted(Path(splitbrain.__file__).parent.glob("[a-z]*.py"))),
+)
+#: The other members of these classes serve splitbrain itself.
+ONLY_MEMBERS = {
+    "History": {"lines", "operations", "source", "model", "initial", "checkers", "format", "notes", "truncated",
+                "of", "with_lines", "where"},
+    "Host": {"name", "address", "storage", "files", "exits", "skew_us", "signal"},
+}  # fmt: skip
+LINE_WIDTH = 110
+
+
+def reference() -> Iterator[str]:
+    for module in MODULES:
+        yield f"## {module}"
+        if module != "splitbrain":  # whose docstring is about the whole package
+            yield _text(_parsed(module).docstring.value)
+        names = sorted(set(importlib.import_module(module).__all__) - {"__version__"})
+        for name in names:
+            yield f"### `{module.rpartition('.')[2]}.{name}`"
+            yield from _export(
+                name, getattr(importlib.import_module(module), name), _definition(module, name)
+            )
+
+
+@functools.cache
+def _parsed(module: str) -> griffe.Module:
+    """Parse one module; loading the whole package would be slow."""
+    file = Path(importlib.import_module(module).__file__)
+    return griffe.visit(module, file, file.read_text(encoding="utf-8"))
+
+
+def _definition(module: str, name: str) -> griffe.Object:
+    """Follow the imports of a name to its definition."""
+    members = _parsed(module).members
+    if name not in members:
+        (wildcard,) = (member for key, member in members.items() if key.endswith("*"))
+        return _definition(wildcard.target_path, name)
+    member = members[name]
+    if isinstance(member, griffe.Attribute) and isinstance(
+        member.value, griffe.ExprName
+    ):  # another name's alias
+        return _definition(module, member.value.name)
+    return _definition(*member.target_path.rsplit(".", 1)) if member.is_alias else member
+
+
+def _export(name: str, value: object, definition: griffe.Object) -> Iterator[str]:
+    assert definition.docstring, f"the export {name} needs a docstring"
+    if definition.is_class:
+        yield from _class(name, value, definition)
+        return
+    yield _python(_signature(name, definition) if definition.is_function else f"{name} = {definition.value}")
+    yield from _docstring(definition)
+
+
+def _class(name: str, cls: type, definition: griffe.Class) -> Iterator[str]:
+    ours = [
+        base
+        for base in cls.__mro__
+        if base.__module__.startswith("splitbrain.") and "._" not in base.__module__
+    ]
+    lineage = [_definition(base.__module__, base.__name__) for base in reversed(ours)]
+    members = {key: member for base in lineage for key, member in base.members.items()}
+    meanings = dict(pair for base in lineage for pair in _attribute_meanings(base))
+    if name in ONLY_MEMBERS:
+        members = {key: member for key, member in members.items() if key in ONLY_MEMBERS[name]}
+        meanings = {key: meaning for key, meaning in meanings.items() if key in ONLY_MEMBERS[name]}
+    yield _python(_constructor(name, cls, members))
+    yield from _docstring(definition)
+    public = {key: member for key, member in members.items() if not key.startswith("_")}
+    yield _attributes({key: member for key, member in public.items() if member.is_attribute}, meanings)
+    for key, member in public.items():
+        # A fault's `rule` is how the nemesis applies it.
+        if member.is_function and key != "rule":
+            yield _python(_signature(f"{name}.{key}", member))
+            yield from _docstring(member)
+
+
+def _constructor(name: str, cls: type, members: dict[str, griffe.Object]) -> str:
+    if issubclass(cls, BaseException):
+        return f"class {name}({', '.join(base.__name__ for base in cls.__bases__)})"
+    if "__init__" in members:
+        return _signature(name, members["__init__"]).removesuffix(" -> None")
+    if not (issubclass(cls, msgspec.Struct | tuple) or dataclasses.is_dataclass(cls)):
+        return f"class {name}"
+    fields = [field for field in inspect.signature(cls).parameters.values() if not field.name.startswith("_")]
+    positional = [field.name for field in fields if field.kind != field.KEYWORD_ONLY]
+    keywords = [field.name for field in fields if field.kind == field.KEYWORD_ONLY]
+    return f"{name}({', '.join([*positional, '*', *keywords] if keywords else positional)})"
+
+
+def _attributes(attributes: dict[str, griffe.Attribute], meanings: dict[str, str]) -> str:
+    """Return a list with one item for all attributes that share a description, or that have none."""
+    declarations: dict[str, list[str]] = {}
+    for name, attribute in (dict.fromkeys(meanings) | attributes).items():
+        meaning = meanings.get(name) or next(_sections(attribute), ("", ""))[1]
+        # Undocumented state that a constructor sets up is left out.
+        if meaning or attribute.value is None or "class-attribute" in attribute.labels:
+            declarations.setdefault(meaning, []).append(
+                code(name if attribute is None else _declaration(attribute))
+            )
+    return "\n".join(
+        f"- {', '.join(names)}: {prose(' '.join(meaning.split()))}".removesuffix(": ")
+        for meaning, names in declarations.items()
+    )
+
+
+def _declaration(attribute: griffe.Attribute) -> str:
+    text = f"{attribute.name}: {attribute.annotation}" if attribute.annotation else attribute.name
+    if "class-attribute" not in attribute.labels or attribute.value is None:
+        return text
+    default = attribute.value
+    if isinstance(default, griffe.ExprCall) and str(default.function).endswith("field"):
+        keywords = {argument.name: argument.value for argument in default.arguments}
+        default = (
+            f"{keywords['default_factory']}()" if "default_factory" in keywords else keywords.get("default")
+        )
+    elif isinstance(default, griffe.ExprCall) and str(default.function).startswith(
+        "_Default"
+    ):  # of a `Budget`
+        (default,) = default.arguments
+    return text if default is None else f"{text} = {default}"
+
+
+def _attribute_meanings(definition: griffe.Class) -> Iterator[tuple[str, str]]:
+    for title, body in _sections(definition):
+        if title == "Attributes":
+            yield from ((name, meaning) for names, meaning in _entries(body) for name in names.split(", "))
+
+
+def _signature(name: str, function: griffe.Function) -> str:
+    signature = re.sub(r"\((?:self|cls)\b(?:, )?", "(", function.signature(name=name), count=1)
+    if any(str(decorator.value).endswith("contextmanager") for decorator in function.decorators):
+        return signature.replace("-> Iterator[", "-> ContextManager[")
+    return f"async {signature}" if "async" in function.labels else signature
+
+
+def _docstring(definition: griffe.Object) -> Iterator[str]:
+    for title, body in _sections(definition):
+        if title in ("Args", "Raises"):
+            header = ("argument", "meaning") if title == "Args" else ("raises", "if")
+            yield table(header, ((code(names), meaning) for names, meaning in _entries(body)))
+        elif title != "Attributes":
+            yield _text(f"{title}: {body}" if title else body)
+
+
+def _sections(definition: griffe.Object) -> Iterator[tuple[str, str]]:
+    """Yield the title, if any, and the text of each paragraph.
+
+    Griffe's parser would drop the second name of an entry such as `low, high: the range`.
+    """
+    for paragraph in definition.docstring.value.split("\n\n") if definition.docstring else ():
+        titled = re.fullmatch(r"(\w+):\n(.*)", paragraph, re.DOTALL)
+        yield (titled[1], textwrap.dedent(titled[2])) if titled else ("", paragraph)
+
+
+def _entries(body: str) -> list[tuple[str, str]]:
+    return re.findall(r"^(\S[^:]*): (.*(?:\n .*)*)", body, re.MULTILINE)
+
+
+def _text(paragraph: str) -> str:
+    if paragraph.startswith((">>>", "    ")):
+        example = re.sub(r">>> from splitbrain\.\w+\..*\n", "", paragraph)  # internal paths of public names
+        return f"```python\n{textwrap.dedent(example)}\n```"
+    return prose(paragraph)
+
+
+def _python(line: str) -> str:
+    """Return a block of code, with a long line broken after commas."""
+    first, *parts = re.split(r", (?![^\[]*\])", line)  # not inside brackets
+    lines = [first]
+    for part in parts:
+        if len(lines[-1]) + len(part) < LINE_WIDTH:
+            lines[-1] += f", {part}"
+        else:
+            lines[-1] += ","
+            lines.append(f"    {part}")
+    return "\n".join(["```python", *lines, "```"])

@@ -1,0 +1,33 @@
+"""The generated pages of the manual agree with the code. `--update-golden` rewrites what follows their marker."""
+
+import importlib
+import re
+from pathlib import Path
+
+import pytest
+
+from tests.support.reference import catalogues, python_api
+
+ROOT = Path(__file__).parents[3]
+MARKER = "<!-- The rest is generated from the code; see CONTRIBUTING.md. -->"
+PAGES = {
+    "docs/api.md": python_api.reference,
+    "docs/commands.md": catalogues.commands,
+    "docs/faults.md": catalogues.faults,
+    "docs/raft-options.md": catalogues.raft_options,
+    "docs/settings.md": catalogues.settings,
+    "docs/workload-options.md": catalogues.workloads,
+}
+
+
+@pytest.mark.parametrize("page", PAGES)
+def test_the_page_is_current(golden, page):
+    introduction = (ROOT / page).read_text(encoding="utf-8").partition(MARKER)[0]
+    golden(page, "\n\n".join([introduction + MARKER, *filter(None, PAGES[page]())]) + "\n")
+
+
+@pytest.mark.parametrize("module", python_api.MODULES)
+def test_every_export_has_an_entry(module):
+    page = (ROOT / "docs/api.md").read_text(encoding="utf-8")
+    entries = re.findall(rf"^### `{module.rpartition('.')[2]}\.(\w+)`$", page, re.MULTILINE)
+    assert set(entries) == set(importlib.import_module(module).__all__) - {"__version__"}
