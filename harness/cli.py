@@ -24,6 +24,7 @@ from splitbrain.harness.commands import COMMANDS, GROUPS, NOT_BEGUN, completion,
 from splitbrain.harness.commands.terminal import EscapingStream, escaped_output, write_error
 from splitbrain.harness.errors import EXIT_BAD_INPUT, EXIT_INTERNAL, EXIT_UNKNOWN, SplitbrainError
 from splitbrain.harness.process import out_of_memory
+from splitbrain.harness.process.command_cache import begin_command
 from splitbrain.harness.process.interrupts import terminated_as_interrupted
 from splitbrain.harness.process.platforms import PORTABLE_COMMANDS, require_unix
 
@@ -144,6 +145,7 @@ def _group_help(group: str) -> str:
 def main(argv: Sequence[str] | None = None) -> int:
     """Run a command and return its exit code."""
     arguments = sys.argv[1:] if argv is None else list(argv)
+    begin_command()
     for stream in (sys.stdout, sys.stderr):
         if isinstance(stream, io.TextIOWrapper):  # escape characters that the terminal cannot encode
             stream.reconfigure(errors="backslashreplace")

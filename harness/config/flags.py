@@ -17,7 +17,7 @@ from msgspec.structs import replace
 from splitbrain.checkers.verdict.text import shell_command
 from splitbrain.harness.config import durations
 from splitbrain.harness.config.credentials.settings import concealed
-from splitbrain.harness.config.model import Config, ScenarioConfig, changed_settings
+from splitbrain.harness.config.model import Config, ScenarioConfig, as_tuple, changed_settings
 from splitbrain.harness.config.paths import from_here, map_paths
 from splitbrain.harness.config.requirements import for_campaign, for_single_run, with_failover_decided
 from splitbrain.harness.config.spellings import OPTION_LISTS, option_table
@@ -74,9 +74,25 @@ def _argparse_keywords(row: Setting) -> dict[str, Any]:
         return keywords | {"type": _parse_numbers}
     if row.type in (tuple, dict):
         return keywords | {"action": "append"}
+    if row.is_one_or_many:
+        return keywords | {"action": _OneOrMany}
     return keywords | {
         "type": {"s": durations.in_seconds, "ms": durations.in_milliseconds}.get(row.unit, row.type)
     }
+
+
+class _OneOrMany(argparse.Action):
+    """Stores the argument of a flag, or a tuple of all arguments if the flag is repeated."""
+
+    def __call__(
+        self,
+        _parser: argparse.ArgumentParser,
+        namespace: argparse.Namespace,
+        value: Any,
+        _flag: str | None = None,
+    ) -> None:
+        earlier = getattr(namespace, self.dest)
+        setattr(namespace, self.dest, value if earlier is None else (*as_tuple(earlier), value))
 
 
 def _parse_numbers(text: str) -> tuple[int, ...]:
@@ -176,7 +192,7 @@ def _arguments(row: Setting, value: Any) -> list[str]:
     if row.metavar == "N,N":
         return [",".join(map(str, value))]
     if row.path == "file":
-        return [str(from_here(value))]
+        return [str(from_here(file)) for file in as_tuple(value)]
     if row.type is dict:
         return [f"{key}={json.dumps(item)}" for key, item in value.items()]
     if row.type is tuple:

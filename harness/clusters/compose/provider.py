@@ -116,10 +116,16 @@ def check(plan: Plan) -> None:
         )
     except FaultError as error:
         raise ConfigError(str(error)) from None
-    if files := plan.config.compose_files:
-        isolation.own_copy(document_of(*files), built_images(*files))  # raises if that is impossible
-        if not plan.is_detached:
-            _print_notices(*files)
+    if plan.config.compose_file:
+        _prepare_project(plan)
+
+
+def _prepare_project(plan: Plan) -> None:
+    """Build the images, reject a file that cannot be isolated, and list what the run can change."""
+    files = plan.config.compose_files
+    isolation.own_copy(document_of(*files), built_images(*files))
+    if not plan.is_detached:
+        _print_notices(*files)
 
 
 @once_per_command

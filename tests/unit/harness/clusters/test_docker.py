@@ -333,6 +333,7 @@ def test_an_sdk_that_cannot_speak_to_any_engine_is_named(monkeypatch):
 def test_compose_rejects_pauses_on_an_engine_without_a_freezer(able, monkeypatch):
     client = types.SimpleNamespace(close=lambda: None, info=lambda: {"CgroupDriver": "none"})
     monkeypatch.setattr(compose, "connect_engine", lambda: client)
+    monkeypatch.setattr(compose, "_prepare_project", lambda _plan: None)
     deployed = {"cluster": "compose", "compose_file": "compose.yaml", "hosts": ["a", "b", "c"]}
     compose.check(planned("kill", "partition", **deployed))
     with pytest.raises(ConfigError, match="cannot pause containers"):
