@@ -310,12 +310,12 @@ def _figures(result: Results) -> list[str]:
         lines.append(f"latency of successful operations, in ms: {latencies}")
     if measured := result.availability:
         recovery_s = measured["recovery_s"]
-        availability = f"availability: {measured['share_ok']:.1%} of operations got a response"
+        responses = f"responses: {measured['share_ok']:.1%} of operations were answered"
         if outage_s := round(measured["longest_outage_s"], 2):
-            availability += (
+            responses += (
                 f"; the longest outage lasted {outage_s:.2f} s, starting at {measured['outage_from_s']:.2f} s"
             )
-        lines.append(availability)
+        lines.append(responses)
         lines += [
             f"  {kind}s: {part['share_ok']:.1%} succeeded; the longest outage lasted {part['longest_outage_s']:.2f} s"
             for kind, part in measured.get("by_kind", {}).items()

@@ -1,4 +1,4 @@
-"""SVG charts of a run's latency, throughput and availability over time.
+"""SVG charts of a run's latency, throughput and responses over time.
 
 The data comes as `Slots`: equal intervals of time, each with counts by outcome and a histogram of latencies.
 """
@@ -40,11 +40,11 @@ class _Charts:
         height = TOP + 3 * (HEIGHT + GAP)
         yield (
             f'<svg xmlns="http://www.w3.org/2000/svg" viewBox="0 0 {WIDTH:.0f} {height:.0f}" font-family="sans-serif" '
-            'font-size="11" role="img" aria-label="Latency, throughput and availability over time">'
+            'font-size="11" role="img" aria-label="Latency, throughput and responses over time">'
         )
         yield from self._latency(TOP)
         yield from self._rate(TOP + HEIGHT + GAP)
-        yield from self._availability(TOP + 2 * (HEIGHT + GAP))
+        yield from self._responses(TOP + 2 * (HEIGHT + GAP))
         yield "</svg>"
 
     def _frame(self, top: float, title: str, ticks: Sequence[str]) -> Iterator[str]:
@@ -115,9 +115,9 @@ class _Charts:
                         f'height="{height:.1f}" fill="{COLOURS[outcome]}"/>'
                     )
 
-    def _availability(self, top: float) -> Iterator[str]:
+    def _responses(self, top: float) -> Iterator[str]:
         yield from self._frame(
-            top, "Availability: the share of operations that got a response", ("0%", "50%", "100%")
+            top, "Responses: the share of operations that were answered", ("0%", "50%", "100%")
         )
 
         def share(slot: int) -> float | None:
@@ -125,7 +125,7 @@ class _Charts:
             total = sum(counts)
             return (counts[OK] + counts[REFUSED]) / total if total else None
 
-        yield self._line(top, "#2e7d32", share, "availability")
+        yield self._line(top, "#2e7d32", share, "responses")
 
 
 def _quantile(counts: Sequence[int], q: float) -> float | None:

@@ -288,7 +288,7 @@ def _story(run: Source) -> Iterator[str]:
 def _charts(run: Source) -> Iterator[str]:
     if run.operations.slots.outcome_counts and run.is_timed:
         yield (
-            '<section><h2>Latency, throughput and availability</h2><figure class="drawn wide">'
+            '<section><h2>Latency, throughput and responses</h2><figure class="drawn wide">'
             f"{charts.draw(run.operations.slots, run.bands, run.end_us / 1e6)}</figure>"
             '<p class="key"><i class="ok"></i> ok <i class="refused"></i> rejected: a condition was not met '
             '<i class="unknown"></i> indeterminate: it may have taken effect '

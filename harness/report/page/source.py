@@ -219,7 +219,7 @@ class Source:
         if self.is_timed:
             yield "duration", f"{results.sim_seconds:g} s"
         if availability := results.availability:
-            yield "availability", f"{availability['share_ok']:.1%}"
+            yield "operations answered", f"{availability['share_ok']:.1%}"
             for kind, of_kind in availability.get("by_kind", {}).items():
                 yield f"successful {kind}s", f"{of_kind['share_ok']:.1%}"
             yield "longest outage", f"{availability['longest_outage_s']:.2f} s"
