@@ -62,7 +62,8 @@ class _ConfigMeta(msgspec.StructMeta):
         # The sixth argument was `nodes` in the old order, and is `checkers` now.
         is_old=lambda value: isinstance(value, int),
     )
-    def __call__(self, *args: Any, **keywords: Any) -> Any:
+    def __call__(self, *args: Any, **keywords: Any):  # type: ignore[no-untyped-def]  # noqa: ANN204
+        # With a return type here, pyright would not check the arguments of `Config`.
         config = super().__call__(*args, **keywords)
         config.__dict__["_keywords"] = [name for name, value in keywords.items() if value is not None]
         return config
