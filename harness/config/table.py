@@ -139,8 +139,8 @@ GROUPS: Mapping[str, tuple[Setting, ...]] = {
         ),
         Setting(
             "system_options", "--system-option", "NAME=VALUE", owner="system",
-            help="set an option of the built-in Raft store (see docs/raft.md), or an attribute of your adapter; "
-            "repeatable. Give a secret as NAME=env:VARIABLE (see docs/secrets.md)",
+            help="set an option of the built-in Raft store (see docs/raft-options.md), or an attribute of your "
+            "adapter; repeatable. Give a secret as NAME=env:VARIABLE (see docs/secrets.md)",
         ),
         Setting(
             "binaries", "--binaries", "DIR", path="directory", owner="system",
@@ -329,8 +329,8 @@ GROUPS: Mapping[str, tuple[Setting, ...]] = {
         ),
         Setting(
             "crash_model", "--crash-model", "NAME", choices=("strict", "ordered"), scope="both",
-            help="what FUSE disks and simulated files may lose: `strict` reorders unsynced writes, drops them after a "
-            "failed fsync, and syncs each directory separately; `ordered` does none of these",
+            help="what FUSE disks, virtual disks and simulated files may lose: `strict` reorders unsynced writes, "
+            "drops them after a failed fsync, and syncs each directory separately; `ordered` does none of these",
         ),
     ),
     "checks": (
