@@ -94,7 +94,7 @@ def register_container_secrets(name: str, config: Mapping[str, Any]) -> None:
 
 
 def _register_service(name: str, service: Mapping[str, Any], directory: Path) -> None:
-    variables = {}
+    variables: dict[str, str] = {}
     files = service.get("env_file") or ()  # most versions of Compose have merged these into `environment`
     for file in [files] if isinstance(files, str) else files:
         variables |= _read_variables(directory / (file if isinstance(file, str) else file["path"]))
@@ -189,7 +189,7 @@ def _variables(table: Mapping[str, Any] | Sequence[str] | None) -> dict[str, str
 
 def _project_variables(directory: Path) -> dict[str, str]:
     """Return the variables that Compose interpolates."""
-    variables = {}
+    variables: dict[str, str] = {}
     for file in (directory / ".env", *map(Path, os.environ.get("COMPOSE_ENV_FILES", "").split(","))):
         variables |= _read_variables(file)
     return variables | dict(os.environ)
