@@ -80,6 +80,12 @@ def register_secrets(document: Mapping[str, Any], directory: Path) -> None:
     _register(secret for secret in _in_variables(_project_variables(directory)) if secret in texts)
 
 
+def register_unresolved_secrets(file: Path) -> None:
+    """Register the secrets in the text of a Compose file that Compose has rejected, since its error may quote them."""
+    _register(secret for line in _read(file).splitlines() for secret in _in_text(line))
+    _register(_in_variables(_read_variables(file.parent / ".env")))
+
+
 def register_container_secrets(name: str, config: Mapping[str, Any]) -> None:
     """Register the secrets of a running container; `config` is the section "Config" of `docker inspect`."""
     service = {

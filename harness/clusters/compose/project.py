@@ -27,7 +27,7 @@ from docker.models.networks import Network
 from docker.models.volumes import Volume
 
 from splitbrain.harness.clusters.deployment import Deployment, from_compose
-from splitbrain.harness.clusters.deployment_secrets import register_secrets
+from splitbrain.harness.clusters.deployment_secrets import register_secrets, register_unresolved_secrets
 from splitbrain.harness.clusters.docker.engine import (
     ENGINE_ERRORS,
     Engine,
@@ -129,7 +129,9 @@ def run_compose(
     except subprocess.TimeoutExpired:
         raise SetupError(f"{label_of(files)}: Compose did not finish within {timeout_s:g} s") from None
     if result.returncode:
-        tails = (error_tail(mask(output)) for output in (result.stdout, result.stderr) if output.strip())
+        for file in files:
+            register_unresolved_secrets(file)
+        tails = (error_tail(output) for output in (result.stdout, result.stderr) if output.strip())
         remedy = "fix the build" if "build" in arguments else "fix the file"
         raise ConfigError(f"{label_of(files)}: {' '.join(tails)}; {remedy}")
     return result.stdout
@@ -146,8 +148,8 @@ def encode(document: Mapping[str, Any]) -> str:
 
 
 def error_tail(output: str) -> str:
-    """Return the last lines of a tool's error output as one short line."""
-    lines = [line.strip() for line in output.splitlines() if line.strip()]
+    """Return the last lines of a tool's error output as one short line, with secrets masked."""
+    lines = [line.strip() for line in mask(output).splitlines() if line.strip()]
     return " ".join(lines[-3:])[-300:] or "no error message"
 
 

@@ -2,7 +2,11 @@
 
 import pytest
 
-from splitbrain.harness.clusters.deployment_secrets import register_container_secrets, register_secrets
+from splitbrain.harness.clusters.deployment_secrets import (
+    register_container_secrets,
+    register_secrets,
+    register_unresolved_secrets,
+)
 from splitbrain.harness.clusters.log_masking import masked_afterwards
 from splitbrain.harness.config.credentials import masking
 
@@ -43,6 +47,12 @@ def test_secrets_from_files_variables_and_containers_are_masked(tmp_path, monkey
     register_secrets({"services": {"api": {"command": "serve apricot medlar"}}, "secrets": secrets}, tmp_path)
     register_container_secrets("db", {"Env": ["PGPASSWORD=cherry"], "Cmd": None})
     assert masking.known() == {"apricot", "damson", "quince", "medlar", "cherry"}
+
+
+def test_the_secrets_of_a_malformed_file_are_masked(tmp_path):
+    (tmp_path / "compose.yaml").write_text('services: {\n  DB_PASSWORD: "plum$-tree"\n')
+    register_unresolved_secrets(tmp_path / "compose.yaml")
+    assert masking.known() == {"plum$-tree"}
 
 
 def test_settings_about_secrets_are_no_secrets(tmp_path):
