@@ -129,7 +129,9 @@ def _build(files: tuple[Path, ...]) -> dict[str, str]:
         try:
             for name in order:
                 with images.progress(_log, f"building {name}"):
-                    project.run_compose(files, "build", name, document=document, timeout_s=BUILD_TIMEOUT_S)
+                    project.run_compose(
+                        files, "build", "--force-rm", name, document=document, timeout_s=BUILD_TIMEOUT_S
+                    )
             built = {
                 name: tags.tag_by_id(client, client.images.get(drafts[name]), _repository(name))
                 for name in entries

@@ -213,6 +213,7 @@ def build(client: Engine, image: str, base: str) -> None:
     """Build an image on a base and remove its oldest versions; a `SetupError` has the end of the build's output."""
     name = image.partition(":")[0]
     labels = {NAME_LABEL: name}
+    earlier = client.images.list(name=name, filters={"label": NAME_LABEL})
     if image == node_image():
         labels[PYTHON_LABEL] = _python_of(client, base)
     with _context(image, labels, _architecture(client)) as context:  # this may add to `labels`
@@ -224,10 +225,12 @@ def build(client: Engine, image: str, base: str) -> None:
                 "and give it with --base"
             ) from None
     built.tag(name, "latest")
-    if image == name:  # its only tag is `latest`, which the next build takes away
-        tags.tag_by_id(client, built, name)
-    else:
-        tags.remove_old_versions(client, name)
+    tags.remove_old_versions(client, name)
+    for old in earlier:
+        with contextlib.suppress(*ENGINE_ERRORS):  # it is gone, or another run is using it
+            old.reload()
+            if not old.tags:  # this build has taken its last tag
+                old.remove()
 
 
 @contextlib.contextmanager
