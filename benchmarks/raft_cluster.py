@@ -25,11 +25,6 @@ def cpu_s(pid: int) -> float:
     return (int(fields[11]) + int(fields[12])) / _TICKS_PER_S
 
 
-def rss_mib(pid: int) -> float:
-    """Memory that a process has resident."""
-    return int(Path(f"/proc/{pid}/statm").read_text().split()[1]) * os.sysconf("SC_PAGESIZE") / (1 << 20)
-
-
 class HttpClient(asyncio.Protocol):
     """One connection, one call at a time, as little work as a client can do."""
 

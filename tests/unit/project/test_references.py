@@ -58,3 +58,10 @@ def test_files_that_pages_name_are_there():
     named = {name: page.name for page in pages for name in path.findall(page.read_text())}
     assert len(named) > 30
     assert {name: page for name, page in named.items() if not (ROOT / name).exists()} == {}
+
+
+def test_the_indexes_name_every_example_and_benchmark():
+    for folder in (ROOT / "examples", ROOT / "benchmarks"):
+        listed = set(re.findall(r"`(\w+(?:\.py|/))`", (folder / "README.md").read_text()))
+        scripts = {file.name for file in folder.glob("*.py")}
+        assert listed == scripts | {f"{file.parent.name}/" for file in folder.glob("*/*.py")}
