@@ -19,7 +19,7 @@ PAGES = (
         for name in (
             "tutorial", "first-system", "maelstrom", "history-format", "nightly", "sweeps", "shrinking", "own-workload",
             "own-model", "own-system", "docker", "workloads", "transactions", "nemesis", "fault-plans", "store",
-            "simulator",
+            "simulator", "raft-options",
         )
     ),
 )  # fmt: skip
@@ -70,6 +70,8 @@ def files(page):
             found |= {"echo.py": python[0], "broadcast.py": python[1]}
         case "history-format":
             found["history.jsonl"] = blocks(page, "json")[0]
+            found["client-0.jsonl"] = '{"f": "write", "value": 1, "start": 10, "end": 30}\n'
+            found["client-1.jsonl"] = '{"f": "read", "value": 1, "start": 20, "end": 40}\n'
         case "own-workload":
             found["mine.py"] = "\n".join(python)
         case "own-system" | "docker":
