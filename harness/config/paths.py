@@ -42,7 +42,7 @@ _PROJECT_MARKS = (".git", "splitbrain.toml", "pyproject.toml")
 
 def is_image_archive(image: str) -> bool:
     """Whether the setting `image` names an archive from `docker save`, rather than an image in the engine."""
-    return image.endswith((".tar", ".tar.gz", ".tgz", ".tar.xz", ".tar.bz2"))
+    return image.endswith((".tar", ".tar.gz", ".tgz", ".tar.xz", ".tar.bz2", ".tar.zst"))
 
 
 def from_here(path: str | Path) -> Path:

@@ -1,4 +1,4 @@
-"""Writes archives as `docker save` does, without a Docker engine."""
+"""Writes archives as `docker save` does, or in the OCI layout, without a Docker engine."""
 
 import gzip
 import hashlib
@@ -47,6 +47,34 @@ def write_archive(file, *layers, tag="test:1", compressed=False, description=Non
     files |= {"config.json": json.dumps(whole), "manifest.json": json.dumps(manifest)}
     Path(file).write_bytes(_tar(entry(name, content) for name, content in files.items()))
     return file
+
+
+class OciLayout:
+    """The blobs of an OCI archive. Each method that adds one returns its descriptor."""
+
+    def __init__(self):
+        self.blobs = {}
+
+    def blob(self, content):
+        data = content if isinstance(content, bytes) else json.dumps(content).encode()
+        digest = f"sha256:{hashlib.sha256(data).hexdigest()}"
+        self.blobs[digest] = data
+        return {"digest": digest, "size": len(data)}
+
+    def image(self, layer, compress=bytes, **platform):
+        rootfs = {"diff_ids": [f"sha256:{hashlib.sha256(_tar(layer)).hexdigest()}"]}
+        config = self.blob({"os": "linux", "architecture": "amd64", "rootfs": rootfs} | platform)
+        return self.blob({"config": config, "layers": [self.blob(compress(_tar(layer)))]})
+
+    def index(self, *manifests):
+        return self.blob({"manifests": manifests})
+
+    def write(self, file, *manifests, compress=bytes):
+        files = [entry(f"./blobs/{digest.replace(':', '/')}", data) for digest, data in self.blobs.items()]
+        file.write_bytes(
+            compress(_tar([*files, entry("./index.json", json.dumps({"manifests": manifests}))]))
+        )
+        return file
 
 
 def accounts():

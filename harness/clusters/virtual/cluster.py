@@ -84,7 +84,7 @@ class VirtualCluster(RealCluster):
         digests: Mapping[str, str] | None = None,
     ) -> None:
         super().__init__(machines, _VirtualRunLoop(machines.loop))
-        self._digests = {program.name: _digest(program, program.stat().st_mtime_ns) for program in programs}
+        self._digests = {program.name: _digest(program, program.stat().st_ctime_ns) for program in programs}
         self._digests |= digests or {}
         self._environment = fingerprints(programs, machines.project)
         self._is_open = False
@@ -192,7 +192,7 @@ class VirtualCluster(RealCluster):
 
 
 @functools.lru_cache(maxsize=64)
-def _digest(program: Path, _modified_ns: int) -> str:
-    """Return a short hash of a file. `_modified_ns` is only part of the cache key."""
+def _digest(program: Path, _changed_ns: int) -> str:
+    """Return a short hash of a file. `_changed_ns` is only part of the cache key."""
     with program.open("rb") as file:
         return hashlib.file_digest(file, "sha256").hexdigest()[:12]

@@ -35,9 +35,9 @@ def build_virtual_time(directory: Path, *flags: str) -> Path:
             f"virtual time needs Linux on x86-64, and this is {sys.platform} on {platform.machine()}"
         )
     files = sorted(set(DIRECTORY.glob("*.[ch]")) - {DIRECTORY / "clock_skew.c"})
-    content = b"".join(file.read_bytes() for file in files) + " ".join(flags).encode()
+    content = b"".join(file.read_bytes() for file in files) + " ".join((*FLAGS, *flags)).encode()
     program = directory / f"virtual-time-{hashlib.sha256(content).hexdigest()[:12]}"
-    if not program.exists():
+    if not (program.exists() and preload_of(program).exists()):
         compile_c("virtual time", [PRELOAD], preload_of(program), "-shared", "-fPIC", "-nostdlib", *FLAGS)
         sources = [file for file in files if file.suffix == ".c" and file != PRELOAD]
         compile_c("virtual time", sources, program, *FLAGS, *flags)

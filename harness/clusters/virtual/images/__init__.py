@@ -1,7 +1,7 @@
 """Container images as directories, without a container engine. Each module imports only those below it.
 
 cache    finds an image, and unpacks it once
-archive  the files that `docker save` writes
+archive  image archives, in Docker's format or the OCI layout
 layers   applies a layer to a directory
 tree     paths, users and owners in an unpacked image
 """

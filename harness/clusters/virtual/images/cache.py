@@ -16,7 +16,6 @@ import functools
 import os
 import sys
 import tarfile
-import zlib
 from collections.abc import Iterator, Sequence
 from pathlib import Path
 from typing import Any, NamedTuple
@@ -38,12 +37,13 @@ from splitbrain.harness.errors import ConfigError, SetupError
 CACHE_BYTES_MAX = 10 << 30
 SAVE_TIMEOUT_S = 1800  # the engine writes the whole archive before it sends any of it
 RECORD, ROOT, PARTIAL = "image.json", "root", "partial"
+ENTRY_PATTERN = "[0-9a-f]" * 64
 _READ_ERRORS = (
     ValueError,
     EOFError,
     OSError,
     tarfile.TarError,
-    zlib.error,
+    *archive.DECOMPRESSION_ERRORS,
     msgspec.MsgspecError,
     RecursionError,
 )
@@ -73,36 +73,41 @@ class _Record(msgspec.Struct):
 def from_archive(file: Path, names: Sequence[str] = ()) -> Image:
     """Return the image that has one of these names, or the only one. Raises `ConfigError` or `SetupError`."""
     with _explaining_errors(f"image archive {file}"):
-        archived = _images_in(file, file.stat().st_mtime_ns)
-        wanted = set(map(archive.full_name, names))
-        matches = [
-            image for image in archived if not wanted or wanted & set(map(archive.full_name, image.tags))
-        ]
-        if len(matches) != 1:
-            contents = (
-                ", ".join(tag for image in archived for tag in image.tags or (image.digest[:12],))
-                or "no image"
-            )
-            remedy = (
-                f"write it with: docker save -o FILE {names[0]} ..."
-                if names
-                else "give one with a single image"
-            )
-            raise ConfigError(f"image archive {file} has {contents}; {remedy}")
+        archived = _select(file, names)
         with _locked_cache() as cache:
-            cached_image = _open_entry(cache / matches[0].digest)
-            return cached_image or _add(cache, file, matches[0])
+            return _open_entry(cache / archived.digest) or _add(cache, file, archived)
 
 
 def tags_in(file: Path) -> list[str]:
-    """Return the tags of all images of an archive, or raise `ConfigError`."""
+    """Return the names of the images in an archive. Raises `ConfigError`."""
     with _explaining_errors(f"image archive {file}"):
-        return [tag for image in archive.images_in(file) for tag in image.tags]
+        return list(dict.fromkeys(tag for image in _images_in(file) for tag in image.tags))
+
+
+def _select(file: Path, names: Sequence[str] = ()) -> archive.ArchivedImage:
+    archived = _images_in(file)
+    if selected := archive.select(archived, names):
+        return selected
+    labels = dict.fromkeys(tag for image in archived for tag in image.tags or (image.digest[:12],))
+    contents = f"image archive {file} has {', '.join(labels) or 'no image'}"
+    if not names:
+        raise ConfigError(f"{contents}; give one with a single image")
+    if "@" in names[0]:
+        raise ConfigError(
+            f"{contents}, but not the digest of {names[0]}; save that image from Docker's containerd image store, "
+            "which keeps digests, or name it by its tag alone"
+        )
+    raise ConfigError(f"{contents}; write it with: docker save -o FILE {names[0]} ...")
+
+
+def _images_in(file: Path) -> list[archive.ArchivedImage]:
+    # `cp -p` and reproducible builds keep the modification time of a file that they rewrite.
+    status = file.stat()
+    return _cached_images_in(file, (status.st_dev, status.st_ino, status.st_size, status.st_ctime_ns))
 
 
 @functools.lru_cache(maxsize=16)
-def _images_in(file: Path, _modified_ns: int) -> list[archive.ArchivedImage]:
-    """List the images of an archive. `_modified_ns` is only part of the cache key."""
+def _cached_images_in(file: Path, _version: tuple[int, ...]) -> list[archive.ArchivedImage]:
     return archive.images_in(file)
 
 
@@ -130,7 +135,7 @@ def from_engine(name: str) -> Image:
             try:
                 with images.progress(_log, f"unpacking {name}, once"):
                     _save(image, name, file)
-                    return _add(cache, file, archive.images_in(file)[0], id_of(image))
+                    return _add(cache, file, _select(file), id_of(image))
             finally:
                 file.unlink(missing_ok=True)
 
@@ -162,7 +167,7 @@ def _explaining_errors(what: str) -> Iterator[None]:
                 "space and extended attributes"
             ) from None
         raise ConfigError(
-            f"{what} cannot be read: {why}; give a file that `docker save` has written"
+            f"{what} cannot be read: {why}; give a file that `docker save` has written, or an OCI archive"
         ) from None
 
 
@@ -182,15 +187,13 @@ def _locked_cache() -> Iterator[Path]:
 
 def _entries(cache: Path) -> list[tuple[Path, _Record]]:
     """Return the entries, the most recently used first."""
-    files = sorted(cache.glob(f"*/{RECORD}"), key=lambda file: -file.stat().st_mtime_ns)
-    return [
-        (file.parent, record)
-        for file in files
-        if (record := _record_of(file.parent)) and file.parent.name != PARTIAL
-    ]
+    files = sorted(cache.glob(f"{ENTRY_PATTERN}/{RECORD}"), key=lambda file: -file.stat().st_mtime_ns)
+    return [(file.parent, record) for file in files if (record := _record_of(file.parent))]
 
 
 def _record_of(entry: Path) -> _Record | None:
+    if not (entry / ROOT).is_dir():
+        return None
     with contextlib.suppress(OSError, msgspec.DecodeError):
         return msgspec.json.decode((entry / RECORD).read_bytes(), type=_Record)
     return None
@@ -210,11 +213,9 @@ def _open_entry(entry: Path) -> Image | None:
 def _add(cache: Path, file: Path, archived: archive.ArchivedImage, engine_id: str = "") -> Image:
     """Unpack an image of the archive `file` into the cache, and return it. An existing entry only gets `engine_id`."""
     description, partial, entry = archived.description, cache / PARTIAL, cache / archived.digest
-    if (description.os or "linux", description.architecture or "amd64") != ("linux", "amd64"):
+    if description.platform != archive.PLATFORM:
         label = archived.tags[0] if archived.tags else archived.digest[:12]
-        raise ConfigError(
-            f"the image {label} is for {description.os}/{description.architecture}; give one for linux/amd64"
-        )
+        raise ConfigError(f"the image {label} is for {description.platform}; give one for {archive.PLATFORM}")
     if record := _record_of(entry):
         (entry / RECORD).write_bytes(
             msgspec.json.encode(_Record(record.config, record.size_bytes, engine_id))

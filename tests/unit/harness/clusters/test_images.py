@@ -2,6 +2,7 @@
 
 import gzip
 import os
+import shutil
 import struct
 import sys
 
@@ -9,12 +10,13 @@ import pytest
 
 from splitbrain.harness.clusters.real.host.scratch import remove_tree
 from splitbrain.harness.errors import ConfigError
-from tests.support.image_archives import TIME_S, accounts, entry, write_archive
+from tests.support.image_archives import TIME_S, OciLayout, accounts, entry, write_archive
 
 if sys.platform != "linux":
     pytest.skip("images need Linux", allow_module_level=True)
 
 from splitbrain.harness.clusters.virtual.images import cache, layers, tree
+from splitbrain.harness.clusters.virtual.images.archive import zstd
 
 
 @pytest.fixture
@@ -149,3 +151,74 @@ def test_users_are_looked_up_as_docker_does(unpack):
     assert identities == {"": (0, 0, 0), "app": (70, 71, 71, 72), "70:extra": (70, 72, 72), "9": (9, 0, 0)}
     with pytest.raises(LookupError, match="no user nobody"):
         tree.find_account(root, "nobody")
+
+
+def content_of(file, *names):
+    return (cache.from_archive(file, names).root / "a").read_text()
+
+
+def zstd_in_frames(data):
+    skippable = b"\x50\x2a\x4d\x18\x01\0\0\0x"
+    return skippable + zstd.compress(data[:700]) + zstd.compress(data[700:]) + skippable
+
+
+@pytest.mark.usefixtures("unpack")
+@pytest.mark.parametrize("compress", [bytes, gzip.compress, zstd.compress, zstd_in_frames])
+def test_an_oci_archive_and_its_layers_may_be_compressed(tmp_path, compress):
+    layout = OciLayout()
+    image = layout.image([entry("a", "1")], compress)
+    assert content_of(layout.write(tmp_path / "oci.tar", image, compress=compress)) == "1"
+
+
+@pytest.mark.usefixtures("unpack")
+def test_a_name_or_digest_selects_this_platform_in_nested_indexes(tmp_path):
+    layout = OciLayout()
+    native, arm = layout.image([entry("a", "native")]), layout.image([], architecture="arm64")
+    attestation = layout.image([], os="unknown", architecture="unknown")
+    signature = layout.blob({"config": layout.blob({}) | {"mediaType": "application/vnd.oci.empty.v1+json"}})
+    unsaved = {"digest": "sha256:0"}
+    inner = layout.index(arm, layout.image([], variant="v3"), unsaved, native, attestation, signature)
+    outer = layout.index(inner) | {"annotations": {"io.containerd.image.name": "docker.io/library/db:1"}}
+    assert content_of(layout.write(tmp_path / "one.tar", outer)) == "native"
+
+    other = layout.image([entry("a", "other")]) | {
+        "annotations": {"org.opencontainers.image.ref.name": "db:2"}
+    }
+    file = layout.write(tmp_path / "two.tar", outer, other)
+    for name in ("db:1", f"db@{outer['digest']}", f"db:1@{inner['digest']}", f"db:2@{native['digest']}"):
+        assert content_of(file, name) == "native"
+    assert content_of(file, "db:2") == "other"
+    for names, message in (
+        ([], "a single image"),
+        (["db:1@sha256:1"], "not the digest"),
+        ([f"db@{arm['digest']}"], "is for linux/arm64"),
+    ):
+        with pytest.raises(ConfigError, match=message):
+            content_of(file, *names)
+
+
+@pytest.mark.usefixtures("unpack")
+def test_a_damaged_oci_archive_is_rejected(tmp_path):
+    layout = OciLayout()
+    image = layout.image([], lambda data: zstd.compress(data)[:4] + b"\xff" * 20)
+    with pytest.raises(ConfigError, match="cannot be read"):
+        content_of(layout.write(tmp_path / "layer.tar", image))
+    layout.blobs[image["digest"]] += b" "
+    with pytest.raises(ConfigError, match="does not have the digest"):
+        content_of(layout.write(tmp_path / "manifest.tar", image))
+
+
+@pytest.mark.usefixtures("unpack")
+def test_an_archive_that_is_rewritten_with_its_old_time_is_read_again(tmp_path):
+    for text in ("old", "new" * 9000):
+        file = write_archive(tmp_path / "db.tar", [entry("a", text)])
+        os.utime(file, (TIME_S, TIME_S))
+        assert content_of(file, "test:1") == text
+
+
+def test_trimming_spares_a_directory_that_is_no_entry(unpack, monkeypatch):
+    monkeypatch.setattr(cache, "CACHE_BYTES_MAX", 0)
+    original = unpack([entry("a", "1")]).root.parent
+    backup = shutil.copytree(original, original.with_name("backup"))
+    unpack([entry("a", "2")])
+    assert backup.exists()
