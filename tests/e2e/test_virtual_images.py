@@ -215,3 +215,13 @@ def test_a_container_reaches_no_file_or_setting_of_this_machine(host_tracer, pro
         True,
     ), output
     assert "db.py" not in output
+
+
+def test_a_copy_with_all_attributes_belongs_to_the_user_that_made_it(host_tracer, project):
+    script = (
+        "cp -a /defaults copied; tar --xattrs -cf all.tar -C / defaults; tar --xattrs -xf all.tar; mv /open/file moved;"
+        "stat -c %u copied copied/file defaults/file moved"
+    )
+    files = [*accounts(), entry("defaults/file", ""), entry("open", mode=0o777), entry("open/file", "")]
+    archive = write_archive(project / "db.tar", programs("sh", "cp", "tar", "mv", "stat"), files, User="app")
+    assert output_in_image(host_tracer, project / "run", archive, ["sh", "-c", script]) == "70\n" * 4

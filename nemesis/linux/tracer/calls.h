@@ -208,4 +208,4 @@ struct owner {
 struct owner owner_of(const struct thread *thread, const char *path, mode_t mode);
 void assign_owner(const struct thread *thread, struct location at);
 bool deny_call(struct thread *thread);
-call_handler perform_chown, perform_access;
+call_handler perform_chown, perform_access, perform_getxattr, perform_setxattr, perform_removexattr, perform_listxattr;

@@ -2,7 +2,7 @@
  *
  * For the kernel, root owns every file and may do anything. So the owner is kept in an extended attribute, which
  * survives renames and the overlay's copies. A file without one, such as a link, a socket or a file of a bind mount,
- * belongs to whichever thread asks.
+ * belongs to whichever thread asks. Programs never see the attribute, or they would copy it with the file.
  */
 #include "calls.h"
 
@@ -91,7 +91,12 @@ static int check_open(struct thread *thread, struct location at, mode_t mode) {
 
 static int check_status_change(struct thread *thread, struct location at, mode_t mode) {
   struct owner owner = owner_of(thread, at.path, mode);
-  struct owner wanted = thread->call.type->perform == perform_chown ? requested_owner(thread, owner) : owner;
+  struct owner wanted = owner;
+  if (thread->call.type->perform == perform_chown) {
+    struct owner given = requested_owner(thread, (struct owner){UNCHANGED, UNCHANGED});
+    if (given.user == UNCHANGED && given.group == UNCHANGED) return 0;
+    wanted = requested_owner(thread, owner);
+  }
   bool is_allowed = owner.user == thread->identity.user.files && wanted.user == owner.user &&
                     (wanted.group == owner.group || is_in_group(&thread->identity, wanted.group));
   return mode == 0 || is_allowed ? 0 : EPERM;
@@ -142,4 +147,63 @@ void perform_access(struct thread *thread) {
   if (caller.identity.user.files != 0 &&
       check_mode(&caller, locate(thread).path, named_file(thread).st_mode, wanted) != 0)
     complete_call(thread, -EACCES);
+}
+
+/* -- extended attributes ------------------------------------------------------------------------------------------ */
+
+static bool has_prefix(const char *text, const char *prefix) { return strncmp(text, prefix, strlen(prefix)) == 0; }
+
+/* The rules of xattr(7). `wanted` is R_OK or W_OK; `hidden_error` is the result for the owner's attribute. */
+static int check_attribute(struct thread *thread, int wanted, int hidden_error) {
+  char name[XATTR_NAME_MAX + 1] = "";
+  read_string(thread->tid, arg(thread, 2), name, sizeof name);
+  mode_t mode = named_file(thread).st_mode;
+  if (!has_attribute(mode)) return 0;
+  if (strcmp(name, ATTRIBUTE) == 0) return hidden_error;
+  if (thread->identity.user.files == 0) return 0;
+  struct location at = locate(thread);
+  bool is_own = owner_of(thread, at.path, mode).user == thread->identity.user.files;
+  bool is_user_attribute = has_prefix(name, "user.");
+  bool needs_owner = is_user_attribute ? S_ISDIR(mode) && mode & S_ISVTX : has_prefix(name, "system.posix_acl_");
+  if (wanted == W_OK && (has_prefix(name, "security.") || (needs_owner && !is_own))) return EPERM;
+  return is_user_attribute ? check_mode(thread, at.path, mode, wanted) : 0;
+}
+
+static int64_t leave_attribute_change(struct thread *thread, int64_t result) {
+  return result < 0 ? result : leave_chmod(thread, result);
+}
+
+static void perform_on_attribute(struct thread *thread, int wanted, int hidden_error) {
+  int error = check_attribute(thread, wanted, hidden_error);
+  thread->call.is_file_access = true;
+  if (error != 0) complete_call(thread, -error);
+  else if (wanted == W_OK) stop_after_call(thread, leave_attribute_change);
+}
+
+void perform_getxattr(struct thread *thread) { perform_on_attribute(thread, R_OK, ENODATA); }
+void perform_setxattr(struct thread *thread) { perform_on_attribute(thread, W_OK, EPERM); }
+void perform_removexattr(struct thread *thread) { perform_on_attribute(thread, W_OK, ENODATA); }
+
+static int64_t leave_listxattr(struct thread *thread, int64_t result) {
+  static char names[XATTR_LIST_MAX];
+  if (result <= 0) return result;
+  ssize_t size = (thread->call.type->is_on_link ? llistxattr : listxattr)(locate(thread).path, names, sizeof names);
+  if (size < 0) return -errno;
+  char *name = names;
+  while (name < names + size && strcmp(name, ATTRIBUTE) != 0) name += strlen(name) + 1;
+  if (name < names + size) {
+    size -= sizeof ATTRIBUTE;
+    memmove(name, name + sizeof ATTRIBUTE, names + size - name);
+  }
+  uint64_t space = arg(thread, 3);
+  if (space == 0 || size == 0) return size;
+  if (space < (uint64_t)size) return -ERANGE;
+  return write_memory(thread->tid, arg(thread, 2), names, size) ? size : -EFAULT;
+}
+
+/* The kernel only measures the list and reports the errors, since the program has no space for the hidden name. */
+void perform_listxattr(struct thread *thread) {
+  replace_arg(thread, 3, 0);
+  thread->call.is_file_access = true;
+  stop_after_call(thread, leave_listxattr);
 }

@@ -9,6 +9,7 @@
 #include <sys/socket.h>
 #include <sys/stat.h>
 #include <sys/wait.h>
+#include <sys/xattr.h>
 #include <unistd.h>
 
 #define PICK(array) (array)[rand() % (sizeof(array) / sizeof *(array))]
@@ -17,6 +18,15 @@ static const unsigned ids[] = {-1, 0, 70, 70, 71, 72};
 static const char *names[] = {"a", "b", "open/a", "open/b", "sticky/a", "sticky/b", "group/a"};
 static const mode_t modes[] = {0600, 0640, 0666, 0604, 0400, 0460};
 static const int flags[] = {O_RDONLY, O_WRONLY, O_RDWR | O_CREAT, O_WRONLY | O_CREAT | O_EXCL, O_WRONLY | O_TRUNC};
+
+/* Lists the attributes into a buffer of exactly the size that was reported, or one byte less. */
+static int list_attributes(const char *name, int missing_bytes) {
+  char list[256] = "";
+  ssize_t size = llistxattr(name, NULL, 0);
+  if (size > 0) size = listxattr(name, list, size - missing_bytes);
+  printf(" %zd %s", size, size > 0 ? list : "");
+  return size;
+}
 
 static int call(int kind) {
   unsigned a = PICK(ids), b = PICK(ids), c = PICK(ids);
@@ -38,6 +48,11 @@ static int call(int kind) {
   case 10: return rename(name, other);
   case 11: return truncate(name, 1);
   case 12: return access(name, W_OK);
+  case 20:
+  case 21: return setxattr(name, "user.a", "x", 1, 0);
+  case 22: return lgetxattr(name, rand() % 2 ? "user.a" : "user.b", NULL, 0);
+  case 23: return removexattr(name, "user.a");
+  case 24: return list_attributes(name, rand() % 2);
   default: return (file = open(name, flag, mode)) < 0 ? -1 : close(file);
   }
 }
@@ -69,7 +84,7 @@ static void run_sequence(int seed) {
       mkdir("sticky", 01777) || mkdir("group", 0775) || chown("group", 0, 71) || chmod("group", 02775))
     exit(1);
   for (int step = 0; step < 60; step++) {
-    int result = call(step < 10 ? 7 + rand() % 10 : rand() % 20);
+    int result = call(step < 10 ? 7 + rand() % 10 : rand() % 25);
     printf(" = %d", result < 0 ? errno : 0);
     print_state();
   }
