@@ -181,6 +181,12 @@ class SimNetwork:
         ends = src, dst
         return ends in self._blocked or ends in self.control.cut
 
+    def drops(self, src: str, dst: str) -> bool:
+        """Whether the link blocks a packet that draws no delay, such as an acknowledgement; `met` then counts it."""
+        if (src, dst) in self._blocked:
+            self._faulty_sends[src, dst] = self._faulty_sends.get((src, dst), 0) + 1
+        return self.blocked(src, dst)
+
     def _link(self, src: str, dst: str) -> _Link:
         link = self._links.get((src, dst))
         if link is None:

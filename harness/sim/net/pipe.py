@@ -219,7 +219,8 @@ class Pipe:
     def _first_segment_passes(self, now_us: int) -> bool:
         """Whether the first segment gets through now; if not, schedule a retransmission or the timeout."""
         segment = self._queue[0]
-        if blocked(self._world, self._src, self.dst):
+        is_retransmission = self._stalled_since_us is not None
+        if (drops if is_retransmission else blocked)(self._world, self._src, self.dst):
             self._stall(now_us)
             return False
         self._stalled_since_us, self._retry_us = None, RETRY_US_MIN
@@ -259,6 +260,11 @@ class Pipe:
 def blocked(world: Links, src: str, dst: str) -> bool:
     """Whether the link is blocked; a host always reaches itself."""
     return src != dst and world.network.blocked(src, dst)
+
+
+def drops(world: Links, src: str, dst: str) -> bool:
+    """Like `blocked`, for a packet that has not been counted yet: a dropped one is evidence of the fault's effect."""
+    return src != dst and world.network.drops(src, dst)
 
 
 def transit_us(world: Links, src: str, dst: str, size_bytes: int = 0) -> int:

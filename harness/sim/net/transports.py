@@ -28,7 +28,7 @@ from typing import Any
 from splitbrain.harness.sim.kernel import cpython
 from splitbrain.harness.sim.kernel.failures import Crashed, os_error
 from splitbrain.harness.sim.net import ports
-from splitbrain.harness.sim.net.pipe import CHUNK_BYTES, EOF, Pipe, blocked, transit_us
+from splitbrain.harness.sim.net.pipe import CHUNK_BYTES, EOF, Pipe, blocked, drops, transit_us
 from splitbrain.harness.sim.net.protocols import NetProcess, NetWorld
 from splitbrain.harness.sim.net.sockets import ReceiveBuffer, SimSocket
 
@@ -176,7 +176,7 @@ class Endpoint(asyncio.Transport):
 
     def _send_reset(self) -> None:
         world, src, dst = self._world, self.host, self.peer.host
-        if blocked(world, src, dst):
+        if drops(world, src, dst):
             return  # the other end learns of it when it sends something
         error = os_error(errno.ECONNRESET)
         world.loop.post(transit_us(world, src, dst), self._deliver_reset, error)

@@ -40,7 +40,7 @@ from splitbrain.harness.sim.kernel.failures import Crashed, os_error
 from splitbrain.harness.sim.kernel.incarnation import Incarnation
 from splitbrain.harness.sim.kernel.loop import NEVER_US
 from splitbrain.harness.sim.kernel.unsupported import NotSimulated
-from splitbrain.harness.sim.net.pipe import blocked, transit_us
+from splitbrain.harness.sim.net.pipe import drops, transit_us
 from splitbrain.harness.sim.net.ports import (
     ANY,
     ANY6,
@@ -598,7 +598,7 @@ class Host(NetHost):
         binding = self.datagram_ports.find(port, address, source)
         if binding is not None:
             binding.owner.receive(source, data, address)
-        elif not blocked(self.world, self.name, src):  # a partition may block the answer
+        elif not drops(self.world, self.name, src):  # a partition may block the answer
             source_address, source_port = source
             sender = self.world.hosts[src].datagram_ports.find(source_port, source_address)
             if sender is not None:

@@ -16,7 +16,7 @@ from splitbrain.harness.clusters.virtual.net.internet import Interface
 from splitbrain.harness.clusters.virtual.net.options import Options
 from splitbrain.harness.clusters.virtual.net.sender import Sender
 from splitbrain.harness.sim.kernel.loop import US_PER_S, SimTimer
-from splitbrain.harness.sim.net.pipe import RETRANSMIT_US_MAX, blocked, transit_us
+from splitbrain.harness.sim.net.pipe import RETRANSMIT_US_MAX, blocked, drops, transit_us
 
 #: The states, numbered as in TCP_INFO. TIME_WAIT is a closed connection that still holds its port.
 ESTABLISHED = 1
@@ -111,7 +111,7 @@ class Connection:
 
     def _on_syn(self, target: Interface, attempt: int) -> None:
         internet = self._internet
-        if blocked(internet, self.host, target.name) or blocked(internet, target.name, self.host):
+        if blocked(internet, self.host, target.name) or drops(internet, target.name, self.host):
             self._repeat_syn(target, attempt)
         else:
             self._loop.post(

@@ -18,7 +18,7 @@ from splitbrain.harness.clusters.virtual.net.abi import WRITABLE
 from splitbrain.harness.clusters.virtual.net.internet import Internet
 from splitbrain.harness.clusters.virtual.net.options import Options
 from splitbrain.harness.sim.kernel.loop import US_PER_S, SimTimer
-from splitbrain.harness.sim.net.pipe import RETRANSMIT_US_MAX, RETRY_US_MIN, Pipe, blocked
+from splitbrain.harness.sim.net.pipe import RETRANSMIT_US_MAX, RETRY_US_MIN, Pipe, drops
 
 # The defaults of Linux.
 SEGMENT_BYTES, LOOPBACK_SEGMENT_BYTES = 1448, 65483
@@ -214,7 +214,7 @@ class Sender:
         """Acknowledge a segment of `count` bytes that has arrived, unless a partition blocks the way back."""
         self._record(is_lost=False)
         self._pending_acks.append(count)
-        if blocked(self._internet, self._peer.host, self.host):
+        if drops(self._internet, self._peer.host, self.host):
             self._begin_stall()
         else:
             self.catch_up()
@@ -239,9 +239,9 @@ class Sender:
             self._loop.post(0, self.transmit)
 
     def is_reachable(self) -> bool:
-        """Return whether a probe would get a response."""
+        """Send a probe, and return whether it gets a response."""
         here, there = self.host, self._peer.host
-        return not blocked(self._internet, here, there) and not blocked(self._internet, there, here)
+        return not drops(self._internet, here, there) and not drops(self._internet, there, here)
 
     def _begin_stall(self) -> None:
         if self._stall_timer is None:

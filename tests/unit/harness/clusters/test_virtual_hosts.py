@@ -12,7 +12,7 @@ from splitbrain.harness.config import Config
 from splitbrain.harness.errors import CutShort, Interrupted
 from splitbrain.harness.plan import draw
 from splitbrain.harness.systems.raft.service import RaftService
-from splitbrain.nemesis.target import ClockRule
+from splitbrain.nemesis.target import ClockRule, LinkRule, Ruleset
 from tests.support.hosts import run_on_hosts
 
 HEAD = """
@@ -195,6 +195,26 @@ def test_data_that_passes_a_one_way_partition_is_not_acknowledged(run):
         "b'a'",
         "ETIMEDOUT 5",
     ]
+
+
+@pytest.mark.parametrize(
+    "client",
+    [
+        "time.sleep(2); setdefaulttimeout(1); outcome(dial)",
+        "s = dial(); time.sleep(2); s.send(b'a')",
+        f"s = dial(); {KEEPALIVE}",
+    ],
+    ids=["handshake", "acknowledgement", "keepalive"],
+)
+def test_a_dropped_reply_counts_as_traffic(run, client):
+    counts = {}
+
+    def mute_server(machines):
+        machines.loop.call_at(1, machines.links.set_rules, Ruleset({("n1", "n2"): LinkRule(blocked=True)}))
+        machines.loop.call_at(3, lambda: counts.update(machines.links.met))
+
+    run("s = create_server(('', 80)); time.sleep(4)", f"{client}; time.sleep(4)", on_open=mute_server)
+    assert list(counts) == [("n1", "n2")]
 
 
 def test_every_kind_of_sync_takes_time(run):
