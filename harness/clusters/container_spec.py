@@ -11,6 +11,7 @@ list. `--cluster compose` leaves all of this to Docker.
 
 from __future__ import annotations
 
+import re
 import shlex
 from collections.abc import Iterator, Mapping
 from typing import Any, Literal
@@ -23,15 +24,30 @@ _APPLIED = {
     "build", "command", "configs", "container_name", "depends_on", "deploy", "entrypoint", "env_file", "environment",
     "expose", "extra_hosts", "group_add", "healthcheck", "hostname", "image", "init", "links", "networks", "ports",
     "profiles", "read_only", "restart", "scale", "secrets", "stop_grace_period", "stop_signal", "tmpfs", "user",
-    "volumes", "working_dir",
+    "volumes", "working_dir", "domainname",
 }  # fmt: skip
 #: Keys that are safely ignored. They concern the Docker engine, the outside world, or resource limits.
 _WITHOUT_EFFECT = {
     "annotations", "attach", "cpu_count", "cpu_shares", "cpus", "cpuset", "develop", "dns", "dns_opt", "dns_search",
     "labels", "logging", "mem_limit", "mem_reservation", "memswap_limit", "oom_score_adj", "platform", "pull_policy",
-    "shm_size", "stdin_open", "tty", "ulimits",
+    "shm_size", "stdin_open", "tty", "ulimits", "blkio_config", "cgroup_parent", "cpu_percent", "cpu_period",
+    "cpu_quota", "label_file", "mem_swappiness", "oom_kill_disable", "pids_limit", "storage_opt",
 }  # fmt: skip
 _KNOWN = _APPLIED | _WITHOUT_EFFECT
+#: The values of other keys that describe every virtual container.
+_IMPLIED_VALUES = {
+    "cgroup": ("private",), "ipc": ("private", "shareable"), "isolation": ("default",), "runtime": ("runc",),
+    "userns_mode": ("host",),
+}  # fmt: skip
+#: Likewise for `security_opt`: no program gains privileges, and no profile confines it.
+_IMPLIED_SECURITY_OPTION = re.compile(
+    r"no-new-privileges([:=]\w+)?|(seccomp|apparmor)[:=]unconfined|label[:=]disable"
+)
+#: Those of root in a container, as in `nemesis/linux/tracer/container.c`.
+_CAPABILITIES = {
+    "AUDIT_WRITE", "CHOWN", "DAC_OVERRIDE", "FOWNER", "FSETID", "KILL", "MKNOD", "NET_BIND_SERVICE", "NET_RAW",
+    "SETFCAP", "SETGID", "SETPCAP", "SETUID", "SYS_CHROOT",
+}  # fmt: skip
 
 
 class Mount(msgspec.Struct, frozen=True):
@@ -57,6 +73,7 @@ class ContainerSpec(msgspec.Struct, frozen=True):
         names: for each network, the container's aliases in it.
         links: the service behind each alias that only this container can resolve.
         unsupported: the settings that only Docker can apply.
+        name: its `container_name`.
     """
 
     image: str = ""
@@ -77,14 +94,14 @@ class ContainerSpec(msgspec.Struct, frozen=True):
     has_health_check: bool = True
     stop_signal: str = ""
     unsupported: tuple[str, ...] = ()
+    name: str = ""
+    domain: str = ""
 
 
 def container_of(entry: Mapping[str, Any], document: Mapping[str, Any]) -> ContainerSpec:
     """Read the entry of a service. The whole document has the volumes, secrets and configs that it names."""
     entry = unescaped(entry)
-    unsupported = [
-        name for name, value in entry.items() if value and name not in _KNOWN and not name.startswith("x-")
-    ]
+    unsupported = list(_unsupported_options(entry))
     networks = _as_mapping(entry.get("networks") or ["default"])
     unsupported += [  # static addresses, such as `ipv4_address`
         f"networks.{key}"
@@ -127,7 +144,32 @@ def container_of(entry: Mapping[str, Any], document: Mapping[str, Any]) -> Conta
         has_health_check=not health.get("disable") and health.get("test") != ["NONE"],
         stop_signal=str(entry.get("stop_signal") or ""),
         unsupported=tuple(dict.fromkeys(unsupported)),
+        name=entry.get("container_name") or "",
+        domain=entry.get("domainname") or "",
     )
+
+
+def _unsupported_options(entry: Mapping[str, Any]) -> Iterator[str]:
+    may_be_root = str(entry.get("user") or "").partition(":")[0] in ("", "0", "root")
+    for key, value in entry.items():
+        if not value or key in _KNOWN or key.startswith("x-"):
+            continue
+        if key in ("security_opt", "cap_add", "cap_drop"):
+            yield from (
+                f"{key} {item}" for item in value if not _is_implied(key, item, may_be_root=may_be_root)
+            )
+        elif value not in _IMPLIED_VALUES.get(key, ()):
+            yield key
+
+
+def _is_implied(key: str, item: str, *, may_be_root: bool) -> bool:
+    """Return whether an item of `security_opt`, `cap_add` or `cap_drop` would change nothing."""
+    if key == "security_opt":
+        return bool(_IMPLIED_SECURITY_OPTION.fullmatch(item))
+    capability = item.upper().removeprefix("CAP_")
+    if key == "cap_add":
+        return capability in _CAPABILITIES
+    return not may_be_root or capability not in {"ALL", *_CAPABILITIES}  # other users have none to drop
 
 
 def unescaped(value: Any) -> Any:

@@ -28,6 +28,8 @@ Condition = Literal["service_started", "service_healthy", "service_completed_suc
 
 STOP_GRACE_S = 10.0  # Docker's default between the stop signal and SIGKILL
 HEALTH_TIME_S = 30.0  # Docker's default interval and timeout of a health check
+HEALTH_START_INTERVAL_S, HEALTH_RETRIES = 5.0, 3  # its other defaults
+DEFAULT_SHELL = ("/bin/sh", "-c")
 HEALTH_CHARS = 200  # how much of a failed health check's output a message shows
 _UNITS_S = {"ns": 1e-9, "us": 1e-6, "µs": 1e-6, "ms": 1e-3, "s": 1.0, "m": 60.0, "h": 3600.0}
 _DURATION_PART = re.compile(rf"([\d.]+)({'|'.join(_UNITS_S)})")
@@ -54,12 +56,24 @@ class RestartPolicy(msgspec.Struct, frozen=True):
 
 
 class HealthCheck(msgspec.Struct, frozen=True):
-    """A command that succeeds while a service is healthy; an empty one stands for that of the image."""
+    """A command that succeeds while a service is healthy.
 
-    command: tuple[str, ...]
-    interval_s: float
-    start_period_s: float
-    timeout_s: float = HEALTH_TIME_S
+    An empty command or a zero is unset, until `health_check_of_image` fills it in. With `uses_shell`, the command is a
+    script for the image's shell.
+    """
+
+    command: tuple[str, ...] = ()
+    interval_s: float = 0.0
+    start_period_s: float = 0.0
+    timeout_s: float = 0.0
+    start_interval_s: float = 0.0
+    retries: int = 0
+    uses_shell: bool = False
+
+    @property
+    def delay_s(self) -> float:
+        """The longest pause before a run of the command."""
+        return max(self.interval_s, self.start_interval_s if self.start_period_s else 0.0)
 
 
 class ServiceSpec(msgspec.Struct, frozen=True):
@@ -92,6 +106,8 @@ class Deployment(msgspec.Struct, frozen=True):
     """The services by name, in natural order: n2 comes before n10."""
 
     services: dict[str, ServiceSpec]
+    #: The names of the networks that are not called PROJECT_KEY, by their keys.
+    network_names: dict[str, str] = {}
 
     @property
     def nodes(self) -> dict[str, ServiceSpec]:
@@ -148,8 +164,21 @@ def from_compose(document: Mapping[str, Any], profiles: Collection[str] | None =
         {
             name: _service(name, entries[name], dependencies[name], document, is_job=name in jobs)
             for name in sorted(entries, key=_natural_sort_key)
-        }
+        },
+        _network_names(document),
     )
+
+
+def _network_names(document: Mapping[str, Any]) -> dict[str, str]:
+    names = {}
+    for key, entry in (document.get("networks") or {}).items():
+        network = entry or {}
+        name = network.get("name") or (key if network.get("external") else "")
+        if (
+            name and name != f"{document.get('name')}_{key}"
+        ):  # Compose 2 also prints the names that it generates
+            names[key] = name
+    return names
 
 
 def _dependencies(entry: Mapping[str, Any], services: Collection[str]) -> dict[str, Condition]:
@@ -200,27 +229,39 @@ def _health_check(entry: Mapping[str, Any]) -> HealthCheck | None:
     test_kind, *arguments = ["CMD-SHELL", test] if isinstance(test, str) else test
     if not entry or entry.get("disable") or test_kind == "NONE":
         return None
-    command = ("/bin/sh", "-c", *arguments) if test_kind == "CMD-SHELL" else tuple(arguments)
-    interval_s, timeout_s = (_seconds(entry.get(name), HEALTH_TIME_S) for name in ("interval", "timeout"))
-    return HealthCheck(command, interval_s, _seconds(entry.get("start_period"), 0.0), timeout_s)
+    return HealthCheck(
+        tuple(arguments),
+        interval_s=_seconds(entry.get("interval"), 0.0),
+        start_period_s=_seconds(entry.get("start_period"), 0.0),
+        timeout_s=_seconds(entry.get("timeout"), 0.0),
+        start_interval_s=_seconds(entry.get("start_interval"), 0.0),
+        retries=int(entry.get("retries") or 0),
+        uses_shell=test_kind == "CMD-SHELL",
+    )
 
 
 def health_check_of_image(config: Mapping[str, Any], own: HealthCheck | None) -> HealthCheck | None:
-    """Combine the health check in the Compose file, `own`, with that in an image's `Config`.
+    """Return a complete health check, or None if there is no command.
 
-    The file's check wins. If it has only timings and no command, it gets the image's command.
+    Each field comes from the Compose file (`own`), or else from the image's `Config`, or else from Docker's defaults.
     """
-    if own is not None and own.command:
-        return own
-    image_check = config.get("Healthcheck") or {}
-    image_fields = {"interval": "Interval", "timeout": "Timeout", "start_period": "StartPeriod"}
-    entry = {
-        name: f"{image_check[field]}ns" for name, field in image_fields.items() if image_check.get(field)
-    }
-    check = _health_check(entry | {"test": image_check.get("Test")})
-    if check is None or not check.command:
+    own, image = own or HealthCheck(), config.get("Healthcheck") or {}
+    test = own if own.command else _health_check({"test": image.get("Test")})
+    if test is None or not test.command:
         return None
-    return check if own is None else msgspec.structs.replace(own, command=check.command)
+
+    def image_s(field: str) -> float:
+        return float(image.get(field) or 0) / 1e9
+
+    shell = (config.get("Shell") or DEFAULT_SHELL) if test.uses_shell else ()
+    return HealthCheck(
+        (*shell, *test.command),
+        interval_s=own.interval_s or image_s("Interval") or HEALTH_TIME_S,
+        start_period_s=own.start_period_s or image_s("StartPeriod"),
+        timeout_s=own.timeout_s or image_s("Timeout") or HEALTH_TIME_S,
+        start_interval_s=own.start_interval_s or image_s("StartInterval") or HEALTH_START_INTERVAL_S,
+        retries=own.retries or image.get("Retries") or HEALTH_RETRIES,
+    )
 
 
 def _tcp_ports(entries: Collection[Any]) -> list[int]:

@@ -129,7 +129,7 @@ class RealCluster(RealTarget, OptionalFeatures):
         # `faults_at()`, without a log offset, returns the faults to which a node has been exposed up to now.
         damaged = [name for name, node in self.machines.nodes.items() if "damaged-data" in node.faults_at()]
         has_policies = any(spec.restart.condition != "never" for spec in self.machines.specs.values())
-        timeout_s = self.machines.service.ready_timeout_s
+        timeout_s = self.monitor.readiness.timeout_s
         return Recovery(timeout_s, unready, tuple(damaged), has_restart_policies=has_policies)
 
     async def watch_restarted_nodes(self) -> None:

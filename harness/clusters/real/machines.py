@@ -221,6 +221,14 @@ class Machines(ABC):
         del node
         return ""
 
+    def health_delay_s(self) -> float:
+        """Return by how much the intervals of health checks may delay the report that all nodes are healthy."""
+        return 0.0
+
+    def expire_health_results(self) -> None:
+        """Make `health_problem` disregard the checks that have passed so far, if these machines can."""
+        return
+
     def pids(self, node: str) -> Sequence[int]:
         """Return the processes of a node that are visible from here."""
         del node

@@ -237,7 +237,7 @@ class Monitor:
     async def wait_until_ready(self, *, elected: bool = True) -> None:
         """Wait until all nodes respond and, if `elected`, one of them leads; or raise `SetupError`."""
         config, logs = self._machines.plan.config, self._machines.directory / "nodes"
-        timeout_s = self._service.ready_timeout_s
+        timeout_s = self.readiness.timeout_s
         deadline_s = asyncio.get_running_loop().time() + timeout_s
         problem = ""
         while asyncio.get_running_loop().time() < deadline_s:
@@ -276,7 +276,8 @@ class Monitor:
 
         Returns a description of each node that runs but never responded.
         """
-        deadline_s = asyncio.get_running_loop().time() + self._service.ready_timeout_s
+        deadline_s = asyncio.get_running_loop().time() + self.readiness.timeout_s
+        self._machines.expire_health_results()
         silent = list(self._nodes)  # the nodes that have not responded to any poll of this wait
         awaiting_restart = self._supervisor.restarts.due_s  # keyed by node; these count as up
         while True:

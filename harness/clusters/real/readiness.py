@@ -51,6 +51,13 @@ class Readiness:
                 machines.layout.select(declared_roles) if declared_roles else tuple(machines.nodes)
             )
 
+    @property
+    def timeout_s(self) -> float:
+        """How long the nodes may take to become ready."""
+        return self._service.ready_timeout_s + (
+            self._machines.health_delay_s() if self._uses_health_checks else 0.0
+        )
+
     def may_have_exited(self, node: str, status: object) -> bool:
         """Return whether a node with this polled status may have crashed.
 

@@ -7,23 +7,18 @@ and a `Blueprint` (its settings, such as the user and the health check).
 from __future__ import annotations
 
 import asyncio
-import math
 from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
 
-from splitbrain.harness.clusters.deployment import HEALTH_CHARS
 from splitbrain.harness.clusters.virtual import container_view
 from splitbrain.harness.clusters.virtual.blueprints import Blueprint
 from splitbrain.harness.clusters.virtual.container_view import ContainerView
+from splitbrain.harness.clusters.virtual.health import HealthMonitor
 from splitbrain.harness.clusters.virtual.host import Host
 from splitbrain.harness.clusters.virtual.images import tree
-from splitbrain.harness.config.credentials.masking import mask
 from splitbrain.nemesis.linux.programs import PREPARE_TIMEOUT_S, RETRY_PAUSE_S
 from splitbrain.nemesis.linux.tracer.control import Command, CommandKind
 from splitbrain.nemesis.sites import SiteListener
-
-#: A health check runs when its result is needed, but no more often than this.
-HEALTH_INTERVAL_S = 1.0
 
 
 class Container:
@@ -32,6 +27,7 @@ class Container:
     Attributes:
         variables: the environment variables of its programs; the harness may add defaults.
         on_prepared: called when the `preparations` of a start have succeeded.
+        health: that of its latest start; None without a health check.
     """
 
     def __init__(self, host: Host, view: ContainerView, blueprint: Blueprint) -> None:
@@ -41,7 +37,7 @@ class Container:
         self.on_prepared: Callable[[], None] = lambda: None
         self._program_numbers: list[int] = []  # the numbers that `Host.commands` gave the main programs
         self._task: asyncio.Task[None] | None = None
-        self._health_checked_s, self._health_problem = -math.inf, ""  # of the latest health check
+        self.health: HealthMonitor | None = None
 
     def command(
         self, argv: Sequence[str], directory: str = "", variables: Mapping[str, str] | None = None
@@ -74,8 +70,13 @@ class Container:
         mounts = [*self.view.prepare_start(), "--create", self.blueprint.directory, *read_only_options]
         self.host.start((), {}, [*mounts, *options], on_site=on_site)
         self._program_numbers = []
-        self._health_checked_s, self._health_problem = -math.inf, ""
         self._task = asyncio.create_task(self._run(programs, preparations))
+        if self.health is not None:
+            self.health.cancel()
+        if check := self.blueprint.health_check:
+            self.health = HealthMonitor(
+                check, self.host, lambda: self.host.commands.run(self.command(check.command))
+            )
 
     async def _run(self, programs: Sequence[Command], preparations: Sequence[Command]) -> None:
         commands, loop = self.host.commands, asyncio.get_running_loop()
@@ -106,24 +107,6 @@ class Container:
         """Send the stop signal to the main programs, as `docker stop` does."""
         for number in self._program_numbers:
             self.host.commands.send_signal(number, self.blueprint.stop_signal)
-
-    async def health_problem(self) -> str:
-        """Return why its health check does not pass; "" if it does, or if there is none."""
-        check, loop = self.blueprint.health_check, asyncio.get_running_loop()
-        if check is None:
-            return ""
-        if not self.host.is_running or self.host.is_paused:
-            return "it is not running"
-        if loop.time() >= self._health_checked_s + min(check.interval_s, HEALTH_INTERVAL_S):
-            try:
-                async with asyncio.timeout(check.timeout_s):
-                    failure = (await self.host.commands.run(self.command(check.command))).failure
-            except TimeoutError:
-                failure = f"no result within {check.timeout_s:g} s"
-            failure = " ".join(mask(failure).split())[:HEALTH_CHARS]
-            self._health_checked_s = loop.time()
-            self._health_problem = f"its health check failed with {failure}" if failure else ""
-        return self._health_problem
 
     def give_to_user(self, path: Path) -> None:
         """Make the container's user the owner of a file that the harness has created."""

@@ -13,7 +13,12 @@ from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import Any
 
-from splitbrain.harness.clusters.compose.project import UP_TIMEOUT_S, deployment_with_nodes
+from splitbrain.harness.clusters.compose.project import (
+    PREFIX,
+    UP_TIMEOUT_S,
+    deployment_with_nodes,
+    user_project,
+)
 from splitbrain.harness.clusters.deployment import Condition
 from splitbrain.harness.clusters.real.host.process import describe_exit
 from splitbrain.harness.clusters.real.machines import Launch
@@ -21,6 +26,7 @@ from splitbrain.harness.clusters.real.node import RealNode
 from splitbrain.harness.clusters.virtual import file_view
 from splitbrain.harness.clusters.virtual.blueprints import Blueprint
 from splitbrain.harness.clusters.virtual.container_machines import ContainerMachines
+from splitbrain.harness.clusters.virtual.names import ContainerNames
 from splitbrain.harness.clusters.virtual.net import dns
 from splitbrain.harness.errors import SetupError
 from splitbrain.harness.plan import Plan
@@ -45,85 +51,92 @@ class DeploymentMachines(ContainerMachines):
         by_container = {name: blueprints[spec.name] for name, spec in self._services.items()}
         super().__init__(plan, service, directory, tracer, by_container)
         self.specs |= {node: services[node] for node in plan.nodes}
+        self._host_names = ContainerNames(deployment, (PREFIX, user_project(plan.config.compose_files[0])))
 
     # -- names
 
-    def _names_of(self, name: str, network: str) -> tuple[str, ...]:
-        """Return the DNS names of a container in a network: its own, its service's, and its aliases."""
-        service = self._services[name]
-        aliases = service.container.names[network]  # `names` has a key for each network of the container
-        return name, service.name, *aliases
-
     def _client_names(self) -> dict[str, str]:
         names = super()._client_names()
-        for name, service in self._services.items():
-            for network in service.container.names:
-                # If containers share a name, the first one keeps it.
-                names = dict.fromkeys(self._names_of(name, network), self._addresses[name]) | names
+        # Without the user's project, whose name may be its folder's: a moved project must get the same /etc/hosts.
+        host_names = ContainerNames(self._deployment, (PREFIX,))
+        for name in self._services:
+            # If containers share a name, the first one keeps it.
+            names = dict.fromkeys(host_names.of(name), self._addresses[name]) | names
         return names
 
     def _name_files(self, name: str) -> dict[str, str]:
         """Give a container its own DNS server, and return the files in /etc that make it use that server."""
         host, spec = self.hosts[name], self._services[name].container
         # The server binds itself to the host's interface, so no reference to it is needed.
-        dns.NameServer(host.interface, functools.partial(self._look_up, name))
-        return file_view.name_files({host.hostname: self._addresses[name], **spec.extra_hosts}, dns.ADDRESS)
+        dns.NameServer(
+            host.interface,
+            functools.partial(self._look_up, name),
+            functools.partial(self._name_of_address, name),
+        )
+        full_name = f"{host.hostname}.{spec.domain}" if spec.domain else host.hostname
+        own_names = " ".join(dict.fromkeys((full_name, full_name.partition(".")[0])))
+        return file_view.name_files({own_names: self._addresses[name], **spec.extra_hosts}, dns.ADDRESS)
 
-    def _look_up(self, client_container: str, queried_name: str) -> list[str]:
+    def _look_up(self, client: str, queried_name: str) -> list[str]:
         """Answer a DNS query as Docker does: with the running containers of that name on a network of the client."""
-        spec = self._services[client_container].container
-        queried_name = spec.links.get(queried_name, queried_name).lower()
         return [
             self._addresses[name]
-            for name, service in self._services.items()
+            for name in self._host_names.resolve(queried_name, client)
             if self.hosts[name].is_running
-            and any(
-                queried_name in map(str.lower, self._names_of(name, network))
-                for network in spec.names
-                if network in service.container.names
-            )
         ]
+
+    def _name_of_address(self, client: str, address: str) -> str | None:
+        for name in self._services:
+            if self._addresses[name] == address and self.hosts[name].is_running:
+                return self._host_names.canonical(name, client)
+        return None
 
     # -- starting
 
     async def _launch_all(self, launch: Launch) -> None:
+        """Start each service as soon as its own dependencies allow, so that one that waits delays no other."""
         deployment = self._deployment
-        for group in deployment.start_order():
-            for service in group:
-                for needed, condition in deployment.services[service].depends_on.items():
-                    for other in deployment.nodes_of(needed):
-                        await self._wait_for(other, condition, service)
-                for name in deployment.nodes_of(service):
-                    if name in self.nodes:
-                        await launch(name)
-                    else:
-                        self._start_unsupervised(name, restarts=0)
+        pending = [service for group in deployment.start_order() for service in group]
+        deadline_s = self.loop.time() + UP_TIMEOUT_S + self.health_delay_s()
+        while pending:
+            for service in list(pending):
+                needs = deployment.services[service].depends_on
+                if needs.keys().isdisjoint(pending) and all(
+                    self._meets(other, condition, service, deadline_s)
+                    for needed, condition in needs.items()
+                    for other in deployment.nodes_of(needed)
+                ):
+                    pending.remove(service)
+                    await self._launch_service(service, launch)
+            if pending:
+                await asyncio.sleep(POLL_S)
 
-    async def _wait_for(self, name: str, condition: Condition, dependent_service: str) -> None:
-        """Wait until the container `name` meets a `depends_on` condition of another service, or raise `SetupError`."""
-        host, loop, check = self.hosts[name], self.loop, self._blueprints[name].health_check
+    async def _launch_service(self, service: str, launch: Launch) -> None:
+        for name in self._deployment.nodes_of(service):
+            if name in self.nodes:
+                await launch(name)
+            else:
+                self._start_unsupervised(name, restarts=0)
+
+    def _meets(self, name: str, condition: Condition, dependent_service: str, deadline_s: float) -> bool:
+        """Return whether a started container meets a `depends_on` condition; raise `SetupError` to end the wait."""
+        exit_code, health = self.hosts[name].exit_code, self.containers[name].health
         if condition == "service_started":
-            return
-        # Two conditions remain: a job must exit with code 0, and any other container must become healthy.
-        is_job = condition == "service_completed_successfully"
-        problem = "it has not finished"
-        if not is_job and check is None:
+            return True
+        if condition == "service_completed_successfully":
+            problem, has_failed = "" if exit_code == 0 else "it has not finished", False
+        elif health is not None:
+            problem, has_failed = health.problem, health.status == "unhealthy"
+        else:
             raise SetupError(
                 f"cluster 'virtual': {dependent_service} waits until {name} is healthy, but that has no health check"
             )
-        limit_s = (
-            UP_TIMEOUT_S if is_job or check is None else check.start_period_s + self.service.ready_timeout_s
-        )
-        deadline_s = loop.time() + limit_s
-        while loop.time() < deadline_s:
-            if is_job and host.exit_code == 0:
-                return
-            if host.exit_code is not None:
-                problem = f"it ended with {describe_exit(host.exit_code)}"
-                break
-            if not is_job and not (problem := await self.containers[name].health_problem()):
-                return
-            await asyncio.sleep(POLL_S)
+        if not problem:
+            return True
+        if exit_code is not None:
+            problem = f"it ended with {describe_exit(exit_code)}"
+        elif not has_failed and self.loop.time() < deadline_s:
+            return False
         raise SetupError(
             f"cluster 'virtual': {dependent_service} waited for {name}, but {problem}, last output: "
             f"{RealNode(name, self.log_file(name)).log_tail()}; see the logs in {self.directory / 'nodes'}"
@@ -151,7 +164,19 @@ class DeploymentMachines(ContainerMachines):
         return self.containers[node].command(arguments)
 
     async def health_problem(self, node: str) -> str:
-        return await self.containers[node].health_problem()
+        health = self.containers[node].health
+        return health.problem if health else ""
+
+    def health_delay_s(self) -> float:
+        checks = {
+            service.name: self._blueprints[name].health_check for name, service in self._services.items()
+        }
+        return sum(check.delay_s for check in checks.values() if check)  # each service may wait for another
+
+    def expire_health_results(self) -> None:
+        for container in self.containers.values():
+            if container.health is not None:
+                container.health.expire()
 
     def _save_data(self) -> None:
         if self.keeps_all_data and not self.has_secrets():

@@ -43,7 +43,7 @@ def test_short_and_long_forms_mean_the_same(entry):
         RestartPolicy("on-failure", 2),
         {"db": "service_started"},
     )
-    assert web.health_check == HealthCheck(("/bin/sh", "-c", health["test"]), 90, 0.5)
+    assert web.health_check == HealthCheck((health["test"],), 90, 0.5, uses_shell=True)
     assert entry_service(deployment) == ("web", 80, "/up")
 
 
