@@ -39,6 +39,7 @@ class Header(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
         splitbrain: a constant that marks the kind of file.
         stated: the names of the settings that the user set; each seed draws the others. With None it draws none.
         until_s: the time limit, which starts anew on resuming; None for no limit. Unset in files of version 0.1.0.
+        code_version: a digest of the tested code; None in files up to version 0.5.0.
     """
 
     config: Config
@@ -50,6 +51,7 @@ class Header(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     version: int = 1
     stated: tuple[str, ...] | None = None
     until_s: float | msgspec.UnsetType | None = msgspec.UNSET
+    code_version: str | None = None
 
 
 class ResultsFile:

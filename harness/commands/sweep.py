@@ -23,12 +23,13 @@ from splitbrain.harness.campaign.loop import Campaign, Workers
 from splitbrain.harness.campaign.results_file import Header, ResultsFile
 from splitbrain.harness.commands.console import Console
 from splitbrain.harness.commands.sweep_display import SweepDisplay
-from splitbrain.harness.config import Resolved, flags, overlay, seconds
+from splitbrain.harness.config import Config, Resolved, flags, overlay, seconds
 from splitbrain.harness.config.credentials.settings import concealed
 from splitbrain.harness.config.seeds import seed_range
 from splitbrain.harness.errors import ConfigError, CutShort
 from splitbrain.harness.subjects import settings, subject_of
 from splitbrain.harness.subjects.base import Task
+from splitbrain.harness.subjects.code_version import code_version
 from splitbrain.harness.subjects.fitting import fitted
 
 SEEDS_DEFAULT = "0:100"
@@ -160,9 +161,7 @@ def _open_results_file(args: argparse.Namespace, resolved: Resolved, until_s: fl
                 "--resume takes seeds and options from the results file; remove --seeds, --as-stated and "
                 "--swarm"
             )
-        file = results_file.resume(args.resume)
-        _reject_other_settings(resolved, file)
-        return file
+        return _resume(args.resume, resolved)
     if args.swarm and args.as_stated:
         raise ConfigError(
             "--swarm randomizes the faults and the load, and --as-stated randomizes nothing; remove one of them"
@@ -173,19 +172,41 @@ def _open_results_file(args: argparse.Namespace, resolved: Resolved, until_s: fl
     )
     first, last = seed_range(args.seeds or (default_seeds if args.until is None else SEEDS_UNTIL))
     stated = None if args.swarm or args.as_stated else explicit
-    # Only on the simulated reference Raft does each seed draw its own faults, unless the user has named some.
-    is_randomized = config.cluster_kind.is_simulated and config.system == systems.RAFT and stated is not None
-    draws_faults = is_randomized and "faults" not in (stated or ())
-    if not draws_faults:
+    if not _draws_faults(config, stated):
         config = fitted(config, explicit)  # scales the faults to the system's recovery times
-    # Validate once here, rather than fail for each seed. Faults that a seed draws always fit the other settings.
-    checked_config = replace(config, faults=()) if draws_faults else config
-    subject = subject_of(config)
-    subject.validate(subject.draw(Task(checked_config, first)))
-    return results_file.create(
-        Path(config.store),
-        Header(config, first, last, swarm=args.swarm, stated=stated, until_s=until_s),
+    header = Header(config, first, last, swarm=args.swarm, stated=stated, until_s=until_s)
+    return results_file.create(Path(config.store), _validated(header))
+
+
+def _draws_faults(config: Config, stated: tuple[str, ...] | None) -> bool:
+    """Whether each seed draws its own faults: on the simulated reference Raft, unless the user has named some."""
+    is_reference = config.cluster_kind.is_simulated and config.system == systems.RAFT
+    return is_reference and stated is not None and "faults" not in stated
+
+
+def _validated(header: Header) -> Header:
+    """Validate and build once here, rather than for each seed; return the header with today's `code_version`."""
+    # Faults that a seed draws always fit the other settings.
+    config = (
+        replace(header.config, faults=()) if _draws_faults(header.config, header.stated) else header.config
     )
+    subject = subject_of(config)
+    plan = subject.draw(Task(config, header.first))
+    subject.validate(plan)
+    return replace(header, code_version=code_version(plan))
+
+
+def _resume(path: Path, resolved: Resolved) -> ResultsFile:
+    """Reopen a results file. If its seeds have tested other code, start the same sweep again in a new file."""
+    with contextlib.ExitStack() as stack:
+        file = stack.enter_context(results_file.resume(path))
+        _reject_other_settings(resolved, file)
+        header = _validated(file.header)
+        if file.header.code_version in (None, header.code_version):
+            stack.pop_all()  # the file stays open
+            return file
+    sys.stderr.write(f"the tested code has changed since {path} was written, so all its seeds run again\n")
+    return results_file.create(path.parent, header)
 
 
 def _reject_other_settings(resolved: Resolved, file: ResultsFile) -> None:

@@ -14,11 +14,9 @@ each other, as opposed to one replicated database. `stated` names the settings t
 
 from __future__ import annotations
 
-import contextlib
 import math
 import sys
 from collections.abc import Callable, Collection
-from pathlib import Path
 from typing import Any
 
 from msgspec.structs import replace
@@ -34,6 +32,7 @@ from splitbrain.harness.config.table import SETTINGS
 from splitbrain.harness.errors import ConfigError
 from splitbrain.harness.plan.components import resolve
 from splitbrain.harness.plan.model import is_certain_application, layout_of
+from splitbrain.harness.subjects.code_version import code_version
 from splitbrain.harness.systems.base import Driver
 from splitbrain.harness.systems.contract import System
 from splitbrain.harness.systems.tuning import system_of
@@ -215,7 +214,7 @@ def _with_measured_times(config: Config, system: Driver, adapter: System, log: L
             *map(_rounded_up_ms, calibration.measure(plan, resolve(plan.config), adapter, log, present))
         )
 
-    timing = measurement_cache.get_or_measure(_cache_key(plan, system), measure, Timing)
+    timing = measurement_cache.get_or_measure(_cache_key(plan), measure, Timing)
     if config.failover_s is None and not timing.failover_ms:  # no failover was measured
         log(f"warning: {FIXED_PRIMARY_NOTE}")
         config = replace(config, assume_fixed_primary=True)
@@ -243,25 +242,9 @@ def _rounded_up_ms(time_ms: float) -> float:
     return next(step * power for step in STEPS if step * power >= time_ms)
 
 
-def _cache_key(plan: plans.Plan, system: Driver) -> str:
+def _cache_key(plan: plans.Plan) -> str:
     """Describe everything on which the times depend: the settings, the adapter's code and the programs."""
     config = plan.config
-    files = [
-        getattr(sys.modules.get(base.__module__), "__file__", None) for base in type(system.adapter).__mro__
-    ]
-    files.append(config.system.partition(".py:")[0] + ".py")
-    if config.binaries is not None and config.cluster_kind.programs == "mounted":
-        files += sorted(Path(config.binaries).glob("*"))
-    files += system.service.programs if system.service is not None else ()
-    files += system.installed_programs(plan.nodes) if config.cluster_kind.programs == "machine" else []
-    versions: list[object] = []
-    if config.has_containers or config.cluster_kind.names_nodes:
-        from splitbrain.harness.clusters.compose.versions import container_versions  # noqa: PLC0415 - slow to load
-
-        versions += container_versions(config)
-    for file in filter(None, files):
-        with contextlib.suppress(OSError):
-            versions.append((str(file), Path(file).stat().st_ctime_ns))
     names = ("system", "system_options", "cluster", "nodes", "hosts", "image", "binaries", "node_cpus", "failover_s",
              "restart_s", "keys", "require_failover")  # fmt: skip
-    return repr(([getattr(config, name) for name in names], waives_failover(config), versions))
+    return repr(([getattr(config, name) for name in names], waives_failover(config), code_version(plan)))

@@ -221,3 +221,18 @@ def test_who_presses_ctrl_c_again_and_again_leaves_nothing_behind(tmp_path, args
         command.kill()
         for worker in filter(is_alive, workers):
             os.kill(worker, signal.SIGKILL)
+
+
+@pytest.mark.usefixtures("inline_workers")
+def test_a_resumed_sweep_does_not_count_the_passes_of_older_code(cli, tmp_path):
+    def sweep(*options):
+        return cli("sweep", "--jobs", 1, "--json", *options, cwd=tmp_path)
+
+    (tmp_path / "edited.py").write_text("async def test(sim):\n    pass\n")
+    file = sweep("--scenario", "edited.py:test", "--seeds", 1).json["results_file"]
+    unchanged = sweep("--resume", file)
+    assert (unchanged.returncode, unchanged.json["results_file"]) == (0, file)
+    (tmp_path / "edited.py").write_text("async def test(sim):\n    assert False\n")
+    edited = sweep("--resume", file)
+    assert edited.returncode == 1
+    assert "the tested code has changed" in edited.stderr

@@ -1,4 +1,4 @@
-"""Identifies the code in the user's containers, so that a measurement of it is not reused after it has changed."""
+"""Identifies the code in the user's containers, for `subjects.code_version`."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from splitbrain.harness.config.paths import is_image_archive
 
 
 def container_versions(config: Config) -> list[object]:
-    """Return values that change with the images, the resolved Compose files and the mounted files."""
+    """Return values that change with the engine's images, the resolved Compose files and the mounted files."""
     files = config.compose_files
     services = deployment_of(*files).services if files else {}
     versions: list[object] = [document_of(*files)] if files else []
@@ -25,8 +25,7 @@ def container_versions(config: Config) -> list[object]:
         if mount.kind == "bind"
     )
     if config.image is not None and is_image_archive(config.image):
-        status = Path(config.image).stat()
-        return [*versions, status.st_ctime_ns, status.st_size]
+        return versions
     names = [built_images(*files).get(name, service.container.image) for name, service in services.items()]
     with contextlib.closing(connect_engine()) as client:
         for name in filter(None, (config.image, *names)):
