@@ -102,10 +102,13 @@ def document_of(*files: Path) -> Any:
     return yaml.safe_load(run_compose(files, "config"))
 
 
-def user_project(file: Path) -> str:
+def user_project(*files: Path) -> str:
     """Return the name that the user's own project has by default."""
-    folder = re.sub(r"[^a-z0-9_-]", "", file.resolve().parent.name.lower())
-    return os.environ.get("COMPOSE_PROJECT_NAME") or folder.lstrip("_-")
+    name = re.sub(r"[^a-z0-9_-]", "", files[0].resolve().parent.name.lower()).lstrip("_-")
+    for file in files:  # `compose config` prints our project's name in place of a file's own
+        if declared := re.search(r"""(?m)^name: +["']?([\w-]+)""", file.read_text(errors="replace")):
+            name = declared[1]
+    return os.environ.get("COMPOSE_PROJECT_NAME") or name
 
 
 def run_compose(

@@ -51,7 +51,7 @@ class DeploymentMachines(ContainerMachines):
         by_container = {name: blueprints[spec.name] for name, spec in self._services.items()}
         super().__init__(plan, service, directory, tracer, by_container)
         self.specs |= {node: services[node] for node in plan.nodes}
-        self._host_names = ContainerNames(deployment, (PREFIX, user_project(plan.config.compose_files[0])))
+        self._host_names = ContainerNames(deployment, (PREFIX, user_project(*plan.config.compose_files)))
 
     # -- names
 

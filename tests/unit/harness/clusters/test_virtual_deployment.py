@@ -5,6 +5,7 @@ from types import SimpleNamespace
 
 import pytest
 
+from splitbrain.harness.clusters.compose.project import user_project
 from splitbrain.harness.clusters.container_spec import container_of
 from splitbrain.harness.clusters.deployment import HealthCheck, from_compose, health_check_of_image
 from splitbrain.harness.clusters.virtual.health import HealthMonitor
@@ -108,3 +109,11 @@ def test_names_resolve_with_the_suffix_of_each_shared_network():
 )
 def test_an_option_is_accepted_if_it_changes_nothing(entry, unsupported):
     assert container_of(entry, {}).unsupported == unsupported
+
+
+def test_the_last_file_with_a_name_names_the_project(tmp_path, monkeypatch):
+    monkeypatch.delenv("COMPOSE_PROJECT_NAME", raising=False)
+    files = {tmp_path / "a": "name: old", tmp_path / "b": "name: 'shop'", tmp_path / "c": "x:\n  name: inner"}
+    for file, text in files.items():
+        file.write_text(text)
+    assert user_project(*files) == "shop"
