@@ -105,7 +105,7 @@ def document_of(*files: Path) -> Any:
 def user_project(*files: Path) -> str:
     """Return the name that the user's own project has by default."""
     name = re.sub(r"[^a-z0-9_-]", "", files[0].resolve().parent.name.lower()).lstrip("_-")
-    for file in files:  # `compose config` prints our project's name in place of a file's own
+    for file in filter(Path.is_file, files):  # `compose config` replaces a file's name by ours
         if declared := re.search(r"""(?m)^name: +["']?([\w-]+)""", file.read_text(errors="replace")):
             name = declared[1]
     return os.environ.get("COMPOSE_PROJECT_NAME") or name
