@@ -194,9 +194,17 @@ def test_runs_of_15cecb8b_keep_their_verdicts(cli, stored, pattern, code):
         assert done.returncode == expected, (command, done)
 
 
-@pytest.mark.parametrize(("pattern", "code"), [("store/*register*", 0), ("store/*redis*", 1)])
-def test_runs_of_2334bb2f_keep_their_verdicts(cli, stored, pattern, code):
-    place = stored("2334bb2f/project")
+@pytest.mark.parametrize(
+    ("release", "pattern", "code"),
+    [
+        ("2334bb2f", "store/*register*", 0),
+        ("2334bb2f", "store/*redis*", 1),
+        ("c5868a3f", "store/*raft*", 0),
+        ("c5868a3f", "store/*Small*", 1),
+    ],
+)
+def test_stored_runs_keep_their_verdicts(cli, stored, release, pattern, code):
+    place = stored(f"{release}/project")
     (run,) = place.glob(pattern)
     for command, expected in (("check", code), ("report", 0), ("plot", 0), ("store verify", 0)):
         done = cli(*command.split(), run, cwd=place)
@@ -208,5 +216,12 @@ def test_the_virtual_failure_of_2334bb2f_is_found_again(cli, stored):
     if shutil.which("redis-server") is None:
         pytest.skip("no redis-server; on Debian: apt-get install redis-server")
     place = stored("2334bb2f/project")
+    done = cli("replay", *(place / "failures").iterdir(), "--json", cwd=place)
+    assert (done.returncode, done.json["reproduced"]) == (1, 1)
+
+
+@pytest.mark.usefixtures("host_tracer")
+def test_the_failpoint_failure_of_c5868a3f_is_found_again(cli, stored):
+    place = stored("c5868a3f/project")
     done = cli("replay", *(place / "failures").iterdir(), "--json", cwd=place)
     assert (done.returncode, done.json["reproduced"]) == (1, 1)
