@@ -51,7 +51,9 @@ def describe(path):
 print("seen", sys.argv[1:], os.getcwd(), socket.gethostname(), os.getuid(), os.getgid(), sorted(os.getgroups()))
 print("seen", [os.environ.get(name) for name in ("PRICE", "FROM_FILE", "UNSET", "HOME", "HOSTNAME")])
 print("seen", {name: attempt(lambda: len({one[4][0] for one in socket.getaddrinfo(name, 1)})) for name in (
-    "replica", "nickname", "probe-host", "hidden", "job", "outside")})
+    "replica", "nickname", "probe-host", "hidden", "job", "outside", "NickName.", "replica.splitbrain-test-front")})
+peer = socket.gethostbyname("single")
+print("seen", socket.getfqdn(), "single" in socket.gethostbyaddr(peer)[0], os.listxattr("/etc/passwd"))
 print("seen", attempt(socket.gethostbyname, "linked") == attempt(socket.gethostbyname, "single"))
 print("seen", {path: attempt(write, path) for path in (
     "/etc/x", "/shared/x", "/shared/done", "/bound/file", "/fixed/file", "/scratch/x", "/dev/shm/x", "/filled/x")})
@@ -73,7 +75,7 @@ services:
   replica:
     <<: *base
     deploy: {replicas: 2}
-    command: sh -c 'sleep 1; touch /tmp/up; exec sleep 999'
+    command: sh -c 'touch /tmp/up; exec sleep 999'
     healthcheck: {test: 'test -e /tmp/up && test -n "$$HOSTNAME"', interval: 1s}
     networks: {default: {aliases: [nickname]}}
   single: *base
@@ -86,6 +88,9 @@ services:
     command: "'two words' $$HOME"
     working_dir: /new/folder
     hostname: probe-host
+    domainname: example.test
+    security_opt: ["no-new-privileges:true"]
+    cap_drop: [ALL]
     user: www-data
     group_add: ["50"]
     environment: ["PRICE=5$$", UNSET]
@@ -96,7 +101,7 @@ services:
     secrets: [token]
     volumes: ["./probe.py:/probe.py:ro", "shared:/shared", "./bound:/bound", "./bound:/fixed:ro", /filled]
     depends_on: {job: {condition: service_completed_successfully}, replica: {condition: service_healthy}}
-networks: {other: {}}
+networks: {other: {}, default: {name: splitbrain-test-front}}
 volumes: {shared: {}}
 secrets: {token: {file: token.txt}}
 """
@@ -171,7 +176,7 @@ def test_a_container_sees_what_it_would_under_docker(run, probed, tmp_path):
             [line for line in log.splitlines() if line.startswith("seen")],
             results["facts"]["services"],
         )
-    assert len(seen["compose"][0]) == 7
+    assert len(seen["compose"][0]) == 8
     assert seen["virtual"] == seen["compose"]
 
 
@@ -182,6 +187,7 @@ def test_a_container_sees_what_it_would_under_docker(run, probed, tmp_path):
         ("hostname: probe-host", "privileged: true", 254, "the service probe uses privileged"),
         ("{shared: {}}", "{shared: {external: true}}", 254, "external of the volume shared"),
         ("./bound:/bound", "/dev/null:/bound", 254, "neither a file nor a directory"),
+        ("test -e /tmp/up", "false", 255, "waited for replica-1, but its health check failed"),
         ("touch /shared/done;", "echo broken; exit 3;", 255, "ended with exit code 3, last output: broken"),
     ],
 )
