@@ -15,6 +15,7 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import Any
 
+from splitbrain.harness.clusters.container_spec import unescaped
 from splitbrain.harness.config.credentials import masking
 from splitbrain.harness.config.credentials.detection import embedded_secrets, is_secret_name
 
@@ -57,7 +58,7 @@ def register_secrets(document: Mapping[str, Any], directory: Path) -> None:
     """Register the secrets in the output of `compose config`; `directory` is the project's."""
     services = document.get("services") or {}
     for name, service in services.items():
-        _register_service(name, _unescaped(service or {}), directory)
+        _register_service(name, unescaped(service or {}), directory)
     for secret in filter(None, (document.get("secrets") or {}).values()):
         if "file" in secret:
             content = _read(directory / secret["file"])
@@ -72,11 +73,11 @@ def register_secrets(document: Mapping[str, Any], directory: Path) -> None:
                 masking.register(piece)
     for config in filter(None, (document.get("configs") or {}).values()):
         content = (
-            _read(directory / config["file"]) if "file" in config else _unescaped(config.get("content", ""))
+            _read(directory / config["file"]) if "file" in config else unescaped(config.get("content", ""))
         )
         _register(secret for line in content.splitlines() for secret in _in_text(line))
     # An interpolated variable may end up where nothing marks it as a secret.
-    texts = "\n".join(_strings(_unescaped(document)))
+    texts = "\n".join(_strings(unescaped(document)))
     _register(secret for secret in _in_variables(_project_variables(directory)) if secret in texts)
 
 
@@ -212,15 +213,6 @@ def _read(file: Path) -> str:
             with file.open(encoding="utf-8") as text:
                 return text.read(FILE_CHARS_MAX)
     return ""
-
-
-def _unescaped(value: Any) -> Any:
-    """Undo the doubling of dollar signs in the output of `compose config`."""
-    if isinstance(value, Mapping):
-        return {key: _unescaped(item) for key, item in value.items()}
-    if isinstance(value, list):
-        return list(map(_unescaped, value))
-    return value.replace("$$", "$") if isinstance(value, str) else value
 
 
 def _strings(value: Any) -> Iterator[str]:

@@ -78,7 +78,7 @@ def _user_names(files: tuple[Path, ...], service: str) -> list[str]:
     """Return the names that the user's own `compose build` may give to the image of a service."""
     if image := project.document_of(*files)["services"][service].get("image"):
         return [image]
-    return [f"{project.user_project(files[0])}{separator}{service}" for separator in "-_"]  # Compose 2 and 1
+    return [f"{project.user_project(*files)}{separator}{service}" for separator in "-_"]  # Compose 2 and 1
 
 
 def names_in_archive(files: tuple[Path, ...], service: str, archived: Collection[str]) -> list[str]:

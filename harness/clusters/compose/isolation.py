@@ -17,7 +17,9 @@ import copy
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from typing import Any
 
+from splitbrain.harness.clusters.container_names import ContainerNames
 from splitbrain.harness.clusters.container_spec import long_form, unescaped
+from splitbrain.harness.clusters.deployment import Deployment
 from splitbrain.harness.errors import ConfigError
 
 Document = dict[str, Any]  # the output of `compose config`, in which each `$` is doubled
@@ -33,7 +35,6 @@ def own_copy(document: Mapping[str, Any], built_images: Mapping[str, str]) -> Do
         service["image"] = image
         for key in ("build", "pull_policy", "develop"):
             service.pop(key, None)
-    _add_aliases(own)
     _rename_containers(own["services"])
     _rename_volumes(own)
     for network in _section(own, "networks").values():
@@ -91,24 +92,15 @@ def _mounts(service: Mapping[str, Any]) -> list[dict[str, Any]]:
     return [long_form(mount) if isinstance(mount, str) else mount for mount in service.get("volumes") or ()]
 
 
-def _add_aliases(document: Document) -> None:
-    """Keep the host names that depend on the names of containers and networks, such as `db.backend`."""
-    networks = _section(document, "networks")
-    for name, service in document["services"].items():
-        if "network_mode" in service:
-            continue
-        container_names = [service["container_name"]] if service.get("container_name") else []
-        if "name" in document and service.get("deploy", {}).get("replicas", service.get("scale", 1)) == 1:
-            container_names.append(f"{document['name']}-{name}-1")  # as in ${COMPOSE_PROJECT_NAME}-db-1
-        endpoints = _section(service, "networks") or {"default": {}}
-        for key, endpoint in endpoints.items():
-            network = networks.get(key, {})
-            aliases = [*endpoint.get("aliases", ()), *container_names]
-            if network.get("name"):
-                hosts = filter(None, (name, service.get("hostname"), *aliases))
-                aliases += [f"{host}.{network['name']}" for host in hosts]
-            endpoint["aliases"] = list(dict.fromkeys(aliases))
-        service["networks"] = endpoints
+def add_aliases(own: Document, deployment: Deployment, names: ContainerNames) -> None:
+    """Keep the host names that depend on the names of the project, its containers and its networks."""
+    for name in deployment.services:
+        if "network_mode" not in (service := own["services"][name]):
+            endpoints = _section(service, "networks") or {"default": {}}
+            service["networks"] = {
+                network: endpoint | {"aliases": names.of_service(name, network)}
+                for network, endpoint in endpoints.items()
+            }
 
 
 def _rename_containers(services: Mapping[str, Any]) -> None:

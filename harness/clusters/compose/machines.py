@@ -36,6 +36,7 @@ from splitbrain.harness.clusters.compose.project import (
     LABEL,
     UP_TIMEOUT_S,
     Project,
+    container_names,
     deployment_with_nodes,
     document_of,
     encode,
@@ -146,6 +147,7 @@ class ComposeMachines(Machines):
     def _document_for(self, project: Project) -> isolation.Document:
         config = self.plan.config
         document = isolation.own_copy(document_of(*config.compose_files), built_images(*config.compose_files))
+        isolation.add_aliases(document, self._deployment, container_names(*config.compose_files))
         if self.plan.is_detached:
             services = self._deployment.services.values()
             mounts = [mount for service in services for mount in service.container.mounts]

@@ -26,6 +26,7 @@ from docker.models.containers import Container
 from docker.models.networks import Network
 from docker.models.volumes import Volume
 
+from splitbrain.harness.clusters.container_names import ContainerNames
 from splitbrain.harness.clusters.deployment import Deployment, from_compose
 from splitbrain.harness.clusters.deployment_secrets import register_secrets, register_unresolved_secrets
 from splitbrain.harness.clusters.docker.engine import (
@@ -70,6 +71,7 @@ def label_of(files: Sequence[Path]) -> str:
     return f"compose file {' with '.join(map(str, files))}"
 
 
+@once_per_command
 def deployment_of(*files: Path) -> Deployment:
     """Let Compose resolve and merge the files, or raise `ConfigError`."""
     document = document_of(*files)
@@ -100,6 +102,11 @@ def document_of(*files: Path) -> Any:
         if not file.is_file():
             raise ConfigError(f"compose file {file}: no such file; give it with --file")
     return yaml.safe_load(run_compose(files, "config"))
+
+
+def container_names(*files: Path) -> ContainerNames:
+    """Return the host names of the user's own project, and those that the files derive from our name for it."""
+    return ContainerNames(deployment_of(*files), (PREFIX, user_project(*files)))
 
 
 def user_project(*files: Path) -> str:

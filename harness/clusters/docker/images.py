@@ -26,6 +26,7 @@ from docker.models.images import Image
 
 import splitbrain
 from splitbrain.harness.clusters.docker import builder, tags
+from splitbrain.harness.clusters.docker.compression import DECOMPRESSION_ERRORS
 from splitbrain.harness.clusters.docker.engine import (
     ENGINE_ERRORS,
     STEP_ERRORS,
@@ -52,7 +53,12 @@ _PRINT_VERSION = (
 )
 BASE_TIMEOUT_S = 900
 PROGRESS_INTERVAL_S = 10.0
-_ARCHIVE_ERRORS: tuple[type[Exception], ...] = (*STEP_ERRORS, tarfile.TarError)
+_ARCHIVE_ERRORS: tuple[type[Exception], ...] = (
+    *STEP_ERRORS,
+    *DECOMPRESSION_ERRORS,
+    EOFError,
+    tarfile.TarError,
+)
 
 Log = Callable[[str], None]  # shows a line of progress to the user
 

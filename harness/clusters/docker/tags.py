@@ -13,10 +13,12 @@ import posixpath
 import re
 import tarfile
 import tempfile
+from pathlib import Path
 from typing import IO
 
 from docker.models.images import Image
 
+from splitbrain.harness.clusters.docker.compression import uncompressed
 from splitbrain.harness.clusters.docker.engine import ENGINE_ERRORS, Engine, connect_engine, id_of
 from splitbrain.harness.process.command_cache import once_per_command
 
@@ -26,12 +28,13 @@ ARCHIVES = "splitbrain-archive"  # the repository of the images that were loaded
 
 
 def full_name(name: str) -> str:
-    """Return the spelling of an image's name by which it can be compared.
+    """Return the name of an image without the default registry, and with the default tag.
 
-    >>> full_name("docker.io/library/redis"), full_name("localhost:5000/db:2")
-    ('redis:latest', 'localhost:5000/db:2')
+    >>> full_name("docker.io/library/postgres"), full_name("registry:5000/db"), full_name("db:1")
+    ('postgres:latest', 'registry:5000/db:latest', 'db:1')
     """
-    name = name.removeprefix("docker.io/").removeprefix("library/")
+    for prefix in ("index.docker.io/", "docker.io/", "library/", "localhost/"):
+        name = name.removeprefix(prefix)
     return name if ":" in name.rpartition("/")[2] else f"{name}:latest"
 
 
@@ -74,7 +77,12 @@ def load_archive(archive: str) -> str:
 
 
 def _copy_without_tags(archive: str, output: IO[bytes]) -> None:
-    with tarfile.open(archive, "r|*") as source, tarfile.open(fileobj=output, mode="w") as target:
+    with (
+        Path(archive).open("rb") as raw,
+        uncompressed(raw) as plain,
+        tarfile.open(fileobj=plain) as source,
+        tarfile.open(fileobj=output, mode="w") as target,
+    ):
         for member in source:
             name = posixpath.normpath(member.name)
             content = source.extractfile(member) if member.isfile() else None

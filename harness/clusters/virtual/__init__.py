@@ -15,7 +15,6 @@ debugger             gdb on a stopped host
 blueprints           the settings of each container of a plan
 container            the programs of one container
 health               the schedule and the result of its health check
-names                the host names of containers
 container_view       the files that a container sees
 volumes              the directories that containers share or keep
 disks                power loss and disk errors

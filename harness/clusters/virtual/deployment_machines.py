@@ -16,9 +16,10 @@ from typing import Any
 from splitbrain.harness.clusters.compose.project import (
     PREFIX,
     UP_TIMEOUT_S,
+    container_names,
     deployment_with_nodes,
-    user_project,
 )
+from splitbrain.harness.clusters.container_names import ContainerNames
 from splitbrain.harness.clusters.deployment import Condition
 from splitbrain.harness.clusters.real.host.process import describe_exit
 from splitbrain.harness.clusters.real.machines import Launch
@@ -26,7 +27,6 @@ from splitbrain.harness.clusters.real.node import RealNode
 from splitbrain.harness.clusters.virtual import file_view
 from splitbrain.harness.clusters.virtual.blueprints import Blueprint
 from splitbrain.harness.clusters.virtual.container_machines import ContainerMachines
-from splitbrain.harness.clusters.virtual.names import ContainerNames
 from splitbrain.harness.clusters.virtual.net import dns
 from splitbrain.harness.errors import SetupError
 from splitbrain.harness.plan import Plan
@@ -51,7 +51,7 @@ class DeploymentMachines(ContainerMachines):
         by_container = {name: blueprints[spec.name] for name, spec in self._services.items()}
         super().__init__(plan, service, directory, tracer, by_container)
         self.specs |= {node: services[node] for node in plan.nodes}
-        self._host_names = ContainerNames(deployment, (PREFIX, user_project(*plan.config.compose_files)))
+        self._host_names = container_names(*plan.config.compose_files)
 
     # -- names
 

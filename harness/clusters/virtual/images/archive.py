@@ -12,24 +12,18 @@ In `NAME@DIGEST`, the digest is that of an index or a manifest, so only the tree
 from __future__ import annotations
 
 import contextlib
-import gzip
 import hashlib
 import io
-import sys
 import tarfile
-import zlib
 from collections.abc import Iterator, Sequence
 from pathlib import Path
 from typing import IO, Any, NamedTuple, cast
 
 import msgspec
 
+from splitbrain.harness.clusters.docker.compression import uncompressed
+from splitbrain.harness.clusters.docker.tags import full_name
 from splitbrain.harness.clusters.virtual.images.layers import LayerError, Unpacker
-
-if sys.version_info >= (3, 14):
-    from compression import zstd
-else:
-    from backports import zstd
 
 MANIFEST, INDEX = "manifest.json", "index.json"
 PLATFORM = "linux/amd64"
@@ -42,12 +36,8 @@ CONFIG_TYPES = (
     "application/vnd.oci.image.config.v1+json",
     "application/vnd.docker.container.image.v1+json",
 )
-DECOMPRESSION_ERRORS = (zlib.error, zstd.ZstdError)
 DOCUMENT_BYTES_MAX = 16 << 20  # for each index, manifest and configuration file
 PADDING_BYTES_MAX = 1 << 20  # the zeros after the last file of a layer, which count towards its digest
-# The first bytes of compressed data.
-GZIP, ZSTD = b"\x1f\x8b", b"\x28\xb5\x2f\xfd"
-ZSTD_SKIPPABLE = tuple(bytes([first]) + b"\x2a\x4d\x18" for first in range(0x50, 0x60))
 
 
 class _ManifestEntry(msgspec.Struct, rename="pascal"):
@@ -192,24 +182,13 @@ def unpack(file: Path, member: ArchivedImage, root: Path) -> int:
     unpacker = Unpacker(root)
     with _open_archive(file) as archive:
         for name, expected in zip(member.layers, member.description.rootfs.diff_ids, strict=True):
-            layer = _DigestReader(_uncompressed(archive.open(name)))
+            layer = _DigestReader(uncompressed(archive.open(name)))
             unpacker.apply(cast("IO[bytes]", layer))
             layer.read(PADDING_BYTES_MAX)
             if f"sha256:{layer.digest.hexdigest()}" != expected:
                 raise LayerError(f"the layer {name} does not have the digest that the image lists")
     unpacker.finish()
     return unpacker.size_bytes
-
-
-def full_name(name: str) -> str:
-    """Return the name of an image without the default registry, and with the default tag.
-
-    >>> full_name("docker.io/library/postgres"), full_name("registry:5000/db"), full_name("db:1")
-    ('postgres:latest', 'registry:5000/db:latest', 'db:1')
-    """
-    for prefix in ("index.docker.io/", "docker.io/", "library/", "localhost/"):
-        name = name.removeprefix(prefix)
-    return name if ":" in name.rpartition("/")[2] else f"{name}:latest"
 
 
 class _DigestReader:
@@ -253,13 +232,5 @@ class _Archive:
 
 @contextlib.contextmanager
 def _open_archive(file: Path) -> Iterator[_Archive]:
-    with file.open("rb") as raw, _uncompressed(raw) as content, tarfile.open(fileobj=content) as tar:
+    with file.open("rb") as raw, uncompressed(raw) as content, tarfile.open(fileobj=content) as tar:
         yield _Archive(tar)
-
-
-def _uncompressed(source: IO[bytes]) -> IO[bytes] | io.BufferedIOBase:
-    start = source.read(len(ZSTD))
-    source.seek(0)
-    if start == ZSTD or start in ZSTD_SKIPPABLE:
-        return zstd.ZstdFile(source)
-    return gzip.GzipFile(fileobj=source) if start.startswith(GZIP) else source

@@ -23,6 +23,7 @@ from typing import Any, NamedTuple
 import msgspec
 
 from splitbrain.harness.clusters.docker import images
+from splitbrain.harness.clusters.docker.compression import DECOMPRESSION_ERRORS
 from splitbrain.harness.clusters.docker.engine import (
     ENGINE_ERRORS,
     connect_engine,
@@ -43,7 +44,7 @@ _READ_ERRORS = (
     EOFError,
     OSError,
     tarfile.TarError,
-    *archive.DECOMPRESSION_ERRORS,
+    *DECOMPRESSION_ERRORS,
     msgspec.MsgspecError,
     RecursionError,
 )

@@ -13,7 +13,9 @@ from splitbrain.harness import config
 from splitbrain.harness import plan as plans
 from splitbrain.harness.clusters.bind_mounts import CopiedPaths
 from splitbrain.harness.clusters.compose import builds, isolation, project
+from splitbrain.harness.clusters.container_names import ContainerNames
 from splitbrain.harness.clusters.container_spec import Mount
+from splitbrain.harness.clusters.deployment import from_compose
 from splitbrain.harness.clusters.docker import tags
 from splitbrain.harness.clusters.virtual.volumes import Volumes
 from splitbrain.harness.config import flags
@@ -51,9 +53,12 @@ def test_references_to_a_renamed_container_follow_it():
         "api": {"external_links": ["shop-db:sql", "other"], "volumes_from": ["container:shop-db:rw"]},
         "sidecar": {"network_mode": "container:shop-db"},
     }
-    own = isolation.own_copy({"services": services, "networks": {"default": {"name": "net"}}}, {})
+    document = {"services": services, "networks": {"default": {"name": "net"}}}
+    own, deployment = isolation.own_copy(document, {}), from_compose(document)
+    isolation.add_aliases(own, deployment, ContainerNames(deployment, ["shop"]))
     db, api, sidecar = own["services"].values()
-    assert db == {"networks": {"default": {"aliases": ["shop-db", "db.net", "shop-db.net"]}}}
+    assert db == {"networks": {"default": {"aliases": ["db", "db.net", "shop-db", "shop-db.net"]}}}
+    assert "shop-api-1" in api["networks"]["default"]["aliases"]
     assert (api["links"], api["external_links"], api["volumes_from"]) == (["db:sql"], ["other"], ["db:rw"])
     assert sidecar == {"network_mode": "service:db"}
     assert own["networks"] == {"default": {}}
@@ -73,7 +78,7 @@ def test_a_detached_copy_has_no_connection_to_the_machine():
     }
     own = isolation.own_copy(document, {})
     isolation.detach(own, {"/a$b": "/copy/a$b"}.get)
-    assert set(own["services"]["db"]) == {"volumes", "networks"}
+    assert set(own["services"]["db"]) == {"volumes"}
     assert own["services"]["db"]["volumes"][0] == "/copy/a$$b:/data:rw"
     assert (own["networks"], own["volumes"]) == ({"x": {"internal": False}}, {"bound": {}})
 

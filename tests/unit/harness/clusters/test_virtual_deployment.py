@@ -6,10 +6,10 @@ from types import SimpleNamespace
 import pytest
 
 from splitbrain.harness.clusters.compose.project import user_project
+from splitbrain.harness.clusters.container_names import ContainerNames
 from splitbrain.harness.clusters.container_spec import container_of
 from splitbrain.harness.clusters.deployment import HealthCheck, from_compose, health_check_of_image
 from splitbrain.harness.clusters.virtual.health import HealthMonitor
-from splitbrain.harness.clusters.virtual.names import ContainerNames
 from splitbrain.harness.sim.kernel import loop as sim_loop
 
 

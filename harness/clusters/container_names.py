@@ -26,14 +26,30 @@ class ContainerNames:
         """Return the names by which another container reaches this one; without a `client`, those in all networks."""
         service = self._services[container]
         links = self._services[client].container.links if client else {}
-        own_names = [container, service.name, *self._engine_names(container)]
-        own_names += (alias for alias, target in links.items() if target == service.name)
+        aliases = [alias for alias, target in links.items() if target == service.name]
         return [
-            f"{name}{suffix}".lower()
+            name.lower()
             for network in self._shared_networks(container, client or container)
-            for suffix in ("", *self._suffixes(network))
-            for name in (*own_names, *service.container.names[network])
+            for name in self._in_network(container, network, aliases)
         ]
+
+    def of_service(self, service: str, network: str) -> list[str]:
+        """Return the names that all replicas of a service have in a network, as they are spelled in the file."""
+        by_replica = [
+            set(self._in_network(replica, network)) for replica in self._deployment.nodes_of(service)
+        ]
+        return sorted(set.intersection(*by_replica)) if by_replica else []
+
+    def _in_network(self, container: str, network: str, aliases: Sequence[str] = ()) -> list[str]:
+        service = self._services[container]
+        names = (
+            container,
+            service.name,
+            *self._engine_names(container),
+            *aliases,
+            *service.container.names[network],
+        )
+        return [f"{name}{suffix}" for suffix in ("", *self._suffixes(network)) for name in names]
 
     def resolve(self, name: str, client: str) -> list[str]:
         """Return the containers that a name means for a client. A link hides other containers of its name."""
