@@ -35,6 +35,8 @@ def own_copy(document: Mapping[str, Any], built_images: Mapping[str, str]) -> Do
         service["image"] = image
         for key in ("build", "pull_policy", "develop"):
             service.pop(key, None)
+    for service in own["services"].values():
+        _make_valid_input(service)
     _rename_containers(own["services"])
     _rename_volumes(own)
     for network in _section(own, "networks").values():
@@ -101,6 +103,16 @@ def add_aliases(own: Document, deployment: Deployment, names: ContainerNames) ->
                 network: endpoint | {"aliases": names.of_service(name, network)}
                 for network, endpoint in endpoints.items()
             }
+
+
+def _make_valid_input(service: dict[str, Any]) -> None:
+    """Rewrite what Compose 1 prints but cannot read: a port range in the long form, and duplicates from a merge."""
+    for index, port in enumerate(service.get("ports", ())):
+        if isinstance(port, dict) and "-" in str(port.get("published")) and "host_ip" not in port:
+            service["ports"][index] = f"{port['published']}:{port['target']}/{port.get('protocol', 'tcp')}"
+    for key, items in service.items():
+        if isinstance(items, list) and key not in ("command", "entrypoint"):
+            service[key] = [item for index, item in enumerate(items) if item not in items[:index]]
 
 
 def _rename_containers(services: Mapping[str, Any]) -> None:

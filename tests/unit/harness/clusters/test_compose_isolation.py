@@ -64,6 +64,12 @@ def test_references_to_a_renamed_container_follow_it():
     assert own["networks"] == {"default": {}}
 
 
+def test_the_output_of_compose_1_becomes_valid_input():
+    service = {"dns": ["::1", "::1"], "command": ["-v", "-v"], "ports": [{"published": "1-2", "target": 3}]}
+    own = isolation.own_copy({"services": {"db": service}}, {})
+    assert own["services"]["db"] == {"dns": ["::1"], "command": ["-v", "-v"], "ports": ["1-2:3/tcp"]}
+
+
 def test_writing_to_the_volumes_of_another_container_is_rejected():
     with pytest.raises(ConfigError, match="volumes of your container mine; add :ro"):
         isolation.own_copy({"services": {"db": {"volumes_from": ["container:mine:rw"]}}}, {})

@@ -15,8 +15,8 @@ from tests.support.image_archives import TIME_S, OciLayout, accounts, entry, wri
 if sys.platform != "linux":
     pytest.skip("images need Linux", allow_module_level=True)
 
+from splitbrain.harness.clusters.docker.compression import zstd
 from splitbrain.harness.clusters.virtual.images import cache, layers, tree
-from splitbrain.harness.clusters.virtual.images.archive import zstd
 
 
 @pytest.fixture
