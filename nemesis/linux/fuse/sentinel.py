@@ -14,6 +14,7 @@ from __future__ import annotations
 import mmap
 import os
 import socket
+import tempfile
 import threading
 import time
 import traceback
@@ -37,7 +38,8 @@ class Sentinel:
             self._socket_to_child.close()
             _keep_dirty(f"{mountpoint}/{NAME}", child_end)
         child_end.close()
-        self.descriptor = os.memfd_create(NAME)
+        with tempfile.TemporaryFile() as file:  # some builds of Python lack `os.memfd_create`
+            self.descriptor = os.dup(file.fileno())
         os.ftruncate(self.descriptor, mmap.PAGESIZE)
         self._is_commit_due = threading.Event()
         self._written_s = 0.0  # when the kernel last wrote the page

@@ -27,7 +27,7 @@ IP_BIND_ADDRESS_NO_PORT, IP_ADD_SOURCE_MEMBERSHIP = 24, 39
 IPV6_MTU_DISCOVER, IPV6_MTU, IPV6_RECVERR = 23, 24, 25
 MCAST_JOIN_GROUP, MCAST_JOIN_SOURCE_GROUP = 42, 46
 SO_TIMESTAMP, SO_TIMESTAMPNS = 29, 35
-UDP_SEGMENT = 103
+TCP_NOTSENT_LOWAT, IPV6_DONTFRAG, UDP_SEGMENT = 25, 62, 103
 
 
 class Options(msgspec.Struct, gc=False):
@@ -140,7 +140,7 @@ _INTEGER_OPTIONS: dict[tuple[int, int], tuple[str, Callable[[int], int]]] = {
     (IPPROTO_TCP, socket.TCP_KEEPCNT): ("keepalive_count", _within(1, 127)),
     (IPPROTO_TCP, socket.TCP_SYNCNT): ("syn_retries", _within(1, 127)),
     (IPPROTO_TCP, socket.TCP_USER_TIMEOUT): ("user_timeout_ms", _within(0, INT_MAX)),
-    (IPPROTO_TCP, socket.TCP_NOTSENT_LOWAT): ("unsent_low_water", int),
+    (IPPROTO_TCP, TCP_NOTSENT_LOWAT): ("unsent_low_water", int),
     # Linux rounds this up to the time of a retransmission of the handshake: 1, 3, 7 ... seconds.
     (IPPROTO_TCP, socket.TCP_DEFER_ACCEPT): (
         "defer_accept_s",
@@ -166,7 +166,7 @@ _INTEGER_OPTIONS: dict[tuple[int, int], tuple[str, Callable[[int], int]]] = {
     (IPPROTO_IPV6, socket.IPV6_RECVPKTINFO): ("reports_destination6", bool),
     (IPPROTO_IPV6, socket.IPV6_RECVHOPLIMIT): ("reports_hops6", bool),
     (IPPROTO_IPV6, socket.IPV6_RECVTCLASS): ("reports_class6", bool),
-    (IPPROTO_IPV6, socket.IPV6_DONTFRAG): ("never_fragments6", bool),
+    (IPPROTO_IPV6, IPV6_DONTFRAG): ("never_fragments6", bool),
     (IPPROTO_IPV6, IPV6_MTU_DISCOVER): ("mtu_discovery6", _within(0, 5)),
     (IPPROTO_IPV6, IPV6_RECVERR): ("reports_errors6", bool),
     (IPPROTO_IPV6, socket.IPV6_MULTICAST_HOPS): ("multicast_hops6", _within(0, 255, 1)),
