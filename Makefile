@@ -26,7 +26,7 @@ CLANG_FORMAT ?= clang-format-14
 CORE_TESTS := $(foreach part,elections log membership options progress quorum reads replication snapshots stability \
   scenarios,$(wildcard tests/unit/raft/test_$(part).py)) splitbrain/raft/core
 
-.PHONY: run verdict constraints docker test test-system test-long test-corpus cover check site format clean
+.PHONY: run verdict constraints docker test test-integration test-system test-long test-corpus cover check site format clean
 
 run: $(VENV)/.run       ## a fault-injected run of the reference Raft in the simulator, checked
 	@$(MAKE) $(TOGETHER) verdict $(VENV)/.kernels
@@ -40,8 +40,11 @@ verdict: $(VENV)/.run
 docker: $(VENV)/.kernels  ## the same store in five containers, under partitions and latency by tc
 	$(BIN)/splitbrain run --cluster docker --fault partition --fault partition-leader --fault latency --time-limit 30 $(ARGS)
 
-test: $(VENV)/.dev      ## every feature
-	$(PYTEST) -n $(JOBS) --dist worksteal -m "not system and not long" $(ARGS)
+test: $(VENV)/.dev      ## every command and every package, in two minutes
+	$(PYTEST) -n $(JOBS) --dist worksteal -m "not integration and not system and not long" $(ARGS)
+
+test-integration: $(VENV)/.dev  ## the slower tests that need only Python
+	$(PYTEST) -n $(JOBS) --dist worksteal -m "integration and not system and not long" $(ARGS)
 
 test-system: $(VENV)/.dev  ## real processes, containers, databases and a browser; run nothing beside it
 	$(PYTEST) -m "system and not long and exclusive" $(ARGS) $(IF_ANY)

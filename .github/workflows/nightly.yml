@@ -24,10 +24,8 @@ jobs:
       - uses: actions/setup-python@v7
         with: { python-version: "3.11" }
       - uses: mamba-org/setup-micromamba@v2
-      - run: |
-          sudo sysctl -w kernel.apparmor_restrict_unprivileged_userns=0 # some tests give up root
-          sudo apt-get update
-          sudo apt-get install -y etcd-server fuse3 haproxy postgresql rabbitmq-server redis-server zookeeper
-          PATH="$HOME/micromamba-bin:$PATH" .ci/prepare servers consul
-          .venv/bin/splitbrain images build
-      - run: sudo env "PATH=$PATH" CI=true make test-long PART=${{ matrix.part }} # the tests of real clusters need root
+      - uses: ./.github/actions/system-tests
+        with:
+          target: test-long PART=${{ matrix.part }}
+          packages: rabbitmq-server zookeeper
+          conda: consul pyright

@@ -1,4 +1,4 @@
-# The checks that need only Python. The nightly workflow runs the long tier.
+# Every tier but the long one, which the nightly workflow runs.
 name: tests
 on:
   push: { branches: ["**"] }
@@ -22,13 +22,28 @@ jobs:
       - run: make run ARGS="--seed 1"
       - run: .ci/prepare toolchain
       - run: make check cover
-      - run: make test
-  newest-python:
+      - run: make test test-integration
+  system-tests:
+    runs-on: ubuntu-latest
+    timeout-minutes: 60
+    steps:
+      - uses: actions/checkout@v7
+        with: { persist-credentials: false }
+      - uses: actions/setup-python@v7
+        with: { python-version: "3.11" }
+      - uses: mamba-org/setup-micromamba@v2
+      - uses: ./.github/actions/system-tests
+        with: { target: test-system }
+  other-pythons:
     runs-on: ubuntu-latest
     timeout-minutes: 20
     steps:
       - uses: actions/checkout@v7
         with: { persist-credentials: false }
+      - uses: actions/setup-python@v7
+        with: { python-version: "3.11" }
       - uses: mamba-org/setup-micromamba@v2
       - run: sudo sysctl -w kernel.apparmor_restrict_unprivileged_userns=0
       - run: PATH="$HOME/micromamba-bin:$PATH" .ci/newest-python
+      - run: .ci/prepare python
+      - run: PATH="$HOME/micromamba-bin:$PATH" .ci/conda-pythons
