@@ -14,7 +14,7 @@ from tests.support.image_archives import accounts, entry, programs, write_archiv
 pytestmark = [pytest.mark.system, pytest.mark.timeout(900), pytest.mark.usefixtures("host_tracer")]
 
 ROOT = Path(__file__).parents[2]
-POSTGRES = Path("/usr/lib/postgresql/15")
+POSTGRES = max(Path("/usr/lib/postgresql").glob("*"), default=None)
 ADAPTER = """
 import socket, splitbrain
 
@@ -277,11 +277,11 @@ def test_a_musl_image_replays_exactly(run, cli, tmp_path):
 
 @pytest.mark.long
 def test_postgresql_survives_power_losses_behind_an_entry_point_that_drops_root(run, cli, tmp_path):
-    if not POSTGRES.exists():
-        pytest.skip("no PostgreSQL 15; on Debian 12: apt-get install postgresql")
+    if POSTGRES is None:
+        pytest.skip("no PostgreSQL; on Debian: apt-get install postgresql")
     own = [POSTGRES / "bin" / name for name in ("postgres", "initdb", "pg_ctl", "psql")]
     own += [POSTGRES / "lib" / name for name in ("plpgsql.so", "dict_snowball.so")]
-    own += filter(Path.is_file, Path("/usr/share/postgresql/15").rglob("*"))
+    own += filter(Path.is_file, Path("/usr/share/postgresql", POSTGRES.name).rglob("*"))
     tools = programs("sh", "id", "mkdir", "chown", "chmod", "rm", "setpriv", *map(str, own[:4]))
     files = [entry(str(file), file.read_bytes()) for file in own]
     files += [

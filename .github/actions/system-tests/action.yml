@@ -14,10 +14,13 @@ runs:
       run: |
         sudo sysctl -w kernel.apparmor_restrict_unprivileged_userns=0 # some tests give up root
         sudo apt-get update
-        sudo apt-get install -y debian-archive-keyring docker-compose etcd-server fuse3 gdb haproxy mmdebstrap \
+        sudo apt-get install -y docker-compose etcd-server fuse3 gdb haproxy \
           musl-tools postgresql redis-server user-mode-linux $PACKAGES
         PATH="$HOME/micromamba-bin:$PATH" .ci/prepare servers $CONDA_PACKAGES
-        sudo .ci/prepare base-image
+        docker build --tag splitbrain-base - <<'END' # docker/make-base needs Debian's package sources
+        FROM debian:12-slim
+        RUN apt-get update && apt-get install -y --no-install-recommends python3 iproute2 iptables haproxy openssh-server sudo
+        END
         .venv/bin/splitbrain images build
     - shell: bash
       env:
