@@ -484,7 +484,8 @@ def _subject(times: Sequence[int], fall: int) -> str:
 
 def assumptions_on_times(unused: Iterable[Assumption]) -> Iterator[Assumption]:
     """For a file without times or indexes, yield the assumption that none of its unused fields holds times."""
-    names = (match[1] for assumption in unused if (match := _UNUSED_FIELD.match(assumption.subject)))
+    # Sorted, because the scanner and the general reader list nested fields in different orders.
+    names = sorted(match[1] for assumption in unused if (match := _UNUSED_FIELD.match(assumption.subject)))
     alternatives = tuple(
         replace(_BY_TIME, fields=(f"time={name}",)) for name in names if may_hold_times(name)
     )

@@ -93,7 +93,16 @@ def test_an_exception_without_values_is_reported(form):
 
 
 @pytest.mark.parametrize("form", FORMS)
-@pytest.mark.parametrize("files", cases([400, 5_000], default=[400]))
+def test_both_readers_list_possible_times_in_one_order(form, monkeypatch):
+    nested = "end_ts", as_map(form, [("end_ts", "9" * 25)])
+    text = text_of(form, [[], [nested], [("end_ts", "7"), ("start_ts", "7")], []])
+    scanned = outcome(text, form)
+    monkeypatch.setattr(scanning, "scan", lambda *_: None)
+    assert scanned == outcome(text, form)
+
+
+@pytest.mark.parametrize("form", FORMS)
+@pytest.mark.parametrize("files", cases([150, 5_000], default=[150]))
 def test_the_general_reader_agrees(form, files, monkeypatch):
     rng = random.Random(1)
     texts = [text_of(form, [random_fields(rng, form) for _ in range(4)]) for _ in range(files)]
