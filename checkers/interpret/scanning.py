@@ -263,6 +263,9 @@ class _TableReader(_LayoutReader):
         rows = JsonRows(file, names, separator)
         reading = self.read_buffers(rows.read)
         # A word such as NULL was read as null. If a write has it, it may be a real value.
+        # With a user-defined model, the events do not show that, because other fields take the place of a null value.
+        if rows.has_null_words and self.mapping.terms:
+            raise UnusualError
         samples = History(reading.lines).samples if rows.has_null_words else ()
         if any(op.type == "invoke" and op.value is None and table.may_write(op.f) for op in samples):
             raise UnusualError

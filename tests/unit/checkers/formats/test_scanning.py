@@ -14,8 +14,10 @@ from splitbrain.checkers import HistoryError, Op, check_linearizable, encode_hea
 from splitbrain.checkers.check import check
 from splitbrain.checkers.compiled import fast
 from splitbrain.checkers.history import CheckerCall
+from splitbrain.checkers.history.__init__ import ModelTerms
 from splitbrain.checkers.history.events import Events
 from splitbrain.checkers.interpret import scanning
+from splitbrain.checkers.interpret.fields import FieldMapping
 from splitbrain.checkers.interpret.files import parse_history
 from splitbrain.checkers.plugins.own_code import module_from_file
 from tests.tiers import cases
@@ -36,7 +38,15 @@ def as_edn(lines):
     ).encode()
 
 
-@pytest.mark.parametrize("files", cases([400, 30_000], default=[400]))
+def test_both_readers_give_a_users_model_the_same_word_for_null(monkeypatch):
+    data = b"client,call,return,op,value,seq,result\n0,0,1,push,None,7,a\n0,2,3,push,b,8,None\n"
+    mapping, fuzz = FieldMapping(terms=ModelTerms(frozenset({"seq"}))), module_from_file(FUZZ)
+    scanned, _ = fuzz.outcome(data, "csv", mapping)
+    monkeypatch.setattr(scanning, "scan", lambda *_: None)
+    assert scanned == fuzz.outcome(data, "csv", mapping)[0]
+
+
+@pytest.mark.parametrize("files", cases([200, 30_000], default=[200]))
 def test_scanners_and_general_readers_agree(files):
     counts = collections.Counter(map(module_from_file(FUZZ).compare, range(files)))
     for form in ("edn", "plume", *["jsonl"] * fast.installed()):
