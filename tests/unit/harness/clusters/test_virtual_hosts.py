@@ -221,11 +221,12 @@ def test_every_kind_of_sync_takes_time(run):
     script = """
     import ctypes, mmap
     libc, plain = ctypes.CDLL(None), os.open("f", os.O_RDWR | os.O_CREAT)
+    vector, RWF_SYNC = (ctypes.c_char_p * 2)(b"x", 1), 4  # some builds of Python lack the flags of os.pwritev
     for call in (
         lambda: os.write(plain, b"x"), lambda: libc.sync_file_range(plain, 0, 0, 2),
         lambda: os.write(os.open("f", os.O_RDWR | os.O_SYNC), b"x"), lambda: os.fdatasync(plain),
         lambda: os.pwrite(os.open("f", os.O_RDWR | os.O_DSYNC), b"x", 0), lambda: mmap.mmap(plain, 1).flush(),
-        lambda: os.pwritev(plain, [b"x"], 0, os.RWF_SYNC), lambda: libc.sync_file_range(plain, 0, 0, 7),
+        lambda: libc.pwritev2(plain, vector, 1, 0, RWF_SYNC), lambda: libc.sync_file_range(plain, 0, 0, 7),
     ):
         before = time.monotonic_ns(); call(); print(int(time.monotonic_ns() - before > 40_000), end="")
     """
@@ -342,7 +343,7 @@ def test_a_parent_sees_each_exit_at_once(run):
 def test_a_futex_wakes_a_process_that_maps_it_at_another_address(run):
     script = """
     import ctypes, mmap
-    libc, file = ctypes.CDLL(None), os.memfd_create(""); os.truncate(file, 64)
+    libc = ctypes.CDLL(None); file = libc.memfd_create(b"", 0); os.truncate(file, 64)
     one, other = ((ctypes.c_char * 64).from_buffer(mmap.mmap(file, 64)) for _ in "ab")
     libc.sem_init(one, 1, 0)
     if os.fork() == 0: time.sleep(1); libc.sem_post(other); time.sleep(9)
