@@ -113,7 +113,12 @@ def test_reading_counts_only_toward_limits_that_are_set(monkeypatch):
 
 
 def test_a_violation_that_was_found_before_stands(monkeypatch):
-    monkeypatch.setattr(Check, "search_all", spin)
+    def overrun(*_arguments, **_options):
+        monkeypatch.setattr(time, "process_time", lambda: 1.0)
+        spin()
+
+    monkeypatch.setattr(time, "process_time", lambda: 0.0)
+    monkeypatch.setattr(Check, "search_all", overrun)
     assert check(STALE, "register", budget=Budget(seconds=0.1)).valid == "invalid"
 
 

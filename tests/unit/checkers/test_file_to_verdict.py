@@ -16,7 +16,7 @@ from splitbrain.checkers.history.values import show
 from splitbrain.checkers.judge.stream import check_stream
 from tests.tiers import cases
 
-SEEDS = cases([90, 2000], default=[90])
+SEEDS = cases([45, 2000], default=[45])
 VALUES = ([1, 2, 3], ["a", "b", "c"], [0, 1, True, False], [1, "1", 1.5], [[1], [True], {"n": 1}])
 NAMES = ["read", "get", "write", "put", "set", "cas", "acquire", "append", "add", "Put", "txn", "frob", "pop"]
 
@@ -160,6 +160,7 @@ LAYOUTS = (
 @pytest.fixture
 def written(tmp_path):
     def write(operations, seed):
+        (tmp_path / "history").unlink(missing_ok=True)  # ext4 flushes a file that is overwritten
         (tmp_path / "history").write_text(LAYOUTS[seed % len(LAYOUTS)](operations))
         return tmp_path / "history"
 

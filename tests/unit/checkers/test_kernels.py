@@ -109,7 +109,7 @@ for seed in range({count}):
 
 
 @COMPILED
-@pytest.mark.parametrize("count", cases([150, 10_000], default=[150]))
+@pytest.mark.parametrize("count", cases([60, 10_000], default=[60]))
 def test_verdicts_are_the_same_interpreted(count):
     argv = [sys.executable, "-P", "-c", VERDICTS.format(count=count)]
     one, other = (

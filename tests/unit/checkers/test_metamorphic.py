@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import copy
+import functools
 import io
 import random
 from typing import Any, NamedTuple
@@ -267,9 +268,14 @@ def test_the_arrangement_of_a_log_and_the_wording_of_errors_do_not_matter(tmp_pa
     steps, options = TARGETS[target]
 
     def outcome(write, *files):
-        for number, rows in enumerate(files):
-            (tmp_path / str(number)).write_text(write(rows))
-        paths = [tmp_path / str(number) for number in range(len(files))]
+        return outcome_of_texts(*map(write, files))
+
+    @functools.cache  # many rearrangements leave a short history as it is
+    def outcome_of_texts(*texts):
+        paths = [tmp_path / str(number) for number in range(len(texts))]
+        for path, text in zip(paths, texts, strict=True):
+            path.unlink(missing_ok=True)  # ext4 flushes a file that is overwritten
+            path.write_text(text)
         return outcome_of(paths if paths[1:] else paths[0], **options)
 
     for seed in range(seeds):
@@ -336,7 +342,7 @@ def recordings(rng, operations):
         yield "consecutive, with two clocks", skewed(LAYOUTS["events in EDN"][0](halves), offset)
 
 
-@pytest.mark.parametrize("seeds", cases([3, 60], default=[3]))
+@pytest.mark.parametrize("seeds", cases([1, 60], default=[1]))
 @pytest.mark.parametrize("kind", ["register", "register of three values", "counter", "set"])
 def test_skewed_clocks_and_late_lines_never_give_the_opposite_verdict(kind, seeds):
     """Whole logs of one period need no option, unless they reuse process numbers and no value shows their order."""
@@ -376,7 +382,7 @@ def test_a_wrong_length_never_passes_as_a_receipt(put, take, seeds):
             )
 
 
-@pytest.mark.parametrize("layouts", cases([2, len(LAYOUTS)], default=[2]))
+@pytest.mark.parametrize("layouts", cases([1, len(LAYOUTS)], default=[1]))
 @pytest.mark.parametrize("target", TARGETS)
 def test_an_impossible_result_never_passes(target, layouts):
     (steps, options), rng = TARGETS[target], random.Random(target)

@@ -253,7 +253,8 @@ def test_every_kind_resolves_on_every_cluster_it_is_meant_for(name, count):
             plan(1, kinds=[name], nodes=nodes)
         return
     faults = FAULTS[name].draw(nodes, Random(3))
-    for fault in (next(faults) for _ in range(30)):
+    distinct = {repr(fault): fault for fault in (next(faults) for _ in range(30))}
+    for fault in distinct.values():
         for leader in (None, *nodes):
             effect = resolve(fault, nodes, Now(leader=leader))
         if count > 2:  # of two nodes both are the majority, so a ring is whole

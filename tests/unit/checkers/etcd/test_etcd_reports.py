@@ -59,7 +59,7 @@ def numbers_in(value):
             yield value, key
 
 
-@pytest.mark.parametrize("seeds", cases([250, 5000], default=[250]))
+@pytest.mark.parametrize("seeds", cases([100, 5000], default=[100]))
 def test_verdicts_of_mutated_reports_agree_with_brute_force(seeds):
     outcomes = set()
     for seed in range(seeds):

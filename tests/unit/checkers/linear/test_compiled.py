@@ -1,7 +1,7 @@
 """The compiled searches against the oracle and against the plain ones."""
 
+import math
 import random
-import time
 
 import pytest
 
@@ -60,17 +60,17 @@ def random_operations(rng, count, clients, info, values, *, broken):
 
 
 def meter(configurations=10**5):
-    return Meter(configurations, 10**9, time.process_time() + 1000)
+    return Meter(configurations, 10**9, math.inf)
 
 
-@pytest.mark.parametrize("large_below", cases([500, 3_000], default=[500]))
-def test_compiled_searches_agree(large_below):
+@pytest.mark.parametrize("seeds", cases([500, 3_000], default=[500]))
+def test_compiled_searches_agree(seeds):
     """Both orders, small histories against the oracle and larger ones against the plain searches."""
     verdicts = []
-    for seed in range(3_000):
+    for seed in range(seeds):
         rng = random.Random(f"compiled {seed}")
         model = model_by_name(rng.choice(("cas-register", "etcd-register")), 0)
-        small = seed % 50 > 0 or seed >= large_below
+        small = seed % 50 > 0
         lines = random_operations(
             rng,
             rng.randint(1, 11) if small else rng.randint(40, 160),
@@ -95,7 +95,7 @@ def test_compiled_searches_agree(large_below):
             assert outcome.valid is not None or not small
             if outcome.valid:
                 verify(replay(problem, Levels(problem), outcome.trail), history, model)
-    assert 500 < sum(map(bool, verdicts)) < 2_900
+    assert 1 / 6 < sum(map(bool, verdicts)) / seeds < 29 / 30
 
 
 def test_a_hard_history_end_to_end(monkeypatch):

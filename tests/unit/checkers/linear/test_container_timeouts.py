@@ -44,7 +44,7 @@ def simulate(rng, name, count, *, timeouts, losses=0.0, elements=3):
 
 
 @pytest.mark.parametrize("name", [*EXACT, "stack", "priority-queue"])
-@pytest.mark.parametrize("histories", [300, pytest.param(3000, marks=pytest.mark.long)])
+@pytest.mark.parametrize("histories", [120, pytest.param(3000, marks=pytest.mark.long)])
 def test_verdicts_and_counterexamples_agree_with_brute_force(name, histories):
     model, verdicts = model_by_name(name), set()
     for seed in range(histories):

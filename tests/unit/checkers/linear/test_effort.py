@@ -2,6 +2,7 @@
 
 import random
 import time
+import types
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -94,10 +95,12 @@ def test_a_hard_key_does_not_delay_the_verdict_on_another():
 
 @pytest.mark.parametrize("stage", [(Check, "_explanation"), (confirmation, "_confirmed")])
 def test_explanation_and_confirmation_count_against_the_time_limit(monkeypatch, stage):
+    clock = types.SimpleNamespace(now_s=0.0)
+    monkeypatch.setattr(time, "process_time", lambda: clock.now_s)
+
     def spin(*_):
-        deadline_s = time.process_time() + 10
-        while time.process_time() < deadline_s:
-            pass
+        while True:
+            clock.now_s += 1
 
     monkeypatch.setattr(*stage, spin)
     monkeypatch.setattr(budget, "OVERTIME_S", 0.0)

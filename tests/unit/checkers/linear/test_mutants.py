@@ -4,9 +4,9 @@ A mutant is one replacement in the text of a module. One that is not caught woul
 tests do not notice.
 """
 
+import math
 import random
 import sys
-import time
 from pathlib import Path
 from unittest import mock
 
@@ -137,9 +137,7 @@ def caught_by_search(search_module, problem_module):
         expected = is_linearizable(history, model)
         compiled = problem_module.compile_problem(history, model)
         for order in ("dfs", "bfs"):
-            searcher = search_module.Searcher(
-                compiled, search_module.Meter(20_000, 10**9, time.monotonic() + 100)
-            )
+            searcher = search_module.Searcher(compiled, search_module.Meter(20_000, 10**9, math.inf))
             try:
                 outcome = getattr(searcher, order)()
                 if outcome.valid is not expected:

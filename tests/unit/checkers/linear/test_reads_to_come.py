@@ -1,7 +1,7 @@
 """Strings and lists that only grow: the search that looks at the reads to come, against brute force."""
 
+import math
 import random
-import time
 
 import pytest
 
@@ -103,7 +103,7 @@ def test_the_first_impossible_completion_is_found():
     for seed in range(1_500):
         history, model = small(seed)
         exact = compile_exact(history.operations, model)
-        meter = Meter(10**6, 1 << 28, time.monotonic() + 1000)
+        meter = Meter(10**6, 1 << 28, math.inf)
         wanted = Searcher(exact, meter).bfs()
         if wanted.valid:
             continue

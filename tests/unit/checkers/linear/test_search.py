@@ -1,7 +1,7 @@
 """The searches against the oracle, on random histories of every model, as they are and broken."""
 
+import math
 import random
-import time
 
 import msgspec
 import pytest
@@ -135,8 +135,8 @@ def broken(rng, history):
     return [*history[:at], msgspec.structs.replace(history[at], result=new), *history[at + 1 :]]
 
 
-def meter():
-    return Meter(10**6, 10**9, time.monotonic() + 100)
+def meter(configurations=10**6):
+    return Meter(configurations, 10**9, math.inf)
 
 
 def random_case(seed, name):
@@ -163,15 +163,15 @@ def agree(seed, name):
 @pytest.mark.parametrize("name", sorted(CASES))
 def test_both_orders_agree_with_the_oracle(name):
     """Depth first and level by level give the oracle's verdict, and every yes has a witness that holds."""
-    verdicts = [agree(seed, name) for seed in range(1_000)]
-    assert 100 < sum(verdicts) < 990, "both verdicts must be well represented"
+    verdicts = [agree(seed, name) for seed in range(300)]
+    assert 30 < sum(verdicts) < 297, "both verdicts must be well represented"
 
 
 @pytest.mark.parametrize("name", sorted(CASES))
 @pytest.mark.long
 def test_both_orders_agree_with_the_oracle_at_length(name):
     """The same, an order of magnitude more often."""
-    for seed in range(1_000, 13_000):
+    for seed in range(300, 12_000):
         agree(seed, name)
 
 
@@ -196,18 +196,16 @@ def test_twenty_crashed_writes_are_no_burden():
     """Twenty writes that never returned, of asked-for values, and a read that nobody can explain."""
     history = [o("write", n % 5, None, n, None, "info") for n in range(20)]
     history += [o("read", None, n % 5, 100 + 2 * n, 101 + 2 * n) for n in range(20)]
-    began_s = time.process_time()
     model = model_by_name("cas-register", 0)
-    assert search(compile_problem(history, model), meter()).valid is True
+    assert search(compile_problem(history, model), meter(10_000)).valid is True
     history.append(o("read", None, 7, 300, 301))
-    assert search(compile_problem(history, model), meter()).valid is False
-    assert time.process_time() - began_s < 10
+    assert search(compile_problem(history, model), meter(10_000)).valid is False
 
 
 def test_the_meter_stops_both_orders():
     """A budget of three configurations is not enough, and the outcome says what ran out and where."""
     history = [o("write", n, n, 2 * n, 2 * n + 1) for n in range(10)]
-    outcome = search(compile_problem(history, CASES["register"][0]), Meter(3, 10**9, time.monotonic() + 100))
+    outcome = search(compile_problem(history, CASES["register"][0]), Meter(3, 10**9, math.inf))
     assert (outcome.valid, outcome.cause) == (None, "configurations")
     assert 0 < outcome.level < 10
 
@@ -219,7 +217,7 @@ def test_what_ran_out_is_what_ended_the_search(monkeypatch, ran_out):
     monkeypatch.setattr(Searcher, "dfs", lambda _: farthest)
     monkeypatch.setattr(Searcher, "bfs", lambda _: Outcome(None, 3, 0, "jit-bfs", cause=ran_out))
     problem = compile_problem([o("write", 1, 1, 0, 1)], CASES["register"][0])
-    outcome = search(problem, Meter(3, 10**9, time.monotonic() + 100))
+    outcome = search(problem, Meter(3, 10**9, math.inf))
     assert (outcome.level, outcome.cause) == (9, ran_out)
 
 

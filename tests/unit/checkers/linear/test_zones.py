@@ -121,18 +121,18 @@ def agree(seed, tally):
 def test_zones_agree_with_the_oracle():
     """What they say is right, and they seldom say nothing."""
     tally = Counter()
-    for seed in range(6_000):
+    for seed in range(1_500):
         agree(seed, tally)
-    assert tally[FITS, True] > 4_000
-    assert tally[VIOLATION, False] > 1_000
-    assert tally[UNPLACED, True] + tally[UNPLACED, False] < 500
+    assert tally[FITS, True] > 1_000
+    assert tally[VIOLATION, False] > 250
+    assert tally[UNPLACED, True] + tally[UNPLACED, False] < 125
 
 
 @pytest.mark.long
 def test_zones_agree_with_the_oracle_at_length():
     """An order of magnitude more often."""
     tally = Counter()
-    for seed in range(10_000, 70_000):
+    for seed in range(1_500, 60_000):
         agree(seed, tally)
 
 

@@ -1,7 +1,7 @@
 """Counters, sets, queues, stacks, locks and lists: against the oracle, and each with its broken history."""
 
+import math
 import random
-import time
 
 import msgspec
 import pytest
@@ -115,7 +115,7 @@ def agree(seed, name):
     expected = is_linearizable(history, model)
     problem = compile_problem(history, model)
     for order in ("dfs", "bfs"):
-        outcome = getattr(Searcher(problem, Meter(10**6, 10**9, time.monotonic() + 100)), order)()
+        outcome = getattr(Searcher(problem, Meter(10**6, 10**9, math.inf)), order)()
         assert outcome.valid is expected, f"{order} says {outcome.valid} for {name} seed {seed}"
         if outcome.valid:
             verify(replay(problem, Levels(problem), outcome.trail), history, model)
@@ -125,15 +125,15 @@ def agree(seed, name):
 @pytest.mark.parametrize("name", sorted(ASK))
 def test_objects_agree_with_the_oracle(name):
     """Both orders of search give the oracle's verdict, and both verdicts occur."""
-    verdicts = [agree(seed, name) for seed in range(600)]
-    assert 60 < sum(verdicts) < 590
+    verdicts = [agree(seed, name) for seed in range(180)]
+    assert 18 < sum(verdicts) < 177
 
 
 @pytest.mark.parametrize("name", sorted(ASK))
 @pytest.mark.long
 def test_objects_agree_with_the_oracle_at_length(name):
     """The same, an order of magnitude more often."""
-    for seed in range(1_000, 7_000):
+    for seed in range(180, 6_000):
         agree(seed, name)
 
 

@@ -2,12 +2,15 @@
 
 from __future__ import annotations
 
+import itertools
 import json
+import signal
+import types
 
 import pytest
 
 from splitbrain.harness.campaign import pool
-from splitbrain.harness.campaign.hunt import Detection, HuntResult, Mutant, hunt, summary
+from splitbrain.harness.campaign.hunt import SURVIVAL_SHARE, Detection, HuntResult, Mutant, hunt, summary
 from splitbrain.harness.clusters.sim import base
 from splitbrain.harness.commands.hunt import describe_outcome, markdown
 from splitbrain.harness.config import Config
@@ -15,14 +18,27 @@ from splitbrain.harness.record.failure import CRASH
 from splitbrain.harness.subjects import run_task
 from splitbrain.harness.subjects.base import Task
 from splitbrain.raft.bugs import BUGS
+from splitbrain.raft.node import Node
+
+RUN_S = 600
 
 
-def hunted(name, *, budget_s=30.0):
-    return hunt(Mutant(Config(bug=name), name, not BUGS[name].breaks, budget_s, 0.0))
+@pytest.fixture
+def hunted(monkeypatch):
+    """Hunt a bug for a number of runs: on the search's clock, each takes `RUN_S`."""
+    clock = types.SimpleNamespace(process_time=itertools.count(step=RUN_S).__next__)
+    monkeypatch.setattr("splitbrain.harness.campaign.hunt.time", clock)
+
+    def hunt_for(name, *, runs):
+        is_equivalent = not BUGS[name].breaks
+        budget_s = runs * RUN_S / (SURVIVAL_SHARE if is_equivalent else 1)
+        return hunt(Mutant(Config(bug=name), name, is_equivalent, budget_s, 0.0))
+
+    return hunt_for
 
 
-def test_a_bug_is_found_by_its_history():
-    found = hunted("applied-in-any-order")
+def test_a_bug_is_found_by_its_history(hunted):
+    found = hunted("applied-in-any-order", runs=50)
     assert found.state == "dead"
     assert found.by_history is not None
     assert found.runs == found.by_history.seed + 1
@@ -45,9 +61,9 @@ def test_a_cluster_that_answers_reads_and_no_writes_makes_no_progress(bug):
     assert any("request failed or timed out" in line for line in result.evidence)
 
 
-def test_what_is_no_bug_survives():
-    found = hunted("snapshot-one-entry-old", budget_s=6.0)
-    assert (found.state, found.first) == ("survived", None)
+def test_what_is_no_bug_survives(hunted):
+    found = hunted("snapshot-one-entry-old", runs=2)
+    assert (found.state, found.first, found.runs) == ("survived", None, 2)
 
 
 @pytest.mark.parametrize(
@@ -129,7 +145,7 @@ def test_the_command_tells_what_became_of_each(cli):
         "--bug",
         "applied-in-any-order",
         "--budget",
-        "30s",
+        "10m",
         "--shrink",
         "none",
         "--jobs",
@@ -172,8 +188,16 @@ def test_what_cannot_be_hunted_is_refused(cli, args, says):
     assert says in result.stderr
 
 
-def test_a_run_is_interrupted_when_the_budget_is_spent():
-    result = run_task(Task(Config(time_limit_s=600), 1, keep=False, cpu_limit_s=1.0))
+def test_a_run_is_interrupted_when_the_budget_is_spent(monkeypatch):
+    def expire_timer(node, *arguments):
+        if next(messages) == 500:
+            assert signal.getitimer(signal.ITIMER_PROF)[0] > 0
+            signal.raise_signal(signal.SIGPROF)
+        on_message(node, *arguments)
+
+    messages, on_message = itertools.count(), Node.on_message
+    monkeypatch.setattr(Node, "on_message", expire_timer)
+    result = run_task(Task(Config(time_limit_s=20), 1, keep=False, cpu_limit_s=RUN_S))
     assert result.valid == "unknown"
     assert any(line.startswith("interrupted at ") for line in result.evidence)
 

@@ -48,7 +48,12 @@ def search(failing, tmp_path, monkeypatch, tries=3, run=execute):
     monkeypatch.setattr(real_nodes, "execute", another)
     plan, original = failing
     shrinker = real_nodes.RealNodeShrinker(
-        plan, Budget(120.0), steps.append, original=original, directory=tmp_path, tries=tries
+        plan,
+        Budget(seconds=1e9, attempts=300),
+        steps.append,
+        original=original,
+        directory=tmp_path,
+        tries=tries,
     )
     return shrinker.shrink(), steps
 

@@ -22,7 +22,7 @@ from splitbrain.nemesis.plan.faults import Kill
 from splitbrain.raft.node import Node
 from tests.support.needs_everybody import NeedsEverybodyNode
 
-BUDGET = Budget(seconds=240.0, attempts=300)
+BUDGET = Budget(seconds=1e9, attempts=300)
 
 
 def drawn(bug, seed, time_limit_s=5.0):
@@ -97,7 +97,7 @@ def test_what_is_wrong_stays_what_was_wrong_first(monkeypatch, first):
     pretended = Pretended()
     monkeypatch.setattr(shrinker, "try_candidate", pretended)
     monkeypatch.setattr(edits, "cut_off_end", lambda plan, *_: plan)
-    shrunk = shrink(plan, Budget(seconds=240.0, attempts=2000))
+    shrunk = shrink(plan, Budget(seconds=1e9, attempts=2000))
     assert shrunk.run.violations[0].what == first
     assert set(pretended.wanted[1:]) == {first}
     assert len(shrunk.case.ops) + len(shrunk.case.faults) == (2 if first == "etcd-register" else 1)
@@ -116,7 +116,7 @@ def test_a_plan_that_fails_in_another_way_only_is_not_shrunk(monkeypatch):
 def test_the_failure_to_keep_can_be_another_one_than_the_first(monkeypatch):
     monkeypatch.setattr(shrinker, "try_candidate", Pretended())
     monkeypatch.setattr(edits, "cut_off_end", lambda plan, *_: plan)
-    shrunk = keeping("invariant Log Matching", Budget(seconds=240.0, attempts=2000))
+    shrunk = keeping("invariant Log Matching", Budget(seconds=1e9, attempts=2000))
     assert len(shrunk.case.ops) + len(shrunk.case.faults) == 1
 
 
@@ -224,7 +224,7 @@ def test_a_run_of_thousands_of_operations_becomes_small_through_a_moment_of_it(m
     seen = []
     shrunk = shrink(
         plan,
-        Budget(seconds=240.0, attempts=120),
+        Budget(seconds=1e9, attempts=120),
         seen.append,
     )
     assert "small plan" in {step.stage for step in seen if step.fails}
@@ -235,7 +235,7 @@ def test_no_progress_shrinks_too_and_stays_a_lack_of_progress(monkeypatch):
     monkeypatch.setattr(simulated, "_node_class", lambda *_: NeedsEverybodyNode)
     config = Config(time_limit_s=2.0, rate_hz=20.0, liveness=True, liveness_bound_s=3.0)
     plan = next(plan for seed in range(20) if attempt(plan := plans.draw(config, seed=seed)).violations)
-    shrunk = shrink(plan, Budget(seconds=240.0, attempts=60))
+    shrunk = shrink(plan, Budget(seconds=1e9, attempts=60))
     assert [violation.what for violation in attempt(shrunk.case).violations] == [LIVENESS]
     assert len(shrunk.case.ops) + len(shrunk.case.faults) < (len(plan.ops) + len(plan.faults)) / 2
     assert {event.start_ms for event in shrunk.case.liveness.outside} == {
@@ -249,7 +249,7 @@ def test_a_broken_invariant_that_no_client_has_seen_is_shrunk_as_well():
     seed, run = next(
         (n, r) for n, r in enumerate(runs) if r.violations and r.violations[0].what.startswith("invariant")
     )
-    shrunk = shrink(plans.draw(config, seed=seed), Budget(seconds=240.0, attempts=150))
+    shrunk = shrink(plans.draw(config, seed=seed), Budget(seconds=1e9, attempts=150))
     assert shrunk.run.violations[0].what == run.violations[0].what == "invariant Monotonic Vote"
     assert len(shrunk.case.ops) <= 12
     assert len(shrunk.case.faults) <= 5
