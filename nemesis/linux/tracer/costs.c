@@ -10,10 +10,12 @@
 #define EMPTY_POLLS_OF_A_LOOP 50000
 #define EMPTY_POLLS_PER_SLEEP 4
 #define EMPTY_POLLS_PER_TRANSFER 16 /* so many belong to ordinary work */
+#define READINGS_PER_TRANSFER 50000 /* likewise */
 #define FREE_FILE_CALLS 50000       /* more than any program makes to load its code */
 #define FILE_CALLS_PER_SLEEP 200
 #define TRACED_READING_WEIGHT 10
 #define SLEEP_NS NS_PER_MS
+#define REST_NS NS_PER_MS /* a thread that blocks for less may only have lent a lock to another */
 
 /* The cost of a reading, by the number of readings since the thread blocked. Other threads run after each batch. */
 static const struct rate {
@@ -56,17 +58,29 @@ void count_file_call(struct thread *thread) {
   sleep_as_if_busy(thread);
 }
 
-/* Notes that a thread has moved data. */
+/* Notes that a thread has moved data. The credit is small, because a busy wait may send a message at each deadline. */
 void count_progress(struct thread *thread) {
   struct activity *activity = &thread->activity;
   if ((activity->empty_polls -= EMPTY_POLLS_PER_TRANSFER) < 0) activity->empty_polls = 0;
-  if (activity->readings > bulk_rate->end / 2) activity->readings = bulk_rate->end / 2;
+  int64_t readings_max = bulk_rate->end - READINGS_PER_TRANSFER;
+  if (activity->readings > readings_max) activity->readings = readings_max;
+}
+
+/* Notes that a thread blocks. A busy wait does so too, briefly, whenever another thread takes an interpreter's lock. */
+void count_block(struct thread *thread) {
+  struct activity *activity = &thread->activity;
+  int64_t earlier_readings = activity->earlier_readings;
+  if (activity->readings >= READINGS_PER_TRANSFER) earlier_readings += activity->readings;
+  int64_t blocked_at_ns = activity->readings > 0 ? clocks->now_ns : activity->blocked_at_ns;
+  *activity = (struct activity){.earlier_readings = earlier_readings, .blocked_at_ns = blocked_at_ns};
 }
 
 static const struct rate *rate_of(const struct thread *thread) {
   const struct rate *rate = rates;
-  while (thread->activity.readings >= rate->end) rate++;
-  return rate;
+  const struct activity *activity = &thread->activity;
+  while (activity->readings >= rate->end) rate++;
+  bool resumes_busy_wait = activity->earlier_readings >= bulk_rate->end && activity->readings >= READINGS_PER_TRANSFER;
+  return rate == bulk_rate && resumes_busy_wait ? rate + 1 : rate;
 }
 
 static int64_t left_in_batch(const struct thread *thread) {
@@ -84,7 +98,9 @@ void count_traced_reading(struct thread *thread) {
 }
 
 /* Before a thread runs: the vDSO answers all readings of its batch but the last. */
-void grant_readings(const struct thread *thread) {
+void grant_readings(struct thread *thread) {
+  struct activity *activity = &thread->activity;
+  if (activity->readings == 0 && clocks->now_ns - activity->blocked_at_ns >= REST_NS) activity->earlier_readings = 0;
   clocks->reading_ns = rate_of(thread)->cost_ns;
   clocks->readings_left = granted_readings = left_in_batch(thread) - 1;
 }

@@ -163,7 +163,7 @@ static bool is_asleep(struct thread *thread) {
   char state = kernel_state(thread);
   thread->awaits_wake = state == 'S' && thread->call.is_in_kernel && has_known_wakers(thread->call.regs.orig_rax);
   if (state == 'Z' && thread->tid == thread->pid) thread->state = ZOMBIE;
-  if (state == 'S') thread->activity = (struct activity){0};
+  if (state == 'S') count_block(thread);
   return state == (thread->state == IN_VFORK ? 'D' : 'S');
 }
 

@@ -124,6 +124,8 @@ struct spin {
 /* What a thread has done since it last blocked. */
 struct activity {
   int64_t readings, empty_polls, file_calls;
+  int64_t earlier_readings; /* those before the block, in long series with only brief blocks between them */
+  int64_t blocked_at_ns;    /* the first block after its last reading */
 };
 
 /* A descriptor for which a thread is parked. */
@@ -266,7 +268,8 @@ void count_empty_poll(struct thread *thread);
 void count_file_call(struct thread *thread);
 void count_progress(struct thread *thread);
 void count_traced_reading(struct thread *thread);
-void grant_readings(const struct thread *thread);
+void count_block(struct thread *thread);
+void grant_readings(struct thread *thread);
 void count_readings(struct thread *thread);
 
 /* clocks.c */

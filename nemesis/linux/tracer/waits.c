@@ -79,6 +79,6 @@ enum wait park(struct thread *thread) {
     return is_interrupted ? WAIT_IN_KERNEL : WAIT_EXPIRED;
   }
   thread->state = PARKED;
-  thread->activity = (struct activity){0};
+  count_block(thread);
   return WAIT_PARKED;
 }

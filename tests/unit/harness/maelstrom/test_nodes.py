@@ -121,6 +121,7 @@ def test_killed_and_paused_nodes_come_back(node, tmp_path, clock):
     assert len(found.faults) > 1
 
 
+@pytest.mark.system
 def test_a_timer_ticks_at_the_pace_of_the_run(node, tmp_path):
     """A gossip each 50 ms of its own clock, for 2 s of the run: about 40 from each of two nodes."""
     beat = """

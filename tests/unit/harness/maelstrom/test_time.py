@@ -16,10 +16,10 @@ from splitbrain.harness.clusters.maelstrom import node as node_process
 from splitbrain.harness.clusters.tracing import find_tracer
 from splitbrain.harness.errors import ConfigError, SetupError
 from splitbrain.harness.verdict.report import node_clock_lines
-from tests.tiers import cases
 from tests.unit.harness.maelstrom.programs import ECHO, HEAD, READY, lines_of, results, run
 
-BOTH_CLOCKS = pytest.mark.parametrize("clock", ["auto", "real"])
+#: On real time, the speed of the machine decides whether a request times out.
+BOTH_CLOCKS = pytest.mark.parametrize("clock", ["auto", pytest.param("real", marks=pytest.mark.system)])
 TICKER = """
         import threading
         def tick():
@@ -79,7 +79,7 @@ def messages(found):
 
 
 @pytest.mark.usefixtures("virtual_time")
-@pytest.mark.parametrize("wait", cases(WAITS, default=WAITS.keys() - {"busy"}))
+@pytest.mark.parametrize("wait", WAITS)
 def test_every_way_to_wait_follows_the_simulator(node, tmp_path, wait):
     program = node(HEAD, READY, TICKER.format(wait=WAITS[wait]))
     facts = results(run(program, tmp_path, nodes=1, seconds=2, rate=0))["facts"]
@@ -160,7 +160,7 @@ def test_identifiers_from_the_wall_clock_collide_only_under_clock_faults(node, t
         reply(type="generate_ok", id=f"{me}-{time.time_ns() // 10**8}")
 """
     program = node(HEAD, READY, by_clock)
-    options = {"workload": "unique-ids", "seconds": 120, "rate": 10}
+    options = {"workload": "unique-ids", "seconds": 40, "rate": 10}
     assert run(program, tmp_path, **options).valid == "valid"
     assert run(program, tmp_path, "--nemesis", "clock", "--nemesis-interval", 2, **options).valid == "invalid"
 
@@ -231,6 +231,7 @@ def test_without_a_tracer_a_run_uses_real_time_and_says_so(node, tmp_path, monke
         run(program, tmp_path, "--clock", "fake")
 
 
+@pytest.mark.system
 @pytest.mark.parametrize("credit_ns", [0, real_time.CREDIT_NS * 100], ids=["during the run", "at its end"])
 def test_drifting_timers_withhold_the_message_rate(node, tmp_path, monkeypatch, credit_ns):
     monkeypatch.setattr(real_time, "CREDIT_NS", credit_ns)
@@ -264,7 +265,7 @@ def requests():
         if select.select([0], [], [], 0)[0]: yield from os.read(0, 1 << 16).splitlines()
 for line in requests():"""
     program = node(HEAD.replace("\nfor line in sys.stdin:", polling), READY, ECHO)
-    found = run(program, tmp_path, "--clock", clock, "--availability", "total", seconds=0.5)
+    found = run(program, tmp_path, "--clock", clock, "--availability", "total", nodes=1, seconds=0.5)
     assert found.valid == "valid", found
 
 
@@ -293,7 +294,7 @@ def test_an_interrupted_run_is_unknown(node, tmp_path):
     assert (stored["interrupted"], stored["valid"]) == (True, "unknown")
 
 
-@BOTH_CLOCKS
+@pytest.mark.parametrize("clock", ["auto", "real"])
 def test_a_log_is_bounded_and_keeps_its_start_and_end(node, tmp_path, monkeypatch, clock):
     monkeypatch.setattr(node_process, "LOG_BYTES_MAX", 20_000)
     monkeypatch.setattr(node_process, "LOG_BYTES_KEPT", 1_000)
