@@ -12,6 +12,7 @@ from pathlib import Path
 
 import pytest
 from hypothesis import HealthCheck, settings
+from hypothesis.internal.conjecture import providers
 
 from splitbrain.harness.campaign import pool
 from splitbrain.harness.clusters.virtual.provider import require_tracer
@@ -60,6 +61,9 @@ def pytest_addoption(parser):
 
 
 def pytest_configure(config):
+    if not config.getoption("--hypothesis-profile", None):
+        # Hypothesis would parse every loaded module for constants, so that an edit anywhere changed all examples.
+        providers.is_local_module_file = lambda _path: False
     if hasattr(config, "workerinput"):
         config.pluginmanager.register(StaggeredCollection(config.workerinput["workerid"]))
 
@@ -81,6 +85,15 @@ class StaggeredCollection:
     def pytest_collection_modifyitems(self, items):
         """All workers must list the tests in one order."""
         items.sort(key=lambda item: (item.path, isinstance(item, pytest.DoctestItem)))
+
+
+@pytest.hookimpl(wrapper=True)
+def pytest_collect_file(file_path):
+    """Search a file of the tests for doctests only if it has a prompt."""
+    collectors = yield
+    if file_path.suffix == ".py" and b">>>" not in file_path.read_bytes():
+        return [collector for collector in collectors if type(collector).__name__ != "DoctestModule"]
+    return collectors
 
 
 def pytest_collection_modifyitems(config, items):
