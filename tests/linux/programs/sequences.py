@@ -22,6 +22,7 @@ libc = ctypes.CDLL(None, use_errno=True)
 EVENTS = select.POLLIN | select.POLLOUT | select.POLLRDHUP
 FIRST_EPHEMERAL_PORT = 32768
 HOUR_S = 3600
+RWF_DSYNC = 2
 
 
 def outcome(call, *arguments):
@@ -35,6 +36,15 @@ def checked(result):
     if result < 0:
         raise OSError(ctypes.get_errno(), "")
     return result
+
+
+class IoVector(ctypes.Structure):
+    _fields_ = (("base", ctypes.c_char_p), ("length", ctypes.c_size_t))
+
+
+def write_synchronously(file):
+    """Call `pwritev2`, which a Python that was built for an old C library does not offer."""
+    return checked(libc.pwritev2(file, ctypes.byref(IoVector(b"x", 1)), 1, ctypes.c_long(0), RWF_DSYNC))
 
 
 class Sequence:
@@ -333,7 +343,7 @@ class Files(Sequence):
         "write": lambda file: os.write(file, b"x"),
         "write nothing": lambda file: os.write(file, b""),
         "pwrite": lambda file: os.pwrite(file, b"x", 3),
-        "pwritev": lambda file: os.pwritev(file, [b"x"], 0, os.RWF_DSYNC),
+        "pwritev": write_synchronously,
         "read": lambda file: os.read(file, 9),
         "ftruncate": lambda file: os.ftruncate(file, 1),
         "fchmod": lambda file: os.fchmod(file, 0o700),
