@@ -8,6 +8,8 @@ from pathlib import Path
 
 import pytest
 
+import splitbrain
+
 PAGE = (Path(__file__).parents[2] / "docs" / "own-workload.md").read_text()
 
 MINE = """
@@ -153,7 +155,8 @@ def test_the_example_of_the_page_does_what_the_page_says(cli, tmp_path):
     lines = [read | {"type": "invoke"}, read | {"type": "ok", "value": 3}]
     (tmp_path / "wrong.jsonl").write_text("".join(json.dumps(line) + "\n" for line in lines))
     found = cli("check", "wrong.jsonl", "--checker", "mine.py:NoThree", cwd=tmp_path)
-    assert (found.returncode, "a read returned 3 (index 0)" in found.stdout) == (1, True), found.stderr
+    assert (found.returncode, "a read returned 3" in found.stdout) == (1, True), found.stderr
+    assert splitbrain.check(tmp_path / "wrong.jsonl", checkers=[f"{tmp_path}/mine.py:NoThree"]).proof == (0,)
 
 
 def test_the_generators_of_the_page_have_no_problems():
