@@ -19,10 +19,10 @@ def failing(cli, tmp_path_factory):
 
 @pytest.mark.timeout(1200)
 @pytest.mark.long
-def test_a_failing_run_becomes_a_small_one_that_replays_with_its_story(cli, failing):
+def test_a_failing_run_becomes_a_small_one_that_replays_with_its_story(cli, failing, limit_shrinking):
+    limit_shrinking(attempts=1000)
     cwd, run = failing
-    # Far more seconds than it takes, since a busy machine needs them.
-    result = cli("shrink", run["run_dir"], "--budget-s", 400, "--json", cwd=cwd)
+    result = cli("shrink", run["run_dir"], "--json", cwd=cwd)
     assert result.returncode == 1, result.stderr
     shrunk = result.json
     assert shrunk["valid"] is False
@@ -77,12 +77,13 @@ def test_what_a_user_can_get_wrong_is_said_in_one_sentence(cli, tmp_path, args, 
 
 @pytest.mark.long
 @pytest.mark.parametrize("seed", range(4))
-def test_the_shrunk_run_has_the_signature_of_the_original(cli, seed, tmp_path):
+def test_the_shrunk_run_has_the_signature_of_the_original(cli, seed, tmp_path, limit_shrinking):
     """These runs have stale reads, lost writes and wrong revisions at once."""
+    limit_shrinking(attempts=100)
     original = single_run.run(
         Config(bug="ack-before-majority", time_limit_s=15, seed=seed), store_in=tmp_path
     )
-    assert cli("shrink", original.directory, "--budget-s", "10").returncode == 1
+    assert cli("shrink", original.directory).returncode == 1
     shrunk = read_run(tmp_path / "latest")
     assert shrunk.signature == original.signature
     assert shrunk.ops < original.ops / 10
@@ -95,7 +96,8 @@ def test_the_folder_of_a_saved_failure_is_shrunk_into_the_store(cli, failing, mo
     (folder / "failure.json").write_text("{}")
     (folder / "plan.json").write_bytes((cwd / run["run_dir"] / "plan.json").read_bytes())
     monkeypatch.chdir(cwd)
-    assert cli("shrink", "failures/one", "--budget-s", "0.01").returncode == 1
+    # On any machine, this budget allows only the first attempt.
+    assert cli("shrink", "failures/one", "--budget-s", "0.000001").returncode == 1
     assert read_run(cwd / "store" / "latest").signature == run["signature"]
     assert "Failed checks" in (cwd / "store" / "latest" / "story.txt").read_text()
     assert list((cwd / "failures").iterdir()) == [folder]

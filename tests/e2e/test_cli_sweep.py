@@ -12,6 +12,7 @@ import msgspec
 import pytest
 from rich.console import Console
 
+from splitbrain.harness.campaign import loop
 from splitbrain.harness.campaign import results_file as results
 from splitbrain.harness.commands.sweep import UNTIL_UNKNOWN_S, _stored_until_s
 from tests.tiers import STALE_READ
@@ -58,10 +59,10 @@ def test_a_sweep_goes_on_where_it_stopped(cli, tmp_path):
 
 
 @pytest.mark.long
-def test_a_sweep_ends_when_its_time_is_up(cli, tmp_path):
+def test_a_sweep_ends_when_its_time_is_up(cli, tmp_path, step_clock):
+    step_clock(loop, step_s=0.4)
     summary = cli("sweep", "--until", "1.5s", *SMALL, cwd=tmp_path).json
-    assert summary["seeds"] >= 1
-    assert summary["wall_seconds"] < 60
+    assert summary["seeds"] == 3
     again = cli("sweep", "--resume", summary["results_file"], "--json", cwd=tmp_path)
     assert again.json["resumed"] == summary["seeds"]
     assert again.json["seeds"] > summary["seeds"]
@@ -69,8 +70,9 @@ def test_a_sweep_ends_when_its_time_is_up(cli, tmp_path):
 
 
 @pytest.mark.long
-def test_a_file_that_does_not_say_how_long_resumes_and_ends(cli, tmp_path):
+def test_a_file_that_does_not_say_how_long_resumes_and_ends(cli, tmp_path, step_clock):
     """As version 0.1.0 wrote it."""
+    step_clock(loop, step_s=0.4)
     path = tmp_path / cli("sweep", "--until", "1s", *SMALL, cwd=tmp_path).json["results_file"]
     text = path.read_text()
     assert '"until_s":1.0' in text

@@ -13,7 +13,7 @@ import splitbrain
 from splitbrain.checkers import Op, linear, write_history
 from tests.tiers import STALE_READ, stale_read_run
 
-SHORT = ["--time-limit", "6", "--seed", "1"]
+SHORT = ["--time-limit", "3", "--rate", "50", "--nodes", "3", "--seed", "1"]
 CONFIRMED = "and confirmed the counterexample"
 
 

@@ -28,12 +28,17 @@ LOAD = (
 )
 
 
+@pytest.fixture(scope="module")
+def server(tmp_path_factory):
+    program = tmp_path_factory.mktemp("server") / "server"
+    subprocess.run(["cc", "-O1", "-fno-inline", "-o", program, SUPPORT / "one_register.c"], check=True)
+    return program
+
+
 @pytest.fixture
-def project(tmp_path):
+def project(tmp_path, server):
     shutil.copy(SUPPORT / "one_register.py", tmp_path)
-    subprocess.run(
-        ["cc", "-O1", "-fno-inline", "-o", tmp_path / "server", SUPPORT / "one_register.c"], check=True
-    )
+    shutil.copy(server, tmp_path)
     return tmp_path
 
 
@@ -129,7 +134,7 @@ def test_what_cannot_be_injected_is_rejected(run):
 @pytest.mark.parametrize(("defect", "code"), cases([("none", 0), ("in-place", 1)], default=[("in-place", 1)]))
 def test_a_sweep_has_failpoints_by_default(cli, project, inline_workers, defect, code):
     options = ("--seeds", "0:2", "--time-limit", 4, "--rate", 20, "--system-option", f"defect={defect}")
-    done = cli("sweep", *LOAD, *options, cwd=project)
+    done = cli("sweep", *LOAD, *options, "--jobs", 1, cwd=project)
     assert (done.returncode, "failpoints hit" in done.stdout + done.stderr) == (code, True), done
 
 

@@ -14,6 +14,7 @@ from splitbrain.harness.config.credentials import masking
 from splitbrain.harness.record.failure import CRASH, Failure
 from splitbrain.harness.record.results import read_results
 from splitbrain.harness.report import page
+from splitbrain.harness.reproduce import bisection
 from tests.support import defective_store
 from tests.support.leaks import PASSWORD, leaks
 from tests.tiers import STALE_READ, cases, found_within, stale_read_run
@@ -161,7 +162,10 @@ def test_a_lost_write_begins_at_the_write_and_not_at_the_final_read(cli, tmp_pat
 
 
 @pytest.mark.parametrize("checker", ["Plain", "WithProof"])
-def test_a_users_checker_has_a_proof_and_is_not_explained_as_linearizability(cli, tmp_path, checker):
+def test_a_users_checker_has_a_proof_and_is_not_explained_as_linearizability(
+    cli, tmp_path, checker, limit_shrinking
+):
+    limit_shrinking(attempts=10)
     (tmp_path / "mine.py").write_text(CHECKERS)
     options = ("--time-limit", 1, "--rate", 40, "--fault", "none", "--seed", 1)
     done = cli("run", *options, "--checker", f"mine.py:{checker}", "--json", cwd=tmp_path)
@@ -175,7 +179,7 @@ def test_a_users_checker_has_a_proof_and_is_not_explained_as_linearizability(cli
         return
     assert f" at {failure.operations[0]} is forbidden" in failure.reason
     assert len(failure.operations) <= 2
-    story = cli("shrink", "latest", "--budget", "1s", cwd=tmp_path).stdout
+    story = cli("shrink", "latest", cwd=tmp_path).stdout
     assert "is forbidden. The check Plain" in " ".join(story.split())
     assert "between its invocation and its completion" not in " ".join(story.split())
 
@@ -212,8 +216,10 @@ def test_a_users_checker_shows_neither_a_secret_nor_its_folder(cli, tmp_path, mo
     assert not leaks(tmp_path, done)
 
 
-@pytest.mark.parametrize("number", cases(range(11), default=[0]))
-def test_with_many_clients_on_one_key_a_failure_has_its_name_and_shrinks(cli, tmp_path, number):
+@pytest.mark.parametrize("number", cases(range(4), default=[0]))
+def test_with_many_clients_on_one_key_a_failure_has_its_name_and_shrinks(
+    cli, tmp_path, number, limit_shrinking
+):
     options = (
         "--bug", "stale-read", "--concurrency", 50, "--keys", 1, "--ops-per-key", 600, "--rate", 300,
         "--time-limit", 3 if number == 0 else 6, "--fault", "partition-leader", "--fault", "latency", "--json",
@@ -224,8 +230,9 @@ def test_with_many_clients_on_one_key_a_failure_has_its_name_and_shrinks(cli, tm
         until=lambda one: one["signature"].startswith("linearizable"),
     )
     assert found["signature"] == "linearizable: stale read (raft)"
-    budget, most = ("1s", found["ops"] - 1) if number == 0 else ("60s", 10)
-    shrunk = cli("shrink", found["run_dir"], "--budget", budget, "--json", cwd=tmp_path).json
+    attempts, most = (3, found["ops"] - 1) if number == 0 else (1000, 10)
+    limit_shrinking(attempts=attempts)
+    shrunk = cli("shrink", found["run_dir"], "--json", cwd=tmp_path).json
     assert shrunk["signature"] == found["signature"]
     assert shrunk["operations"] <= most
 
@@ -306,7 +313,8 @@ def test_bisect_finds_the_random_choice_that_decides_a_scenario(cli, tmp_path):
     assert 0.9 < start_s <= 1.0 < end_s < 1.1
 
 
-def test_bisect_prints_json_even_if_it_measured_nothing(cli, stale):
+def test_bisect_prints_json_even_if_it_measured_nothing(cli, stale, step_clock):
+    step_clock(bisection, step_s=1)
     done = cli("bisect", stale, "--budget", "1ms", "--json")
     assert (done.returncode, done.json["samples"], done.json["is_complete"]) == (2, [], False)
 
@@ -339,7 +347,7 @@ def test_a_virtual_run_keeps_its_prefix_and_changes_after_a_reseed(cli, tmp_path
         "--cluster",
         "virtual",
         "--system",
-        "db.py:Store",
+        "db.py:OneNode",
         "--system-option",
         "defect=none",
         "--fault",

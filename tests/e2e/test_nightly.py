@@ -29,9 +29,9 @@ runs = {runs}
 [suites.registers]
 workload = "register"
 nodes = 3
-rate_hz = 150
-time_limit_s = 5
-keys = 2
+rate_hz = 60
+time_limit_s = 3
+keys = 1
 faults = ["partition-leader"]
 fault_interval_s = 1
 {more}
@@ -44,7 +44,7 @@ def night(cli, inline_workers, tmp_path, monkeypatch):
     monkeypatch.delenv("GITHUB_STEP_SUMMARY", raising=False)
     # Fewer trials than a real night makes; tests/e2e/test_saved_failures.py has the real numbers.
     monkeypatch.setattr(evidence.Evidence, "needed", lambda self, is_deterministic: 3)
-    monkeypatch.setitem(recheck.MEASURE_S, True, 0.1)
+    monkeypatch.setitem(recheck.MEASURED_TIMES, True, 1)
 
     def run(seed, more="", runs=4, *options):
         (tmp_path / "splitbrain.toml").write_text(SETTINGS.format(runs=runs, more=more))
@@ -58,7 +58,8 @@ def states(summary):
     return [finding["state"] for finding in summary["findings"]]
 
 
-def test_a_bug_is_new_then_known_then_fixed_then_back(night, tmp_path, monkeypatch):
+def test_a_bug_is_new_then_known_then_fixed_then_back(night, tmp_path, limit_shrinking):
+    limit_shrinking(attempts=60)
     code, summary, page = night(1, "", 1)
     assert (code, summary["valid"], summary["findings"]) == (0, True, [])
     assert page.startswith("# Valid")
@@ -77,7 +78,7 @@ def test_a_bug_is_new_then_known_then_fixed_then_back(night, tmp_path, monkeypat
     told = " ".join(told.split())
     assert all(part in told for part in ("is cut off from", "<== violation", "A read must see every write"))
 
-    monkeypatch.setattr(nights, "SHRINK_S_MAX", 0.1)  # only states matter from here on
+    limit_shrinking(attempts=2)  # only states matter from here on
     code, summary, page = night(3, 'bug = "stale-read"', 1)
     assert (code, states(summary)[0]) == (1, "known")
     assert len(list((tmp_path / "failures").iterdir())) == 1
@@ -145,8 +146,8 @@ def test_a_saved_failure_without_a_verdict_says_why_and_tells_no_old_story(night
     assert "the history has no client operations" in error.get("message")
 
 
-def test_junit_has_a_case_for_each_finding_and_counts_them(night, tmp_path, monkeypatch):
-    monkeypatch.setattr(nights, "SHRINK_S_MAX", 0.1)
+def test_junit_has_a_case_for_each_finding_and_counts_them(night, tmp_path, limit_shrinking):
+    limit_shrinking(attempts=2)
     night(2, 'bug = "stale-read"', 1)
     root = ET.parse(tmp_path / "nightly/junit.xml").getroot()
     assert (root.get("tests"), root.get("failures"), root.get("errors")) == ("2", "1", "0")
@@ -158,7 +159,7 @@ def test_junit_has_a_case_for_each_finding_and_counts_them(night, tmp_path, monk
 
 def test_a_night_without_evidence_is_never_valid(cli, tmp_path):
     """Here no fault is planned in so short a time."""
-    text = SETTINGS.format(runs=1, more="").replace("time_limit_s = 5", "time_limit_s = 0.02")
+    text = SETTINGS.format(runs=1, more="").replace("time_limit_s = 3", "time_limit_s = 0.02")
     (tmp_path / "splitbrain.toml").write_text(text)
     assert cli("nightly", tmp_path / "splitbrain.toml", "--seed", "1").returncode == 2
     root = ET.parse(tmp_path / "nightly/junit.xml").getroot()

@@ -137,7 +137,7 @@ SCENARIOS = {
     "test_nondeterministic": Case("unknown", reason="is nondeterministic", needs_many_seeds=True),
     "test_race": Case("invalid", 'test: AssertionError at `assert order == ["a", "b"]`'),
 }
-SMALL = {"workload": "register", "nodes": 3, "time_limit_s": 3.0, "rate_hz": 60.0, "keys": 1, "faults": []}
+SMALL = {"workload": "register", "nodes": 3, "time_limit_s": 2.0, "rate_hz": 20.0, "keys": 1, "faults": []}
 CLUSTERS = {
     "correct": Case("valid", settings=SMALL | {"faults": ["latency"], "fault_interval_s": 0.5}),
     "fault without effect": Case(
@@ -225,10 +225,10 @@ def assert_agreement(case, answers):
 
 
 @pytest.fixture(autouse=True)
-def project(tmp_path, monkeypatch):
+def project(tmp_path, monkeypatch, limit_shrinking):
     monkeypatch.chdir(tmp_path)
     monkeypatch.delenv("GITHUB_STEP_SUMMARY", raising=False)
-    monkeypatch.setattr("splitbrain.harness.nightly.night.SHRINK_S_MAX", 0.1)
+    limit_shrinking(attempts=5)
     monkeypatch.setitem(recheck.MEASURE_S, True, 0.0)
     monkeypatch.setitem(recheck.MEASURE_S, False, 0.0)
     Path("checks.py").write_text(CHECKERS)

@@ -11,6 +11,7 @@ import pytest
 
 from splitbrain.harness.commands import COMMANDS
 from splitbrain.harness.process.platforms import PORTABLE_COMMANDS
+from tests.tiers import STALE_READ
 
 pytestmark = pytest.mark.skipif(sys.platform != "linux", reason="takes the names of Linux away")
 
@@ -95,7 +96,7 @@ def test_the_default_run_and_a_check_of_its_history(platform, tmp_path):
 def test_a_run_that_finds_a_bug_explains_it_on_windows(tmp_path):
     done = python_on(
         "win32",
-        "runs = (main(['run', '--bug', 'stale-read', '--time-limit', '3', '--seed', str(n)]) for n in range(30))\n"
+        f"runs = (main(['run', *{STALE_READ}, '--seed', str(n)]) for n in range(30))\n"
         "sys.exit(next(filter(None, runs)))",
         tmp_path,
     )

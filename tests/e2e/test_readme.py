@@ -48,8 +48,9 @@ def test_a_run_ends_as_shown(cli, monkeypatch, tmp_path):
 
 
 @pytest.mark.long
-def test_the_tutorial_shows_what_is_printed(cli, monkeypatch, tmp_path):
+def test_the_tutorial_shows_what_is_printed(cli, monkeypatch, tmp_path, limit_shrinking):
     """Each line of its output; columns may be wider."""
+    limit_shrinking(attempts=20_000)
     monkeypatch.chdir(tmp_path)
     page = (ROOT / "docs" / "tutorial.md").read_text()
     commands = re.findall(r"^\$ splitbrain (.*)$", page, re.MULTILINE)

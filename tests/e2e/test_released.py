@@ -64,6 +64,7 @@ def test_a_scenario_finds_its_bug(tmp_path):
         "kill",
         "--fault",
         "partition",
+        "--budget=0s",  # no shrinking
         "--json",
         cwd=tmp_path,
     )
@@ -72,7 +73,8 @@ def test_a_scenario_finds_its_bug(tmp_path):
     assert done.stderr.count(WARNING) == 1
 
 
-def test_runs_are_checked_replayed_and_shrunk(cli, stored):
+def test_runs_are_checked_replayed_and_shrunk(cli, stored, limit_shrinking):
+    limit_shrinking(attempts=120)
     place = stored("5c7fc1b/runs")
     verdicts = {}
     for run in sorted((place / "runs").iterdir()):
@@ -90,6 +92,7 @@ def test_runs_are_checked_replayed_and_shrunk(cli, stored):
     assert small.json["operations"] <= 12
 
 
+@pytest.mark.usefixtures("inline_workers")
 def test_a_sweep_resumes(cli, stored):
     place = stored("5c7fc1b/sweep")
     (file,) = (place / "sweep").iterdir()
@@ -143,11 +146,15 @@ def everything(port):
 
 
 @pytest.mark.usefixtures("inline_workers")
-def test_a_project_of_f992f12_has_its_failures_rechecked_and_its_runs_replayed(cli, stored, monkeypatch):
-    monkeypatch.setitem(recheck.MEASURED_TIMES, True, 2)  # a rough reproduction rate is enough here
+def test_a_project_of_f992f12_has_its_failures_rechecked_and_its_runs_replayed(
+    cli, stored, monkeypatch, limit_shrinking
+):
+    limit_shrinking(attempts=2)
+    monkeypatch.setitem(recheck.MEASURED_TIMES, True, 1)  # a rough reproduction rate is enough here
     place = stored("f992f12/project")
     settings = place / "splitbrain.toml"
-    settings.write_text(settings.read_text().replace("runs = 12", "runs = 1").replace('"15s"', '"5m"'))
+    one_run = settings.read_text().replace("runs = 12", "runs = 1").replace('"15s"', '"5m"')
+    settings.write_text(f"{one_run}time_limit_s = 5\n")
     saved = {failure.name for failure in (place / "failures").iterdir()}
     night = cli("nightly", "--seed", "1", "--jobs", "1", "--json", cwd=place)
     states = {one["name"]: one["state"] for one in night.json["findings"]}
@@ -170,7 +177,8 @@ def test_compressed_runs_an_export_and_saved_seeds_of_f992f12_are_read(cli, stor
 
 
 @pytest.mark.usefixtures("inline_workers")
-def test_a_project_of_15cecb8b_has_its_failure_rechecked(cli, stored):
+def test_a_project_of_15cecb8b_has_its_failure_rechecked(cli, stored, limit_shrinking):
+    limit_shrinking(attempts=2)
     place = stored("15cecb8b/project")
     settings = place / "splitbrain.toml"
     settings.write_text(settings.read_text().replace("runs = 12", "runs = 1").replace('"40s"', '"5m"'))

@@ -60,7 +60,9 @@ def test_commands_and_flags():
     assert breaks_of("flags", flags.breaks, flags.snapshot("splitbrain.")) == []
 
 
-def test_json_of_commands_and_stored_runs(cli, tmp_path):
+@pytest.mark.usefixtures("inline_workers")
+def test_json_of_commands_and_stored_runs(cli, tmp_path, limit_shrinking):
+    limit_shrinking(attempts=5)
     today = json_fields.of_commands(lambda *args: cli(*args, cwd=tmp_path).stdout, tmp_path)
     assert breaks_of("json", json_fields.breaks, today) == []
 

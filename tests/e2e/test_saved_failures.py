@@ -3,6 +3,7 @@
 import asyncio
 import hashlib
 import json
+import math
 import random
 import shlex
 import shutil
@@ -54,6 +55,7 @@ def night(cli, inline_workers, tmp_path, monkeypatch):
     (tmp_path / "project").mkdir()
     monkeypatch.chdir(tmp_path / "project")
     monkeypatch.delenv("GITHUB_STEP_SUMMARY", raising=False)
+    monkeypatch.setitem(recheck.MEASURE_S, True, math.inf)  # only a count ends a measurement
     Path("cases.py").write_text(SCENARIO)
 
     def run(*options, bug="first", stream="a", runs=1, more=""):

@@ -8,7 +8,7 @@ from tests.e2e.test_virtual_cluster import KILL, write_server
 
 pytestmark = pytest.mark.usefixtures("host_tracer")
 
-SHORT = ("--system", "db.py:Store", "--rate", 30, "--recovery", 0, "--time-limit", 1.5)
+SHORT = ("--system", "db.py:OneNode", "--rate", 30, "--recovery", 0, "--time-limit", 1.5)
 FAILURE = {
     "antithesis_assert": {
         "message": "books balance",
@@ -72,5 +72,6 @@ def test_a_virtual_node_cannot_buffer_or_erase_a_failure(cli, tmp_path):
 )
 def test_the_python_sdk_in_a_sweep(cli, tmp_path, inline_workers, statement, code, text):
     with_sdk(tmp_path, statement)
-    done = cli("sweep", *SHORT, "--cluster", "virtual", "--fault", "none", "--seeds", "0:1", cwd=tmp_path)
+    options = ("--cluster", "virtual", "--fault", "none", "--seeds", "0:1", "--jobs", 1)
+    done = cli("sweep", *SHORT, *options, cwd=tmp_path)
     assert (done.returncode, text in done.stdout + done.stderr) == (code, True), done

@@ -160,8 +160,9 @@ def test_a_mistake_is_rejected_before_any_seed(cli, tmp_path, command, text, nam
 
 def test_a_seed_of_a_sweep_stops_at_a_violation_as_its_stored_run_does():
     config = Config(
-        bug="stale-read", online=True, unique_values=True, workload_options={"cas": False}, time_limit_s=10
-    )
+        bug="stale-read", online=True, unique_values=True, workload_options={"cas": False}, time_limit_s=10,
+        nodes=3, keys=1, rate_hz=60, faults=("partition-leader",), fault_interval_s=1,
+    )  # fmt: skip
     results = (subject_of(config).run(Task(config, seed)) for seed in range(1, 30))
     failure = next(result for result in results if result.valid == "invalid")
     stored = splitbrain.read_run(failure.run_dir)

@@ -138,8 +138,9 @@ def test_an_interrupted_run_is_no_pass_in_any_form(cli, store, tmp_path):
     assert cli("check", good / "history.jsonl.gz").returncode == 2
 
 
-def test_commands_that_are_printed_can_be_pasted(cli, made, tmp_path):
+def test_commands_that_are_printed_can_be_pasted(cli, made, tmp_path, limit_shrinking):
     """Also where the folder of runs has a space in its name."""
+    limit_shrinking(attempts=2)
     bad = tmp_path / "my store/20260101T000000-bad"
     shutil.copytree(made[1], bad)
 
@@ -147,7 +148,7 @@ def test_commands_that_are_printed_can_be_pasted(cli, made, tmp_path):
         out = cli(*args).stdout
         return [shlex.split(one) for one in re.findall(r"splitbrain (?:replay|check|verify) [^`\n]*", out)]
 
-    (shrunk,) = printed("shrink", bad, "--budget-s", "0.5")
+    (shrunk,) = printed("shrink", bad)
     assert shrunk == ["splitbrain", "replay", str((bad.parent / "latest").resolve())]
     assert printed("store", "show", bad.parent / "latest") == [shrunk]
     archive = tmp_path / "my runs.zip"

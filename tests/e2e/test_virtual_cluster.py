@@ -8,13 +8,15 @@ from pathlib import Path
 
 import pytest
 
+from splitbrain.harness.nightly import recheck
+
 pytestmark = pytest.mark.usefixtures("host_tracer")
 
 STORE = (Path(__file__).parents[1] / "support" / "defective_store.py").read_text()
 KILL = [
     {"id": "a", "start_ms": 400, "stop_ms": 600, "fault": {"fault": "kill", "aim": "named", "nodes": ["n1"]}}
 ]
-SYSTEM = ("--cluster", "virtual", "--system", "db.py:Store", "--rate", 40, "--recovery", 0)
+OPTIONS = ("--cluster", "virtual", "--rate", 40, "--recovery", 0)
 FORGETS = ("--system-option", "defect=forgets")
 IDENTICAL = "the history is byte for byte the same"
 
@@ -27,12 +29,14 @@ def write_server(folder, on_start="pass"):
 
 @pytest.fixture
 def run(cli, tmp_path):
-    def run_once(*options, on_start="pass"):
+    def run_once(*options, on_start="pass", adapter="OneNode"):
         write_server(tmp_path, on_start)
         (tmp_path / "kill.json").write_text(json.dumps(KILL))
         done = cli(
             "run",
-            *SYSTEM,
+            *OPTIONS,
+            "--system",
+            f"db.py:{adapter}",
             "--fault-plan",
             "kill.json",
             "--time-limit",
@@ -70,7 +74,9 @@ def test_a_failure_that_does_not_repeat_names_the_node(run):
     by_real_state = (
         "import random; random.seed(os.fstat(os.pipe()[0]).st_ino); Server.recovered = lambda _, entries: "
     )
-    done, _ = run(on_start=by_real_state + "[(key, random.getrandbits(40)) for key, _ in entries]")
+    done, _ = run(
+        on_start=by_real_state + "[(key, random.getrandbits(40)) for key, _ in entries]", adapter="Store"
+    )
     assert done.returncode == 1
     assert "not exact: a second run" in done.stdout
     assert "n1 sent different bytes, to clients (tcp 7000)" in done.stdout
@@ -149,14 +155,16 @@ def test_a_shrunk_failure_is_exact(cli, run, tmp_path):
     ("defect", "check"), [("panics", "logs"), ("diverges", "replicas"), ("hangs", "recovery")]
 )
 def test_the_checks_of_nodes_apply(run, defect, check):
-    results = json.loads((run("--system-option", f"defect={defect}")[1] / "results.json").read_text())
+    results = json.loads(
+        (run("--system-option", f"defect={defect}", adapter="Store")[1] / "results.json").read_text()
+    )
     assert (results["checks"][check]["valid"], results["facts"]["is_exact"]) == (False, True)
 
 
 @pytest.mark.long
 @pytest.mark.system
 def test_a_failure_moves_to_real_time_and_back(cli, run, tmp_path):
-    run(*FORGETS)
+    run(*FORGETS, adapter="Store")
     for cluster in ("local", "virtual"):
         done = cli("replay", "latest", "--cluster", cluster, cwd=tmp_path)
         assert (done.returncode, "the failure was reproduced" in done.stdout) == (1, True)
@@ -165,10 +173,14 @@ def test_a_failure_moves_to_real_time_and_back(cli, run, tmp_path):
 
 
 @pytest.mark.long
-def test_a_night_saves_a_shrunk_failure_that_shows_at_the_first_try(cli, tmp_path):
+def test_a_night_saves_a_shrunk_failure_that_shows_at_the_first_try(
+    cli, tmp_path, limit_shrinking, monkeypatch
+):
+    monkeypatch.setattr(recheck, "MEASURED_TIMES", {True: 1, False: 1})
+    limit_shrinking(attempts=5)
     write_server(tmp_path)
     (tmp_path / "splitbrain.toml").write_text(
-        'budget = "90s"\nruns = 2\n[suites.db]\ncluster = "virtual"\nsystem = "db.py:Store"\nfaults = ["kill"]\n'
+        'budget = "1h"\nruns = 2\n[suites.db]\ncluster = "virtual"\nsystem = "db.py:Store"\nfaults = ["kill"]\n'
         'rate_hz = 20\ntime_limit_s = 6\nsystem_options = { defect = "forgets" }\n'
     )
     night = cli("nightly", "--seed", 1, "--jobs", 2, cwd=tmp_path)

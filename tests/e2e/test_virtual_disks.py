@@ -1,5 +1,7 @@
 """The conformance tables of tests/support/durability.md, on a virtual cluster."""
 
+import os
+import sys
 from pathlib import Path
 
 import pytest
@@ -17,7 +19,10 @@ def tiers(stores, *quick):
 
 
 @pytest.fixture
-def run(cli, tmp_path):
+def run(cli, tmp_path, monkeypatch):
+    # The server restarts often, and the first `python3` on the PATH may be a slow wrapper such as pyenv's.
+    monkeypatch.setenv("PATH", str(Path(sys.executable).parent), prepend=os.pathsep)
+
     def run_store(store, fault="failpoint-disk", seed=1):
         return cli(
             "run", "--cluster", "virtual", "--system", f"{ADAPTER}:DurableSet", "--system-option", f"store={store}",

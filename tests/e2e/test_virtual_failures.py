@@ -41,9 +41,8 @@ def test_a_replay_that_diverges_passes_only_after_a_search(cli, project, monkeyp
     monkeypatch.setattr(replay, "TRIES_REAL", 2)
     (project / "kill.json").write_text(json.dumps([KILL]))
     (project / "db.toml").write_text(SETTINGS)
-    found = cli(
-        "run", "--config", "db.toml", "--fault-plan", "kill.json", "--time-limit", 2, "--seed", 1, "--json"
-    )
+    options = ("--system", "db.py:OneNode", "--fault-plan", "kill.json", "--time-limit", 2, "--seed", 1)
+    found = cli("run", "--config", "db.toml", *options, "--json")
     assert found.returncode == 1
     fixed = ("replay", found.json["run_dir"], "--system-option", "defect=none", "--json")
     assert cli(*fixed, "--tries", 1).returncode == 2

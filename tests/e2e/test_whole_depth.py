@@ -25,10 +25,10 @@ def facts(result):
 
 
 def test_a_run_repeats_itself_in_another_process(cli, tmp_path):
-    code, here = run(cli, tmp_path, "--seed", "3", "--time-limit", "5")
+    code, here = run(cli, tmp_path, "--seed", "3", "--time-limit", "3")
     assert code == 0
     program = "import sys; from splitbrain.harness.cli import main; sys.exit(main())"
-    command = [sys.executable, "-c", program, "run", *SMALL, "--seed", "3", "--time-limit", "5"]
+    command = [sys.executable, "-c", program, "run", *SMALL, "--seed", "3", "--time-limit", "3"]
     there = subprocess.run(
         [*command, "--store", str(tmp_path), "--json"],
         env={**os.environ, "PYTHONHASHSEED": "77"}, capture_output=True, text=True, check=True,

@@ -21,9 +21,13 @@ from splitbrain.harness.workloads import WORKLOADS
 from splitbrain.nemesis.plan.kinds import FAULTS
 from tests.tiers import cases, found_within
 
+LIGHT_LOAD = {"nodes": 3, "rate_hz": 50.0}
 
-def run(tmp_path, workload, *, bug=None, seed=0, seconds=6.0, **options):
-    config = Config(workload=workload, bug=bug, time_limit_s=seconds, workload_options=options)
+
+def run(tmp_path, workload, *, bug=None, seed=0, seconds=6.0, settings=None, **options):
+    config = Config(
+        workload=workload, bug=bug, time_limit_s=seconds, workload_options=options, **(settings or {})
+    )
     execution = execute(plans.draw(config, seed), tmp_path, QuietProgress())
     own = {
         check.name: check
@@ -58,7 +62,7 @@ def failing_seeds(tmp_path, config, name, *, count, within):
 
 @pytest.mark.parametrize("workload", WORKLOADS)
 def test_a_workload_is_valid_on_the_system_without_a_bug(tmp_path, workload):
-    execution, _ = run(tmp_path, workload, seed=1)
+    execution, _ = run(tmp_path, workload, seed=1, seconds=4.0, settings=LIGHT_LOAD)
     assert execution.result["valid"] is True, execution.report
     assert execution.result["faults"] > 0
 

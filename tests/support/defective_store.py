@@ -128,6 +128,12 @@ class Store(splitbrain.System):
         self.call(db, "write", key, value)
 
 
+class OneNode(Store):
+    """For tests that do not need the idle second node, and the time that it takes to start."""
+
+    node_count = 1
+
+
 class Undeclared(Store):
     """Does not say that it has no failover."""
 
