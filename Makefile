@@ -10,6 +10,7 @@ SYSTEM_JOBS ?= 2
 # ARGS may select no test of one half of a tier, for which pytest exits with 5.
 IF_ANY := $(if $(ARGS),|| [ $$? = 5 ])
 PYTEST := $(BIN)/python -m pytest
+NO_DOCTESTS := $(PYTEST) -o testpaths=tests
 INSTALL := $(BIN)/python -m pip install --quiet --disable-pip-version-check --constraint constraints.txt
 # Options for a sub-make that builds two targets at once, and waits for both even if one fails.
 TOGETHER := --no-print-directory --silent --jobs=2 --keep-going
@@ -41,14 +42,14 @@ docker: $(VENV)/.kernels  ## the same store in five containers, under partitions
 	$(BIN)/splitbrain run --cluster docker --fault partition --fault partition-leader --fault latency --time-limit 30 $(ARGS)
 
 test: $(VENV)/.dev      ## every command and every package, in two minutes
-	$(PYTEST) -n $(JOBS) --dist worksteal -m "not integration and not system and not long" $(ARGS)
+	$(PYTEST) -n $(JOBS) --dist worksteal --ignore=tests/system -m "not integration and not system and not long" $(ARGS)
 
 test-integration: $(VENV)/.dev  ## the slower tests that need only Python
-	$(PYTEST) -n $(JOBS) --dist worksteal -m "integration and not system and not long" $(ARGS)
+	$(NO_DOCTESTS) -n $(JOBS) --dist worksteal --ignore=tests/system -m "integration and not system and not long" $(ARGS)
 
 test-system: $(VENV)/.dev  ## real processes, containers, databases and a browser; run nothing beside it
-	$(PYTEST) -m "system and not long and exclusive" $(ARGS) $(IF_ANY)
-	$(PYTEST) -n $(SYSTEM_JOBS) --dist loadfile -m "system and not long and not exclusive" $(ARGS) $(IF_ANY)
+	$(NO_DOCTESTS) -m "system and not long and exclusive" $(ARGS) $(IF_ANY)
+	$(NO_DOCTESTS) -n $(SYSTEM_JOBS) --dist loadfile -m "system and not long and not exclusive" $(ARGS) $(IF_ANY)
 
 # PART=2/4 runs the second of four parts. RESUME=1 leaves out the tests that have passed, according to the journal.
 LONG = -p tests.parts --journal=build/long-tests.tsv $(if $(PART),--part=$(PART)) $(if $(RESUME),--resume) $(ARGS)
@@ -58,11 +59,11 @@ test-long: $(VENV)/.dev    ## full seed counts, brute-force comparisons, mutants
 	$(MAKE) --no-print-directory --keep-going --jobs=1 test-long-unit test-long-system
 
 test-long-unit: $(VENV)/.dev    ## the half of test-long that needs only Python
-	$(PYTEST) -n $(JOBS) --dist worksteal -m "long and not system" $(LONG)
+	$(NO_DOCTESTS) -n $(JOBS) --dist worksteal -m "long and not system" $(LONG)
 
 test-long-system: $(VENV)/.dev  ## the half of test-long that needs an idle Linux machine
-	$(PYTEST) -m "long and system and exclusive" $(LONG) $(IF_ANY)
-	$(PYTEST) -n $(SYSTEM_JOBS) --dist worksteal -m "long and system and not exclusive" $(LONG) $(IF_ANY)
+	$(NO_DOCTESTS) -m "long and system and exclusive" $(LONG) $(IF_ANY)
+	$(NO_DOCTESTS) -n $(SYSTEM_JOBS) --dist worksteal -m "long and system and not exclusive" $(LONG) $(IF_ANY)
 
 test-corpus: $(VENV)/.dev  ## other projects' histories, which are not in this repository: make test-corpus CORPUS=DIR
 	$(if $(CORPUS),,$(error give the folder of the histories: make test-corpus CORPUS=DIR))

@@ -34,6 +34,7 @@ def run(cli, tmp_path):
     return run
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize(
     ("adapter", "mode", "options", "valid"),
     [
@@ -53,6 +54,7 @@ def test_the_final_reads_wait_until_the_system_has_settled(run, adapter, mode, o
     assert results["facts"]["client_nodes"] == ["n1", "n2"]
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize(
     ("adapter", "mode", "options", "valid"),
     [
@@ -75,6 +77,7 @@ def test_a_network_fault_counts_only_if_it_met_traffic(run):
     assert "no fault reached worker\n" in results["report"]
 
 
+@pytest.mark.integration
 def test_a_checker_has_no_verdict_without_the_final_reads(cli, tmp_path):
     config = splitbrain.Config(
         system=f"{FILE}:Shop", cluster="virtual", workload=OWN[1], checkers=OWN[3:], faults=(), time_limit_s=3

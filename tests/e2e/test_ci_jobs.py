@@ -155,6 +155,7 @@ def steps_of(source, project):
     return job["steps"], {}
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("source", ["action", "init", "manual"])
 def test_the_process_that_a_cancelled_job_signals_is_the_nightly_run(project, source):
     (script,) = (

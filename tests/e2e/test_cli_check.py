@@ -494,6 +494,7 @@ def test_what_a_run_has_said_of_itself(cli, tmp_path):
         )
 
 
+@pytest.mark.integration
 def test_letters_that_the_terminal_does_not_have(tmp_path):
     """They are escaped."""
     file = history(tmp_path, *(line.replace("2", '"é"') for line in STALE))

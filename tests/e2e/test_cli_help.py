@@ -94,6 +94,7 @@ def test_latest_names_the_newest_run_of_the_store(cli, monkeypatch, tmp_path):
     assert "seed 7: replaying store/latest" in result.stdout
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize(
     ("line", "expected"), [("splitbrain sh", "shrink"), ("splitbrain run --fault kill-l", "kill-leader")]
 )

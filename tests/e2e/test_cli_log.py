@@ -24,6 +24,7 @@ def checks_of(summary):
     return {name: check["valid"] for name, check in results["checks"].items()}
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("depth", ["fast", "whole"])
 def test_a_run_stores_its_log_and_changes_nothing_else(cli, tmp_path, depth):
     code, plain, _ = run(cli, tmp_path, f"--depth={depth}", "--time-limit=3")
@@ -65,6 +66,7 @@ def test_check_needs_a_log(cli, tmp_path):
     assert "a run stores its committed log with `run --with-log`" in result.stderr
 
 
+@pytest.mark.integration
 def test_online_ends_the_run_early(cli, tmp_path):
     code, summary, _ = run(cli, tmp_path, *WRITTEN_ONCE, "--online")
     assert code == 0

@@ -68,6 +68,7 @@ def run(cli, cwd, *args):
     return done.returncode, done.json if done.stdout else None, done.stderr
 
 
+@pytest.mark.integration
 def test_a_run_by_file_is_replayed_and_checked_from_anywhere(cli, mine, tmp_path_factory):
     elsewhere = tmp_path_factory.mktemp("elsewhere")
     code, summary, said = run(cli, mine, "--workload", "mine.py:Hot", "--checker", "mine.py:Fine")
@@ -91,6 +92,7 @@ def test_a_file_that_has_moved_is_found_where_one_stands(cli, mine, tmp_path_fac
     assert (lost.returncode, "there is no file" in lost.stderr) == (254, True)
 
 
+@pytest.mark.integration
 def test_a_config_file_names_what_lies_beside_it(cli, mine, tmp_path_factory):
     (mine / "test.toml").write_text('workload = "mine.py:Hot"\ncheckers = ["mine.py:NoThree", "set"]\n')
     code, summary, said = run(cli, tmp_path_factory.mktemp("elsewhere"), "--config", mine / "test.toml")
@@ -98,6 +100,7 @@ def test_a_config_file_names_what_lies_beside_it(cli, mine, tmp_path_factory):
     assert "  read returned 3" in summary["explanation"]
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize(
     ("checker", "says"), [("Forgetful", "returned NoneType"), ("Crashing", "ZeroDivisionError")]
 )
@@ -107,6 +110,7 @@ def test_a_checker_that_says_nothing_is_no_pass(cli, mine, checker, says):
     assert says in "\n".join(summary["explanation"])
 
 
+@pytest.mark.integration
 def test_a_file_may_have_the_name_of_the_library_that_it_uses(tmp_path):
     text = "import msgspec\nassert msgspec.json\nfrom mine import NoThree as Three\n"
     (tmp_path / "mine.py").write_text(MINE)

@@ -29,6 +29,7 @@ def run_json(cli, tmp_path, *args):
     return result.returncode, result.json, result.stderr
 
 
+@pytest.mark.integration
 def test_a_run_of_the_correct_system_is_valid_and_stored(cli, tmp_path):
     """Verdict, figures, and a directory with everything needed to look again."""
     code, result, err = run_json(cli, tmp_path, "--seed", "7", *SHORT)
@@ -66,6 +67,7 @@ def test_the_seed_is_printed_first_and_last(cli, tmp_path):
     assert lines[-1] == "this run used seed 11"
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("faults", [["none"], ["partition"], ["kill", "pause"], ["latency"]])
 def test_faults_are_those_that_were_asked_for(cli, tmp_path, faults):
     """Nothing else happens to the cluster."""
@@ -114,6 +116,7 @@ def stored(shared_run, tmp_path):
     return summary | {"run_dir": tmp_path / summary["run_dir"]}
 
 
+@pytest.mark.integration
 def test_replay_repeats_the_history(stored, cli, tmp_path):
     """Byte for byte, and it says so."""
     code, out, err = cli("replay", stored["run_dir"], "--json")
@@ -150,6 +153,7 @@ FAULT = {"id": "cut", "start_ms": 2000, "stop_ms": 4000}
 GRUDGE = {"fault": "partition", "topology": "custom", "grudge": {"n1": ["n2"], "n3": ["n1", "n2"]}}
 
 
+@pytest.mark.integration
 def test_faults_are_written_by_hand(stored, cli, tmp_path):
     """A grudge for two seconds; that it was in force is demanded and proved as of drawn faults."""
     plan = tmp_path / "faults.json"
@@ -238,6 +242,7 @@ def test_a_value_that_an_operation_cannot_have_is_the_plans_mistake(cli, tmp_pat
     assert sentence in " ".join(err.split())
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize(
     ("args", "code", "sentence"),
     [
@@ -365,6 +370,7 @@ def test_a_run_that_was_interrupted_before_it_began_leaves_nothing(
     assert folder.exists() == has_older
 
 
+@pytest.mark.integration
 def test_a_run_that_was_interrupted_after_it_began_says_where_it_is(cli, monkeypatch, tmp_path):
     """Here its page is being made."""
 
@@ -412,6 +418,7 @@ def test_bugs_are_listed(cli):
     assert "commit-prior-term" in out
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize(
     ("recorded_by", "code", "named"),
     [

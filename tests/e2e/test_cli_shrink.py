@@ -37,6 +37,7 @@ def test_a_failing_run_becomes_a_small_one_that_replays_with_its_story(cli, fail
     assert replay.json["identical"] is True
 
 
+@pytest.mark.integration
 def test_a_store_that_cannot_be_written_is_told_before_the_search(cli, failing):
     cwd, run = failing
     (cwd / "file").write_text("")
@@ -45,6 +46,7 @@ def test_a_store_that_cannot_be_written_is_told_before_the_search(cli, failing):
     assert "store file/store: cannot be written (Not a directory)" in result.stderr
 
 
+@pytest.mark.integration
 def test_sigterm_keeps_what_the_search_has_come_to(failing):
     cwd, run = failing
     command = [sys.executable, "-m", "splitbrain", "shrink", run["run_dir"], "--store", "ended"]
@@ -56,6 +58,7 @@ def test_sigterm_keeps_what_the_search_has_come_to(failing):
     assert (cwd / "ended" / "latest" / "plan.json").exists()
 
 
+@pytest.mark.integration
 def test_a_valid_run_is_refused_in_one_sentence(cli, tmp_path):
     run = cli("run", "--time-limit", 1, "--fault", "none", "--seed", 1, "--json", cwd=tmp_path)
     result = cli("shrink", run.json["run_dir"], cwd=tmp_path)
@@ -89,6 +92,7 @@ def test_the_shrunk_run_has_the_signature_of_the_original(cli, seed, tmp_path, l
     assert shrunk.ops < original.ops / 10
 
 
+@pytest.mark.integration
 def test_the_folder_of_a_saved_failure_is_shrunk_into_the_store(cli, failing, monkeypatch):
     cwd, run = failing
     folder = cwd / "failures" / "one"

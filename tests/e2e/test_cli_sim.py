@@ -27,6 +27,7 @@ def test_the_bug_of_the_example_is_found_and_found_again_from_its_seed(cli, tmp_
     assert check.returncode == 1
 
 
+@pytest.mark.integration
 def test_a_scenario_that_passes_loads_no_clusters_and_no_checkers(tmp_path):
     """They take longer to load than many a scenario to run."""
     (tmp_path / "quick.py").write_text("def scenario(sim):\n    async def test(): pass\n    return test\n")
@@ -79,6 +80,7 @@ def test_on_several_processes_the_same_seed_is_found_and_all_kinds_if_asked(cli,
     assert [failure["seeds"] for failure in again.json["failures"]] == seeds
 
 
+@pytest.mark.integration
 def test_the_line_that_runs_it_again_can_be_typed(cli, tmp_path):
     (tmp_path / "mistakes.py").write_text(MISTAKES)
     first = cli(
@@ -109,6 +111,7 @@ def test_a_verdict_is_told_where_its_history_cannot_be_stored(cli, tmp_path):
     assert "store file/store: cannot be written (Not a directory)" in found.stderr
 
 
+@pytest.mark.integration
 def test_the_mended_example_is_valid(cli, tmp_path):
     args = ("--arg", "safe", "--seeds", "8", "--json")
     result = cli("sim", "run", f"{EXAMPLE}:scenario", *FAULTS, *args, cwd=tmp_path)
@@ -219,6 +222,7 @@ def notes(sim):
 """
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize(
     ("factory", "says"),
     [
@@ -266,6 +270,7 @@ def test_a_failure_that_names_objects_is_a_failure_and_no_difference(cli, tmp_pa
     assert "the test failed: ValueError: no answer from <asyncio.locks.Lock object at 0x" in result.stdout
 
 
+@pytest.mark.integration
 def test_the_factory_draws_from_the_seed_too(cli, tmp_path):
     (tmp_path / "mistakes.py").write_text(MISTAKES)
     results = [cli("sim", "run", "mistakes:chance", "--seeds", "1", cwd=tmp_path) for _ in range(2)]
@@ -273,6 +278,7 @@ def test_the_factory_draws_from_the_seed_too(cli, tmp_path):
     assert "the test failed: AssertionError: drawn 0." in results[0].stdout
 
 
+@pytest.mark.integration
 def test_what_a_scenario_keeps_when_it_is_imported_is_virtual_in_its_runs(cli, tmp_path):
     (tmp_path / "mistakes.py").write_text(MISTAKES)
     results = [
@@ -321,12 +327,14 @@ def stubborn(directory, *options):
     return [sys.executable, "-m", "splitbrain", "sim", "run", "stubborn:scenario", *options]
 
 
+@pytest.mark.integration
 def test_a_program_that_catches_its_own_end_does_not_outlive_the_command(tmp_path):
     command = stubborn(tmp_path, "--seeds", "2", "--arg", "0.01")
     result = subprocess.run(command, capture_output=True, text=True, cwd=tmp_path, timeout=60, check=False)
     assert (result.returncode, result.stderr) == (0, "")
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("number", [signal.SIGINT, signal.SIGTERM])
 def test_a_program_cannot_catch_the_end_of_the_command(tmp_path, number):
     command = stubborn(tmp_path, "--seed", "0", "--time-limit", "1e6", "--arg", "1e6")

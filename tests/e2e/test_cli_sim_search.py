@@ -62,6 +62,7 @@ def test_an_order_that_fails_is_found_with_the_fewest_late_events_and_repeats(ru
     assert again[1]["explanation"] == found["explanation"]
 
 
+@pytest.mark.integration
 def test_all_orders_of_a_correct_program_are_run_or_the_verdict_is_unknown(run):
     code, whole = run("--search", "1", "--arg", "safe")
     assert (code, whole["valid"]) == (0, True)

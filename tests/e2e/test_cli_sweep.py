@@ -20,6 +20,7 @@ from tests.tiers import STALE_READ
 SMALL = ("--time-limit", "2", "--rate", "40", "--jobs", "2", "--json")
 
 
+@pytest.mark.integration
 def test_a_sweep_of_a_correct_system_is_valid_and_keeps_no_run(cli, tmp_path):
     result = cli("sweep", "--seeds", "5:9", *SMALL, cwd=tmp_path)
     summary = result.json
@@ -29,6 +30,7 @@ def test_a_sweep_of_a_correct_system_is_valid_and_keeps_no_run(cli, tmp_path):
     assert [path.suffix for path in (tmp_path / "store").iterdir()] == [".jsonl"]
 
 
+@pytest.mark.integration
 def test_a_sweep_of_a_broken_system_keeps_failures_that_replay(cli, tmp_path):
     args = ("--seeds", "6", *STALE_READ, "--jobs", "2", "--json")
     result = cli("sweep", *args, cwd=tmp_path)
@@ -40,6 +42,7 @@ def test_a_sweep_of_a_broken_system_keeps_failures_that_replay(cli, tmp_path):
     assert (replay.returncode, replay.json["identical"]) == (1, True)
 
 
+@pytest.mark.integration
 def test_a_sweep_goes_on_where_it_stopped(cli, tmp_path):
     first = cli("sweep", "--seeds", "0:4", "--swarm", *SMALL, cwd=tmp_path).json
     path = tmp_path / first["results_file"]
@@ -94,6 +97,7 @@ def test_commands_that_are_printed_work_as_they_are(cli, tmp_path):
     assert cli(*replay, cwd=tmp_path).returncode == 1
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize(
     "args", [("--nodes", "1"), ("--nodes", "2", "--workload", "register"), ("--fault", "moving-majority")]
 )
@@ -146,6 +150,7 @@ def test_guided_is_the_default_search_and_says_so(cli, tmp_path):
     assert (again.json["resumed"], again.json["seeds"]) == (1, 3)
 
 
+@pytest.mark.integration
 def test_a_sweep_for_liveness_says_how_long_recovery_took(cli, tmp_path):
     summary = cli("sweep", "--seeds", "3", "--liveness", *SMALL, cwd=tmp_path).json
     assert summary["valid"] is True
@@ -163,6 +168,7 @@ def is_alive(pid):
         return False
 
 
+@pytest.mark.integration
 @pytest.mark.skipif(not Path("/proc/self/task").exists(), reason="needs /proc to find the workers")
 @pytest.mark.parametrize("number", [signal.SIGTERM, signal.SIGKILL])
 def test_whatever_ends_a_sweep_its_workers_are_gone_and_its_results_are_kept(tmp_path, number):
@@ -193,6 +199,7 @@ def test_whatever_ends_a_sweep_its_workers_are_gone_and_its_results_are_kept(tmp
     assert len(found[0].read_bytes().splitlines()) >= 3
 
 
+@pytest.mark.integration
 @pytest.mark.skipif(not Path("/proc/self/task").exists(), reason="needs /proc to find the workers")
 @pytest.mark.parametrize(
     ("args", "says"),

@@ -54,6 +54,7 @@ def stale_read(cli, tmp_path):
     return stale_read_run(cli, tmp_path)
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("options", [[], ["--workload", "multi-register"]])
 def test_run_and_replay_confirm_every_key(cli, options):
     for command in (["run", *SHORT, *options], ["replay", "store/latest"]):
@@ -63,6 +64,7 @@ def test_run_and_replay_confirm_every_key(cli, options):
         assert f"reached the same verdict on {check['keys']} of {check['keys']} keys\n" in result.stdout
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("wrong", ["valid", "invalid"])
 def test_run_reports_a_broken_fast_checker_and_keeps_the_history(cli, stale_read, break_fast_checkers, wrong):
     options = [*STALE_READ, "--seed", stale_read["seed"]] if wrong == "valid" else SHORT
@@ -100,6 +102,7 @@ def test_a_sweep_confirms_a_counterexample(cli, stale_read):
     assert CONFIRMED in Path(results_file).read_text()
 
 
+@pytest.mark.integration
 @pytest.mark.usefixtures("inline_workers")  # so that they have the broken checker too
 @pytest.mark.parametrize("command", ["sweep", "nightly"])
 def test_a_sweep_and_a_night_report_a_false_counterexample_and_keep_the_history(
@@ -118,6 +121,7 @@ def test_a_sweep_and_a_night_report_a_false_counterexample_and_keep_the_history(
     assert list(Path().rglob("history.jsonl*"))
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize(
     ("command", "needs_networkx"),
     [
@@ -134,6 +138,7 @@ def test_slow_libraries_are_imported_only_when_needed(command, needs_networkx):
     assert (code, "networkx" in modules, "hypothesis" in modules) == ("0", needs_networkx, False)
 
 
+@pytest.mark.integration
 def test_check_exports_the_counterexample_of_a_file_and_of_a_run(cli, stale_read):
     assert cli("check", history_file(last_read=1), "--drawing", "why.graphml").returncode == 1
     assert not nx.is_directed_acyclic_graph(nx.read_graphml("why.graphml"))

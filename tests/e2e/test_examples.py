@@ -20,6 +20,7 @@ def run_example(name: str) -> str:
     return done.stdout
 
 
+@pytest.mark.integration
 def test_a_model_of_ones_own():
     """One history fits it, the other does not, and the model's own words say why."""
     out = run_example("own_model.py")
@@ -35,6 +36,7 @@ def test_the_straight_line_from_python():
     assert "read" in out
 
 
+@pytest.mark.integration
 def test_porcupine_model():
     verdicts = run_example("porcupine_model.py").split("\n\n")
     assert [verdict.partition(":")[0] for verdict in verdicts[:2]] == ["valid", "invalid"]

@@ -63,6 +63,7 @@ def results_of(project):
     return json.loads((project / "store/latest/results.json").read_text())
 
 
+@pytest.mark.integration
 def test_a_kill_at_a_named_site_is_exact_and_names_the_function(run, project):
     done = run("kill", "in-place", site="write(state)")
     assert (done.returncode, "n1 could not restart" in done.stdout) == (1, True), done
@@ -75,6 +76,7 @@ def test_a_kill_at_a_named_site_is_exact_and_names_the_function(run, project):
     assert results["checks"]["exercised"]["sites"]["write(state) after truncate(state)"] == 1
 
 
+@pytest.mark.integration
 @pytest.mark.skipif(shutil.which("gdb") is None, reason="no gdb; on Debian: apt-get install gdb")
 @pytest.mark.parametrize("has_secret", [False, True])
 def test_the_debugger_gets_the_node_as_it_was_just_before_its_kill(
@@ -99,6 +101,7 @@ def test_the_debugger_gets_the_node_as_it_was_just_before_its_kill(
     assert has_secret or (nodes / "n1/state").stat().st_size == 0
 
 
+@pytest.mark.integration
 def test_an_adapter_may_remove_an_empty_file_before_a_restart(run, project):
     adapter = project / "one_register.py"
     adapter.write_text(adapter.read_text() + "\n    remove_if_empty = ('state',)\n")
@@ -119,6 +122,7 @@ def test_a_held_thread_continues(run, project):
     ] == []
 
 
+@pytest.mark.integration
 def test_a_site_that_is_never_reached_is_no_pass(run):
     assert run("kill", "none", site="remove(*)").returncode == 2
 
@@ -131,6 +135,7 @@ def test_what_cannot_be_injected_is_rejected(run):
         assert (done.returncode, message in done.stderr) == (254, True), done
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize(("defect", "code"), cases([("none", 0), ("in-place", 1)], default=[("in-place", 1)]))
 def test_a_sweep_has_failpoints_by_default(cli, project, inline_workers, defect, code):
     options = ("--seeds", "0:2", "--time-limit", 4, "--rate", 20, "--system-option", f"defect={defect}")

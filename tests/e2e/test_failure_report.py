@@ -109,6 +109,7 @@ def stale(cli, tmp_path_factory):
     return folder / stale_read_run(cli, folder)["run_dir"]
 
 
+@pytest.mark.integration
 def test_the_report_fits_one_screen_and_goes_from_cause_to_symptom(cli, stale, tmp_path):
     failure = read_results(stale).failure
     done = cli("run", *STALE_READ, "--seed", read_results(stale).seed, cwd=tmp_path)
@@ -136,6 +137,7 @@ def test_the_page_quotes_its_notation_unchanged(stale):
     assert f">{html.escape(line)}</p>" in (stale / "report.html").read_text()
 
 
+@pytest.mark.integration
 def test_a_lost_write_begins_at_the_write_and_not_at_the_final_read(cli, tmp_path):
     options = (
         "--workload",
@@ -161,6 +163,7 @@ def test_a_lost_write_begins_at_the_write_and_not_at_the_final_read(cli, tmp_pat
     assert re.search(rf"(?s)add {add.value} to .*read .*<== violation", first_screen(run.directory))
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("checker", ["Plain", "WithProof"])
 def test_a_users_checker_has_a_proof_and_is_not_explained_as_linearizability(
     cli, tmp_path, checker, limit_shrinking
@@ -216,6 +219,7 @@ def test_a_users_checker_shows_neither_a_secret_nor_its_folder(cli, tmp_path, mo
     assert not leaks(tmp_path, done)
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("number", cases(range(4), default=[0]))
 def test_with_many_clients_on_one_key_a_failure_has_its_name_and_shrinks(
     cli, tmp_path, number, limit_shrinking
@@ -237,6 +241,7 @@ def test_with_many_clients_on_one_key_a_failure_has_its_name_and_shrinks(
     assert shrunk["operations"] <= most
 
 
+@pytest.mark.integration
 def test_a_lack_of_progress_shows_at_its_deadline_and_not_after_the_final_reads(cli, tmp_path):
     options = (
         "--bug", "stickiness-never-ends", "--liveness", "--liveness-bound", 2, "--time-limit", 2, "--rate", 5,
@@ -290,6 +295,7 @@ def test_the_faults_of_a_failed_test_on_a_cluster_are_shrunk(cli, tmp_path):
     assert (shrunk.returncode, shrunk.json["faults"], shrunk.json["signature"]) == (1, 0, found["signature"])
 
 
+@pytest.mark.integration
 def test_bisect_finds_the_interval_and_marks_it_on_the_page(cli, stale, tmp_path):
     run_dir = shutil.copytree(stale, tmp_path / "run")
     done = cli("bisect", run_dir, "--tries", 4, "--json")
@@ -319,6 +325,7 @@ def test_bisect_prints_json_even_if_it_measured_nothing(cli, stale, step_clock):
     assert (done.returncode, done.json["samples"], done.json["is_complete"]) == (2, [], False)
 
 
+@pytest.mark.integration
 def test_bisect_rejects_what_it_cannot_repeat(cli, stale, tmp_path):
     valid = cli("run", "--time-limit", 1, "--fault", "none", "--seed", 1, "--json", cwd=tmp_path).json[
         "run_dir"
@@ -340,6 +347,7 @@ def test_bisect_rejects_what_it_cannot_repeat(cli, stale, tmp_path):
         assert (done.returncode, message in done.stderr) == (254, True)
 
 
+@pytest.mark.integration
 def test_a_virtual_run_keeps_its_prefix_and_changes_after_a_reseed(cli, tmp_path, host_tracer):
     del host_tracer
     shutil.copy(defective_store.__file__, tmp_path / "db.py")

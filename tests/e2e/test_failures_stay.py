@@ -32,6 +32,7 @@ def with_results(run, target, valid, checks):
     return run
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize(
     "name", ["logs", "nodes", "exercised", "determinism", "online", "of-a-later-release"]
 )
@@ -118,6 +119,7 @@ def state_in(failures):
     return json.loads(file.read_text())["state"]
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize(
     ("order", "options"),
     [
@@ -149,6 +151,7 @@ def night_on_full_disk(night, folder, source):
         return night(folder, source)
 
 
+@pytest.mark.integration
 def test_a_full_disk_leaves_no_green_report_and_no_ignored_folder(night, tmp_path):
     assert night(tmp_path, FIXED).returncode == 0
     assert night_on_full_disk(night, tmp_path, BROKEN).returncode == 1
@@ -169,6 +172,7 @@ def test_a_fixed_failure_that_returns_on_a_full_disk_is_open_again(night, tmp_pa
     assert "Fixed earlier" in night(tmp_path, FIXED).stdout
 
 
+@pytest.mark.integration
 def test_a_scenario_in_which_every_operation_fails_is_unknown_for_run_and_check(cli, tmp_path):
     (tmp_path / "cases.py").write_text(
         "async def rejected(sim):\n    sim.model = 'register'\n"

@@ -58,6 +58,7 @@ def states(summary):
     return [finding["state"] for finding in summary["findings"]]
 
 
+@pytest.mark.integration
 def test_a_bug_is_new_then_known_then_fixed_then_back(night, tmp_path, limit_shrinking):
     limit_shrinking(attempts=60)
     code, summary, page = night(1, "", 1)
@@ -103,6 +104,7 @@ def without_clients(folder, **config):
     return corpus.save(folder, failure, plan, "an old story")
 
 
+@pytest.mark.integration
 def test_a_failure_in_which_no_client_did_anything_can_be_fixed(night, tmp_path):
     """Such a run has no verdict, but the invariant that nodes broke holds."""
     saved = without_clients(tmp_path / "failures")
@@ -146,6 +148,7 @@ def test_a_saved_failure_without_a_verdict_says_why_and_tells_no_old_story(night
     assert "the history has no client operations" in error.get("message")
 
 
+@pytest.mark.integration
 def test_junit_has_a_case_for_each_finding_and_counts_them(night, tmp_path, limit_shrinking):
     limit_shrinking(attempts=2)
     night(2, 'bug = "stale-read"', 1)
@@ -167,6 +170,7 @@ def test_a_night_without_evidence_is_never_valid(cli, tmp_path):
     assert "no verdict" in (tmp_path / "nightly/summary.md").read_text()
 
 
+@pytest.mark.integration
 def test_a_damaged_saved_failure_is_told_and_ends_nothing(night, tmp_path):
     folder = tmp_path / "failures/mine"
     folder.mkdir(parents=True)
@@ -202,6 +206,7 @@ def test_settings_that_cannot_be(cli, tmp_path, text, told):
     assert not (tmp_path / "nightly").exists()
 
 
+@pytest.mark.integration
 def test_a_night_that_was_killed_has_reports_which_say_so(tmp_path):
     """They are written while it goes on; those of the night before would tell another story."""
     (tmp_path / "splitbrain.toml").write_text(SETTINGS.format(runs=1, more=""))
@@ -215,6 +220,7 @@ def test_a_night_that_was_killed_has_reports_which_say_so(tmp_path):
     assert b"the nightly run has not finished" in junit
 
 
+@pytest.mark.integration
 def test_an_interrupted_night_keeps_what_it_found(tmp_path):
     (tmp_path / "splitbrain.toml").write_text(SETTINGS.format(runs=1, more='bug = "stale-read"'))
     wanted = settings.read(tmp_path / "splitbrain.toml")
@@ -241,6 +247,7 @@ def test_two_nights_at_once_in_one_folder(cli, night, tmp_path):
     assert "in use by another nightly run" in result.stderr
 
 
+@pytest.mark.integration
 def test_a_failure_that_cannot_be_stored_is_one_all_the_same(tmp_path):
     (tmp_path / "full").write_text("a file, where a folder should be")
     config = Config(

@@ -24,6 +24,7 @@ async def test_it(sim):
 """
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize(
     ("model", "operations", "run_code", "check_code"),
     [

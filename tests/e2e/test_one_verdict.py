@@ -266,6 +266,7 @@ def under_pytest(tmp_path_factory):
     return answers
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize(
     "name",
     cases(
@@ -300,6 +301,7 @@ def test_a_scenario(cli, name, under_pytest):
     assert_agreement(case, answers)
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("name", CLUSTERS)
 @pytest.mark.usefixtures("inline_workers")
 def test_a_simulated_cluster(cli, name):

@@ -80,6 +80,7 @@ def python_on(platform, program, cwd):
     )
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("platform", ["win32", "darwin"])
 def test_the_default_run_and_a_check_of_its_history(platform, tmp_path):
     done = python_on(
@@ -105,6 +106,7 @@ def test_a_run_that_finds_a_bug_explains_it_on_windows(tmp_path):
     assert (tmp_path / "store/latest/report.html").exists()
 
 
+@pytest.mark.integration
 def test_everything_else_gets_one_message_on_windows(tmp_path):
     commands = [[name] for name in COMMANDS if name not in PORTABLE_COMMANDS]
     commands += [["run", "--cluster", name] for name in ("local", "docker")] + [["run", "--depth", "whole"]]
@@ -118,6 +120,7 @@ def test_everything_else_gets_one_message_on_windows(tmp_path):
     assert list(tmp_path.iterdir()) == []
 
 
+@pytest.mark.integration
 def test_the_raft_server_gets_one_message_on_windows(tmp_path):
     done = python_on(
         "win32", "import runpy; runpy.run_module('splitbrain.raft', run_name='__main__')", tmp_path
@@ -128,6 +131,7 @@ def test_the_raft_server_gets_one_message_on_windows(tmp_path):
     )
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize(("platform", "output"), [("darwin", "ran"), ("win32", "needs Linux or macOS")])
 def test_a_simulated_test(platform, output, tmp_path):
     done = python_on(

@@ -72,6 +72,7 @@ def project(tmp_path):
     return tmp_path
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize(
     ("arguments", "told"),
     [
@@ -98,6 +99,7 @@ def old_names(program, cwd):
     return subprocess.run(argv, capture_output=True, text=True, cwd=cwd, check=True)
 
 
+@pytest.mark.integration
 def test_old_names_lead_to_the_same_modules_with_one_warning(tmp_path):
     """A second copy of a module would have other classes."""
     program = (
@@ -112,6 +114,7 @@ def test_old_names_lead_to_the_same_modules_with_one_warning(tmp_path):
     assert done.stderr.count("DeprecationWarning") == 1
 
 
+@pytest.mark.integration
 def test_programs_start_by_their_old_names(tmp_path):
     for name in ("raft", "raft.explore"):
         argv = [sys.executable, "-m", name, "--help"]
@@ -138,6 +141,7 @@ def test_somebody_elses_package_has_no_modules_of_ours(project):
     assert "No module named 'checkers.history'" in done.stderr
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("module", ["harness.sub.m", "raft.a.b.c.m", "checkers.linear.m"])
 @pytest.mark.parametrize("form", ["source", "bytecode", "zip"])
 def test_a_namespace_package_of_the_user_is_untouched(tmp_path, module, form):
@@ -204,6 +208,7 @@ def test_the_start_of_python_loads_one_small_module(tmp_path):
     assert done.stdout.split() == ["splitbrain-startup"]
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("prefix", ["", "splitbrain."])
 def test_the_simulators_released_names_work(prefix, tmp_path):
     program = f"""

@@ -70,6 +70,7 @@ def test_the_shapes_have_every_input():
     }
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("seed", range(60))
 def test_after_a_move_runs_and_saved_failures_use_the_files_of_their_own_project(tmp_path, seed):
     rng = Random(seed)

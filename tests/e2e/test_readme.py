@@ -38,6 +38,7 @@ def test_the_headline_figures_are_those_of_the_measurements():
     assert re.search(r"It takes\s([\d.]+) s", measured)[1] == run
 
 
+@pytest.mark.integration
 def test_a_run_ends_as_shown(cli, monkeypatch, tmp_path):
     """All but what varies."""
     monkeypatch.chdir(tmp_path)

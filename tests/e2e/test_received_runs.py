@@ -67,6 +67,7 @@ def in_random_json(text, rng):
     return f'"{"".join(map(spelled, text))}"'
 
 
+@pytest.mark.integration
 def test_a_secret_is_masked_in_any_json_spelling():
     for rng in map(Random, range(200)):
         secret = "".join(rng.choices("ab&</\\\"'\té😀+", k=8))

@@ -39,6 +39,7 @@ def stored(tmp_path):
     return unpack
 
 
+@pytest.mark.integration
 def test_a_model_of_ones_own(tmp_path):
     done = python(PROGRAMS / "own_model.py", cwd=tmp_path)
     assert done.stdout.startswith("valid: linearizable with model max-register")
@@ -46,12 +47,14 @@ def test_a_model_of_ones_own(tmp_path):
     assert done.stderr.count(WARNING) == 1
 
 
+@pytest.mark.integration
 def test_a_run_from_python(tmp_path):
     done = python(PROGRAMS / "run_from_python.py", cwd=tmp_path)
     assert "verdict: INVALID" in done.stdout
     assert done.stderr.count(WARNING) == 1
 
 
+@pytest.mark.integration
 def test_a_scenario_finds_its_bug(tmp_path):
     scenario = f"{PROGRAMS / 'primary_backup.py'}:scenario"
     done = python(
@@ -73,6 +76,7 @@ def test_a_scenario_finds_its_bug(tmp_path):
     assert done.stderr.count(WARNING) == 1
 
 
+@pytest.mark.integration
 def test_runs_are_checked_replayed_and_shrunk(cli, stored, limit_shrinking):
     limit_shrinking(attempts=120)
     place = stored("5c7fc1b/runs")
@@ -92,6 +96,7 @@ def test_runs_are_checked_replayed_and_shrunk(cli, stored, limit_shrinking):
     assert small.json["operations"] <= 12
 
 
+@pytest.mark.integration
 @pytest.mark.usefixtures("inline_workers")
 def test_a_sweep_resumes(cli, stored):
     place = stored("5c7fc1b/sweep")
@@ -145,6 +150,7 @@ def everything(port):
             time.sleep(0.05)
 
 
+@pytest.mark.integration
 @pytest.mark.usefixtures("inline_workers")
 def test_a_project_of_f992f12_has_its_failures_rechecked_and_its_runs_replayed(
     cli, stored, monkeypatch, limit_shrinking
@@ -166,6 +172,7 @@ def test_a_project_of_f992f12_has_its_failures_rechecked_and_its_runs_replayed(
     assert "another version of splitbrain recorded this run" in replay.stdout
 
 
+@pytest.mark.integration
 def test_compressed_runs_an_export_and_saved_seeds_of_f992f12_are_read(cli, stored):
     place = stored("f992f12/seeds-and-archives")
     for run in (*(place / "store").glob("2026*"), "exported.zip"):
@@ -190,6 +197,7 @@ def test_a_project_of_15cecb8b_has_its_failure_rechecked(cli, stored, limit_shri
     assert cli("store", "verify", cwd=place).returncode == 0
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize(
     ("pattern", "code"),
     [("store/*register*", 0), ("store/*append*", 0), ("store/*scenario*", 1), ("nightly/runs/2026*", 1)],
@@ -228,6 +236,7 @@ def test_the_virtual_failure_of_2334bb2f_is_found_again(cli, stored):
     assert (done.returncode, done.json["reproduced"]) == (1, 1)
 
 
+@pytest.mark.integration
 @pytest.mark.usefixtures("host_tracer")
 def test_the_failpoint_failure_of_c5868a3f_is_found_again(cli, stored):
     place = stored("c5868a3f/project")

@@ -60,6 +60,7 @@ def test_commands_and_flags():
     assert breaks_of("flags", flags.breaks, flags.snapshot("splitbrain.")) == []
 
 
+@pytest.mark.integration
 @pytest.mark.usefixtures("inline_workers")
 def test_json_of_commands_and_stored_runs(cli, tmp_path, limit_shrinking):
     limit_shrinking(attempts=5)
@@ -67,6 +68,7 @@ def test_json_of_commands_and_stored_runs(cli, tmp_path, limit_shrinking):
     assert breaks_of("json", json_fields.breaks, today) == []
 
 
+@pytest.mark.integration
 def test_http_routes_and_their_json(tmp_path):
     assert breaks_of("http", json_fields.breaks, json_fields.of_routes("splitbrain.", tmp_path)) == []
 

@@ -31,6 +31,7 @@ def run_process(words, cwd):
     )
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize(("commands", "code"), list(cases()))
 @pytest.mark.usefixtures("inline_workers")
 @pytest.mark.filterwarnings("ignore:.*the old name keeps working:DeprecationWarning")

@@ -85,6 +85,7 @@ def states(outcome):
     return code, [finding["state"] for finding in findings]
 
 
+@pytest.mark.integration
 def test_a_failure_survives_harmless_changes_and_is_fixed_only_with_evidence(night, monkeypatch):
     code, (found,) = night(runs=30)
     assert (code, found["state"], found["evidence"]["reproduced"] >= 10) == (1, "new", True)
@@ -108,6 +109,7 @@ def test_a_failure_is_not_fixed_while_another_one_is_new_beside_it(night):
     assert states(night(bug="second")) == (1, ["not-reproduced", "new"])
 
 
+@pytest.mark.integration
 @pytest.mark.usefixtures("short_measurement")
 def test_one_passing_run_of_an_earlier_release_is_no_evidence(night, monkeypatch):
     _, (found,) = night(runs=30)
@@ -117,6 +119,7 @@ def test_one_passing_run_of_an_earlier_release_is_no_evidence(night, monkeypatch
     assert states(night(bug="none")) == (2, ["not-reproduced"])
 
 
+@pytest.mark.integration
 @pytest.mark.usefixtures("short_measurement")
 def test_other_jobs_leave_a_failure_alone_and_it_can_be_accepted(night):
     _, (found,) = night("--shard", "1/2", runs=30)
@@ -125,6 +128,7 @@ def test_other_jobs_leave_a_failure_alone_and_it_can_be_accepted(night):
     assert (code, accepted["state"], accepted["accepted"]) == (0, "known", "issue 12")
 
 
+@pytest.mark.integration
 @pytest.mark.usefixtures("short_measurement")
 def test_a_saved_failure_replays_in_another_checkout_with_the_code_there(cli, monkeypatch, night, tmp_path):
     _, (found,) = night(runs=30)
@@ -145,6 +149,7 @@ def test_a_saved_failure_replays_in_another_checkout_with_the_code_there(cli, mo
     assert replay("--tries", "5")[0] == 1, "the saved plan passes, and other tries fail in another way"
 
 
+@pytest.mark.integration
 def test_the_replay_of_a_valid_run_has_no_failure_to_reproduce(cli, tmp_path):
     (tmp_path / "mine.py").write_text("async def test(sim):\n    pass\n")
     run_dir = cli("run", "--scenario", "mine.py:test", "--json", cwd=tmp_path).json["run_dir"]
@@ -155,6 +160,7 @@ def test_the_replay_of_a_valid_run_has_no_failure_to_reproduce(cli, tmp_path):
     assert (done.returncode, done.stdout.splitlines()[-1]) == (1, "replay: 2 of 2 tries failed")
 
 
+@pytest.mark.integration
 def test_the_command_beside_a_seed_of_a_sweep_repeats_its_history(cli, tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
     result = cli("sweep", "--bug", "guards-unchecked", "--seeds", "8:9", "--jobs", "1", "--json")
@@ -238,6 +244,7 @@ def test_a_recheck_shows_the_versions_of_the_server(cli, tmp_path, monkeypatch):
     assert f"found with server {found_with}; rechecked with server 2.1" in done.stdout
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("rate", [0.05, 0.1, 0.5])
 def test_a_live_bug_is_called_fixed_in_at_most_one_case_of_twenty(rate):
     rng = random.Random(1)

@@ -53,6 +53,7 @@ def project(tmp_path, monkeypatch):
     return tmp_path / "project"
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize(
     "value", [URL, pytest.param("env:DB_URL", marks=pytest.mark.long)], ids=["literal", "reference"]
 )
@@ -72,6 +73,7 @@ def test_a_failing_night_shows_its_password_nowhere(cli, project, monkeypatch, v
     assert leaks(project, first, replayed, second) == []
 
 
+@pytest.mark.integration
 def test_a_literal_replays_here_and_names_its_variable_elsewhere(cli, project, monkeypatch):
     run = cli("run", *LOAD, "--option", f"token={PASSWORD}", "--verbose")
     rerun = cli(*shlex.split(run.stdout.partition("to rerun this seed: splitbrain")[2].splitlines()[0]))
@@ -92,6 +94,7 @@ def test_a_literal_replays_here_and_names_its_variable_elsewhere(cli, project, m
     assert leaks(project, *done) == []
 
 
+@pytest.mark.integration
 def test_an_old_plan_with_a_literal_replays_even_without_a_home(cli, project, monkeypatch):
     monkeypatch.setenv("XDG_STATE_HOME", str(project / "code_.py"))
     assert cli("run", *LOAD, "--option", f"token={PASSWORD}").returncode == 1
@@ -111,6 +114,7 @@ def test_the_arguments_of_a_maelstrom_node(cli, project):
     assert leaks(project, run, replayed) == []
 
 
+@pytest.mark.integration
 def test_a_reference_takes_the_type_of_its_option(cli, project, monkeypatch):
     words = ("run", "--time-limit=1", "--fault=none", "--seed=1", "--json", "--system-option")
     monkeypatch.setenv("BEAT", "20")

@@ -132,6 +132,7 @@ def test_what_is_refused(get, path, asked, status):
     assert get(path, **asked)[0] == status
 
 
+@pytest.mark.integration
 def test_the_command_serves_until_it_is_interrupted(folder):
     argv = [sys.executable, "-m", "splitbrain", "serve", "--port", "0", str(folder / "nightly")]
     with subprocess.Popen(argv, stdout=subprocess.PIPE, text=True) as server:

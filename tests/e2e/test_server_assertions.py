@@ -28,6 +28,7 @@ def with_sdk(folder, statement):
     write_server(folder, f"from antithesis import assertions as sdk; {statement}")
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize(
     "cluster", ["virtual", *(pytest.param(kind, marks=pytest.mark.system) for kind in ("local", "docker"))]
 )
@@ -44,6 +45,7 @@ def test_a_failure_outlasts_a_restart(cli, tmp_path, cluster):
     assert (done.returncode, 'n1: "books balance" does not hold' in done.stdout) == (1, True), done
 
 
+@pytest.mark.integration
 def test_a_virtual_node_cannot_buffer_or_erase_a_failure(cli, tmp_path):
     statements = (
         "import ctypes; libc = ctypes.CDLL(None); libc.fopen.restype = ctypes.c_void_p",
@@ -57,6 +59,7 @@ def test_a_virtual_node_cannot_buffer_or_erase_a_failure(cli, tmp_path):
     assert (done.returncode, '"books balance" does not hold' in done.stdout) == (1, True), done
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize(
     ("statement", "code", "text"),
     [

@@ -98,6 +98,7 @@ def random_plan(rng):
     return subject_of(config).draw(Task(fitted(config, explicit), seed, **mode)), None
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("count", [200, pytest.param(3000, marks=pytest.mark.long)])
 def test_for_any_settings_the_rerun_command_draws_the_same_plan(count):
     accepted = 0
@@ -158,6 +159,7 @@ def test_a_mistake_is_rejected_before_any_seed(cli, tmp_path, command, text, nam
     assert sorted(path.name for path in tmp_path.iterdir()) == ["a.toml", "b.toml"]
 
 
+@pytest.mark.integration
 def test_a_seed_of_a_sweep_stops_at_a_violation_as_its_stored_run_does():
     config = Config(
         bug="stale-read", online=True, unique_values=True, workload_options={"cas": False}, time_limit_s=10,
@@ -177,6 +179,7 @@ def test_a_sweep_draws_enough_nodes_for_those_to_be_damaged():
     )
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize(
     "wrong", [{"via": "leeder"}, {"ops_per_key": 10**9}, {"node_cpus": 1}, {"seed": -1}], ids=str
 )

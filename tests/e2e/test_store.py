@@ -44,6 +44,7 @@ def names(folder):
     return [row.name.partition("-")[2] for row in listing.rows(folder)]
 
 
+@pytest.mark.integration
 def test_the_list_follows_what_becomes_of_runs(cli, store):
     assert names(store) == ["good6", "good5", "good4", "good3", "good2", "bad"]
     code, out, _ = cli("store", "list", "--store", store, "stale-read", "--json")
@@ -106,6 +107,7 @@ def test_on_a_full_disk_runs_are_compressed_once_there_is_room(store, monkeypatc
     assert not (bad / "history.jsonl").exists()
 
 
+@pytest.mark.integration
 def test_a_compressed_run_opens_everywhere(cli, store, tmp_path):
     bad = store / "20260101T000000-bad"
     before = splitbrain.read_run(bad).history.lines
@@ -138,6 +140,7 @@ def test_an_interrupted_run_is_no_pass_in_any_form(cli, store, tmp_path):
     assert cli("check", good / "history.jsonl.gz").returncode == 2
 
 
+@pytest.mark.integration
 def test_commands_that_are_printed_can_be_pasted(cli, made, tmp_path, limit_shrinking):
     """Also where the folder of runs has a space in its name."""
     limit_shrinking(attempts=2)

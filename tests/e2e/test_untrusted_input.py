@@ -75,6 +75,7 @@ def forge(stored_run, target, header, results=(), **settings):
     return run
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("header", HEADERS.values(), ids=HEADERS)
 def test_no_reader_runs_the_code_that_a_header_names(cli, stored_run, marker, header):
     run = forge(stored_run, "received/store/run", header)
@@ -102,6 +103,7 @@ def test_no_reader_runs_the_code_that_a_header_names(cli, stored_run, marker, he
     assert marker.exists()
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("store", ["received/store", "store"])
 @pytest.mark.parametrize("wrong_s", [{}, {"wrong_s": 0.1}])
 @pytest.mark.parametrize(

@@ -51,6 +51,7 @@ def run(cli, tmp_path):
     return run_once
 
 
+@pytest.mark.integration
 def test_a_failure_replays_exactly_until_its_program_changes(cli, run, tmp_path):
     done, run_dir = run(*FORGETS)
     assert done.returncode == 1
@@ -70,6 +71,7 @@ def test_a_failure_replays_exactly_until_its_program_changes(cli, run, tmp_path)
     assert "likely source: the changed program" in fixed.stdout
 
 
+@pytest.mark.integration
 def test_a_failure_that_does_not_repeat_names_the_node(run):
     by_real_state = (
         "import random; random.seed(os.fstat(os.pipe()[0]).st_ino); Server.recovered = lambda _, entries: "
@@ -83,6 +85,7 @@ def test_a_failure_that_does_not_repeat_names_the_node(run):
     assert "likely source: n1 read something" in done.stdout
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("when", ["True", "Path('journal').exists()"], ids=["first start", "restart"])
 def test_a_call_that_cannot_be_simulated_gives_unknown(run, when):
     done, _ = run(on_start=f"if {when}: socket.socket(type=socket.SOCK_RAW)")
@@ -111,6 +114,7 @@ def test_a_replay_depends_only_on_the_paths_and_variables_that_a_node_uses(
     assert "a change of the variable CLASSPATH" in cli("replay", run_dir, "--tries", 1, cwd=tmp_path).stdout
 
 
+@pytest.mark.integration
 def test_the_date_is_a_setting_that_a_certificate_error_names(run):
     check = "import time; assert time.gmtime().tm_year > 2023, 'certificate is not yet valid'"
     assert "give --date today" in run(on_start=check)[0].stderr
@@ -134,6 +138,7 @@ def test_what_it_cannot_do_is_rejected_before_the_run(cli, tmp_path):
         assert (done.returncode, message in done.stderr) == (254, True), done.stderr
 
 
+@pytest.mark.integration
 def test_the_built_in_server_replays_under_clock_and_network_faults(cli, tmp_path):
     faults = [f"--fault={name}" for name in ("partition", "pause", "clock", "loss")]
     options = ("--nodes", 3, "--time-limit", 3, "--rate", 20, "--recovery", 0, "--seed", 1)

@@ -33,18 +33,21 @@ def run(cli, tmp_path, monkeypatch):
     return run_store
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("store", tiers([one for one in CORRECT if one not in MAPPED], "Rename"))
 def test_a_correct_store_is_valid(run, store):
     done = run(store)
     assert done.returncode == 0, done.stdout + done.stderr
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("store", tiers([one for one in WRONG if one not in MAPPED], "NoDirectorySync"))
 def test_a_wrong_store_is_invalid_and_exact(run, store):
     done = next(done for seed in range(6) if (done := run(store, seed=seed)).returncode == 1 or seed == 5)
     assert (done.returncode, "\nexact: two runs" in done.stdout) == (1, True), done.stdout + done.stderr
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("store", tiers(MAPPED, "MmapOnly"))
 def test_a_write_that_cannot_be_followed_is_unknown(run, store):
     done = run(store, "power-loss")

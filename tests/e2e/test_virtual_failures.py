@@ -37,6 +37,7 @@ def project(tmp_path, monkeypatch, host_tracer):
     return tmp_path
 
 
+@pytest.mark.integration
 def test_a_replay_that_diverges_passes_only_after_a_search(cli, project, monkeypatch):
     monkeypatch.setattr(replay, "TRIES_REAL", 2)
     (project / "kill.json").write_text(json.dumps([KILL]))

@@ -102,6 +102,7 @@ def stored(project, name):
     return (project / "store/latest" / name).read_text()
 
 
+@pytest.mark.integration
 def test_a_failure_in_a_scratch_image_is_exact_and_a_replay_names_a_changed_image(run, cli, project, server):
     write_archive(
         project / "db.tar", [server], Entrypoint=["/bin/server"], Cmd=["in-place"], WorkingDir="/new/folder"
@@ -149,6 +150,7 @@ def test_a_saved_failure_replays_as_another_user_in_another_directory(run, proje
     assert (done.returncode, stored(elsewhere, "history.jsonl")) == (1, history), done
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("volumes", [{}, {"/var/run/db": {}}], ids=["layer", "volume"])
 def test_an_adapter_may_remove_an_empty_file_anywhere_in_a_container(run, project, server, volumes):
     (project / "db.py").write_text(f"{ADAPTER}\nInImage.remove_if_empty = ['/var/run/db/state']\n")
@@ -158,6 +160,7 @@ def test_an_adapter_may_remove_an_empty_file_anywhere_in_a_container(run, projec
     assert json.loads(stored(project, "results.json"))["checks"]["harness"]["valid"] is True
 
 
+@pytest.mark.integration
 def test_an_entry_point_changes_owners_and_drops_privileges(run, project, server):
     tools = programs("sh", "id", "stat", "cat", "chown", "setpriv")
     files = [*accounts(), entry("start", ENTRY_POINT), entry("starts", ""), entry("var/lib/db", mode=0o700)]
@@ -217,6 +220,7 @@ def test_a_container_reaches_no_file_or_setting_of_this_machine(host_tracer, pro
     assert "db.py" not in output
 
 
+@pytest.mark.integration
 def test_a_copy_with_all_attributes_belongs_to_the_user_that_made_it(host_tracer, project):
     script = (
         "cp -a /defaults copied; tar --xattrs -cf all.tar -C / defaults; tar --xattrs -xf all.tar; mv /open/file moved;"

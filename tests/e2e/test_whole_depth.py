@@ -24,6 +24,7 @@ def facts(result):
     return json.loads((Path(result["run_dir"]) / "results.json").read_text())["facts"]
 
 
+@pytest.mark.integration
 def test_a_run_repeats_itself_in_another_process(cli, tmp_path):
     code, here = run(cli, tmp_path, "--seed", "3", "--time-limit", "3")
     assert code == 0
@@ -41,6 +42,7 @@ def test_a_run_repeats_itself_in_another_process(cli, tmp_path):
     assert "started term=0" in log
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize(
     "bug",
     [STALE_READ, pytest.param(("--bug", "vote-not-persisted", "--time-limit", "20"), marks=pytest.mark.long)],

@@ -60,6 +60,7 @@ def failing_seeds(tmp_path, config, name, *, count, within):
     return list(islice(filter(fails, range(within)), count))
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("workload", WORKLOADS)
 def test_a_workload_is_valid_on_the_system_without_a_bug(tmp_path, workload):
     execution, _ = run(tmp_path, workload, seed=1, seconds=4.0, settings=LIGHT_LOAD)
@@ -87,6 +88,7 @@ FOUND_BY = [
 ]
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize(("workload", "bug", "seconds"), FOUND_BY)
 def test_a_workload_finds_a_bug_of_its_kind_and_explains_it(tmp_path, workload, bug, seconds):
     def invalid_checks(seed):
@@ -106,6 +108,7 @@ def test_a_workload_finds_a_bug_of_its_kind_and_explains_it(tmp_path, workload, 
 SURVIVABLE = tuple(name for name, kind in FAULTS.items() if kind.survivable)
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("workload", cases(WORKLOADS, default=["register", "lease", "membership"]))
 def test_a_workload_is_valid_under_the_whole_nemesis(tmp_path, workload):
     config = Config(workload=workload, time_limit_s=5.0, faults=SURVIVABLE)
@@ -113,6 +116,7 @@ def test_a_workload_is_valid_under_the_whole_nemesis(tmp_path, workload):
     assert execution.result["valid"] is True, execution.report
 
 
+@pytest.mark.integration
 def test_a_leader_may_crash_in_the_change_of_membership_that_the_nemesis_requests(cli, tmp_path):
     crash = {"fault": "crash", "aim": "leader", "nodes": ["n1"], "point": "membership"}
     remove = {"fault": "membership", "aim": "named", "nodes": ["n5"], "change": "remove"}
@@ -128,6 +132,7 @@ def test_a_leader_may_crash_in_the_change_of_membership_that_the_nemesis_request
     assert re.match(rf"{event['leader']} .*from the injected crash", event["evidence"][0])
 
 
+@pytest.mark.integration
 def test_a_lease_that_cut_off_nodes_ended_by_themselves_is_missed_when_one_of_them_leads(tmp_path):
     config = Config(
         workload="lease", bug="lease-expired-locally", time_limit_s=8.0,
@@ -145,6 +150,7 @@ def test_membership_finds_that_one_majority_of_a_joint_configuration_decides(tmp
     assert len(failing_seeds(tmp_path, config, "linearizable", count=2, within=200)) == 2
 
 
+@pytest.mark.integration
 def test_a_stored_history_is_judged_by_the_checker_that_its_header_names(cli, tmp_path):
     """And by another one, if the user wants that."""
     _, own = run(tmp_path, "append", bug="txn-in-two-parts")
@@ -192,6 +198,7 @@ def test_a_lock_by_lease_without_fencing_loses_elements(tmp_path):
     assert fenced.result["valid"] is True, fenced.report
 
 
+@pytest.mark.integration
 def test_what_finds_what_is_measured():
     """One cell with the bug and one without; what is printed of them."""
     base = Config(time_limit_s=4)

@@ -24,6 +24,7 @@ def tracer(host_tracer):
     return build_virtual_time(cache_directory(), *STRICT)
 
 
+@pytest.mark.integration
 def test_probes_on_a_virtual_host(tracer, tmp_path):
     assert sorted(output_as_node(tracer, tmp_path, PROBES).splitlines()) == ON_LINUX
 
@@ -34,6 +35,7 @@ def test_probes_on_the_kernel(host_tracer, tmp_path):
     assert sorted(native_output(tmp_path / "native", PROBES).splitlines()) == ON_LINUX
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("scale", [1, pytest.param(30, marks=pytest.mark.long)])
 @pytest.mark.parametrize(("kind", "seeds"), [("tcp", 50), ("udp", 50), ("timers", 5), ("files", 3)])
 def test_generated_sequences(tracer, tmp_path, kind, seeds, scale):

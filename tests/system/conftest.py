@@ -52,6 +52,11 @@ def has_netem():
     return "qdisc kind is unknown" not in said.stderr
 
 
+def pytest_itemcollected(item):
+    """Only the system tiers collect this folder, so a test without the marker would never run."""
+    item.add_marker(pytest.mark.system)
+
+
 def pytest_collection_modifyitems(config, items):
     """Tests of netem that run in the guest (test_nemesis_uml.py) are left out where this kernel has none."""
     netem = [item for item in items if "[tc and netem" in item.name]

@@ -212,7 +212,7 @@ missing = [line for line in report if line.endswith(("[attr-defined]", "[call-ar
 assert not missing, missing
 """,
 }
-# At import, so that `make test` notices it too.
+# At import, so that `make test-system` notices it too.
 assert USES.keys() == {"dependencies", *EXTRAS} - {APART}, (
     "give each extra of pyproject.toml an entry in USES"
 )

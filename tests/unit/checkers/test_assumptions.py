@@ -79,6 +79,7 @@ def test_times_and_lines_must_agree(rows, by_time, by_lines):
             check(rows)
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize(
     ("last", "expected"),
     [

@@ -50,6 +50,7 @@ def _no_margin(monkeypatch):
     monkeypatch.setattr(budget, "_MARGIN_S", 0.0)
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize(
     "name",
     [name for name, entry in catalogue.CHECKERS.items() if not (entry.is_linearizability or entry.is_search)],
@@ -70,6 +71,7 @@ def test_a_users_checker_is_interrupted(work, limit, option):
     assert (verdict.valid, option in verdict.cause) == ("unknown", True)
 
 
+@pytest.mark.integration
 @OVERRUNS
 @pytest.mark.parametrize("named", [{"model": "register"}, {"checkers": "multi-register"}])
 def test_a_linearizability_check_is_interrupted_outside_its_search(monkeypatch, work, limit, option, named):

@@ -159,6 +159,7 @@ ANSWERS = (None, 7, 1.5, "x", True, [], {}, [1], [None], [[1]], [[1, 2]], {"a": 
            {"from": 0, "to": 1, "events": [[1]]}, frozenset({1, (2, 3)}), float("nan"), 1 << 70)  # fmt: skip
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("name", CHECKERS)
 def test_no_value_brings_a_checker_down(name):
     """In an invocation it may be refused; whatever a system answers is judged."""

@@ -193,6 +193,7 @@ def register_operations(seed, fs=("read", "write"), *, is_unique=False):
     return generate(rng, draw, most=5)
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("seeds", SEEDS)
 def test_registers(seeds, written, agree):
     for seed in range(seeds):
@@ -248,6 +249,7 @@ class UncertainCell(Cell):
         return AnyOf([super().step(state, operation), *[state] * (operation.status == "info")])
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("seeds", SEEDS)
 def test_a_users_model_under_any_names(seeds, written, agree):
     fs = ("read", "swap", "test-and-set")
@@ -272,6 +274,7 @@ def transactions(seed):
     return generate(rng, lambda: ("txn", None, [step() for _ in range(rng.randint(1, 2))]))
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("seeds", SEEDS)
 def test_transactions(seeds, written, agree):
     for seed in range(seeds):

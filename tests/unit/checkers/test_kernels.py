@@ -30,6 +30,7 @@ def test_an_installation_with_a_compiler_has_compiled_them():
     assert arrays.full.__module__ == compiled.EXTENSION
 
 
+@pytest.mark.integration
 @COMPILED
 @pytest.mark.skipif(not shutil.which("gcc"), reason="there is no gcc")
 def test_a_toolchain_without_link_time_optimization_still_compiles_them(monkeypatch, tmp_path):
@@ -47,6 +48,7 @@ def test_every_kernel_module_is_built():
     assert {path.stem for path in FOLDER.glob("*.py")} == {*compiled.MODULES, "__init__", "build", "fast"}
 
 
+@pytest.mark.integration
 @COMPILED
 @pytest.mark.parametrize("name", [*compiled.MODULES, "build"])
 def test_the_extension_is_not_used_after_any_source_has_changed(tmp_path, monkeypatch, name):
@@ -108,6 +110,7 @@ for seed in range({count}):
 """
 
 
+@pytest.mark.integration
 @COMPILED
 @pytest.mark.parametrize("count", cases([60, 10_000], default=[60]))
 def test_verdicts_are_the_same_interpreted(count):

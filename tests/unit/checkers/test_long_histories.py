@@ -150,6 +150,7 @@ def test_a_writer_without_a_code_is_not_overlooked(monkeypatch, events_max, name
     assert check(serial(write(1.0), *REPEATS, read(1), write(2)), "register").anomaly_names == names
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("seeds", cases([120, 20_000], default=[120]))
 def test_transactions_without_real_time_are_decided_as_by_the_search(seeds):
     """The order from reads against a serial one, and causal consistency on columns against that on objects."""

@@ -262,6 +262,7 @@ def rearrangements(rng, rows):
     yield [rng.sample(rows, len(rows))], False
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("seeds", cases([1, 16], default=[1]))
 @pytest.mark.parametrize("target", TARGETS)
 def test_the_arrangement_of_a_log_and_the_wording_of_errors_do_not_matter(tmp_path, target, seeds):
@@ -342,6 +343,7 @@ def recordings(rng, operations):
         yield "consecutive, with two clocks", skewed(LAYOUTS["events in EDN"][0](halves), offset)
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("seeds", cases([1, 60], default=[1]))
 @pytest.mark.parametrize("kind", ["register", "register of three values", "counter", "set"])
 def test_skewed_clocks_and_late_lines_never_give_the_opposite_verdict(kind, seeds):
@@ -359,6 +361,7 @@ def test_skewed_clocks_and_late_lines_never_give_the_opposite_verdict(kind, seed
                 assert outcome_of(events) in {expected, expected if is_clear else "rejected"}, (seed, name)
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("seeds", cases([10, 200], default=[10]))
 @pytest.mark.parametrize(("put", "take"), [("offer", "poll"), ("push", "pop"), ("append", None)])
 def test_a_wrong_length_never_passes_as_a_receipt(put, take, seeds):
@@ -382,6 +385,7 @@ def test_a_wrong_length_never_passes_as_a_receipt(put, take, seeds):
             )
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("layouts", cases([1, len(LAYOUTS)], default=[1]))
 @pytest.mark.parametrize("target", TARGETS)
 def test_an_impossible_result_never_passes(target, layouts):

@@ -63,6 +63,7 @@ def in_turn(*steps):
     )
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("seeds", cases([1, 6], default=[1]))
 @pytest.mark.parametrize("is_correct", cases([True, False], default=[False]))
 def test_rearranged_logs(is_correct, seeds):
@@ -75,6 +76,7 @@ def test_rearranged_logs(is_correct, seeds):
                 assert_agreement(spelled)
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("model", BY_MODEL)
 def test_impossible_results_and_reworded_errors(model):
     rng, steps = random.Random(model), BY_MODEL[model]
@@ -93,6 +95,7 @@ def test_ambiguous_files(name):
     assert online(rows, is_finite=True) == online(rows) == "rejected"
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("kind", ["ok", "fail"])
 @pytest.mark.parametrize(
     "name",

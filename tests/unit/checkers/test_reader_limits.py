@@ -40,6 +40,7 @@ def document(form, values):
     return "".join(f"{line}\n" for line in lines).encode()
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("shape", ["list", "object"])
 @pytest.mark.parametrize(
     ("form", "around"), [("jsonl", 1), ("json", 2), ("edn", 1), ("jepsen-log", 0), ("csv", 0)]
@@ -155,6 +156,7 @@ def test_the_most_digits_of_a_process(form):
         assert parse_history(with_digits(DIGITS_MAX + 1), form).operations
 
 
+@pytest.mark.integration
 def test_no_damage_to_an_archive_gives_another_history_or_a_traceback(tmp_path):
     data, file = zipped({"run/history.jsonl": PAIR}), tmp_path / "h.zip"
     rejected = 0
@@ -194,6 +196,7 @@ FRAGMENTS = st.sampled_from(
 TEXTS = st.lists(FRAGMENTS, min_size=1, max_size=3).map("".join)
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("form", FORMATS_WITH_VALUES)
 @settings(max_examples=150)
 @given(TEXTS, st.sampled_from(["77", "0", "write", "ok", "value"]))

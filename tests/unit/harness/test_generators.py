@@ -380,6 +380,7 @@ def test_an_endless_generator_is_stopped():
         simulate(repeat(ask("a")), ops_max=100)
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("name", WORKLOADS)
 def test_every_workload_has_a_plan_that_its_workers_can_do(name):
     """Operations in order of time, for workers that there are, and the same again for the same seed."""

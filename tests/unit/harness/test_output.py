@@ -54,6 +54,7 @@ def test_a_folder_with_faulty_files_writes_no_line_of_theirs(cli, tmp_path):
     assert not FORGED.search(out)
 
 
+@pytest.mark.integration
 def test_a_run_and_its_store_write_no_line_of_a_checker_or_a_path(cli, tmp_path, monkeypatch):
     monkeypatch.setattr(judge, "check_operations", lambda *_: Check("stats", "invalid", (HOSTILE,)))
     store = str(tmp_path / "a\nvalid: forged")

@@ -66,6 +66,7 @@ def failed(tmp_path_factory):
     return run(failing_plan(config), store_in=tmp_path_factory.mktemp("page"))
 
 
+@pytest.mark.integration
 def test_the_page_says_why_without_a_script(failed):
     text = (failed.directory / "report.html").read_text()
     seen = Seen(text)
@@ -125,6 +126,7 @@ def test_the_time_axis_has_all_operations_leaders_faults_and_lost_messages(faile
     assert max(sent for sent, *_ in drawn["messages"]) <= drawn["wrong"] + 10_000
 
 
+@pytest.mark.integration
 def test_what_nodes_did_wrong_is_told_on_the_clock_of_the_run_with_who_led(tmp_path):
     config = Config(bug="read-changes-state", seed=1, time_limit_s=5.0, rate_hz=100.0)
     found = run(config, store_in=tmp_path)

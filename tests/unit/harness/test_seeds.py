@@ -2,6 +2,7 @@
 
 from types import SimpleNamespace
 
+import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
@@ -36,6 +37,7 @@ class PlainDice:
 DRAWS = [("random",), ("skewed", 350), ("flight", 350, 0.3), ("passage", 0.2, 350, 0.1)]
 
 
+@pytest.mark.integration
 @given(
     st.integers(0, 2**64 - 1), st.integers(0, 2**62), st.lists(st.sampled_from(DRAWS), min_size=1, max_size=8)
 )

@@ -105,6 +105,7 @@ class Oracle:
             self.states.append((self.names(), Path(path).stat().st_ino))
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("seed", range(40))
 def test_a_power_loss_leaves_synced_contents_under_a_prefix_of_the_names(journal, seed):
     rng, oracle = Random(seed), Oracle()
@@ -163,6 +164,7 @@ def test_beyond_the_limit_the_oldest_file_is_written_back_and_counted(journal, m
     assert (files(), journal.write_backs) == ({"a": b"data", "b": b"", "c": b""}, 1)
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("seed", range(40))
 def test_a_synced_directory_keeps_its_entries_whatever_the_others_lose(strict, seed):
     rng, oracle = Random(seed), Oracle()

@@ -1,5 +1,6 @@
 """Partitions as grudges: shapes, directions, and the properties each topology promises."""
 
+import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
@@ -65,6 +66,7 @@ def test_one_way_has_one_direction_and_never_names_a_node_against_itself():
     assert {("b", "a"): LinkRule(blocked=True)} == dict(rules.links)
 
 
+@pytest.mark.integration
 @settings(deadline=None)
 @given(clusters.filter(lambda nodes: len(nodes) >= 3))
 def test_the_bridge_hears_all_and_the_sides_only_themselves_and_it(nodes):
@@ -84,6 +86,7 @@ def test_in_the_ring_every_node_hears_a_majority_and_no_two_the_same(nodes):
     assert len(nodes) == len(set(hears.values()))
 
 
+@pytest.mark.integration
 @settings(deadline=None)
 @given(clusters.filter(lambda nodes: 3 <= len(nodes) <= 5))
 def test_the_ring_of_up_to_five_is_perfect(nodes):

@@ -417,6 +417,7 @@ def test_a_cancelled_injection_is_healed_all_the_same():
     assert target.healthy()
 
 
+@pytest.mark.integration
 @settings(deadline=None)
 @given(st.lists(st.tuples(st.booleans(), st.sampled_from(EVENTS), st.booleans()), max_size=12), st.booleans())
 def test_any_sequence_leaves_what_is_in_force_and_heals(steps, at_once):

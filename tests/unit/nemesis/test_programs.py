@@ -34,6 +34,7 @@ def state(pid):
         return "gone"
 
 
+@pytest.mark.integration
 def test_files_and_preparations_are_for_the_first_start(tmp_path):
     """A command that fails is run again until what it needs is there."""
     first = "test -e tried && echo $NAME >>once || { touch tried; exit 1; }"
@@ -49,6 +50,7 @@ def test_files_and_preparations_are_for_the_first_start(tmp_path):
     assert (tmp_path / "n1" / "said").read_text() == "text\nprepared\nchanged\nprepared\n"
 
 
+@pytest.mark.integration
 def test_the_end_of_one_program_is_the_end_of_all(tmp_path):
     order = Order(
         str(tmp_path), [["sh", "-c", "echo $$ >pid; exec sleep 100"], ["sh", "-c", "sleep 0.5; exit 3"]]
@@ -111,6 +113,7 @@ def test_who_refuses_to_be_root_is_somebody_else(tmp_path):
     assert (process.returncode, (tmp_path / "who").read_text().split()) == (0, ["nobody", "nobody"]), said
 
 
+@pytest.mark.integration
 def test_the_end_of_what_a_program_left_behind_is_not_its_own(tmp_path):
     """Scripts that start servers leave helpers, which end before them."""
     leaves = ["sh", "-c", "(sleep 0.2 &); sleep 1; exit 3"]

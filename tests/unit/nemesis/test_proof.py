@@ -83,6 +83,7 @@ def records_of(plan):
     return done.record.faults
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("name", PROVED)
 def test_a_fault_in_force_is_proved(name):
     fault, words = PROVED[name]
@@ -92,6 +93,7 @@ def test_a_fault_in_force_is_proved(name):
     assert 500 <= record.started_ns / 1e6 < record.stopped_ns / 1e6 <= 1800
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("fault", [Latency(**ONE, delay_ms=40), Loss(**ONE, probability=0.5)])
 @pytest.mark.parametrize(("partition_stop_ms", "verdict"), [(2000, "unproved"), (900, "proved")])
 def test_a_partition_proves_no_other_fault_of_its_links(fault, partition_stop_ms, verdict):
@@ -116,6 +118,7 @@ def test_the_delay_of_another_fault_is_no_proof_of_loss():
     assert not any("round trip" in line for line in loss.evidence.lines)
 
 
+@pytest.mark.integration
 def test_a_fault_that_is_not_in_force_is_refuted(monkeypatch):
     """The mutant: a cluster that does nothing of what it is asked."""
 
@@ -131,6 +134,7 @@ def test_a_fault_that_is_not_in_force_is_refuted(monkeypatch):
         assert "fault fault-1 was not active" in done.record.problems[0]
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize(
     "faults",
     [
@@ -225,6 +229,7 @@ def test_a_partition_during_the_joint_configuration():
     assert fired[0].started_ns / 1e6 < 600, "at once when the change began"
 
 
+@pytest.mark.integration
 def test_a_follower_dies_in_the_middle_of_a_snapshot():
     away = event(Kill(**ONE), start_ms=100, stop_ms=2000, name="kill-1")
     cut = armed(Kill(aim="trigger", nodes=("n1",)), "snapshot-receiving")
@@ -277,6 +282,7 @@ def test_kinds_without_effect_are_named_with_the_reason():
     assert hit.kind == "kill"
 
 
+@pytest.mark.integration
 def test_a_required_effect_that_is_missing_makes_the_run_unknown(cli, tmp_path):
     options = ["run", "--seed=1", "--time-limit=4", f"--store={tmp_path}", "--fault=kill-in-snapshot"]
     assert cli(*options).returncode == 2, "it was asked for by name"
@@ -286,6 +292,7 @@ def test_a_required_effect_that_is_missing_makes_the_run_unknown(cli, tmp_path):
         assert "kill-in-snapshot had no effect: it was never triggered" in file.read_text()
 
 
+@pytest.mark.integration
 def test_a_fault_that_a_file_names_is_asked_for_by_name_too(cli, tmp_path):
     file = tmp_path / "test.toml"
     options = ["run", "--seed=1", "--time-limit=4", f"--store={tmp_path}", f"--config={file}"]

@@ -90,6 +90,7 @@ def test_the_quiet_end_is_bounded():
     assert 388_000 < last <= 390_000
 
 
+@pytest.mark.integration
 def test_the_hash_seed_changes_nothing():
     script = (
         "from random import Random; from splitbrain.nemesis.plan import kinds, schedule;"
@@ -140,6 +141,7 @@ def test_intensity_makes_events_more_frequent():
     assert 1.6 < double / usual < 2.4
 
 
+@pytest.mark.integration
 @settings(deadline=None)
 @given(
     seed=st.integers(),
@@ -244,6 +246,7 @@ def test_some_partitions_let_one_direction_pass():
     assert {"none", "deaf", "mute"} == hearings
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("name", list(FAULTS))
 @pytest.mark.parametrize("count", [1, 2, 3, 4, 5, 9])
 def test_every_kind_resolves_on_every_cluster_it_is_meant_for(name, count):

@@ -130,6 +130,7 @@ def commands(page: str) -> list[str]:
     return [*lines, *(one for one in code(page) if one.startswith("splitbrain "))]
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("page", PAGES, ids=lambda page: page.name)
 def test_commands_and_their_options_are_there(page):
     top = parser()
@@ -164,6 +165,7 @@ def test_every_option_that_is_named_is_there():
                 assert named <= known, (page.name, one)
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize(
     ("edit", "fails"),
     [

@@ -7,6 +7,7 @@ from pathlib import Path
 
 import grimp
 import networkx as nx
+import pytest
 
 ROOT = Path(__file__).parents[3]
 PACKAGES = ("raft", "checkers", "nemesis", "harness")
@@ -64,6 +65,7 @@ def test_simulated_code_uses_no_real_clock_and_no_unseeded_randomness():
     } == NONDETERMINISTIC
 
 
+@pytest.mark.integration
 def test_no_import_cycle_in_the_harness():
     """Imports inside functions and imports for annotations count too."""
     graph = grimp.build_graph("splitbrain", cache_dir=None)

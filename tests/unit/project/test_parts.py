@@ -40,6 +40,7 @@ def run(tmp_path):
     return run
 
 
+@pytest.mark.integration
 def test_the_parts_together_run_each_test_once(run, tmp_path):
     (tmp_path / "fixed").touch()
     parts = [run(f"--part={number}/2")[1] for number in (1, 2)]
@@ -47,6 +48,7 @@ def test_the_parts_together_run_each_test_once(run, tmp_path):
     assert sorted("".join(parts)) == list("01234567")
 
 
+@pytest.mark.integration
 def test_a_killed_run_resumes_with_the_tests_that_have_not_passed(run, tmp_path):
     assert run() == (9, "012345")
     (tmp_path / "fixed").touch()

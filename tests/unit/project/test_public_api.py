@@ -72,6 +72,7 @@ def test_examples_and_pages_use_nothing_else():
     assert [str(path) for path in texts if deep.search(path.read_text())] == []
 
 
+@pytest.mark.integration
 def test_a_run_that_was_interrupted_is_no_pass_from_python_either(tmp_path):
     """Its history fits the model; what the run has said of itself does not."""
     run = splitbrain.run(splitbrain.Config(seed=1, time_limit_s=2), store_in=tmp_path)

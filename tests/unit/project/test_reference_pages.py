@@ -20,6 +20,7 @@ PAGES = {
 }
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("page", PAGES)
 def test_the_page_is_current(golden, page):
     introduction = (ROOT / page).read_text(encoding="utf-8").partition(MARKER)[0]

@@ -7,6 +7,8 @@ import inspect
 import re
 from pathlib import Path
 
+import pytest
+
 ROOT = Path(__file__).parents[3]
 FOLDERS = ("checkers", "harness", "nemesis", "raft", "splitbrain", "tests", "benchmarks", "examples", "docs")
 #: An import, in an example too; or `package.module.name` in prose, below `splitbrain`.
@@ -38,6 +40,7 @@ def resolves(name):
     return False
 
 
+@pytest.mark.integration
 def test_what_is_named_is_there():
     named = {}
     for path in texts():

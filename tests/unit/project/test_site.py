@@ -29,12 +29,14 @@ def copy(tmp_path):
     return tmp_path
 
 
+@pytest.mark.integration
 def test_the_site_builds(copy):
     done = build(copy)
     assert done.returncode == 0, done.stderr
     assert 'href="tutorial.html"' in (copy / "site" / "index.html").read_text()
 
 
+@pytest.mark.integration
 def test_a_page_outside_the_menu_and_a_dead_link_stop_it(copy):
     (copy / "docs" / "lost.md").write_text("# Lost\n\n[nowhere](nowhere.md)\n")
     done = build(copy)

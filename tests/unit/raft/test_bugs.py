@@ -60,6 +60,7 @@ def test_bugs_combine():
     assert node.machine_class is not KeyValue
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("seed", cases(range(4), default=[0]))
 def test_a_storm_finds_nothing_in_the_code_as_it_is(seed):
     """Random faults for a minute, invariants after every event, and clients that know what they must read."""
@@ -71,6 +72,7 @@ def test_a_storm_finds_nothing_in_the_code_as_it_is(seed):
     assert len({result.world.nodes[name].applied_index for name in members}) == 1
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("name", cases(QUICK, default=["stale-read"]))
 def test_a_storm_finds_the_bug(name):
     size = 4 if "E" in BUGS[name].needs else 5

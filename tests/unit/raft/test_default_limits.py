@@ -58,6 +58,7 @@ def test_the_oldest_session_that_was_not_opened_is_forgotten():
     assert store.value_of("l") == [1, 1]
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize(
     ("count", "key", "value_bytes"),
     [

@@ -59,6 +59,7 @@ def test_a_disk_that_fails_at_the_start_is_named_with_the_remedy(tmp_path, monke
     assert str(caught.value).startswith(f"data_dir {tmp_path / 'n1'} cannot be used: {REMEDIES[number]}")
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("flags", [(), ("--unsafe-no-sync",)])
 @pytest.mark.parametrize("number", REMEDIES)
 def test_a_disk_that_fails_later_is_named_with_the_remedy(tmp_path, monkeypatch, number, flags):
@@ -69,6 +70,7 @@ def test_a_disk_that_fails_later_is_named_with_the_remedy(tmp_path, monkeypatch,
     assert str(caught.value).startswith(f"data_dir {tmp_path / 'n1'} cannot be used: {REMEDIES[number]}")
 
 
+@pytest.mark.integration
 def test_the_exit_code_is_the_same_where_the_sentence_cannot_be_written():
     """As where the log is on the disk that is full."""
     with open("/dev/full", "w") as full:  # noqa: PTH123 - a device

@@ -88,6 +88,7 @@ SLOW = {
 }
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize(
     ("bug", "what", "steps"),
     [

@@ -27,6 +27,7 @@ def call(cluster):
     return call
 
 
+@pytest.mark.integration
 def test_keys(call):
     status, body = call("GET", "/v1/keys/k")
     assert (status, body["value"], body["mod_revision"]) == (200, None, 0)
@@ -333,6 +334,7 @@ def watches(cluster):
     return int(next(line for line in body.splitlines() if line.startswith("raft_watches ")).split()[1])
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("how", [b"", b"&wait_ms=50000"])
 def test_a_client_that_goes_away_leaves_nothing_behind(cluster, how):
     with socket.create_connection(("127.0.0.1", cluster.clients["n1"])) as connection:

@@ -58,6 +58,7 @@ def test_the_order_of_an_objects_keys_does_not_matter():
     assert isinstance(client(Cas("x", {"b": 2, "a": 1}, 0)), Done)
 
 
+@pytest.mark.integration
 @given(json_values)
 def test_any_json_comes_back_as_it_was(value):
     store = KeyValue()

@@ -143,6 +143,7 @@ def explored(examples, steps, **more):
     )
 
 
+@pytest.mark.integration
 def test_the_core_keeps_its_invariants_whatever_happens():
     run_state_machine_as_test(RaftMachine, settings=explored(40, 50))
 

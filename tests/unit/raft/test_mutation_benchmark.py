@@ -52,6 +52,7 @@ def test_a_mutant_changes_existing_objects_until_it_is_removed_and_no_file(toy):
     assert Path(toy.__file__).read_text() == SOURCE
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("amount", [0, 3, 10, 11])
 def test_probes_keep_the_result_and_report_every_mutant_that_would_change_it(toy, amount):
     mutants, expected = by_change(toy), toy.Counter().add(amount)

@@ -51,6 +51,7 @@ def test_a_snapshot_without_leases_is_seen_before_anybody_needs_it():
     assert re.match(r"Whole Snapshots: n\d took a snapshot that lacks part of its state", said)
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("bug", ["config-of-later-entry-in-snapshot", "joint-lost-in-snapshot"])
 def test_so_is_one_with_the_membership_of_another_time(bug):
     said = broken_by(bug, faults=("membership",), system_options=COMPACTED, nodes=5, time_limit_s=20.0)
@@ -161,6 +162,7 @@ def test_a_follower_whose_log_does_not_refuses_all_that_comes_after_the_snapshot
     assert [reply.ok for reply in core.ready().held] == [True, follows]
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize(
     ("bug", "settings", "says"),
     [

@@ -297,6 +297,7 @@ def test_figure_7_every_follower_ends_with_the_leaders_log(case):
     assert leader.commit_index == 11
 
 
+@pytest.mark.integration
 @given(
     st.lists(st.integers(1, 4), max_size=10).map(sorted),
     st.lists(st.integers(1, 4), max_size=10).map(sorted),

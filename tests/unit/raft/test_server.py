@@ -20,6 +20,7 @@ from tests.support.raft_processes import free_ports, running
 CALM = ("--election-timeout-ms-min", "2500", "--election-timeout-ms-max", "4000")  # on a busy machine
 
 
+@pytest.mark.integration
 def test_followers_name_the_leader_and_only_the_leader_says_that_it_leads(tmp_path):
     with running(tmp_path, 3, *CALM) as cluster:
         leader, follower = cluster.leader(), cluster.follower()
@@ -66,6 +67,7 @@ def test_followers_name_the_leader_and_only_the_leader_says_that_it_leads(tmp_pa
         assert [member["name"] for member in members if member["leads"]] == [leader]
 
 
+@pytest.mark.integration
 def test_bad_requests_get_an_answer_and_the_server_lives_on(tmp_path):
     with running(tmp_path, 1) as cluster:
         port = cluster.clients[cluster.leader()]
@@ -85,6 +87,7 @@ def test_bad_requests_get_an_answer_and_the_server_lives_on(tmp_path):
         assert cluster.call("n1", "GET", "/health")[0] == 200
 
 
+@pytest.mark.integration
 def test_kill_9_of_the_leader_loses_nothing_that_was_acknowledged(tmp_path):
     with running(tmp_path, 3, "--snapshot-entries", "20") as cluster:
         acknowledged = {}
@@ -107,6 +110,7 @@ def test_kill_9_of_the_leader_loses_nothing_that_was_acknowledged(tmp_path):
             assert at_leader(cluster, "GET", f"/v1/keys/{key}").body["value"] == value
 
 
+@pytest.mark.integration
 def test_sigterm_hands_leadership_over(tmp_path):
     with running(tmp_path, 3, *CALM) as cluster:
         at_leader(cluster, "PUT", "/v1/keys/x", 1)
@@ -116,6 +120,7 @@ def test_sigterm_hands_leadership_over(tmp_path):
         assert at_leader(cluster, "GET", "/v1/keys/x").body["value"] == 1
 
 
+@pytest.mark.integration
 def test_a_member_joins_a_running_cluster(tmp_path):
     with running(tmp_path, 3, *CALM) as cluster:
         at_leader(cluster, "PUT", "/v1/keys/x", 1)
@@ -216,6 +221,7 @@ def test_bad_settings_end_with_254_and_a_sentence():
     assert done.stderr.startswith("raft: member is not set")
 
 
+@pytest.mark.integration
 def test_what_cannot_be_served_from_ends_with_255_and_a_sentence(tmp_path):
     (tmp_path / "file").touch()
     with socket.create_server(("127.0.0.1", 0)) as taken:
@@ -249,6 +255,7 @@ def test_a_directory_of_another_server_is_refused(tmp_path):
     disk.close()
 
 
+@pytest.mark.integration
 def test_a_directory_made_before_names_stood_in_it_is_taken_over(tmp_path):
     with running(tmp_path, 1) as cluster:
         cluster.leader()
@@ -271,6 +278,7 @@ def test_a_damaged_log_ends_with_255_and_a_sentence(tmp_path):
     assert "is damaged at byte 11" in done.stderr
 
 
+@pytest.mark.integration
 def test_a_disk_that_cannot_be_written_ends_with_255_and_a_sentence(tmp_path):
     """As a full one: a limit on the size of files makes the write-ahead log fail."""
     with running(tmp_path, 1) as cluster:
@@ -298,6 +306,7 @@ def test_a_disk_that_cannot_be_written_ends_with_255_and_a_sentence(tmp_path):
         assert 5 < acknowledged < 100
 
 
+@pytest.mark.integration
 def test_a_node_that_meets_what_cannot_be_ends_with_255_and_a_sentence(tmp_path):
     """Here somebody poses as another leader of the same term."""
     with running(tmp_path, 1) as cluster:
@@ -317,6 +326,7 @@ def test_a_node_that_meets_what_cannot_be_ends_with_255_and_a_sentence(tmp_path)
         )
 
 
+@pytest.mark.integration
 def test_idle_clients_leave_the_log_the_files_that_it_needs(tmp_path):
     (peers, port), clients = free_ports(2), []
     flags = [

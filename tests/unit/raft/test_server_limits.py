@@ -184,6 +184,7 @@ REQUESTS = st.builds(
 )
 
 
+@pytest.mark.integration
 @settings(max_examples=60)
 @given(st.lists(REQUESTS, min_size=3, max_size=6))
 def test_generated_requests_never_break_the_server_or_its_restart(requests):

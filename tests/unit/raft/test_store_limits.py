@@ -249,6 +249,7 @@ COMMANDS = st.one_of(
 )
 
 
+@pytest.mark.integration
 @settings(max_examples=120)
 @given(st.lists(COMMANDS, min_size=5, max_size=12), st.sampled_from([600, 1_200, QUOTA]))
 def test_generated_requests_are_decided_alike_and_a_rejected_one_changes_nothing(commands, quota):

@@ -167,6 +167,7 @@ def states(batches):
     return [replay([r for batch in batches[:count] for r in batch]) for count in range(len(batches) + 1)]
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("roomy", [False, True])
 @pytest.mark.parametrize("segment_bytes", [1, 120, 1 << 20])
 @pytest.mark.parametrize("seed", range(40))

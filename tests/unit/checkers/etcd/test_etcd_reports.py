@@ -42,6 +42,7 @@ def compact(revision):
     return {"Type": "compact", "Compact": {"Revision": revision}}
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("seeds", cases([15, 1000], default=[15]))
 def test_correct_reports_are_valid_with_and_without_watches(seeds):
     for seed in range(seeds):
@@ -59,6 +60,7 @@ def numbers_in(value):
             yield value, key
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("seeds", cases([100, 5000], default=[100]))
 def test_verdicts_of_mutated_reports_agree_with_brute_force(seeds):
     outcomes = set()

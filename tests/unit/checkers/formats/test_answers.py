@@ -36,6 +36,7 @@ def numbered(rows):
     return as_lines([row | {"index": place, "time_ns": place + 1} for place, row in enumerate(rows)])
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("write", [as_lines, numbered, as_edn, as_csv, json.dumps])
 @pytest.mark.parametrize("before", [0, 100])
 def test_an_answer_in_the_field_result(write, before):
@@ -120,6 +121,7 @@ def test_a_column_that_stands_twice(name):
 SPANS = "client,op,key,value,start,end,status\n0,write,x,1,0,5,ok\n0,write,x,2,6,7,%s\n1,read,x,%d,8,9,ok\n"
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize(
     ("word", "old", "new"),
     [

@@ -255,6 +255,7 @@ def decide(seed):
     raise AssertionError((seed, fields, text[:600]))
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("count", [80, pytest.param(5000, marks=pytest.mark.long)])
 def test_the_layout_never_reverses_a_verdict(count):
     """At least 90 % are decided unaided, and all of them with the mappings that the errors suggest."""

@@ -3,6 +3,8 @@
 import json
 import random
 
+import pytest
+
 from splitbrain.checkers import HistoryError
 from splitbrain.checkers.formats.jsonl import parse_lines
 from splitbrain.checkers.interpret import readers
@@ -127,6 +129,7 @@ def compare(seed):
     return slow
 
 
+@pytest.mark.integration
 def test_all_readers_tell_the_same():
     """And the files are not all refused."""
     found = [compare(seed) for seed in range(3000)]

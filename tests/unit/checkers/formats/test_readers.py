@@ -614,6 +614,7 @@ def test_times_as_text():
             assert 0 < lines[-1].time_ns - lines[0].time_ns < 100
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize(
     "text",
     [

@@ -97,6 +97,7 @@ AS_OBJECTS = {
 }
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("form", WRITERS)
 @pytest.mark.parametrize("name", IN_COLUMNS | AS_OBJECTS)
 def test_events_are_scanned(form, name, monkeypatch):

@@ -46,6 +46,7 @@ def test_both_readers_give_a_users_model_the_same_word_for_null(monkeypatch):
     assert scanned == fuzz.outcome(data, "csv", mapping)[0]
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("files", cases([200, 30_000], default=[200]))
 def test_scanners_and_general_readers_agree(files):
     counts = collections.Counter(map(module_from_file(FUZZ).compare, range(files)))

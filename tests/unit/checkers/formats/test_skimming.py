@@ -101,6 +101,7 @@ def test_both_readers_list_possible_times_in_one_order(form, monkeypatch):
     assert scanned == outcome(text, form)
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("form", FORMS)
 @pytest.mark.parametrize("files", cases([150, 5_000], default=[150]))
 def test_the_general_reader_agrees(form, files, monkeypatch):

@@ -63,6 +63,7 @@ def meter(configurations=10**5):
     return Meter(configurations, 10**9, math.inf)
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("seeds", cases([500, 3_000], default=[500]))
 def test_compiled_searches_agree(seeds):
     """Both orders, small histories against the oracle and larger ones against the plain searches."""

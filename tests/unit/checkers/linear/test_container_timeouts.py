@@ -43,6 +43,7 @@ def simulate(rng, name, count, *, timeouts, losses=0.0, elements=3):
     return History.of([Op(n, n + 1, *event[1:]) for n, event in enumerate(sorted(events))])
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("name", [*EXACT, "stack", "priority-queue"])
 @pytest.mark.parametrize("histories", [120, pytest.param(3000, marks=pytest.mark.long)])
 def test_verdicts_and_counterexamples_agree_with_brute_force(name, histories):

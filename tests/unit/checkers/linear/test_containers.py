@@ -74,6 +74,7 @@ def disagreement(module, histories=HISTORIES):
     return None, seen
 
 
+@pytest.mark.integration
 def test_they_agree_with_brute_force():
     """On every model, on valid and invalid histories."""
     different, seen = disagreement(containers)

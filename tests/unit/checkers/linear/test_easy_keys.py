@@ -44,6 +44,7 @@ def compare(name, seeds):
     return found
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("name", KNOWN)
 def test_it_says_what_brute_force_says(name):
     """For each model, with indeterminate and failed operations, equal times and changed results."""
@@ -53,6 +54,7 @@ def test_it_says_what_brute_force_says(name):
     assert found[None] < 100
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("name", KNOWN)
 def test_segments_change_no_verdict(monkeypatch, name):
     """Segments this short often end in a dead end."""
@@ -104,6 +106,7 @@ def test_mutants_are_caught(monkeypatch, name):
         compare(model, 2_000)
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("name", KNOWN)
 def test_its_operations_are_those_of_the_history(name):
     """Pairing, order numbers and keys are the same as `History.operations` has them."""

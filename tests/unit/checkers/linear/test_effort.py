@@ -86,6 +86,7 @@ def test_a_late_result_that_is_no_state_is_caught(wrong, cause):
     assert cause in check(in_rounds(*[ADD] * 800), Confused()).cause
 
 
+@pytest.mark.integration
 def test_a_hard_key_does_not_delay_the_verdict_on_another():
     hard = [("y", "look", None, -1), *(("y", "add", 1 << n, None) for n in range(16))]
     verdict = check(in_rounds(hard, WRONG), Total())
@@ -93,6 +94,7 @@ def test_a_hard_key_does_not_delay_the_verdict_on_another():
     assert verdict.configurations < 10_000
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("stage", [(Check, "_explanation"), (confirmation, "_confirmed")])
 def test_explanation_and_confirmation_count_against_the_time_limit(monkeypatch, stage):
     clock = types.SimpleNamespace(now_s=0.0)
@@ -121,6 +123,7 @@ class WithoutReads:
         )
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("seeds", cases([150, 15_000], default=[150]))
 def test_undeclared_reads_against_brute_force(seeds):
     fuzz = module_from_file(Path(__file__).parents[4] / "benchmarks" / "linearizability_fuzz.py")

@@ -21,6 +21,7 @@ def load_fuzz():
     return module_from_file(Path(__file__).parents[4] / "benchmarks" / "linearizability_fuzz.py")
 
 
+@pytest.mark.integration
 @pytest.mark.timeout(0 if HISTORIES > 5_000 else 300)
 def test_no_disagreement():
     """The checker, brute force, and the graph checker."""
@@ -53,6 +54,7 @@ def test_values_put_in_and_taken_out_twice():
     )
 
 
+@pytest.mark.integration
 def test_correct_clients_are_valid():
     """Without a changed answer there is nothing to find: the clients talk to an object that is right."""
     fuzz = load_fuzz()
@@ -84,6 +86,7 @@ def test_the_two_oracles_agree():
         )
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize(
     ("name", "broken"),
     [

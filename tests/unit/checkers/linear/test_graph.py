@@ -76,6 +76,7 @@ def test_an_indeterminate_operation_is_available_again_after_backtracking():
     )
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("count", [600, pytest.param(40_000, marks=pytest.mark.long)])
 def test_it_agrees_with_brute_force_on_every_model(fuzz, count):
     seen = set()
@@ -87,6 +88,7 @@ def test_it_agrees_with_brute_force_on_every_model(fuzz, count):
     assert len(seen) > 1.5 * len(fuzz.OPERATIONS)
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize(
     ("text", "replacement"),
     [
@@ -180,6 +182,7 @@ def test_each_scope_confirms_its_keys():
     )
 
 
+@pytest.mark.integration
 def test_the_counterexample_of_a_long_history_is_confirmed_in_a_window(monkeypatch):
     monkeypatch.setattr(confirmation, "SHARED_STEPS", 0)
     monkeypatch.setattr(confirmation, "COUNTEREXAMPLE_STEPS", 5_000)

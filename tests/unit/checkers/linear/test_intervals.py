@@ -50,6 +50,7 @@ def refuted_by(module, operations, model):
     return module.refute(columns, full(1, NOT_UNIQUE)).get(0)
 
 
+@pytest.mark.integration
 def test_what_is_refuted_is_impossible(random_lines):
     """Nearly all of what is impossible in such histories is refuted, and nothing else."""
     refuted = impossible = 0
@@ -95,6 +96,7 @@ def test_mutants_are_caught(random_lines, name, monkeypatch):
     assert any(refuted_by(broken, *case) is not None and is_linearizable(*case) for case in cases)
 
 
+@pytest.mark.integration
 def test_the_words(random_lines, monkeypatch):
     """Of a history too long to search the three operations are told."""
     from splitbrain.checkers.linear import check  # noqa: PLC0415

@@ -62,6 +62,7 @@ def decide(history, model, orders):
     return outcome.valid
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("seeds", cases([200, 3_000], default=[200]))
 def test_what_fails_from_all_states_fails(monkeypatch, seeds):
     """If no state can pass a window, no order exists; for a register, and through a table."""
@@ -121,6 +122,7 @@ def test_a_search_that_was_stopped_inside_a_level_never_answers(order, limits, c
         assert (outcome.valid, outcome.cause) == (None, cause)
 
 
+@pytest.mark.integration
 def test_it_agrees_with_brute_force():
     """Both orders and the race of them; every yes was verified on the way."""
     verdicts = set()

@@ -64,6 +64,7 @@ def test_a_stale_read_is_told_in_a_circle():
     assert len(verdict.evidence) <= 20
 
 
+@pytest.mark.integration
 def test_the_text_does_not_depend_on_the_hash_seed():
     """Byte for byte the same under any PYTHONHASHSEED."""
     program = (

@@ -27,6 +27,7 @@ def holds(order, operations, model):
     return True
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("name", sorted(FUZZ.OPERATIONS))
 def test_every_valid_history_has_an_order_for_each_key(name):
     """Also those that no search was needed for; a key that is not linearizable has none."""

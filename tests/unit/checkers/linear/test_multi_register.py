@@ -103,6 +103,7 @@ def transactions(rng, clients, count, *, lost=0.1, wrong=0.0):
     return History.of(lines)
 
 
+@pytest.mark.integration
 def test_dependencies_say_what_the_search_says():
     strict = MultiRegister(strict_nil=True)
     seen = Counter()

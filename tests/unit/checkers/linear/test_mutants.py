@@ -169,6 +169,7 @@ def test_mutants_of_the_search_are_caught(name):
     assert caught_by_search(mutant(search, *SEARCH[name]), problem)
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("name", PROBLEM)
 def test_mutants_of_what_is_left_out_are_caught(name):
     """Each thing left out wrongly gives a wrong verdict somewhere."""

@@ -86,6 +86,7 @@ def watched(rng, size, *, wrong=0.1):
     return history(rows)
 
 
+@pytest.mark.integration
 def test_gaps_of_watches_are_those_of_the_definition():
     found = 0
     for seed in range(500):
@@ -170,6 +171,7 @@ def leased(rng, size, *, keys=1):
     return history(rows)
 
 
+@pytest.mark.integration
 def test_leases_are_judged_by_their_definition():
     found = 0
     for seed in range(1500):
@@ -226,6 +228,7 @@ def polled(rng, size):
     return history(rows)
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize(
     ("module", "check", "make"),
     [

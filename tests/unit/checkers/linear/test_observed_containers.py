@@ -34,6 +34,7 @@ def test_a_long_history_is_decided_in_few_steps(model):
     assert (verdict.valid, "while the size was" in str(verdict.evidence)) == ("invalid", True)
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("model", NEXT)
 @pytest.mark.parametrize("seed", range(3))
 def test_many_concurrent_operations_need_few_steps(model, seed):
@@ -42,6 +43,7 @@ def test_many_concurrent_operations_need_few_steps(model, seed):
     assert check(rows, model, budget=Budget(configurations=200_000)).valid == "valid"
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("model", NEXT)
 def test_short_histories_agree_with_the_oracle(model, monkeypatch):
     monkeypatch.setattr("splitbrain.checkers.linear.check.SHORT_HISTORY_MAX", 0)

@@ -100,6 +100,7 @@ def disagreement(module, histories=400):
     return None, seen
 
 
+@pytest.mark.integration
 def test_it_agrees_with_the_check_of_what_was_stored():
     """On valid and invalid histories."""
     assert disagreement(online) == (None, {"valid", "invalid"})

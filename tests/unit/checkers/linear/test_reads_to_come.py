@@ -73,6 +73,7 @@ def wrong_answers(seeds):
                 yield seed, algorithm, verdict.valid, verdict.cause
 
 
+@pytest.mark.integration
 def test_it_agrees_with_brute_force():
     assert list(wrong_answers(range(3_000))) == []
 
@@ -97,6 +98,7 @@ def test_each_rule_is_needed_as_it_is(monkeypatch, rule, broken):
     assert next(wrong_answers(range(3_000)), None) is not None
 
 
+@pytest.mark.integration
 def test_the_first_impossible_completion_is_found():
     """Looking ahead gives up early; what is told is the completion at which the search that does not look fails."""
     compared = earlier = 0

@@ -22,6 +22,7 @@ def record(rng, client):
     }
 
 
+@pytest.mark.integration
 def test_records_on_columns_agree_with_brute_force():
     rng, model, verdicts = random.Random(1), model_by_name("string-kv"), set()
     for _ in range(200):

@@ -104,6 +104,7 @@ def disagreement(module, histories=HISTORIES):
     return None, counts
 
 
+@pytest.mark.integration
 def test_they_agree_with_brute_force():
     """And are seldom undecided."""
     different, counts = disagreement(revisions)
@@ -113,6 +114,7 @@ def test_they_agree_with_brute_force():
     assert counts[None] < HISTORIES // 3
 
 
+@pytest.mark.integration
 def test_the_search_agrees_with_brute_force():
     """Where the order of revisions does not decide; a refused cas may settle which revision a lost write made."""
     for seed in range(1_200):
@@ -244,6 +246,7 @@ def load_fuzz():
     return module_from_file(Path(__file__).parents[4] / "benchmarks" / "linearizability_fuzz.py")
 
 
+@pytest.mark.integration
 def test_the_store_agrees_with_brute_force():
     """Random clients of a whole store, with transactions."""
     fuzz, seen = load_fuzz(), dict.fromkeys(("valid", "invalid"), 0)

@@ -160,6 +160,7 @@ def agree(seed, name):
     return expected
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("name", sorted(CASES))
 def test_both_orders_agree_with_the_oracle(name):
     """Depth first and level by level give the oracle's verdict, and every yes has a witness that holds."""

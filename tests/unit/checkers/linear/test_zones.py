@@ -118,6 +118,7 @@ def agree(seed, tally):
         assert status != NOT_UNIQUE, "these histories write every value once"
 
 
+@pytest.mark.integration
 def test_zones_agree_with_the_oracle():
     """What they say is right, and they seldom say nothing."""
     tally = Counter()

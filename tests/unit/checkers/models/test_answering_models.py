@@ -128,6 +128,7 @@ def fits_some_order(operations, model):
     return False
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize(
     "model", [model_by_name("owned-mutex"), model_by_name("reentrant-mutex"), LockOfProcesses()]
 )

@@ -122,6 +122,7 @@ def agree(seed, name):
     return expected
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("name", sorted(ASK))
 def test_objects_agree_with_the_oracle(name):
     """Both orders of search give the oracle's verdict, and both verdicts occur."""

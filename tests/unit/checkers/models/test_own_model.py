@@ -241,6 +241,7 @@ def never_returns(_self, state, operation):
     return state
 
 
+@pytest.mark.integration
 @pytest.mark.usefixtures("impatient_watchdog")
 def test_a_step_that_never_returns_ends_with_the_budget():
     """It names the operation, and nothing is left of the timer."""
@@ -255,6 +256,7 @@ def test_a_step_that_never_returns_ends_with_the_budget():
     assert signal.getitimer(signal.ITIMER_PROF) == signal.getitimer(signal.ITIMER_VIRTUAL) == (0, 0)
 
 
+@pytest.mark.integration
 @pytest.mark.usefixtures("impatient_watchdog")
 def test_an_effect_that_never_returns_is_told_too():
     """The searches ask it before any step."""
@@ -270,6 +272,7 @@ def test_an_effect_that_never_returns_is_told_too():
         linearizations(FINE, made, budget=Budget(seconds=0.1))
 
 
+@pytest.mark.integration
 @pytest.mark.usefixtures("impatient_watchdog")
 def test_the_signals_of_others_are_left_alone():
     """One that is used is not taken; with the other one the step is ended all the same."""
@@ -286,6 +289,7 @@ def test_the_signals_of_others_are_left_alone():
     assert len(calls) > 5
 
 
+@pytest.mark.integration
 def test_slow_steps_that_return_are_not_ended():
     """They may go on for longer than the budget, as while a counterexample is made."""
 

@@ -64,6 +64,7 @@ def is_causal(transactions):
     )
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("count", [200, pytest.param(5000, marks=pytest.mark.long)])
 def test_causal_consistency_is_that_of_the_definition(count):
     seen = Counter()

@@ -68,6 +68,7 @@ def sessions(rng):
     return ops
 
 
+@pytest.mark.integration
 def test_sessions_have_the_guarantees_of_the_definitions():
     found = set()
     for seed in range(1500):
@@ -149,6 +150,7 @@ def registers(rng):
     return [(*op[:4], rng.choice(there[op[2]])) if op[1] == "read" else op for op in ops]
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("convergence", [True, False])
 def test_registers_are_causal_if_an_order_explains_each_read(convergence):
     wrong = 0
@@ -221,6 +223,7 @@ def forward(rows):
     )  # fmt: skip
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize(
     ("name", "write", "definition"), [("set-full", "add", stays), ("causal-reverse", "write", forward)]
 )

@@ -33,6 +33,7 @@ def fuzz():
     return module_from_file(BENCHMARKS / "transactions_fuzz.py")
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("lists", [True, False], ids=["lists", "registers"])
 def test_all_models_agree_with_brute_force(lists):
     """No false valid and no false alarm; and on so few transactions nothing is left undecided."""
@@ -110,6 +111,7 @@ SEEDS = {
 """Histories of `benchmarks/transactions_fuzz.py` that show the mutant: whether of lists, and the seed."""
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("name", MUTANTS)
 def test_mutants_are_caught(name, monkeypatch):
     """By a wrong answer, or none: what a broken search lets pass is looked at once more."""
@@ -218,6 +220,7 @@ def test_an_order_that_fits_is_found_at_once_where_all_is_open():
     assert sorted(answer.order) == list(range(60))
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("model", ["read-atomic", "snapshot-isolation", "serializable"])
 def test_a_long_circle_that_rests_on_the_order_of_registers_is_found(model):
     """Who reads the last values of all registers was after the writers of them, each of whom wrote over another one."""
@@ -226,6 +229,7 @@ def test_a_long_circle_that_rests_on_the_order_of_registers_is_found(model):
     assert check_rw_register(history, model=model).valid == "invalid"
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("lists", [True, False], ids=["lists", "registers"])
 @pytest.mark.parametrize(("part", "steps"), [(2, None), (3, None), (150, 60)])
 def test_what_is_too_large_to_be_tried_is_never_answered_wrongly(part, steps, lists, monkeypatch):

@@ -47,6 +47,7 @@ def interleaved(seed, transactions=150, clients=12, keys=4):
     )
 
 
+@pytest.mark.integration
 def test_only_the_cycles_of_the_proof_are_searched():
     history = interleaved(1, transactions=100, keys=10)
     with (

@@ -354,6 +354,7 @@ def test_strictly_serializable_histories_are_valid(write, check):
         assert verdict.valid == "valid", verdict.lines()
 
 
+@pytest.mark.integration
 def test_reads_that_miss_the_last_element_are_mostly_found():
     """Not all of them can be: a read may have been concurrent with the append that it misses."""
     rng = random.Random(6)
@@ -387,6 +388,7 @@ def brute_force(h):
     return search(frozenset(), {})
 
 
+@pytest.mark.integration
 def test_the_graph_agrees_with_trying_all_orders():
     """Sound: invalid only where no order explains the history. On these small ones, complete as well."""
     rng = random.Random(7)

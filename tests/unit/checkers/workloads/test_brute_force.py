@@ -275,6 +275,7 @@ def disagreements(name, seeds):
     return wrong, seen
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("name", CHECKERS)
 def test_answers_are_those_of_brute_force(name):
     wrong, seen = disagreements(name, range(400))

@@ -305,6 +305,7 @@ def queued(rng):
     return rows
 
 
+@pytest.mark.integration
 def test_a_queue_in_order_is_a_linearizable_one():
     """Elements that differ: what the quick check finds is all that there is."""
     wrong = 0

@@ -161,6 +161,7 @@ MUTANTS = {
 }  # fmt: skip
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("name", MUTANTS)
 def test_a_mistake_in_a_checker_is_noticed(name):
     broken = mutant(convergence, *MUTANTS[name])

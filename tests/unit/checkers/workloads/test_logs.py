@@ -286,6 +286,7 @@ def compare(seed):
     return right
 
 
+@pytest.mark.integration
 def test_the_checker_agrees_with_a_machine_that_tries_all_runs():
     right = [compare(seed) for seed in range(1500)]
     assert right.count(True) > 300

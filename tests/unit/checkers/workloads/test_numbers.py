@@ -118,6 +118,7 @@ def test_a_counter_of_changes_passes_and_one_that_falls_back_does_not(seed):
     assert check(*lost).valid == "invalid"
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("workload", ["set-full", "register"])
 def test_the_store_numbers_changes_and_a_run_looks_at_them(workload):
     config = Config(workload=workload, time_limit_s=5.0, rate_hz=50.0, faults=("moving-majority",))
@@ -143,6 +144,7 @@ def test_a_replay_says_the_same_as_a_version_that_gave_one_time_to_a_microsecond
     assert not same_values(b'{"time_ns":2001}\n', b'{"time_ns":2002}\n')
 
 
+@pytest.mark.integration
 def test_the_verdict_of_a_run_can_be_repeated(cli, tmp_path):
     options = ["--workload", "set-full", "--time-limit", 3, "--seed", 1, "--store", tmp_path]
     assert cli("run", *options).returncode == 0

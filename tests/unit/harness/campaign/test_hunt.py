@@ -44,6 +44,7 @@ def test_a_bug_is_found_by_its_history(hunted):
     assert found.runs == found.by_history.seed + 1
 
 
+@pytest.mark.integration
 def test_replicas_that_differ_are_found_although_no_client_read_them():
     """A read that counts changes a number that no client is told."""
     config = Config(bug="read-changes-state", time_limit_s=5.0, faults=(), recovery_s=1.0)
@@ -53,6 +54,7 @@ def test_replicas_that_differ_are_found_although_no_client_read_them():
     assert run_task(Task(Config(time_limit_s=5.0, faults=(), recovery_s=1.0), 1, keep=False)).valid == "valid"
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("bug", ["uncommitted-bytes-leak", "inflight-leak"])
 def test_a_cluster_that_answers_reads_and_no_writes_makes_no_progress(bug):
     config = Config(bug=bug, time_limit_s=5.0, faults=(), liveness=True)
@@ -61,11 +63,13 @@ def test_a_cluster_that_answers_reads_and_no_writes_makes_no_progress(bug):
     assert any("request failed or timed out" in line for line in result.evidence)
 
 
+@pytest.mark.integration
 def test_what_is_no_bug_survives(hunted):
     found = hunted("snapshot-one-entry-old", runs=2)
     assert (found.state, found.first, found.runs) == ("survived", None, 2)
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize(
     ("seed", "config"),
     [
@@ -188,6 +192,7 @@ def test_what_cannot_be_hunted_is_refused(cli, args, says):
     assert says in result.stderr
 
 
+@pytest.mark.integration
 def test_a_run_is_interrupted_when_the_budget_is_spent(monkeypatch):
     def expire_timer(node, *arguments):
         if next(messages) == 500:

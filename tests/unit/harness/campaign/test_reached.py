@@ -5,6 +5,7 @@ import subprocess
 import sys
 
 import msgspec
+import pytest
 
 from splitbrain.harness import plan as plans
 from splitbrain.harness.config import Config
@@ -30,6 +31,7 @@ def test_looking_at_a_run_changes_nothing_and_sees_the_same_again():
     assert list(features) == sorted(set(features))
 
 
+@pytest.mark.integration
 def test_the_same_states_have_the_same_numbers_in_another_process():
     code = (
         "import json; from splitbrain.harness.config import Config;"

@@ -27,6 +27,7 @@ def fail_and_die(task):
     os._exit(1)
 
 
+@pytest.mark.integration
 def test_an_interrupted_campaign_counts_each_stored_failure_once(tmp_path):
     def interrupt():
         if len(list(tmp_path.iterdir())) == 2:

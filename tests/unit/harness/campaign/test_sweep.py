@@ -126,6 +126,7 @@ def test_workers_live_where_the_default_is_a_fork_server(monkeypatch):
     assert [result.valid for result in swept(succeed, 4)] == ["valid"] * 4
 
 
+@pytest.mark.integration
 def test_a_seed_that_kills_its_worker_is_named_and_the_others_are_not_lost():
     found = {r.seed: r for r in swept(die_on_three)}
     assert sorted(found) == list(range(8))
@@ -133,6 +134,7 @@ def test_a_seed_that_kills_its_worker_is_named_and_the_others_are_not_lost():
     assert "worker process died" in found[3].evidence[0]
 
 
+@pytest.mark.integration
 def test_a_worker_that_dies_once_costs_nothing(tmp_path):
     config = msgspec.structs.replace(SMALL, store=str(tmp_path / "died"))
     found = swept(die_once, todo=[Task(config, seed) for seed in range(6)])
@@ -279,6 +281,7 @@ def test_a_run_is_interrupted_once_so_that_nothing_breaks_into_its_healing():
     assert told == [1]
 
 
+@pytest.mark.integration
 def test_a_node_in_an_endless_loop_ends_and_the_sweep_does_too(monkeypatch):
     def goes_round(self):
         while self.applied_index == 5:

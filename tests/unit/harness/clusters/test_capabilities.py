@@ -37,6 +37,7 @@ def test_only_systems_test_the_class_of_a_driver():
     assert lines_outside("systems", r"isinstance\(.*(Driver|Service)\b") == []
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize(
     ("kind", "others"),
     [

@@ -89,6 +89,7 @@ def test_a_container_that_is_tried_is_removed_after_the_engine_has_made_it(monke
     assert done == ["made", "removed"]
 
 
+@pytest.mark.integration
 def test_without_an_engine_the_reason_is_told(monkeypatch, tmp_path):
     pytest.importorskip("docker")
     monkeypatch.setenv("DOCKER_HOST", f"unix://{tmp_path}/none.sock")
@@ -109,6 +110,7 @@ def test_the_image_of_a_node_is_named_by_its_code():
     assert images.why_unusable(with_image({})) is None
 
 
+@pytest.mark.integration
 def test_a_node_starts_from_what_is_put_together_for_it(monkeypatch, tmp_path):
     """In a directory that nobody has made, and with nothing else of ours in reach."""
     monkeypatch.setattr(bundle, "_pip", lambda *_arguments: None)

@@ -37,6 +37,7 @@ def _docker(monkeypatch):
     monkeypatch.setattr(containers, "sweep", list)
 
 
+@pytest.mark.integration
 def test_a_machine_that_can_all(cli, monkeypatch):
     monkeypatch.setattr(local, "probe", lambda: ALL)
     for provider in (local, ssh):

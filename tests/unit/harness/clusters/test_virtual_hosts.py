@@ -180,6 +180,7 @@ CASES = {
 }  # fmt: skip
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("case", CASES)
 def test_sockets(run, case):
     server, client, partition, expected = CASES[case]
@@ -217,6 +218,7 @@ def test_a_dropped_reply_counts_as_traffic(run, client):
     assert list(counts) == [("n1", "n2")]
 
 
+@pytest.mark.integration
 def test_every_kind_of_sync_takes_time(run):
     script = """
     import ctypes, mmap
@@ -275,6 +277,7 @@ def test_a_wait_for_the_wall_clock_follows_a_jump(run):
     assert run(script, on_open=jump_later) == ["10"]
 
 
+@pytest.mark.integration
 def test_the_log_of_calls_does_not_change_the_run(run, monkeypatch):
     script = """
     def work(name):
@@ -303,6 +306,7 @@ def test_only_a_signal_with_a_handler_interrupts_a_wait(run):
     assert run(script, "", partition=(0,))[0] == "34 34 34 34 34 6"
 
 
+@pytest.mark.integration
 def test_the_seed_determines_threads_syncs_and_randomness(run):
     script = """
     order = []
@@ -328,6 +332,7 @@ def test_any_thread_may_replace_a_program_that_has_others(run, caller):
     assert run(script) == ["replaced"]
 
 
+@pytest.mark.integration
 def test_a_parent_sees_each_exit_at_once(run):
     script = """
     for number in range(60):
@@ -352,6 +357,7 @@ def test_a_futex_wakes_a_process_that_maps_it_at_another_address(run):
     assert run(script) == ["1"]
 
 
+@pytest.mark.integration
 def test_a_spin_wait_lets_time_pass_and_a_computation_does_not(run):
     script = """
     import ctypes
@@ -384,6 +390,7 @@ def test_a_host_cannot_reach_a_server_of_this_machine(run):
         assert select.select([server], [], [], 0)[0] == []
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize(
     ("script", "name"),
     [

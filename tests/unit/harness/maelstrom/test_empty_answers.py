@@ -15,6 +15,7 @@ LOG = """
 """
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize(("messages", "verdict"), [("list(state) or None", "valid"), ("None", "invalid")])
 def test_null_is_an_empty_list(node, tmp_path, messages, verdict):
     program = node(HEAD, READY, GOSSIP.replace("list(state)", messages))

@@ -59,6 +59,7 @@ def test_a_wrong_flag_is_told(flags, said):
 # -- runs -------------------------------------------------------------------------------------------------------
 
 
+@pytest.mark.integration
 def test_a_seed_repeats_itself_and_nothing_is_left(node, tmp_path):
     """Every node writes its process to a file, and none of them is there afterwards."""
     note = f'        open("{tmp_path}/pids", "a").write(f"{{os.readlink(\'/proc/self\')}} ")\n'
@@ -74,6 +75,7 @@ def test_a_seed_repeats_itself_and_nothing_is_left(node, tmp_path):
     assert not [pid for pid in pids if Path(f"/proc/{pid}").exists()]
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("clock", ["auto", "real"])
 def test_who_was_just_asked_is_not_idle(node, tmp_path, clock):
     """Another processor takes a moment until it runs a node that was woken: time must not go on meanwhile."""
@@ -169,6 +171,7 @@ def test_who_asks_a_service_before_it_is_ready_is_answered(node, tmp_path):
 # -- mistakes of learners ---------------------------------------------------------------------------------------
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize(
     ("parts", "said"),
     [
@@ -355,6 +358,7 @@ def test_who_waits_is_idle_and_who_has_a_timer_is_not_skipped():
     assert state(say + "\nwhile True: pass") is State.BUSY
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("clock", ["auto", "real"])
 def test_nodes_die_with_a_harness_that_is_killed(node, tmp_path, clock):
     note = f'        open("{tmp_path}/pids", "a").write(f"{{os.readlink(\'/proc/self\')}} ")\n'

@@ -78,6 +78,7 @@ def messages(found):
     return (found.directory / "messages.jsonl").read_bytes()
 
 
+@pytest.mark.integration
 @pytest.mark.usefixtures("virtual_time")
 @pytest.mark.parametrize("wait", WAITS)
 def test_every_way_to_wait_follows_the_simulator(node, tmp_path, wait):
@@ -87,6 +88,7 @@ def test_every_way_to_wait_follows_the_simulator(node, tmp_path, wait):
     assert 18 <= facts["messages_sent"] <= 20
 
 
+@pytest.mark.integration
 @pytest.mark.usefixtures("virtual_time")
 @pytest.mark.parametrize("timer", ["setitimer", "posix", "timerfd"])
 def test_kernel_timers_of_a_static_program_follow_the_simulator(tmp_path, timer):
@@ -109,6 +111,7 @@ RACING = """
 """
 
 
+@pytest.mark.integration
 @pytest.mark.usefixtures("virtual_time")
 def test_clocks_random_numbers_and_threads_replay_under_faults(node, tmp_path, monkeypatch):
     program = node(HEAD, READY, RACING)
@@ -125,6 +128,7 @@ def test_clocks_random_numbers_and_threads_replay_under_faults(node, tmp_path, m
     assert not set(history(2)[0]) & set(first[0])
 
 
+@pytest.mark.integration
 @pytest.mark.usefixtures("virtual_time")
 def test_the_time_stamp_counter_replays(node, tmp_path):
     by_counter = """
@@ -138,6 +142,7 @@ def test_the_time_stamp_counter_replays(node, tmp_path):
     assert (first.valid, first.history_sha256) == ("valid", second.history_sha256)
 
 
+@pytest.mark.integration
 @pytest.mark.usefixtures("virtual_time")
 def test_a_spinning_thread_does_not_freeze_time(node, tmp_path):
     spinning = """
@@ -152,6 +157,7 @@ def test_a_spinning_thread_does_not_freeze_time(node, tmp_path):
     assert "busy threads were preempted" in node_clock_lines(results(found)["facts"])[-1]
 
 
+@pytest.mark.integration
 @pytest.mark.usefixtures("virtual_time")
 def test_identifiers_from_the_wall_clock_collide_only_under_clock_faults(node, tmp_path):
     by_clock = """
@@ -198,6 +204,7 @@ def test_messages_larger_than_a_pipe_arrive_whole(node, tmp_path, clock):
     assert found.valid == "valid", found
 
 
+@pytest.mark.integration
 @pytest.mark.usefixtures("virtual_time")
 def test_a_node_that_calls_a_real_server_waits_for_it_and_the_report_says_so(node, tmp_path):
     def serve_slowly():
@@ -247,6 +254,7 @@ def test_drifting_timers_withhold_the_message_rate(node, tmp_path, monkeypatch, 
     assert "message counts and latencies are unreliable" in node_clock_lines(facts)[-1]
 
 
+@pytest.mark.integration
 @BOTH_CLOCKS
 def test_a_node_that_is_slower_than_the_rate_is_valid(node, tmp_path, clock):
     slow = '    elif t == "echo": time.sleep(0.2); reply(type="echo_ok", echo=b["echo"])\n'
@@ -256,6 +264,7 @@ def test_a_node_that_is_slower_than_the_rate_is_valid(node, tmp_path, clock):
     assert found.valid == "valid", found
 
 
+@pytest.mark.integration
 @BOTH_CLOCKS
 def test_a_node_may_poll_its_input(node, tmp_path, clock):
     polling = """

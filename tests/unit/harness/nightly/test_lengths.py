@@ -1,5 +1,7 @@
 """How long the runs of a night last."""
 
+import pytest
+
 from splitbrain.harness.config import Config
 from splitbrain.harness.nightly.schedule import task_of
 from splitbrain.harness.nightly.settings import Suite
@@ -13,6 +15,7 @@ def lengths(suite, *, is_long):
     return {(run.time_limit_s, run.workload == "lease") for run in runs}
 
 
+@pytest.mark.integration
 def test_a_long_run_lasts_as_the_suite_says_and_most_short_ones_do_not():
     for stated in ((), ("time_limit_s",)):
         suite = Suite("raft", 1, Config(time_limit_s=20.0), stated)

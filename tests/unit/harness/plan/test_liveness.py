@@ -38,6 +38,7 @@ def verdicts(checks):
     return {check.name: check.valid for check in checks}
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("seed", range(4))
 def test_the_correct_system_makes_progress_in_time(seed):
     record, checks = run(plans.draw(LIVE, seed=seed))
@@ -46,6 +47,7 @@ def test_the_correct_system_makes_progress_in_time(seed):
     assert min(record.liveness.answered.values()) == record.liveness.plan.needed
 
 
+@pytest.mark.integration
 def test_a_system_that_needs_all_nodes_is_safe_and_not_live(needs_everybody):
     # Its leader of the moment may be in the core and stay: the first seed in which it has to elect another.
     for seed in range(10):

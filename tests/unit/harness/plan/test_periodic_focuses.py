@@ -57,6 +57,7 @@ MUTANTS = {
 }  # fmt: skip
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("name", cases(MUTANTS, default=["reply", "unsynced-log"]))
 def test_a_default_sweep_reports_the_mutant_and_not_the_correct_store(name):
     focus, mutant, invariant = MUTANTS[name]
@@ -80,6 +81,7 @@ def test_each_focus_has_its_share_of_the_seeds_and_only_these_have_small_limits(
             assert config.random_commands or config.depth == "whole"
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize(
     "stated",
     [{"depth": "fast"}, {"faults": ("membership",)}, {"workload": "membership"}, {"random_commands": True}],
@@ -88,6 +90,7 @@ def test_depth_whole_is_not_drawn_against_the_users_settings(stated):
     assert {varied(Config(**stated), seed, stated).depth for seed in SEEDS} == {"fast"}
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("stated", [{"depth": "whole"}, {"workload": "set"}, {"random_commands": False}])
 def test_random_commands_are_not_drawn_against_the_users_settings(stated):
     assert not any(varied(Config(**stated), seed, stated).random_commands for seed in SEEDS)

@@ -22,6 +22,7 @@ from splitbrain.raft.core import Options
 SEEDS = range(300)
 
 
+@pytest.mark.integration
 def test_each_seed_draws_its_own_conditions_and_every_one_can_be_planned():
     drawn = [varied(Config(), seed, ()) for seed in SEEDS]
     for name in ("workload", "nodes", "via", "session_ttl_ms", "liveness", "keys"):
@@ -86,6 +87,7 @@ def test_where_every_fault_must_have_an_effect_there_is_time_for_it():
     assert len({config.workload for config in drawn}) > 1
 
 
+@pytest.mark.integration
 def test_what_is_rarely_done_is_drawn_where_there_are_operations_enough():
     short = {varied(Config(time_limit_s=2.0), seed, ("time_limit_s",)).workload for seed in SEEDS}
     few = {varied(Config(rate_hz=100.0), seed, ("rate_hz",)).workload for seed in SEEDS if seed % 32 != 31}

@@ -80,6 +80,7 @@ def test_hasty_changes_set_off_faults_as_other_changes_do():
     assert checked(config) == config
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize(
     ("name", "bug"),
     cases(

@@ -219,6 +219,7 @@ def test_skewed_keys_favour_one_key():
     assert all(2 < more / fewer < 4.5 for more, fewer in itertools.pairwise(counts))
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("seed", range(5))
 def test_a_leased_key_stays_in_use_for_longer_than_any_fault_in_every_load_profile(seed):
     config = Config(system="etcd", cluster="local", workload="lock-set", failover_s=2.0, restart_s=1.0)

@@ -36,6 +36,7 @@ def test_no_prefix_of_a_correct_history_is_a_violation(workload, seconds, seeds)
             assert check_prefix(ops[:end], components.model, checkers, start) is None
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize(
     ("model", "checkers", "f"), [("etcd-register", [], "write"), ("", [CheckerCall("counter")], "add")]
 )

@@ -110,6 +110,7 @@ def saturated(**flags):
     return plan, run
 
 
+@pytest.mark.integration
 def test_clients_that_share_a_queue_keep_contending_when_the_system_falls_behind():
     def contention(**flags):
         figures = exercise.of_checks(saturated(**flags)[1].checks())
@@ -118,6 +119,7 @@ def test_clients_that_share_a_queue_keep_contending_when_the_system_falls_behind
     assert contention(shares_operations=True) > 0.3 > 2 * contention()
 
 
+@pytest.mark.integration
 def test_final_reads_cover_the_keys_that_were_used_and_ask_every_node():
     plan, run = saturated(shares_operations=True, reads_every_node=True)
     ops = run.recorder.ops

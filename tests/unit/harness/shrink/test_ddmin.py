@@ -7,6 +7,7 @@ from hypothesis import strategies as st
 from splitbrain.harness.verdict.ddmin import ddmin
 
 
+@pytest.mark.integration
 @settings(deadline=None)
 @given(st.integers(0, 60), st.sets(st.integers(0, 59), max_size=6))
 def test_it_finds_exactly_what_is_needed(count, needed):

@@ -36,6 +36,7 @@ def stored_and_read(plan, tmp_path):
     return plans.read(tmp_path / "plan.json")
 
 
+@pytest.mark.integration
 def test_cutting_off_the_end_keeps_the_history_up_to_there(plan):
     history = attempt(plan).ops
     middle = next(op.index for op in history if op.index > len(history) // 2 and op.type == "ok")

@@ -20,6 +20,7 @@ def test_a_plan_is_its_numbers(plan):
     assert sum(numbers.numbers_of(plan).gaps_ms) == 200
 
 
+@pytest.mark.integration
 def test_the_smallest_numbers_are_found_that_still_fail(plan):
     def fails(candidate):
         return candidate.ops[3].worker >= 3 and edits.limit_ms(candidate) >= 100
@@ -32,6 +33,7 @@ def test_the_smallest_numbers_are_found_that_still_fail(plan):
     assert [op.key for op in best[-1].ops] == [op.key for op in plan.ops]
 
 
+@pytest.mark.integration
 def test_who_always_says_no_changes_nothing_and_nothing_is_raised(plan):
     asked = []
     numbers.shrink_numbers(plan, asked.append)

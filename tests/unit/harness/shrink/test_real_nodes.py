@@ -58,6 +58,7 @@ def search(failing, tmp_path, monkeypatch, tries=3, run=execute):
     return shrinker.shrink(), steps
 
 
+@pytest.mark.integration
 def test_a_run_comes_down_to_a_small_one_that_is_stored_and_invalid(failing, tmp_path, monkeypatch):
     plan, original = failing
     shrunk, steps = search(failing, tmp_path, monkeypatch)
@@ -71,6 +72,7 @@ def test_a_run_comes_down_to_a_small_one_that_is_stored_and_invalid(failing, tmp
     assert [path for path in tmp_path.iterdir() if not path.is_symlink()] == [shrunk.run.execution.run_dir]
 
 
+@pytest.mark.integration
 def test_what_never_fails_again_is_tried_so_often_and_no_more(failing, tmp_path, monkeypatch):
     def healthy(plan, run_dir, progress):
         config = msgspec.structs.replace(plan.config, bug=None)

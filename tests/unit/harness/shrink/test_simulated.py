@@ -36,6 +36,7 @@ def stale():
     return plan, shrink(plan, BUDGET)
 
 
+@pytest.mark.integration
 def test_a_stale_read_comes_down_to_a_few_operations_and_faults(stale):
     plan, shrunk = stale
     assert len(plan.ops) > 80
@@ -120,6 +121,7 @@ def test_the_failure_to_keep_can_be_another_one_than_the_first(monkeypatch):
     assert len(shrunk.case.ops) + len(shrunk.case.faults) == 1
 
 
+@pytest.mark.integration
 def test_a_spent_budget_gives_the_best_so_far(stale):
     plan, _ = stale
     shrunk = shrink(plan, Budget(attempts=3))
@@ -231,6 +233,7 @@ def test_a_run_of_thousands_of_operations_becomes_small_through_a_moment_of_it(m
     assert len(shrunk.case.ops) + len(shrunk.case.final) <= 12
 
 
+@pytest.mark.integration
 def test_no_progress_shrinks_too_and_stays_a_lack_of_progress(monkeypatch):
     monkeypatch.setattr(simulated, "_node_class", lambda *_: NeedsEverybodyNode)
     config = Config(time_limit_s=2.0, rate_hz=20.0, liveness=True, liveness_bound_s=3.0)
@@ -243,6 +246,7 @@ def test_no_progress_shrinks_too_and_stays_a_lack_of_progress(monkeypatch):
     }
 
 
+@pytest.mark.integration
 def test_a_broken_invariant_that_no_client_has_seen_is_shrunk_as_well():
     config = Config(nodes=3, time_limit_s=2.0, rate_hz=20.0, recovery_s=0.3, bug="vote-twice")
     runs = (attempt(plan) for seed in range(40) if (plan := plans.draw(config, seed=seed)))

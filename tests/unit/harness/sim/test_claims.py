@@ -48,6 +48,7 @@ def test_what_never_happened_in_any_seed_fails_the_test():
         splitbrain.simulate(seeds=3)(one_life)()
 
 
+@pytest.mark.integration
 def test_rare_paths_are_drawn_from_the_seed():
     taken = []
 

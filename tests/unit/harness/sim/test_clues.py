@@ -8,6 +8,7 @@ import pytest
 import splitbrain
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("noise", ["messages", "output"])
 def test_an_early_event_that_the_failure_names_outlives_a_long_run(noise):
     async def serve(_host):

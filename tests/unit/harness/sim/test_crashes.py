@@ -63,6 +63,7 @@ async def disk_fault(sim):
     await sim.world.set_disk("n1", DiskRule(write_error=1.0))
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("where", ["program", "kept task", "callback", "thread", "task group", "log"])
 def test_a_failed_assertion_anywhere_in_a_node_fails_the_run(where):
     error = AssertionError("two leaders")
@@ -82,6 +83,7 @@ def caused_by(cause):
     return error
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize(
     ("error", "where", "before", "valid"),
     [

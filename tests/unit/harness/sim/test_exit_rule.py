@@ -58,6 +58,7 @@ def after_the_peer_was_killed(fail, *, connects=True, delay_s=0):
     return splitbrain.run_scenario(scenario, 1)
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize(
     ("fail", "options", "valid"),
     [
@@ -121,6 +122,7 @@ async def idle_nodes(sim):
     await asyncio.sleep(30)
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("kind", ["disk", "crash", "loss", "partition", "latency", "slow", "kill", "pause"])
 def test_a_fault_must_meet_something(kind):
     result = splitbrain.run_scenario(idle_nodes, 1, kinds=[kind])

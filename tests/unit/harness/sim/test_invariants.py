@@ -29,6 +29,7 @@ def run(seed, **settings):
     return check
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("depth", ["fast", "whole"])
 def test_a_second_vote_in_a_term_is_seen_where_it_is_given(depth):
     """A defect that clients may take long to notice."""
@@ -41,6 +42,7 @@ def test_a_second_vote_in_a_term_is_seen_where_it_is_given(depth):
     pytest.fail("no seed showed it")
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("depth", ["fast", "whole"])
 def test_a_right_protocol_keeps_them(depth):
     assert run(1, depth=depth, rate_hz=20.0, nodes=3).valid == "valid"

@@ -106,6 +106,7 @@ def test_a_refusal_that_the_program_swallows_makes_the_run_unknown():
     assert "test_scenario.py:" in found.lines[0]
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("length_s", [0.2, 2.0, 60.0])
 def test_faults_fit_the_length_of_the_test(length_s):
     """They strike every test before it is over, and some last for seconds."""

@@ -20,6 +20,7 @@ def passes(test, **options):
     assert ran.valid == "valid", ran.lines
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("protocol", [2, 3])
 def test_redis_py_finds_a_redis(protocol):
     pytest.importorskip("fakeredis")
@@ -59,6 +60,7 @@ def test_redis_py_finds_a_redis(protocol):
     passes(test)
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("protocol", [2, 3])
 def test_a_redis_runs_scripts(protocol):
     pytest.importorskip("fakeredis")

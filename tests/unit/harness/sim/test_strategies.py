@@ -26,18 +26,21 @@ FEW = settings(
 )
 
 
+@pytest.mark.integration
 @settings(deadline=None)
 @given(strategies.valid_histories())
 def test_histories_that_are_valid_by_construction_are_found_valid(lines):
     assert check_linearizable(lines, "etcd-register").valid == "valid"
 
 
+@pytest.mark.integration
 @settings(deadline=None)
 @given(strategies.broken_histories())
 def test_a_value_that_nobody_wrote_is_found(lines):
     assert check_linearizable(lines, "etcd-register").valid == "invalid"
 
 
+@pytest.mark.integration
 @settings(deadline=None)
 @given(strategies.fault_plans(NODES))
 def test_fault_plans_fit_their_nodes_and_stand_in_order(events):
@@ -45,6 +48,7 @@ def test_fault_plans_fit_their_nodes_and_stand_in_order(events):
     assert [event.start_ms for event in events] == sorted(event.start_ms for event in events)
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("name", [name for name in FAULTS if FAULTS[name].nodes_min <= 3])
 def test_every_kind_of_fault_has_a_first_variant(name):
     fault = find(strategies.faults(NODES, kinds=[name]), lambda _: True, settings=FEW)

@@ -1,5 +1,7 @@
 """The code that an adapter's clients need in a container."""
 
+import pytest
+
 from splitbrain.harness.clusters.docker.client_container import _imports_of
 
 FILES = {
@@ -10,6 +12,7 @@ FILES = {
 }
 
 
+@pytest.mark.integration
 def test_modules_libraries_and_variables_are_found(tmp_path, monkeypatch):
     (tmp_path / "driver").mkdir()
     for name, text in (FILES | {"unrelated.py": "'CLOUD_TOKEN'"}).items():

@@ -116,6 +116,7 @@ def adapter_with(tmp_path, command, script=""):
     return f"{tmp_path}/db.py:Db"
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize(
     ("script", "expected"),
     [

@@ -64,6 +64,7 @@ def test_a_watch_tells_all_changes(member):
     }
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("told", [0, 1])
 def test_a_watch_that_ends_too_soon_is_no_answer(member, told):
     member[0].told = told

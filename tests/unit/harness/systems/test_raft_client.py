@@ -2,6 +2,8 @@
 
 import asyncio
 
+import pytest
+
 from splitbrain.harness.config import Config
 from splitbrain.harness.plan import draw
 from splitbrain.harness.shrink.attempt import attempt
@@ -72,6 +74,7 @@ def sessions(bug, seed):
     return attempt(draw(config, seed))
 
 
+@pytest.mark.integration
 def test_sessions_that_each_node_ends_by_itself_lose_writes_and_replicated_ones_do_not():
     seed = next(seed for seed in range(40) if sessions("session-expiry-not-replicated", seed).violations)
     right = sessions(None, seed)

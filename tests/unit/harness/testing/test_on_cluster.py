@@ -16,6 +16,7 @@ def on_raft(store, **settings):
     return splitbrain.simulate(system="raft", cluster="sim", store=str(store), **settings)
 
 
+@pytest.mark.integration
 def test_a_test_asks_a_cluster_under_faults(tmp_path):
     @on_raft(tmp_path, seeds=3, faults=["kill", "partition"])
     async def test(sim):
@@ -63,6 +64,7 @@ def test_what_the_test_raises_is_raised(tmp_path):
         test()
 
 
+@pytest.mark.integration
 def test_each_fault_that_did_nothing_fails_the_test(tmp_path):
     @on_raft(tmp_path, faults=["kill"])
     async def over(sim):

@@ -23,6 +23,7 @@ async def reply_before_timeout(sim):
     assert seen == ["answer", "timeout"]
 
 
+@pytest.mark.integration
 def test_an_order_that_no_seed_has_is_found_and_explained():
     splitbrain.simulate(seeds=20)(reply_before_timeout)()
     splitbrain.simulate(search=0)(reply_before_timeout)()

@@ -57,6 +57,7 @@ def _in_an_empty_folder(tmp_path, monkeypatch):
     monkeypatch.setitem(TUNABLES, "election_timeout_ms_min", (150,))
 
 
+@pytest.mark.integration
 def test_partitions_without_a_failover_are_unknown_and_the_terminal_says_why(cli):
     code, printed, _ = cli("run", "--seed", "1", *FLAGS)
     assert code == 2
@@ -67,6 +68,7 @@ def test_partitions_without_a_failover_are_unknown_and_the_terminal_says_why(cli
     assert f"note: {MISSED}" in result.stdout
 
 
+@pytest.mark.integration
 def test_combined_faults_need_a_failover_too(cli):
     faults = ("mix(partition-leader,pause-leader)",)
     never = {"election_timeout_ms_min": 9_000, "election_timeout_ms_max": 9_100}
@@ -97,6 +99,7 @@ def test_a_short_run_needs_a_failover_if_its_time_is_known():
     assert requirements.Requirements.of_run(replace(short, failover_s=0.2)).failover
 
 
+@pytest.mark.integration
 def test_defaults_from_which_one_was_left_out_do_not_count_as_named():
     plan = single_run.prepare(single_run.draw(Config(seed=1, nodes=1, rate_hz=20)))
     assert "partition" not in plan.config.faults
@@ -122,6 +125,7 @@ def test_a_stored_plan_needs_a_failover_however_its_faults_were_chosen(settings)
     assert not plan.config.require_effect
 
 
+@pytest.mark.integration
 def test_trimmed_default_faults_without_a_failover_are_unknown_also_when_repeated(cli, monkeypatch):
     pause = kinds.kind("pause")
     monkeypatch.setattr(
@@ -138,6 +142,7 @@ def test_trimmed_default_faults_without_a_failover_are_unknown_also_when_repeate
     assert MISSED in result.stdout
 
 
+@pytest.mark.integration
 def test_the_failover_alone_can_be_waived(cli):
     assert cli("run", "--seed", "1", *FLAGS, "--no-require-failover").returncode == 0
     assert (
@@ -163,6 +168,7 @@ def test_a_trial_of_a_saved_failure_needs_no_failover():
     assert not requirements.Requirements.of_run(trials.task_of(plan).plan.config).failover
 
 
+@pytest.mark.integration
 def test_the_same_system_passes_once_the_faults_fit_it():
     config = Config(seed=1, system_options=PATIENT, **LOAD)
     assert splitbrain.run(config).valid == "unknown"
@@ -171,6 +177,7 @@ def test_the_same_system_passes_once_the_faults_fit_it():
     assert (fitted.valid, figures["leader_changes"] > 0) == ("valid", True)
 
 
+@pytest.mark.integration
 def test_a_sweep_without_any_failover_is_unknown_although_each_seed_passes(cli):
     result = cli("sweep", "--seeds", "2", "--jobs", "1", "--as-stated", "--json", *FLAGS)
     assert result.returncode == 2
@@ -179,6 +186,7 @@ def test_a_sweep_without_any_failover_is_unknown_although_each_seed_passes(cli):
     assert MISSED in summary["untested"][0]
 
 
+@pytest.mark.integration
 def test_so_is_a_nightly_run(cli, tmp_path):
     settings = "\n".join(
         f"{name} = {json.dumps(value)}" for name, value in (LOAD | {"workload": "set"}).items()

@@ -84,6 +84,7 @@ def test_a_run_without_operations_and_one_with_very_many():
     assert f"ok: {len(many)}" in text
 
 
+@pytest.mark.integration
 def test_a_stored_run_is_drawn_and_what_is_none_is_refused(cli, tmp_path):
     options = ("--time-limit", "5", "--seed", "1", "--store", str(tmp_path), "--json")
     done = cli("run", *options)

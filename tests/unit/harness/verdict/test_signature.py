@@ -108,6 +108,7 @@ def test_a_repeated_problem_does_not_hide_the_others():
     assert check.lines == ("n1 ended", "n2 ended", "and 29 more such problems")
 
 
+@pytest.mark.integration
 def test_a_seeded_bug_is_named_by_its_anomaly():
     config = Config(bug="stale-read", faults=("partition-leader",), time_limit_s=10, nodes=3)
     found = (signature(run_in_memory(draw_plan(config, seed)).checks(), "raft") for seed in range(10))

@@ -148,6 +148,7 @@ def test_results_of_an_earlier_release_get_findings_and_sentences(run_dir):
     assert signature_of(run_dir) == "invariants: Log Matching (raft)"
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize(
     "damage",
     [

@@ -160,6 +160,7 @@ def test_a_renamed_file_without_a_sync_of_its_directory_may_be_the_old_one():
     assert fates == {("old",), ("new",)}
 
 
+@pytest.mark.integration
 def test_what_is_answered_after_a_sync_is_on_the_disk():
     """The answer leaves when the disk is done, also where the program waits for it in the loop."""
     lost = 0

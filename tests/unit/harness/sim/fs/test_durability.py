@@ -57,6 +57,7 @@ def test_the_table_has_every_store():
     assert {*CORRECT, *WRONG} == {name for name, value in vars(durability).items() if hasattr(value, "add")}
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("store", SIMULATOR)
 def test_the_verdict_in_the_simulator(store):
     if SIMULATOR[store] == "rejected":
@@ -68,6 +69,7 @@ def test_the_verdict_in_the_simulator(store):
         assert ("invalid" if crash(store)[0] else "valid") == SIMULATOR[store]
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize(("store", "rule"), [("NoBarrier", 0), ("WrongDirectory", 0), ("RetryFsync", 1)])
 def test_only_the_strict_model_finds(store, rule):
     assert crash(store, [RULES[rule]] * 20)[0]

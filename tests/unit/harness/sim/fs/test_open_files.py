@@ -214,6 +214,7 @@ def test_a_lock_is_waited_for_in_a_thread_and_ends_with_its_process():
     assert found == ["loop", "thread"] * 3
 
 
+@pytest.mark.integration
 def test_arrays_are_saved_and_loaded():
     numpy = pytest.importorskip("numpy")
 

@@ -333,6 +333,7 @@ def test_what_objects_in_c_keep_is_not_shared(install):
     check(scenario)
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("taken", range(8))
 def test_a_cycle_goes_on_for_each_host_from_where_it_was(install, taken):
     scenario = install(
@@ -363,6 +364,7 @@ def test_a_generator_that_hosts_share_makes_the_run_unknown(install):
     assert 'add sim.isolate("kept_package")' in found.lines[0]
 
 
+@pytest.mark.integration
 def test_garbage_that_is_collected_during_a_run_is_no_change(install, capsys):
     scenario = install(
         "import asyncio, gc\n"
@@ -487,6 +489,7 @@ WAYS = {
 }  # fmt: skip
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("way", WAYS)
 def test_a_package_that_was_imported_earlier_is_isolated_however_it_is_reached(imported, way):
     package = imported(kept_counter=COUNTER)
@@ -494,6 +497,7 @@ def test_a_package_that_was_imported_earlier_is_isolated_however_it_is_reached(i
     assert (package.seen, package.Config.names, type(package)) == ([], [], types.ModuleType)
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize(
     "source",
     [
@@ -634,6 +638,7 @@ def calls_per_seed():
     return (count(6) - count(2)) / 4
 
 
+@pytest.mark.integration
 def test_the_work_for_a_seed_does_not_depend_on_unused_packages(imported, monkeypatch):
     monkeypatch.setitem(globals(), "__spec__", None)  # the hosts need not load this file again
     before = calls_per_seed()
@@ -641,6 +646,7 @@ def test_the_work_for_a_seed_does_not_depend_on_unused_packages(imported, monkey
     assert calls_per_seed() <= before * 1.02
 
 
+@pytest.mark.integration
 def test_the_state_of_unused_packages_is_never_read(imported):
     """Not even if an earlier test has used them, or if they have registered something with the standard library."""
     package = imported(

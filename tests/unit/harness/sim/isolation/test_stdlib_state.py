@@ -64,6 +64,7 @@ REGISTRIES = {
 }  # fmt: skip
 
 
+@pytest.mark.integration
 @pytest.mark.filterwarnings("ignore:.*slated for removal:DeprecationWarning")  # policies, since Python 3.14
 @pytest.mark.parametrize("name", REGISTRIES)
 def test_a_host_sees_no_change_of_another(name):

@@ -106,6 +106,7 @@ def test_an_interpreter_without_the_c_api_is_rejected_before_anything_is_patched
     assert callable(cpython.dt.datetime.utcnow)
 
 
+@pytest.mark.integration
 def test_no_other_module_of_the_simulator_uses_internals():
     """A private attribute must be one that the simulator defines itself."""
     trees = {path: ast.parse(path.read_text()) for path in Path(cpython.__file__).parents[1].rglob("*.py")}

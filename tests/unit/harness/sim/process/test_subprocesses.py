@@ -188,6 +188,7 @@ def test_variables_of_the_environment_belong_to_one_life():
     assert "SPLITBRAIN_TEST" not in os.environ
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize(
     ("command", "says"),
     [

@@ -401,6 +401,7 @@ def test_a_host_takes_signals():
     assert [host.exits for host in hosts] == [["exited"], ["ended by SIGTERM"]]
 
 
+@pytest.mark.integration
 def test_debug_mode_is_of_the_program_that_asks_for_it():
     async def program():
         loop = asyncio.get_running_loop()

@@ -177,6 +177,7 @@ def test_correlated_losses_come_in_bursts_and_are_as_many():
     assert 0.6 < sum(bursts) / 5000 < 0.8
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("distribution", ["uniform", "normal", "pareto", "paretonormal"])
 def test_jitter_has_the_mean_and_the_shape_asked_for(distribution):
     loop, network, inbox = make_network(NetworkParams(0, 0, 0.0, 0.0))

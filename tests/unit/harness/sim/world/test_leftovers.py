@@ -68,6 +68,7 @@ def run(program, *, is_killed):
     world.run(test)
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("is_killed", [True, False])
 def test_nothing_is_heard_of_programs_that_are_over(is_killed, monkeypatch):
     heard = []
@@ -105,6 +106,7 @@ print(len(kept))
 """
 
 
+@pytest.mark.integration
 def test_python_can_end_while_connections_of_programs_are_open(tmp_path):
     """The library calls the simulator's functions when Python closes them, at its very end."""
     program = KEEPS.format(path=[str(pathlib.Path(name).resolve()) for name in sys.path])

@@ -30,6 +30,7 @@ def passes(test):
     return [f"{event.source} {event.text}" for event in observer.events]
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("main", MAINS)
 def test_a_program_serves_restarts_and_ends_on_sigterm(main):
     async def test(sim):

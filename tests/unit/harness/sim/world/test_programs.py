@@ -74,6 +74,7 @@ def test_a_program_that_goes_round_without_letting_time_pass_is_a_deadlock(monke
         World(seed=1).run(test)
 
 
+@pytest.mark.integration
 def test_a_program_in_an_endless_loop_dies_of_it_and_the_run_goes_on(monkeypatch):
     monkeypatch.setattr(WorldLoop, "patience_s", 0.1)
 

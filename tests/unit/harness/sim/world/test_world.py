@@ -94,6 +94,7 @@ def test_a_partition_delays_bytes_and_loses_none():
     assert 5 < at_s < 15
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("seed", range(20))
 def test_what_was_lost_is_sent_again_soon_after_the_link_is_well(seed):
     """Not later than it would have been sent again anyway: after twice as long as the link was bad, at most."""
@@ -183,6 +184,7 @@ def test_a_killed_process_resets_its_connections():
     assert world.run(test) == b"again"
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("how", ["abort", "die"])
 def test_a_connection_that_is_broken_before_its_client_speaks_through_it_is_told(how):
     async def server():
@@ -273,6 +275,7 @@ def test_what_a_dead_program_prints_and_logs_is_not_heard(capfd):
     assert logger.isEnabledFor(logging.ERROR)
 
 
+@pytest.mark.integration
 def test_what_awaits_while_it_ends_is_ended_from_within(capfd):
     async def say_goodbye():
         try:
@@ -555,6 +558,7 @@ def test_timers_of_equal_time_run_in_an_order_that_the_seed_draws():
     assert order(2) != first
 
 
+@pytest.mark.integration
 def test_every_order_of_a_tie_can_occur():
     def order(seed):
         seen = []
