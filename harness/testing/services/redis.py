@@ -123,7 +123,10 @@ class _Client:
         """Forward the responses of fakeredis to the client."""
         while True:
             try:
-                response = await connection.read_response(disable_decoding=True, disconnect_on_error=False)
+                # Without `push_request`, fakeredis drops pub/sub messages.
+                response = await connection.read_response(
+                    disable_decoding=True, disconnect_on_error=False, push_request=True
+                )
             except Exception as error:  # noqa: BLE001 - fakeredis raises the error response of a command
                 if not connection.is_connected:
                     return
