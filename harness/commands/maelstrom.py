@@ -216,13 +216,12 @@ def main(args: argparse.Namespace) -> int:
                 f"workload {args.workload}",
                 highlight=False, soft_wrap=True,
             )  # fmt: skip
-            execution = run_with_progress(plan, run_dir, console)
+            execution = run_with_progress(plan, run_dir, console, rerun_command=command_of(plan.config, seed))
             if args.log_stderr:
                 _show_logs(execution.run_dir, console)
             print_summary(
                 _focus_on_protocol_error(execution),
                 console,
-                command_of(plan.config, seed),
                 is_verbose=args.verbose,
                 is_seed_random=config.seed is None,
             )

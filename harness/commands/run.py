@@ -17,9 +17,9 @@ from splitbrain.harness.commands.progress import LiveProgress, PlainProgress
 from splitbrain.harness.commands.recording import new_run
 from splitbrain.harness.config import flags
 from splitbrain.harness.config.own_code import short
-from splitbrain.harness.errors import EXIT_CODES, SetupError
+from splitbrain.harness.errors import EXIT_CODES
 from splitbrain.harness.plan import Plan, timing_of
-from splitbrain.harness.record import files, store
+from splitbrain.harness.record import files
 from splitbrain.harness.report import summary
 from splitbrain.harness.run.execute import Execution
 from splitbrain.harness.subjects import settings, single_run, subject_of
@@ -59,10 +59,8 @@ def main(args: argparse.Namespace) -> int:
     with new_run(Path(plan.config.store), plan) as run_dir:
         console = Console(stderr=args.json)
         console.print(_headline(plan), highlight=False, soft_wrap=True)
-        execution = run_with_progress(plan, run_dir, console)
-        print_summary(
-            execution, console, rerun_command, is_verbose=args.verbose, is_seed_random=is_seed_random
-        )
+        execution = run_with_progress(plan, run_dir, console, rerun_command=rerun_command)
+        print_summary(execution, console, is_verbose=args.verbose, is_seed_random=is_seed_random)
         if args.json:
             fields = execution.results.summary()
             fields["explanation"] = [line for check in execution.checks for line in report.explanation(check)]
@@ -101,7 +99,7 @@ def _headline(plan: Plan) -> str:
 
 
 def run_with_progress(
-    plan: Plan, run_dir: Path, console: Console, subject: Subject | None = None
+    plan: Plan, run_dir: Path, console: Console, subject: Subject | None = None, *, rerun_command: str = ""
 ) -> Execution:
     """Execute a plan and write its HTML report, with a live display on a terminal and plain lines elsewhere.
 
@@ -114,7 +112,10 @@ def run_with_progress(
             else PlainProgress(console, plan)
         )
         subject = subject or subject_of(plan.config)
-        return subject.execute(plan, run_dir, progress)
+        execution = subject.execute(plan, run_dir, progress)
+    if rerun_command and execution.results.verdict != "valid":
+        return execution.revise(rerun_command=rerun_command)
+    return execution
 
 
 def add_verbose_flag(parser: argparse.ArgumentParser) -> None:
@@ -128,7 +129,6 @@ def add_verbose_flag(parser: argparse.ArgumentParser) -> None:
 def print_summary(
     execution: Execution,
     console: Console,
-    rerun_command: str = "",
     *,
     is_verbose: bool = False,
     is_replay: bool = False,
@@ -137,17 +137,13 @@ def print_summary(
     """Print the evidence, the verdict, the run directory, the next commands for a failure, and the seed last."""
     results, run_dir = execution.results, execution.results.run_dir
     verdict, failure = results.verdict, results.failure
-    rerun = f"to rerun this seed: {rerun_command}" if verdict != "valid" and rerun_command else ""
-    if rerun:
-        with contextlib.suppress(SetupError):  # a full disk must not cost the verdict
-            store.save(execution.run_dir, files.REPORT, f"{execution.report}\n{rerun}\n")
+    rerun = report.rerun_lines(results)
     if failure is None or is_verbose:
         evidence = summary.full(execution)
     else:
         lines_max = summary.LINES_MAX - REPLAY_LINES if is_replay else summary.LINES_MAX
         evidence = summary.short(execution, failure, lines_max)
-        if len(rerun) > RERUN_CHARS_MAX:
-            rerun = ""
+        rerun = [line for line in rerun if len(line) <= RERUN_CHARS_MAX]
     console.print_plain("", *evidence, "")
     times = (
         "{:.1f} s simulated in {:.1f} s"
@@ -165,7 +161,7 @@ def print_summary(
         console.print_plain(
             f"failure: {one_line(describe_and_quote(results.signature, is_brief=not is_verbose))}"
         )
-    console.print_plain(*filter(None, [rerun]), f"stored in {one_line(run_dir)}")
+    console.print_plain(*rerun, f"stored in {one_line(run_dir)}")
     if failure is not None:
         console.print_plain(
             one_line(f"  read more: {Path(run_dir) / files.PAGE}, or {files.REPORT} beside it")

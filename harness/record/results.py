@@ -137,6 +137,7 @@ class Results(msgspec.Struct, kw_only=True, dict=True):
         wrong_s: the time of the earliest failure; None if there is none, and unset if an early release stored the run.
         failures: the failures of all checks; the first is the one that the signature names. Unset up to release 0.4.0.
         reach: on real servers, the sites that were crashed and what was not tried (`harness.verdict.reach`).
+        rerun_command: the command that repeats a single run that did not pass.
     """
 
     valid: bool | Literal["unknown"]
@@ -166,6 +167,7 @@ class Results(msgspec.Struct, kw_only=True, dict=True):
     wrong_s: float | UnsetType | None = UNSET
     failures: tuple[Failure, ...] | UnsetType = UNSET
     reach: dict[str, Any] | UnsetType = UNSET
+    rerun_command: str | UnsetType = UNSET
 
     @property
     def verdict(self) -> Valid:

@@ -62,6 +62,14 @@ class Execution:
         """The results as plain JSON, which is how release 0.1.0 offered them."""
         return msgspec.json.decode(msgspec.json.encode(self.results), type=dict[str, Any])
 
+    def revise(self, **changes: Any) -> Execution:
+        """Change fields of the results, store them with a new report, and return the changed run."""
+        results = msgspec.structs.replace(self.results, **changes)
+        text = report.text(results, self.checks)
+        with contextlib.suppress(SetupError):  # a full disk must not cost the verdict
+            store.seal(self.run_dir, results, text)
+        return replace(self, results=results, report=text)
+
 
 def execute(plan: Plan, run_dir: Path, progress: Progress, *, live: object = None) -> Execution:
     """Run the plan, check the history, and store everything in the run directory.

@@ -28,6 +28,7 @@ from splitbrain.harness.run.settling import Settling
 from splitbrain.harness.run.worker import Worker
 from splitbrain.harness.systems.base import Client, ClientOptions
 from splitbrain.nemesis.node_exits import unexcused
+from splitbrain.nemesis.plan.kinds import KINDS
 
 #: In the simulator, a final read is first tried this often without a pause. Replays of stored runs depend on that.
 FINAL_ATTEMPTS = 10
@@ -115,8 +116,9 @@ class FinalPhase:
         cluster, record = self._run.cluster, self._run.record
         await self._pause()
         await self._await_service(workers, is_healed=is_healed)
-        # Sweeps draw this kind for a system whose data survives disk errors. That is no promise to keep serving.
-        may_need_restart = any(event.kind == "failpoint-disk-error" for event in self._run.plan.faults)
+        may_need_restart = any(
+            KINDS[event.kind].allows_restart for event in self._run.plan.faults if event.kind in KINDS
+        )
         is_stuck = record.recovery is not None and record.recovery.is_stuck
         if may_need_restart and is_stuck and await cluster.restart_after_disk_errors():
             await self._await_service(workers, is_healed=is_healed)

@@ -110,9 +110,7 @@ def _find_counterexample(
     planned: Mapping[int, PlannedOp],
 ) -> _Counterexample:
     """Collect the operations that the checker names, the failing operation, and an add that the failing read lacks."""
-    missing_add_index = _missing_add(history, violation)
-    if missing_add_index is not None:
-        violation = _first_miss(history, violation, missing_add_index)
+    violation, missing_add_index = _first_miss(history, violation)
     failing_index = _failing_invocation(history, violation)
     invocations = (*_contradicting_on_key(plan, history, result, violation), failing_index, missing_add_index)
     ops = {index: planned[index] for index in invocations if index is not None and index in planned}
@@ -365,45 +363,36 @@ def _failing_invocation(history: Sequence[Op], violation: Failure) -> int | None
     return None if index is None else history[index].index
 
 
-def _missing_add(history: Sequence[Op], violation: Failure) -> int | None:
-    """Return the invocation of the first acknowledged add whose element the failing read lacks, if there is one."""
-    read = history[violation.index] if violation.index < len(history) else None
-    if read is None or read.type != "ok" or not isinstance(read.value, list | tuple):
-        return None
-    read_elements = list(map(repr, read.value))
-    read_start = _failing_invocation(history, violation) or 0
-    open_invocations: dict[Any, int] = {}
-    for entry in history[:read_start]:
-        if entry.type == "invoke" and entry.key == read.key:
-            open_invocations[entry.process] = entry.index
-            continue
-        start = open_invocations.pop(entry.process, None)
-        value = history[start].value if start is not None else None
-        if (
-            start is not None
-            and entry.type == "ok"
-            and _is_scalar(value)
-            and repr(value) not in read_elements
-        ):
-            return start
-    return None
+def _first_miss(history: Sequence[Op], violation: Failure) -> tuple[Failure, int | None]:
+    """If the failing read lacks an acknowledged element, return the first read that does, and the add's invocation.
 
-
-def _first_miss(history: Sequence[Op], violation: Failure, add: int) -> Failure:
-    """Move a violation back to the first of the consecutive reads that lack the element of the invocation `add`.
-
-    A checker names the last such read, but an earlier one allows a shorter plan.
+    A checker names the last such read, but an earlier one allows a shorter plan. `Failure.operations` cannot supply the
+    add: it belongs to one key, and a user's checker need not name any operation.
     """
-    first = last = history[violation.index]
-    ends = {start: end for start, end in paired_places(History(history[: last.index])) if end is not None}
-    # Walk back over the reads of this key that began after the add ended, until one contains the element.
-    for start, end in sorted(ends.items(), reverse=True):
+    last = history[violation.index] if violation.index < len(history) else None
+    if last is None or last.type != "ok" or not isinstance(last.value, list | tuple):
+        return violation, None
+    acknowledged = {
+        start: end
+        for start, end in paired_places(History(history[: last.index]))
+        if end is not None and (history[end].type, history[start].key) == ("ok", last.key)
+    }
+    elements, read_start = set(map(repr, last.value)), _failing_invocation(history, violation) or 0
+    adds = (
+        start for start, end in acknowledged.items() if end < read_start and _is_scalar(history[start].value)
+    )
+    add = next((start for start in adds if repr(history[start].value) not in elements), None)
+    if add is None:
+        return violation, None
+    # Walk back over the reads that began after the add ended, until one contains the element.
+    first = last
+    for start, end in sorted(acknowledged.items(), reverse=True):
         read = history[end]
-        if start > ends[add] and (read.type, read.f, read.key) == ("ok", last.f, last.key):
+        if start > acknowledged[add] and read.f == last.f:
             if not isinstance(read.value, list | tuple) or history[add].value in read.value:
                 break
             first = read
-    return dataclasses.replace(violation, index=first.index, time_ns=first.time_ns)
+    return dataclasses.replace(violation, index=first.index, time_ns=first.time_ns), add
 
 
 def _is_invocation(entry: Op, process: Any) -> bool:

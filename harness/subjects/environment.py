@@ -6,18 +6,13 @@ import contextlib
 import functools
 import platform
 import subprocess
-import sys
 from pathlib import Path
-
-import msgspec
 
 from splitbrain.harness.clusters.real.host import scratch
 from splitbrain.harness.config import Config
 from splitbrain.harness.record import version
 from splitbrain.harness.record.cluster_facts import Facts
 from splitbrain.harness.systems import client_imports
-
-IMPORT_TIMEOUT_S = 60
 
 
 def environment_of(config: Config, facts: Facts | None = None) -> dict[str, str]:
@@ -33,8 +28,5 @@ def environment_of(config: Config, facts: Facts | None = None) -> dict[str, str]
 def _client_packages(system: str) -> list[str]:
     """Return `name==version` for the packages that an adapter imports; nothing for a system without one."""
     with contextlib.suppress(OSError, subprocess.SubprocessError), scratch.temporary("imports") as directory:
-        file = Path(directory, "imports.json")
-        command = [sys.executable, "-m", client_imports.__name__, system, str(file)]
-        subprocess.run(command, check=True, capture_output=True, timeout=IMPORT_TIMEOUT_S)  # noqa: S603 - our module
-        return msgspec.json.decode(file.read_bytes(), type=client_imports.Imports).requirements
+        return client_imports.find_in_subprocess(system, Path(directory, "imports.json")).requirements
     return []

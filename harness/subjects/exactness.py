@@ -7,16 +7,12 @@ has the same history and the same failure signature.
 from __future__ import annotations
 
 import contextlib
-import dataclasses
-
-from msgspec.structs import replace
 
 from splitbrain.harness.errors import SetupError
-from splitbrain.harness.record import divergence, store
+from splitbrain.harness.record import divergence
 from splitbrain.harness.run.execute import Execution
 from splitbrain.harness.run.rerun import Execute, rerun
 from splitbrain.harness.subjects.environment import environment_of
-from splitbrain.harness.verdict import report
 
 
 def check(first: Execution, run: Execute | None = None, *, equals_original: bool = False) -> Execution:
@@ -28,13 +24,9 @@ def check(first: Execution, run: Execute | None = None, *, equals_original: bool
         differences = [] if equals_original else _differences(first, run)
         environment = environment_of(first.plan.config, first.results.facts)
     except KeyboardInterrupt:  # the first failure stands
-        results = replace(first.results, interrupted=True)
-    else:
-        facts = {"is_exact": not differences, "divergence": differences, "environment": environment}
-        results = replace(first.results, stored_facts=first.results.stored_facts | facts)
-    text = report.text(results, first.checks)
-    store.seal(first.run_dir, results, text)
-    return dataclasses.replace(first, results=results, report=text)
+        return first.revise(interrupted=True)
+    facts = {"is_exact": not differences, "divergence": differences, "environment": environment}
+    return first.revise(stored_facts=first.results.stored_facts | facts)
 
 
 def _differences(first: Execution, run: Execute | None) -> list[str]:

@@ -13,12 +13,14 @@ import importlib.metadata
 import importlib.util
 import os
 import re
+import subprocess
 import sys
 from collections.abc import Iterable, Iterator
 from pathlib import Path
 
 import msgspec
 
+IMPORT_TIMEOUT_S = 120
 INSTALL_DIRECTORIES = {"site-packages", "dist-packages"}
 #: Top-level modules that exist wherever the clients run, and so need not be copied or installed.
 PROVIDED = {
@@ -47,6 +49,13 @@ class Imports(msgspec.Struct):
     files: list[str]
     path: list[str]
     variables: list[str]
+
+
+def find_in_subprocess(place: str, file: Path) -> Imports:
+    """Call `find` in a fresh process, which returns its result through `file`. Raises `subprocess.SubprocessError`."""
+    argv = [sys.executable, "-m", __name__, place, str(file)]
+    subprocess.run(argv, capture_output=True, errors="replace", check=True, timeout=IMPORT_TIMEOUT_S)  # noqa: S603
+    return msgspec.json.decode(file.read_bytes(), type=Imports)
 
 
 def find(place: str) -> Imports:

@@ -287,9 +287,14 @@ def text(result: Results, checks: Sequence[Check]) -> str:
     lines += [
         "",
         f"to replay the stored run: {files.command('replay', result.run_dir)}",
+        *rerun_lines(result),
         f"this run used seed {result.seed}",
     ]
     return "\n".join(map(one_message, lines))
+
+
+def rerun_lines(result: Results) -> list[str]:
+    return [f"to rerun this seed: {result.rerun_command}"] if result.rerun_command else []
 
 
 def _figures(result: Results) -> list[str]:

@@ -174,6 +174,7 @@ class FaultKind:
         nodes_min: the smallest cluster on which the fault is meaningful.
         category: the part of the system that it affects.
         survivable: whether a system with Raft's guarantees must stay linearizable under it.
+        allows_restart: whether a system may refuse service afterwards, until it is restarted.
         only_flaps: whether it has no single faults. Every episode is then a storm if the kind has one, else a burst.
         is_lasting: whether an episode takes most of a short run, so that other faults happen during it.
         draw_trigger: for a reactive kind, draws the event that triggers a fault while it is armed.
@@ -209,6 +210,7 @@ class FaultKind:
     rolls: int = 0
     draw_windows: Callable[[Nodes, Random, float], Iterator[failpoints.Window]] | None = None
     targets: tuple[str, ...] = ()
+    allows_restart: bool = False
 
     @property
     def base_name(self) -> str:
@@ -645,6 +647,8 @@ _DISK_ERROR_FAILPOINT = replace(
     name="failpoint-disk-error",
     summary="only the disk errors of `failpoint-disk`",
     draw_windows=partial(failpoints.draw_disk_windows, power_losses=False),
+    # Sweeps draw this kind for a system whose data survives disk errors. That is no promise to keep serving.
+    allows_restart=True,
 )
 #: These need real servers.
 _SERVER_KINDS = (

@@ -21,8 +21,6 @@ from collections.abc import Iterable, Iterator, Sequence
 from pathlib import Path
 from typing import Any
 
-import msgspec
-
 import splitbrain
 from splitbrain import _compat, checkers, harness
 from splitbrain.harness.clusters.docker import images
@@ -44,7 +42,6 @@ from splitbrain.nemesis.linux import relay
 
 NAME = "clients"
 ROUTE_TIMEOUT_S = 1.0
-IMPORT_TIMEOUT_S = 120
 FILES_BYTES_MAX = 1 << 30
 #: These programs are never copied, because the container has its own.
 INTERPRETERS = re.compile(r"(/usr(/local)?)?/bin/(sh|bash|env|python[\d.]*)")
@@ -156,12 +153,10 @@ class ClientContainer:
 
 
 def _imports_of(spec: str, file: Path) -> client_imports.Imports:
-    """Find out in a subprocess what the adapter of the system `spec` imports; the result is passed through `file`."""
-    argv = [sys.executable, "-m", client_imports.__name__, system_name(spec), str(file)]
-    result = subprocess.run(argv, capture_output=True, text=True, check=False, timeout=IMPORT_TIMEOUT_S)  # noqa: S603
-    if result.returncode:
-        raise SetupError(mask(result.stderr).strip().rpartition("\n")[2])
-    return msgspec.json.decode(file.read_bytes(), type=client_imports.Imports)
+    try:
+        return client_imports.find_in_subprocess(system_name(spec), file)
+    except subprocess.CalledProcessError as error:
+        raise SetupError(mask(error.stderr).strip().rpartition("\n")[2]) from None
 
 
 def _files_in(paths: Iterable[Path]) -> Iterator[Path]:

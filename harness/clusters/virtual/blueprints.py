@@ -90,32 +90,38 @@ def _signal_named(name: str, where: str) -> int:
 
 def of_plan(config: Config, service: Service) -> dict[str, Blueprint]:
     """Return the blueprint of each Compose service, by name. With `--image`, all nodes share one, under the name ""."""
-    return of_services(config) if config.compose_file else {"": of_image(config, service)}
+    if config.compose_file:
+        return _of_services(config.compose_files, config.image, Path(config.store))
+    return {"": of_image(config, service)}
 
 
 def of_image(config: Config, service: Service) -> Blueprint:
     """Return the blueprint that all nodes of `--image` share, with the same settings as on `--cluster docker`."""
-    name = str(config.image)
+    return _of_image(str(config.image), service.user, service.name)
+
+
+@once_per_command
+def _of_image(name: str, user: str, system_name: str) -> Blueprint:
     image = cache.from_archive(Path(name)) if is_image_archive(name) else cache.from_engine(name)
     spec = ContainerSpec(
         name, mounts=(Mount("volume", "", str(DATA), is_filled=False),), has_init=True, has_health_check=False
     )
     blueprint = Blueprint(spec, image, f"image {name}")
     # The adapter's user applies only if the image would run as root.
-    if blueprint.account.user == 0 and service.user:
+    if blueprint.account.user == 0 and user:
         return Blueprint(
-            msgspec.structs.replace(spec, user=service.user), image, f"`user` of the system {service.name}"
+            msgspec.structs.replace(spec, user=user), image, f"`user` of the system {system_name}"
         )
     return blueprint
 
 
-def of_services(config: Config) -> dict[str, Blueprint]:
+@once_per_command
+def _of_services(files: tuple[Path, ...], archive: str | None, store: Path) -> dict[str, Blueprint]:
     """Return the blueprint of each service of the Compose file, by name."""
-    files = config.compose_files
     file, services = files[0], project.deployment_of(*files).services
-    if config.image is not None and not is_image_archive(config.image):
+    if archive is not None and not is_image_archive(archive):
         raise ConfigError(
-            f"image is {config.image!r}, but {file} names the images; remove --image, or give an archive that has them",
+            f"image is {archive!r}, but {file} names the images; remove --image, or give an archive that has them",
             setting="image",
         )
     if sum(service.replicas for service in services.values()) > CONTAINERS_MAX:
@@ -126,17 +132,16 @@ def of_services(config: Config) -> dict[str, Blueprint]:
                 f"{file}: the service {name} uses {', '.join(unsupported)}, which cluster 'virtual' does not support; "
                 "remove that, or use --cluster compose"
             )
-        check_bind_mounts(service.container.mounts, Path(config.store), f"{file}: the service {name}")
+        check_bind_mounts(service.container.mounts, store, f"{file}: the service {name}")
     blueprints = {}
     for name, service in services.items():
-        image, where = _image_of(name, files, config.image), f"{file}: the service {name}"
+        image, where = _image_of(name, files, archive), f"{file}: the service {name}"
         blueprints[name] = Blueprint(service.container, image, where, service.health_check)
         if not blueprints[name].argv:
             raise ConfigError(f"{where} has no command, and neither has its image; give one")
     return blueprints
 
 
-@once_per_command
 def _image_of(name: str, files: tuple[Path, ...], archive: str | None) -> cache.Image:
     named_image = project.deployment_of(*files).services[name].container.image
     if archive is None:
