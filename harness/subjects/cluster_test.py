@@ -68,8 +68,9 @@ class Running:
             return result
         if outcome == "mismatch":
             return False
-        error_type = TimeoutError if outcome == "info" else Refused
-        raise error_type(f"{f} of {key}: {result}")
+        error = (TimeoutError if outcome == "info" else Refused)(f"{f} of {key}: {result}")
+        error.add_note("a correct system may do this during a fault; catch it, or see sim.ask_until_answered")
+        raise error
 
     async def ask_until_answered(
         self, f: str, key: Any = None, value: Any = None, *, within: float = 120.0

@@ -159,6 +159,8 @@ def _with_applicable_faults(config: Config, stated: Collection[str], log: Log) -
     omitted = {*(system.service.faults if system.service is not None else ())}
     if "kill" in why_inapplicable:
         omitted.add("stop")
+    if system.node_count == 1:  # more nodes are no option, so a note would not help
+        omitted.update(name for name in profile_of(config).faults if kind(name).nodes_min > 1)
     config = replace(config, faults=tuple(name for name in profile_of(config).faults if name not in omitted))
     for name in config.faults:
         if config.nodes < kind(name).nodes_min:

@@ -27,6 +27,7 @@ from splitbrain.checkers import Op
 from splitbrain.harness.plan.operations import PlannedOp
 from splitbrain.harness.record.facts import FaultRecord
 from splitbrain.harness.verdict.effect import NEVER_NS, Span
+from splitbrain.nemesis.plan.faults import Disk
 
 # Chosen so that runs of the simulator pass with all workloads and mixes of faults.
 SHARE_OUT_MAX = 0.7  # the share of the time under load that one outage may take
@@ -131,13 +132,18 @@ def explain_excessive_outages(
     longest_active = sorted(
         (fault_id for fault_id in shares if shares[fault_id] > 0), key=lambda fault_id: -shares[fault_id]
     )[:FAULTS_NAMED]
+    advice = [
+        "if the system was only slow to recover, use fewer kinds of faults, or a longer --fault-interval"
+    ]
+    if kind == "write" and any(isinstance(fault.event.fault, Disk) for fault in faults):
+        advice.append("if a library refuses writes after a disk error, list its exception in `fatal_errors`")
     return [
         headline,
         *(
             f"fault {fault_id} was active during {shares[fault_id]:.0%} of the outage: {names[fault_id]}"
             for fault_id in longest_active
         ),
-        "if the system was only slow to recover, use fewer kinds of faults, or a longer --fault-interval",
+        *advice,
     ]
 
 

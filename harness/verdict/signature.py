@@ -29,6 +29,7 @@ ANOMALY_CHARS = 160
 _OUTCOMES = {
     "linearizable": UNCLASSIFIED,
     "invariants": "violated invariant",
+    "logs": "a node logged an error",
 }
 #: The directories of an absolute path, such as `/tmp/run/`, `~/run/` or `C:\run\`.
 _FOLDERS = re.compile(r"(?<![\w/])(?:[A-Za-z]:\\|~?/)(?:[^\s/\\'\"]+[/\\])+")

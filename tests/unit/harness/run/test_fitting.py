@@ -141,6 +141,12 @@ def test_default_faults_that_cannot_apply_are_left_out_with_a_note(of):
     ]
 
 
+def test_a_library_gets_no_note_about_network_faults():
+    notes = []
+    config = fitted(Config(system="sqlite", cluster="virtual"), (), notes.append)
+    assert (config.faults, notes) == (("kill", "pause"), [])
+
+
 @pytest.mark.parametrize(
     ("settings", "message"),
     [

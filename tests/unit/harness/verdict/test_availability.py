@@ -5,7 +5,7 @@ import pytest
 from splitbrain.harness.record.facts import FaultRecord
 from splitbrain.harness.verdict import availability
 from splitbrain.harness.verdict.effect import Span
-from splitbrain.nemesis.plan.faults import Kill
+from splitbrain.nemesis.plan.faults import Disk, Kill
 from splitbrain.nemesis.plan.schedule import FaultEvent
 
 S = 1_000_000_000
@@ -60,3 +60,12 @@ def test_many_outages_that_leave_an_answer_now_and_then():
 )
 def test_enough(answered_s, end_s):
     assert judged(answered_s, end_s)[1] == []
+
+
+@pytest.mark.parametrize(("kind", "is_advised"), [("write", True), ("read", False)])
+def test_refused_writes_after_a_disk_error_get_their_own_advice(kind, is_advised):
+    event = FaultEvent(id="d", start_ms=1, stop_ms=2, fault=Disk(aim="one", nodes=("n1",), sync_error=1))
+    spans, faults = clients([1], 60), [FaultRecord(event, "disk", started_ns=S, stopped_ns=2 * S)]
+    figures, outages = availability.measure(spans, faults, 60 * S), availability.outages_of(spans, 60 * S)
+    lines = availability.explain_excessive_outages(figures, outages, faults, 60 * S, kind)
+    assert ("fatal_errors" in lines[-1]) == is_advised
