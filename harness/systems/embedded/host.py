@@ -52,12 +52,18 @@ class _Session:
                 self._db = self._system.session(self._store)
             return encode(["ok", getattr(self._system, method)(self._db, *arguments)])
         except BaseException as error:  # noqa: BLE001 - a panic of a Rust library is no `Exception`
-            if isinstance(error, self._system.fatal_errors) or not isinstance(error, Exception):
+            if not isinstance(error, Exception) or self._is_fatal(error):
                 _exit_with(FATAL_ERROR, error)
             kind = self._kind_of(error)
             return encode(
                 [kind.__name__, str(error) if type(error) is kind else f"{type(error).__name__}: {error}"]
             )
+
+    def _is_fatal(self, error: Exception) -> bool:
+        """The most specific declared class decides, since `fatal_errors` may be as broad as `Exception`."""
+        system = self._system
+        declared = (*system.fatal_errors, Aborted, Refused, *system.aborts, *system.refusals)
+        return next((kind for kind in type(error).__mro__ if kind in declared), None) in system.fatal_errors
 
     def _kind_of(self, error: Exception) -> type[Exception]:
         if isinstance(error, (Aborted, *self._system.aborts)):
