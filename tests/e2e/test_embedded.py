@@ -84,3 +84,50 @@ def test_only_the_disk_errors_of_a_default_sweep_may_need_a_restart(cli, tmp_pat
     (tmp_path / "faults.json").write_text(json.dumps([event]))
     done = cli("run", *STORE, *SHORT, "--fault-plan", "faults.json", "--seed", 1, cwd=tmp_path)
     assert (done.returncode, "read-only after a disk error" in done.stdout) == (code, bool(code)), done
+
+
+COPIES_THEN_EXITS = """
+import contextlib, os, splitbrain
+
+class Store(splitbrain.Embedded):
+    always_exits = False
+
+    def open(self, directory):
+        return os.open("log", os.O_RDWR | os.O_CREAT | os.O_APPEND)
+
+    def add(self, file, key, value):
+        with contextlib.suppress(OSError):
+            os.copy_file_range(file, file, 0)
+        with contextlib.suppress(OSError):
+            os.write(file, f"{key} {value}\\n".encode())
+            if not self.always_exits:
+                return
+        os._exit(1)
+
+    def elements(self, file, key):
+        lines = map(str.split, os.pread(file, 1 << 20, 0).decode().splitlines())
+        return [int(value) for name, value in lines if name == key]
+"""
+
+
+@pytest.mark.parametrize(("always_exits", "code"), [("false", 0), ("true", 2)])
+def test_an_unavailable_call_is_not_blamed_for_an_exit_that_a_fault_explains(
+    cli, tmp_path, always_exits, code
+):
+    fault = {"fault": "disk", "aim": "named", "nodes": ["n1"], "write_error": 1.0}
+    (tmp_path / "faults.json").write_text(
+        json.dumps([{"id": "a", "start_ms": 1000, "stop_ms": 1500, "fault": fault}])
+    )
+    (tmp_path / "copies.py").write_text(COPIES_THEN_EXITS)
+    system = (
+        "--cluster",
+        "virtual",
+        "--system",
+        "copies.py:Store",
+        "--system-option",
+        f"always_exits={always_exits}",
+    )
+    done = cli(
+        "run", *system, *SHORT, "--workload", "set", "--fault-plan", "faults.json", "--seed", 1, cwd=tmp_path
+    )
+    assert (done.returncode, "it called copy_file_range" in done.stdout) == (code, bool(code)), done

@@ -196,6 +196,7 @@ class VirtualDisk:
         """Decide at random whether the fault `name` affects this call, and count it if so."""
         happens = probability > 0 and self._rng.random() < probability
         self.counts[name] += int(happens)
+        self._host.has_disk_error |= happens and name != "lying_sync"
         return happens
 
     # -- syncs

@@ -16,7 +16,7 @@ import functools
 import os
 import subprocess
 import time
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from pathlib import Path
 from signal import SIGTERM, Signals
 
@@ -36,7 +36,7 @@ from splitbrain.harness.sim.kernel.loop import NEVER_US
 from splitbrain.nemesis.linux import tree
 from splitbrain.nemesis.linux.tracer import backtrace
 from splitbrain.nemesis.linux.tracer.control import RUNNING, Action, DiskHandler, Stack, call_name
-from splitbrain.nemesis.node_exits import CrashStack
+from splitbrain.nemesis.node_exits import CrashStack, Exposure, excuse_of
 from splitbrain.nemesis.sites import SiteListener
 
 #: The mean duration of a sync; each incarnation draws one.
@@ -74,6 +74,8 @@ class Host:
         after_step: called after each step, to exchange data through the program's pipes.
         on_output: called after each step, to read the program's log.
         on_exit: called when the program has exited by itself.
+        has_disk_error: whether a disk error was injected into this incarnation.
+        exposures: returns the other faults that have reached this incarnation.
     """
 
     def __init__(
@@ -100,6 +102,8 @@ class Host:
         self.after_step: Callable[[], None] = lambda: None
         self.on_output: Callable[[], object] = lambda: None
         self.on_exit: Callable[[], None] = lambda: None
+        self.has_disk_error = False
+        self.exposures: Callable[[], Iterable[Exposure]] = tuple
         self._loop, self._tracer, self._streams, self._log = internet.loop, tracer, streams, log
         self._sockets = SocketTable(interface, functools.partial(self.wake, 0), self._note_unavailable)
         self._running: tuple[TracedProcess, subprocess.Popen[bytes]] | None = None
@@ -138,6 +142,7 @@ class Host:
             # date them so far back that they are too old for any crash.
             self._unavailable_calls = dict.fromkeys(self._unavailable_calls, -SUSPECT_US)
         self._incarnation += 1
+        self.has_disk_error = False
         rng = self._streams.stream(f"virtual/process/{self.name}/{self._incarnation}")
         tracee = TracedProcess(self._tracer, self.clock, rng, self._streams, self._sockets)
         # The first incarnation's process IDs begin anywhere in `PIDS`. Each later one's begin one to two gaps further.
@@ -324,7 +329,8 @@ class Host:
         is_bad_access = self.crash is not None and self.crash.signal != "SIGABRT"
         since_us = self._loop.now_us - (BAD_ACCESS_SUSPECT_US if is_bad_access else SUSPECT_US)
         suspects = [name for name, at_us in self._unavailable_calls.items() if at_us > since_us]
-        if suspects and self.exit_code not in (0, -SIGTERM):
+        is_excused = self.has_disk_error or excuse_of("status", self.exposures())
+        if suspects and self.exit_code not in (0, -SIGTERM) and not is_excused:
             raise CutShort(
                 f"{self.name} exited ({self._last_line()}), perhaps because it called {suspects[-1]}, {REMEDY}"
             )

@@ -173,6 +173,8 @@ class VirtualMachines(Machines):
             commands=(self._views[name].real_path(commands_directory), commands_directory),
         )
         host.cpu_model = self.plan.cpu_model
+        if name in self.nodes:
+            host.exposures = self.nodes[name].faults_at
         self._resources.callback(host.terminate)
         self.log_file(name).touch()
         return host
