@@ -97,20 +97,16 @@ def of_plan(config: Config, service: Service) -> dict[str, Blueprint]:
 
 def of_image(config: Config, service: Service) -> Blueprint:
     """Return the blueprint that all nodes of `--image` share, with the same settings as on `--cluster docker`."""
-    return _of_image(str(config.image), service.user, service.name)
-
-
-@once_per_command
-def _of_image(name: str, user: str, system_name: str) -> Blueprint:
+    name = str(config.image)
     image = cache.from_archive(Path(name)) if is_image_archive(name) else cache.from_engine(name)
     spec = ContainerSpec(
         name, mounts=(Mount("volume", "", str(DATA), is_filled=False),), has_init=True, has_health_check=False
     )
     blueprint = Blueprint(spec, image, f"image {name}")
     # The adapter's user applies only if the image would run as root.
-    if blueprint.account.user == 0 and user:
+    if blueprint.account.user == 0 and service.user:
         return Blueprint(
-            msgspec.structs.replace(spec, user=user), image, f"`user` of the system {system_name}"
+            msgspec.structs.replace(spec, user=service.user), image, f"`user` of the system {service.name}"
         )
     return blueprint
 

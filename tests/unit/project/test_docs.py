@@ -85,7 +85,7 @@ def test_every_field_of_the_results_is_on_the_page(tmp_path):
     told = {
         name for cells in rows("store.md", "| field | holds") for name in re.findall(r"`(\w+)`", cells[0])
     }
-    assert told == {*results, "reach"}  # only real servers have that
+    assert told == {*results, "reach", "rerun_command"}  # only real servers and failures have those
     told = {
         name for cells in rows("store.md", "| field of a fault") for name in re.findall(r"`(\w+)`", cells[0])
     }

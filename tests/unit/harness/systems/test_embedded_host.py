@@ -1,4 +1,4 @@
-"""What the host of an embedded store does with an operation's exception."""
+"""The host of an embedded store classifies the exceptions of operations."""
 
 import json
 import os
