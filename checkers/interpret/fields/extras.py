@@ -124,9 +124,7 @@ def interpret(
         HistoryError: a mapped field has a value that does not fit its role.
         SampleError: the sample is not enough.
     """
-    if omitted.ZEROS in mapping.ignored:
-        events = omitted.without_zeros(events)
-    if not columns and not mapping.sources and not needs_interpretation(events):
+    if not (columns or mapping.sources or omitted.ZEROS in mapping.ignored or needs_interpretation(events)):
         return Interpretation(events)
     fields = _Fields(events, columns, source, where, mapping, is_whole=is_whole, sample=sample)
     fields.restore_flags(mapping)
@@ -181,6 +179,10 @@ class _Fields(FieldTable):
         self.version: Sequence[Any] | None = None
         #: Columns that are false where a read found no key. They are applied after the answers.
         self.absences: list[Sequence[Any]] = []
+        #: Flags of success that writes lack, so that on a read they may mean "found".
+        self.lookup_flags: list[Sequence[Any]] = []
+        #: Assumptions that a false flag on a read is a failure. They are kept unless the results show absent keys.
+        self.on_failed_reads: list[Assumption] = []
         #: The outcomes by the user's mapping. They wait for `_apply_outcomes`, which applies ``info`` first.
         self.mapped: dict[str, dict[int, str]] = {}
         # An error on an ``ok`` completion contradicts its type, so it is examined like an extra field.
@@ -392,13 +394,12 @@ class _Fields(FieldTable):
                 self.events[position] = replace(op, type="info", error=str(error))
         self.absences.append(found)
 
-    def _restore_zeros(self, found: Sequence[Any]) -> None:
-        if self.terms is None and any(flag is True for flag in found):
-            self.assumptions += omitted.restore_zeros(self, found, omits_false=bool(self.restored))
-
     def _set_found(self, column: Sequence[Any]) -> None:
         """Apply a flag that says whether the key existed."""
-        self._restore_zeros(column)
+        if self.terms is None and any(flag is True for flag in column):
+            self.assumptions += omitted.restore_zeros(
+                self, column, omits_false=bool(self.restored), ignores_zeros=omitted.ZEROS in self.ignored
+            )
         # Go writes the flag as false on operations that never set it. Writes show whether this recorder does.
         is_on_writes = any(
             column[position] is not None
@@ -451,10 +452,14 @@ class _Fields(FieldTable):
         # The "found" flags were set aside so that the next two steps do not take them for outcomes or results.
         self._apply_outcomes()
         self._infer_result_field()
+        if omitted.ZEROS in self.ignored:
+            self.events[:] = omitted.without_zeros(self.events)
         self.columns |= found_flags
         self._apply_fields("found", found_flags.__contains__, self._set_found)
         for column in self.absences:
             self._set_found(column)
+        if self.on_failed_reads and not self._reports_absent_keys():
+            self.assumptions += self.on_failed_reads
         # A result of false means that a cas or a lock was refused. It means the same for an enqueue or a release,
         # unless false is also an argument, which the result might repeat.
         stores_false = FALSE in self._written
@@ -466,6 +471,9 @@ class _Fields(FieldTable):
         }
         if self.terms is None:
             self._set_outcomes("value", refused)
+            self.assumptions += omitted.assumptions_on_empty_writes(self)
+            for flag in self.lookup_flags:
+                self.assumptions += omitted.assumptions_on_empty_reads(self, flag)
         if self.version is None and (self.terms is None or self.terms.mentions(VERSIONED_PUT)):
             self._apply_fields("version", self._is_expected_version, self._set_version)
         if self.version is not None:
@@ -684,7 +692,9 @@ class _Fields(FieldTable):
                 continue
             self._doubt_refusals(name, outcomes)
             self._set_outcomes(name, outcomes)
-            del self.columns[name]
+            column = self.columns.pop(name)
+            if column not in self.absences and all(self.events[p].f not in VALUE_STORING for p in outcomes):
+                self.lookup_flags.append(column)
             if any(outcome != "ok" for outcome in outcomes.values()):
                 self.notes.append(
                     f'the field "{name}" was taken as each operation\'s outcome (ok, fail or info), as with '
@@ -730,48 +740,45 @@ class _Fields(FieldTable):
         failed, unknown = f"outcome={name}:false=fail", f"outcome={name}:false=info"
         absent, ignored = f"found={name}", f"ignore={name}"
         succeeded_fs = {events[position].f for position, outcome in outcomes.items() if outcome == "ok"}
-        successful_reads = [
-            position
-            for position, outcome in outcomes.items()
-            if outcome == "ok" and events[position].f in LOOKUPS
-        ]
         succeeded_fs |= {events[position].f for position in self.ok_positions() if position not in outcomes}
         if any(events[position].f not in succeeded_fs for position in writes):
             # Go writes every field of a struct, so the flag may be false only because these operations never set it.
             mappings = (absent, failed, unknown) if succeeded_fs & READS else (failed, unknown, absent)
-            self._doubt(name, writes[0], EITHER, mappings, ignored)
+            self.assumptions.append(self._ambiguity(name, writes[0], EITHER, mappings, ignored))
         elif writes:
             if all(
                 events[position].type != "info" for position in self.client_positions
             ):  # else timeouts are reported otherwise
-                self._doubt(name, writes[0], INVALID, (failed, unknown), ignored)
+                self.assumptions.append(self._ambiguity(name, writes[0], INVALID, (failed, unknown), ignored))
         elif reads and all(events[position].f in LOOKUPS for position in outcomes):
             outcomes.update(dict.fromkeys(reads, "absent"))
             if name not in self.restored:
-                self._doubt(name, reads[0], INVALID, (absent, failed), ignored)
-            self._restore_zeros(self.columns[name])
-        elif reads and not any(events[position].value in EMPTY for position in successful_reads):
-            may_be_absence = leaf(name) == "ok" or name in self.restored or events[reads[0]].f not in READS
-            if may_be_absence:
-                self._doubt(name, reads[0], VALID, (failed, absent), ignored)
+                self.assumptions.append(self._ambiguity(name, reads[0], INVALID, (absent, failed), ignored))
+            self.absences.append(self.columns[name])
+        elif reads and (leaf(name) == "ok" or name in self.restored or events[reads[0]].f not in READS):
+            self.on_failed_reads.append(self._ambiguity(name, reads[0], VALID, (failed, absent), ignored))
 
-    def _doubt(
+    def _reports_absent_keys(self) -> bool:
+        """Whether a successful lookup has an empty result that no client wrote."""
+        written = [value for value in omitted.written_values(self.events) if value in EMPTY]
+        lookups = (op for op in self.events if op.type == "ok" and op.f in LOOKUPS)
+        return any(op.value in EMPTY and op.value not in written for op in lookups)
+
+    def _ambiguity(
         self,
         name: str,
         position: int,
         overturns: tuple[str, ...],
         mappings: tuple[str, ...],
         remedy_mapping: str,
-    ) -> None:
-        """Add the assumption that a field is ambiguous. The judge tries `mappings`; `remedy_mapping` is advice."""
-        self.assumptions.append(
-            Assumption(
-                self.subject(name, position),
-                overturns,
-                by_fields(mappings),
-                field_options([remedy_mapping]),
-                "is ambiguous",
-            )
+    ) -> Assumption:
+        """Return the assumption that a field is ambiguous. The judge tries `mappings`; `remedy_mapping` is advice."""
+        return Assumption(
+            self.subject(name, position),
+            overturns,
+            by_fields(mappings),
+            field_options([remedy_mapping]),
+            "is ambiguous",
         )
 
     def _infer_result_field(self) -> None:

@@ -6,7 +6,7 @@ assumption.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from typing import Any
 
 from msgspec.structs import replace
@@ -17,7 +17,7 @@ from splitbrain.checkers.interpret.fields import vocabulary
 from splitbrain.checkers.interpret.fields.field_table import CONDITIONAL, EMPTY, LOOKUPS, FieldTable
 from splitbrain.checkers.interpret.records import VALUE_STORING
 
-#: The name in ``--field ignore=`` that makes a written 0 or empty string equal to a missing value.
+#: The name in ``--field ignore=`` that makes 0 or the empty string equal to a missing value.
 ZEROS = "zeros"
 #: For a file that writes a zero, and whose reads never return it.
 OMITTED_ZERO = Assumption(
@@ -26,6 +26,20 @@ OMITTED_ZERO = Assumption(
     (Alternative((f"ignore={ZEROS}",), meaning="if the recorder omits 0 and the empty string"),),
     "state the result of each read with --convert",
     "was taken for an absent key",
+)
+_EMPTY_WRITE = Assumption(
+    "a write without a value",
+    INVALID,
+    OMITTED_ZERO.alternatives,
+    "state the value of each write with --convert",
+    "was taken for a write of null",
+)
+_EMPTY_EXPECTATION = Assumption(
+    "a cas without an expected value",
+    INVALID,
+    (Alternative((f"ignore={ZEROS}",), meaning="if an absent key equals 0 or the empty string"),),
+    "state the pair of each cas with --convert",
+    "was taken to expect 0 or the empty string",
 )
 
 
@@ -86,25 +100,24 @@ def assumptions_on_unflagged(table: FieldTable, name: str) -> Iterator[Assumptio
         yield omitted_refusal(min(silent_fs), name, "fail", INVALID)
 
 
-def restore_zeros(table: FieldTable, found: Sequence[Any], *, omits_false: bool) -> list[Assumption]:
+def restore_zeros(
+    table: FieldTable, found: Sequence[Any], *, omits_false: bool, ignores_zeros: bool
+) -> list[Assumption]:
     """Fill in the zero that writes and reads left out, since the flag `found` tells it from an absent key.
 
-    If writes do have their zero, return the assumption that reads do too.
+    Return the assumptions that remain.
     """
     events = table.events
-    empty_reads = [
-        n
-        for n in table.ok_positions()
-        if found[n] is True and events[n].f in LOOKUPS and events[n].value is None
-    ]
-    written = [
-        stored_value(op.f, op.value) for op in events if op.type == "invoke" and stores_value(op.f, op.value)
-    ]
-    if any(map(is_zero, written)):
-        return [OMITTED_ZERO] if empty_reads else []
-    # A cas that expects nothing may mean the zero or an absent key, so the two must stay equal.
+    written, empty_reads = written_values(events), _empty_reads(table, found)
+    if None not in written or _writes_zero(events):
+        return assumptions_on_empty_reads(table, found)
+    # A cas that expects nothing may mean the zero or an absent key. To allow both, the two must stay equal.
     expects_nothing = any(_is_cas(op.f, op.value) and op.value[0] is None for op in events)
-    if None not in written or not (empty_reads or omits_false) or expects_nothing:
+    if (
+        not (empty_reads or omits_false)
+        or (expects_nothing and ignores_zeros)
+        or _may_have_values_elsewhere(table)
+    ):
         return []
     zero = "" if any(isinstance(value, str) for value in written) else 0
     for n in empty_reads:
@@ -112,12 +125,60 @@ def restore_zeros(table: FieldTable, found: Sequence[Any], *, omits_false: bool)
     for n, op in enumerate(events):
         if op.type == "invoke" or op.f == "cas":
             events[n] = _with_operands(op, lambda value: zero if value is None else value)
-    return []
+    return [_EMPTY_EXPECTATION] if expects_nothing else []
+
+
+def _empty_reads(table: FieldTable, flag: Sequence[Any]) -> list[int]:
+    events = table.events
+    return [
+        n
+        for n in table.ok_positions()
+        if flag[n] is True and events[n].f in LOOKUPS and events[n].value is None
+    ]
+
+
+def _may_have_values_elsewhere(table: FieldTable) -> bool:
+    """Whether no write has a value, but some write has a field that is not used."""
+    writes = [n for n, op in enumerate(table.events) if op.type == "invoke" and op.f in VALUE_STORING]
+    return all(table.events[n].value is None for n in writes) and any(
+        column[n] is not None for column in table.columns.values() for n in writes
+    )
+
+
+def assumptions_on_empty_reads(table: FieldTable, flag: Sequence[Any]) -> list[Assumption]:
+    """Return an assumption if a zero is written, and a read has the flag but no value."""
+    is_possible = _empty_reads(table, flag) and any(map(is_zero, written_values(table.events)))
+    return [OMITTED_ZERO] if is_possible else []
+
+
+def assumptions_on_empty_writes(table: FieldTable) -> list[Assumption]:
+    """Return an assumption if an update stores no value, and only a read or the pair of a cas has a zero."""
+    events = table.events
+    if None not in written_values(events) or _writes_zero(events):
+        return []
+    table.need_all_events()
+    return [_EMPTY_WRITE] if without_zeros(events) != events else []
+
+
+def _writes_zero(events: Sequence[Op]) -> bool:
+    """Whether a write has its zero. A cas does not count, since a pair keeps its zero with any recorder."""
+    return any(map(is_zero, written_values(op for op in events if op.f != "cas")))
+
+
+def written_values(events: Iterable[Op]) -> list[Any]:
+    return [
+        stored_value(op.f, op.value) for op in events if op.type == "invoke" and stores_value(op.f, op.value)
+    ]
 
 
 def without_zeros(events: Sequence[Op]) -> list[Op]:
     """Apply ``--field ignore=zeros``."""
-    return [_with_operands(op, lambda value: None if is_zero(value) else value) for op in events]
+    return [
+        replace(op, value=None)
+        if op.f in LOOKUPS and is_zero(op.value)
+        else _with_operands(op, lambda value: None if is_zero(value) else value)
+        for op in events
+    ]
 
 
 def is_zero(value: Any) -> bool:

@@ -1,6 +1,8 @@
 """A false or zero that Go's ``omitempty`` leaves out gives neither a false alarm nor a false pass."""
 
 import io
+import random
+from collections import Counter
 
 import pytest
 
@@ -132,3 +134,114 @@ def test_a_cas_without_a_pair_names_the_option(name):
     with pytest.raises(HistoryError, match="--field old="):
         check(rows)
     assert check(rows, fields=[f"old={name}"]).valid == "valid"
+
+
+#: A "response" with fields of unknown names is taken whole, as the result.
+FIELD_LAYOUTS = {name: layout for name, layout in LAYOUTS.items() if name != "response"}
+field_layouts = pytest.mark.parametrize("layout", FIELD_LAYOUTS.values(), ids=FIELD_LAYOUTS)
+
+
+@field_layouts
+@pytest.mark.parametrize("flag", ["found", "ok"])
+@pytest.mark.parametrize("result", ["payload", "value"])
+@pytest.mark.parametrize("seen", [1, 2], ids=["stale", "current"])
+def test_values_in_a_field_of_another_name_are_not_omitted_zeros(layout, flag, result, seen):
+    puts = [({"f": "put", "key": "x", "payload": value}, {}) for value in (1, 2)]
+    with pytest.raises(HistoryError, match="payload"):
+        check(layout([step("get"), *puts, step("get", **{result: seen, flag: True})]))
+
+
+@field_layouts
+@pytest.mark.parametrize("result", ["value", "observed"])
+def test_a_zero_is_restored_in_results_of_any_name(layout, result):
+    steps = [step("get"), step("put", 1), step("get", ok=True, **{result: 1})]
+    assert outcome_of(layout([*steps, step("put"), step("get", ok=True)])) == "valid"
+    assert outcome_of(layout([*steps, step("get", ok=True), step("put")])) != "valid"
+
+
+@field_layouts
+@pytest.mark.parametrize("result", ["value", "observed"])
+@pytest.mark.parametrize("value", [3, 0, None])
+def test_a_read_that_is_not_ok_may_have_missed_its_key(layout, result, value):
+    steps = [step("put", 1), step("cas", [1, 2], ok=True), step("get", ok=True, **{result: 2})]
+    steps += [step("put", value), step("get", ok=True, **{result: value})]
+    with pytest.raises(HistoryError, match="invalid with --field found="):
+        check(layout([*steps, step("get", ok=False)]))
+
+
+@every_layout
+def test_a_zero_that_only_the_pair_of_a_cas_keeps(layout):
+    steps = [step("put", 1), step("put"), step("cas", [0, 2], ok=True), step("cas", [2, 0], ok=True)]
+    with pytest.raises(HistoryError, match="but valid with --field ignore=zeros"):
+        check(layout(steps))
+    assert outcome_of(layout([*steps, step("get", found=True)])) == "valid"
+    assert outcome_of(layout([*steps, step("get", found=True), step("get")])) == "invalid"
+
+
+@every_layout
+@pytest.mark.parametrize("flag", [{"found": True}, {"ok": True}], ids=str)
+@pytest.mark.parametrize(("written", "result"), [(None, {"value": 0}), (0, {})], ids=["writes", "reads"])
+def test_a_zero_that_only_one_side_omits_needs_an_option(layout, flag, written, result):
+    steps = [
+        step("put", 1),
+        step("get", value=1, **flag),
+        step("put", written),
+        step("get", **result, **flag),
+    ]
+    with pytest.raises(HistoryError, match="but valid with --field ignore=zeros"):
+        check(layout(steps))
+    assert outcome_of(layout(steps), fields=["ignore=zeros"]) == "valid"
+    assert outcome_of(layout([*steps, step("get", value=1, **flag)])) == "invalid"
+
+
+@every_layout
+def test_a_cas_that_expects_nothing_does_not_hide_a_lost_zero(layout):
+    swap = step("cas", [None, 2], swapped=True)
+    assert outcome_of(layout([*FOUND, step("put"), step("get", found=True), swap])) == "valid"
+    assert outcome_of(layout([*FOUND, step("put"), step("get"), swap])) == "rejected"
+    creation = [swap, *FOUND, step("put"), step("get", found=True)]
+    assert outcome_of(layout(creation), fields=["ignore=zeros"]) == "valid"
+
+
+def generated_steps(rng):
+    """Return sequential steps as a random recorder writes them, and their verdict."""
+    flag = rng.choice(["found", "ok"])
+    argument, result = rng.choice(["value"] * 4 + ["payload"]), rng.choice(["value", "value", "payload"])
+    has_pairs, omissions = rng.random() < 0.5, [rng.random() < 0.5 for _ in ("request", "output")]
+    # The first steps show how the recorder writes an absent key and a zero.
+    planned = [("get", None), ("put", 0), ("get", None)]
+    planned += [(rng.choice(["get", "put", "cas"]), rng.randrange(4)) for _ in range(rng.randrange(10))]
+    steps, state, verdict = [], None, "valid"
+    for f, value in planned:
+        request, output = {}, {}
+        if f == "get":
+            seen = state if value is None or rng.random() < 0.6 else rng.choice([None, value])
+            verdict = verdict if seen == state else "invalid"
+            output = {result: seen, flag: seen is not None}
+        elif f == "put":
+            request, state = {argument: value}, value
+        else:
+            request = {argument: [state, value]} if has_pairs else {"old": state, "new": value}
+            output, state = {"ok" if flag == "ok" else "swapped": True}, value
+        request, output = (
+            {name: field for name, field in fields.items() if field or not omits}
+            for fields, omits in zip((request, output), omissions, strict=True)
+        )
+        steps.append(({"f": f, "key": "x"} | request, output))
+    return steps, verdict
+
+
+@field_layouts
+@pytest.mark.integration
+@pytest.mark.parametrize("count", [60, pytest.param(400, marks=pytest.mark.long)])
+def test_no_omission_reverses_a_verdict(layout, count):
+    outcomes = Counter()
+    for seed in range(count):
+        steps, verdict = generated_steps(random.Random(seed))
+        try:
+            outcome = check(layout(steps)).valid
+        except HistoryError:
+            continue
+        assert outcome == verdict, (seed, steps)
+        outcomes[outcome] += 1
+    assert min(outcomes["valid"], outcomes["invalid"]) >= count / 10, outcomes
