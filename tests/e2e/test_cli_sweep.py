@@ -10,10 +10,10 @@ from pathlib import Path
 
 import msgspec
 import pytest
-from rich.console import Console
 
 from splitbrain.harness.campaign import loop
 from splitbrain.harness.campaign import results_file as results
+from splitbrain.harness.commands.console import Console
 from splitbrain.harness.commands.sweep import UNTIL_UNKNOWN_S, _stored_until_s
 from tests.tiers import STALE_READ
 
