@@ -154,7 +154,7 @@ class Exercise(msgspec.Struct, frozen=True, omit_defaults=True):
         parts.append(
             f"unavailable {self.outage_s / self.load_s:.0%} of the time, longest outage {self.longest_outage_s:.1f} s"
             if self.outage_s
-            else "no outage of 2 s or more"
+            else "no complete outage of 2 s or more"
         )
         if unreached := [name for name, count in self.services.items() if not count]:
             parts.append(f"no fault reached {', '.join(unreached)}")
