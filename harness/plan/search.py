@@ -43,6 +43,7 @@ from splitbrain.harness.errors import ConfigError, SetupError
 from splitbrain.harness.plan.focus import BROAD, PERIOD, PERIODIC, ROUND, Focus
 from splitbrain.harness.process.platforms import require_unix
 from splitbrain.harness.sim.kernel.cpython import check_interpreter
+from splitbrain.harness.systems import payloads
 from splitbrain.harness.systems.tuning import tuned
 from splitbrain.nemesis.plan.kinds import FAULTS, FaultKind
 
@@ -163,7 +164,10 @@ def varied(config: Config, seed: int, explicit: Collection[str]) -> Config:
     options = _draw_options(
         config, focus, streams.stream("search/system_options"), keeps_on=settings["liveness"]
     )
-    settings.draw("system_options", lambda _: options | limits | config.system_options)
+    options |= limits
+    if config.payload_bytes:  # the drawn sizes suit small values; with payloads, a correct system would stall
+        options = {name: value for name, value in options.items() if "bytes" not in name.split("_")}
+    settings.draw("system_options", lambda _: options | config.system_options)
     return settings.config()
 
 
@@ -309,6 +313,8 @@ def _workloads(config: Config, focus: Focus) -> Mapping[str, int]:
     """Return the weights of the profile's workloads that the system supports; if none, the configured workload."""
     contracts = systems.by_name(config.system).contracts
     supported = {name: weight for name, weight in focus.workloads.items() if name in contracts}
+    if config.payload_bytes:
+        supported = {name: weight for name, weight in supported.items() if name in payloads.WORKLOADS}
     return supported or {config.workload: 1}
 
 

@@ -14,7 +14,7 @@ from splitbrain.harness.plan.search import CAS_OPS_MIN, LONGER_S, SHORT_S, WORKL
 from splitbrain.harness.subjects import run_task
 from splitbrain.harness.subjects.base import Task
 from splitbrain.harness.subjects.cluster import ClusterSubject
-from splitbrain.harness.systems import by_name
+from splitbrain.harness.systems import by_name, payloads
 from splitbrain.harness.systems.tuning import tuned
 from splitbrain.nemesis.plan.kinds import FAULTS
 from splitbrain.raft.core import Options
@@ -186,3 +186,10 @@ def test_a_fault_plan_is_refused_by_a_sweep(cli, tmp_path):
     result = cli("sweep", "--fault-plan", "mine.json", "--store", tmp_path)
     assert result.returncode == 254
     assert "--fault-plan mine.json would give every seed the same faults" in result.stderr
+
+
+def test_payloads_get_only_workloads_and_limits_that_take_them():
+    configs = [varied(Config(payload_bytes=4096), seed, {"payload_bytes"}) for seed in range(40)]
+    assert {"register"} < {config.workload for config in configs} <= set(payloads.WORKLOADS)
+    options = {name for config in configs for name in config.system_options}
+    assert options & {"state_bytes_max", "snapshot_chunk_bytes", "snapshot_entries"} == {"snapshot_entries"}
