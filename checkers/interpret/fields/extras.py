@@ -449,6 +449,7 @@ class _Fields(FieldTable):
         found_flags = {
             name: self.columns.pop(name) for name in list(self.columns) if vocabulary.is_found_flag(name)
         }
+        has_flags = bool(found_flags or self.absences) or any(map(vocabulary.flag_outcome, self.columns))
         # The "found" flags were set aside so that the next two steps do not take them for outcomes or results.
         self._apply_outcomes()
         self._infer_result_field()
@@ -471,9 +472,7 @@ class _Fields(FieldTable):
         }
         if self.terms is None:
             self._set_outcomes("value", refused)
-            self.assumptions += omitted.assumptions_on_empty_writes(self)
-            for flag in self.lookup_flags:
-                self.assumptions += omitted.assumptions_on_empty_reads(self, flag)
+            self._doubt_missing_values(has_flags=has_flags)
         if self.version is None and (self.terms is None or self.terms.mentions(VERSIONED_PUT)):
             self._apply_fields("version", self._is_expected_version, self._set_version)
         if self.version is not None:
@@ -495,6 +494,13 @@ class _Fields(FieldTable):
                     f'the field "{name}" was taken as {_ROLE_NAMES.get(role, role)}, as with '
                     f"{field_options([f'{role}={name}'])}"
                 )
+
+    def _doubt_missing_values(self, *, has_flags: bool) -> None:
+        """Add assumptions if a missing value may be an omitted zero. In a file without flags, it is null."""
+        if has_flags:
+            self.assumptions += omitted.assumptions_on_empty_writes(self)
+        for flag in self.lookup_flags:
+            self.assumptions += omitted.assumptions_on_empty_reads(self, flag)
 
     def _doubt_late_values(self) -> None:
         """Add an assumption if a write's value is only in its completion, since it is taken for a write of null."""
@@ -760,7 +766,7 @@ class _Fields(FieldTable):
 
     def _reports_absent_keys(self) -> bool:
         """Whether a successful lookup has an empty result that no client wrote."""
-        written = [value for value in omitted.written_values(self.events) if value in EMPTY]
+        written = {value for value in omitted.written_values(self.events) if value in EMPTY}
         lookups = (op for op in self.events if op.type == "ok" and op.f in LOOKUPS)
         return any(op.value in EMPTY and op.value not in written for op in lookups)
 

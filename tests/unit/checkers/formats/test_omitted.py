@@ -203,6 +203,10 @@ def test_a_cas_that_expects_nothing_does_not_hide_a_lost_zero(layout):
     assert outcome_of(layout(creation), fields=["ignore=zeros"]) == "valid"
 
 
+def test_null_and_zero_differ_in_the_standard_format():
+    assert outcome_of(events([step("put", 1), step("put"), step("get", value=0)])) == "invalid"
+
+
 def generated_steps(rng):
     """Return sequential steps as a random recorder writes them, and their verdict."""
     flag = rng.choice(["found", "ok"])
