@@ -149,6 +149,7 @@ def test_a_correct_store_elects_one_leader_per_term_under_the_double_vote_schedu
 
 
 @pytest.mark.long
+@pytest.mark.exclusive
 def test_votes_that_are_forgotten_are_found_by_what_nodes_say_of_themselves(engine, tmp_path):
     """Clients seldom see two leaders of one term, but each says that it leads.
 
