@@ -70,10 +70,11 @@ def _run_on_worker(callers_version: str, sweep: str, work: Work, task: Task) -> 
 class DaskWorkers:
     """The workers of a Dask cluster, for one sweep; satisfies `harness.campaign.loop.Workers`."""
 
-    def __init__(self, client: Any, address: str, threads: int) -> None:
+    def __init__(self, client: Any, address: str, threads: int, queued: int) -> None:
         self._client = client
         self._address = address
         self._threads = threads
+        self._queued = queued
         self._sweep_id = uuid.uuid4().hex
         self._has_executor = False
         self._worker_seen_s = time.monotonic()
@@ -102,7 +103,7 @@ class DaskWorkers:
             self._require_worker()
 
         parcels = pool.results(
-            tasks, self._threads, self._executor,
+            tasks, self._threads, self._executor, self._queued,
             work=functools.partial(_run_on_worker, version(), self._sweep_id, work),
             failed=lambda task, why: Parcel(task, failed(task, why)), idle=on_idle,
         )  # fmt: skip
@@ -181,8 +182,8 @@ def _rewrite_run_dir(run_dir: Path, old: str) -> None:
 
 
 @contextlib.contextmanager
-def connect(address: str) -> Iterator[DaskWorkers]:
-    """Yield the workers of the cluster with that scheduler.
+def connect(address: str, *, queued: int = 1) -> Iterator[DaskWorkers]:
+    """Yield the workers of the cluster with that scheduler; for `queued`, see `pool.Workers`.
 
     Raises:
         ConfigError: Dask is not installed, the scheduler is unreachable, or a worker lacks this version of splitbrain.
@@ -204,7 +205,7 @@ def connect(address: str) -> Iterator[DaskWorkers]:
         if not threads:
             raise ConfigError(f"dask {address}: it has no workers; start some with `dask worker {address}`")
         _check_worker_versions(client, address)
-        yield DaskWorkers(client, address, threads)
+        yield DaskWorkers(client, address, threads, queued)
     finally:
         with contextlib.suppress(OSError, TimeoutError):  # the scheduler may be gone
             client.close(timeout=CONNECT_TIMEOUT_S)

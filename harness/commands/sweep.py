@@ -118,7 +118,7 @@ def main(args: argparse.Namespace) -> int:
         if args.dask:
             from splitbrain.harness.campaign import dask  # noqa: PLC0415 - slow to load
 
-            workers = stack.enter_context(dask.connect(args.dask))
+            workers = stack.enter_context(dask.connect(args.dask, queued=queued))
         display = _sweep(file, workers, until_s, resolved.explicit, console)
         tally = display.tally
         lines = display.closing_lines()

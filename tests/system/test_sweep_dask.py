@@ -14,6 +14,7 @@ from pathlib import Path
 import pytest
 
 from splitbrain.harness.cli import main
+from tests.support import log_store
 from tests.support.dask_cluster import dask_cluster
 from tests.support.raft_processes import free_ports
 
@@ -132,6 +133,24 @@ def test_whole_programs_run_side_by_side_on_a_threaded_worker(threaded, tmp_path
     assert (code, summary["seeds"]) == (1, 4)
     assert main(["replay", summary["groups"][0]["run_dir"]]) == 1
     assert "byte for byte the same" in capsys.readouterr().out
+
+
+@pytest.mark.long
+@pytest.mark.usefixtures("host_tracer")
+def test_each_seed_aims_at_the_same_sites_as_in_a_local_sweep(tmp_path):
+    system = ("--cluster", "virtual", "--system", f"{log_store.__file__}:LogStore", "--fault", "failpoint")
+    load = ("--seeds", "3", "--time-limit", "3", "--rate", "20", "--recovery", "0")
+    with dask_cluster(tmp_path, workers=1, threads=1) as (address, _):
+        code, summary = sweep_on(address, tmp_path, *system, *load)
+    assert code == 0, summary
+    local = tmp_path / "local"
+    assert main(["sweep", *system, *load, "--jobs", "1", "--store", str(local / "store")]) == 0
+
+    def faults_by_seed(cwd):
+        lines = results_file(cwd).read_text().splitlines()[1:]
+        return [json.loads(line)["exercise"]["site_faults"] for line in lines]
+
+    assert faults_by_seed(tmp_path) == faults_by_seed(local)
 
 
 @pytest.mark.long
