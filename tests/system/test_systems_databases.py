@@ -42,6 +42,8 @@ def server_options(tmp_path, system):
     elif system == "nats":
         install(tmp_path / "nats", NATS)
         options += ("--binaries", str(tmp_path / "nats" / "bin"))
+    elif system == "zookeeper" and not all(Path(jar).is_file() for jar in found.adapter.jars.split(":")):
+        pytest.skip("no ZooKeeper; on Debian: apt-get install zookeeper")
     else:
         for program in found.commands(nodes):
             if found.which(program, nodes) is None:
