@@ -108,9 +108,10 @@ def restore_zeros(
     Return the assumptions that remain.
     """
     events = table.events
-    written, empty_reads = written_values(events), _empty_reads(table, found)
+    written = written_values(events)
     if None not in written or _writes_zero(events):
         return assumptions_on_empty_reads(table, found)
+    empty_reads = _empty_reads(table, found)
     # A cas that expects nothing may mean the zero or an absent key. To allow both, the two must stay equal.
     expects_nothing = any(_is_cas(op.f, op.value) and op.value[0] is None for op in events)
     if (
