@@ -16,6 +16,7 @@ import splitbrain
 class Dqlite(splitbrain.System):
     port = 9001
     packages = ("go-dqlite",)
+    serves_with_majority = False  # only three nodes vote
 
     def start(self, node: splitbrain.Node) -> list[str]:
         join = [] if node.number == 1 else [f"--join={node.first}:9001"]

@@ -39,6 +39,7 @@ def request(db, method, path, body=b"", headers=()):
 
 class Minio(splitbrain.System):
     port = 9000
+    serves_with_majority = False  # the quorum follows from the erasure code
     bypasses_libc = True
     environment = {
         "MINIO_ROOT_USER": USER,

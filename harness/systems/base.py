@@ -347,7 +347,7 @@ class Driver(OldAttributeNames, ABC):
         workload_defaults: options for each workload.
         node_count: the number of nodes that it must have; 0 for any.
         payload_bytes_max: the most payload data under one key; 0 if the system takes no payloads.
-        option_values, survives: as in `System`; sweeps on real servers use them.
+        option_values, survives, persists_data, serves_with_majority: as in `System`; sweeps on real servers use them.
     """
 
     name: str
@@ -370,6 +370,7 @@ class Driver(OldAttributeNames, ABC):
     payload_bytes_max = 0
     option_values: Mapping[str, Sequence[Any]] = {}
     survives: Sequence[str] = ()
+    persists_data = serves_with_majority = True
 
     @abstractmethod
     def client(

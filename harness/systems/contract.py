@@ -214,6 +214,10 @@ class System(OldAttributeNames):
         option_values: for some of the adapter's options, the values from which each seed of a sweep draws one.
         survives: the disk faults that acknowledged writes survive, `"power-loss"` and `"disk-error"`. Sweeps inject
             those.
+        persists_data: whether the system comes back from a restart of all nodes with every acknowledged write. Set it
+            to False if the system keeps nothing on disk, or does not promise that.
+        serves_with_majority: whether any bare majority of the nodes can serve clients. Set it to False if the system
+            needs more, such as all replicas, a replica of each shard, or particular roles.
     """
 
     name: ClassVar[str] = ""
@@ -254,6 +258,8 @@ class System(OldAttributeNames):
     payload_bytes_max: int = 256 << 10
     option_values: Mapping[str, Sequence[Any]] = {}
     survives: Sequence[str] = ()
+    persists_data: bool = True
+    serves_with_majority: bool = True
 
     # The names that `inapplicable_faults`, `bypasses_libc` and `status_timeout_s` had up to release 0.4.0.
     unfelt: Mapping[str, str]

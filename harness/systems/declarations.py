@@ -1,4 +1,4 @@
-"""Reads and validates what an adapter declares for sweeps: its profile, payloads, option values and disk promises."""
+"""Reads and validates what an adapter declares for sweeps: its profile, payloads, option values and guarantees."""
 
 from __future__ import annotations
 
@@ -55,6 +55,14 @@ def survives(system: System) -> tuple[str, ...]:
     if not isinstance(names, list | tuple) or any(name not in (POWER_LOSS, DISK_ERROR) for name in names):
         raise _bad(system, "survives", f'give a list with "{POWER_LOSS}", "{DISK_ERROR}" or both')
     return tuple(names)
+
+
+def guarantee(system: System, name: str) -> bool:
+    """Return a guarantee that holds by default. A built-in adapter that waives one does so for its subclasses too."""
+    is_given = getattr(system, name)
+    if not isinstance(is_given, bool):
+        raise _bad(system, name, "give True or False")
+    return is_given
 
 
 def option_values(system: System) -> Mapping[str, Sequence[Any]]:

@@ -288,6 +288,8 @@ class ExternalDriver(Driver):
         self.payload_bytes_max = declarations.payload_bytes_max(system)
         self.option_values = declarations.option_values(system)
         self.survives = declarations.survives(system)
+        self.persists_data = declarations.guarantee(system, "persists_data")
+        self.serves_with_majority = declarations.guarantee(system, "serves_with_majority")
 
     def with_options(self, options: Mapping[str, Any]) -> ExternalDriver:
         """Return a driver whose adapter has these options, also in the clients' process."""

@@ -28,6 +28,7 @@ class CockroachDB(Sql, System):
     port = 26257
     takes_payloads = True
     survives: Sequence[str] = ("power-loss", "disk-error")
+    serves_with_majority = False  # a range has three replicas, however many nodes there are
     bypasses_libc = True
     clock_exit_message = "clock synchronization error"
     environment = {  # noqa: RUF012 - a constant

@@ -53,6 +53,10 @@ class MongoDB(System):
     writes = "majority"
     election_timeout_ms = 1000
 
+    @property
+    def persists_data(self) -> bool:  # type: ignore[override]
+        return self.writes == "majority"  # other write concerns do not wait for the journal
+
     def files(self, _node: Node) -> dict[str, str]:
         return {"rs/.keep": ""}  # creates the data directory, which `mongod` needs to exist
 
@@ -197,6 +201,7 @@ class Sharded(MongoDB):
 
     roles = ("config", "shards", "shards", "shards")
     is_application = False
+    serves_with_majority = False  # it needs the config server, and a majority of each shard
     # The failover time of a shard. Measuring it would add the 30 s that an old `mongos` waits for a silent node.
     failover_s = 2.0
     ready_timeout_s = 180.0

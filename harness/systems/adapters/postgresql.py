@@ -29,6 +29,7 @@ class PostgreSQL(Sql, System):
     packages = ("postgresql",)
     search_path = DEBIAN_BIN_DIRECTORIES
     failover_s = 0.0
+    serves_with_majority = False  # it needs the primary
     isolation = "serializable"
     servers = "read-write"
     max_wal_mb = 0

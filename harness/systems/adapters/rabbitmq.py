@@ -35,6 +35,7 @@ class RabbitMQ(System):
     port = 5672
     takes_payloads = True
     survives: Sequence[str] = ("power-loss",)
+    serves_with_majority = False  # a queue has three replicas, however many nodes there are
     packages = ("rabbitmq-server",)
     ready_timeout_s = 240.0
     environment = {"RABBITMQ_CONF_ENV_FILE": "./env.conf", "RABBITMQ_USE_LONGNAME": "true"}  # noqa: RUF012
