@@ -22,7 +22,7 @@ NODE_CHECKS = {
     "invariants": "A term must have at most one leader.",
     "logs": "A node must not panic, unless its disk fails.",
     "property": "The assertions of a server must hold.",
-    "replicas": "Nodes at the same position of the system's history must hold the same data.",
+    "replicas": "Nodes at the same position of the system's history must hold the same data, and none may stay behind.",
     "recovery": "After all faults are healed, every node must become ready, and reads and writes must succeed.",
 }
 

@@ -26,6 +26,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import NamedTuple
 
+from splitbrain.harness.record.replica_progress import Lag
 from splitbrain.harness.systems.base import Digest, Digests
 
 POSITIONS_MAX = 100
@@ -47,11 +48,14 @@ class Replicas:
     Attributes:
         compared: the number of positions for which at least two reports were compared.
         last_error: the most recent error in getting a digest from a node.
+        lags: the nodes that were behind after the last heal, and did not move for `lag_timeout_s`.
     """
 
     def __init__(self) -> None:
         self.compared = 0
         self.last_error = ""
+        self.lags: tuple[Lag, ...] = ()
+        self.lag_timeout_s = 0.0
         self._digests: dict[str, dict[str, Digest]] = {}  # by position, then by node
         self._latest_position: dict[str, str] = {}  # the latest position of each node
         # The first difference: its position, the digests by node, and when it was detected.

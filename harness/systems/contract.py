@@ -327,6 +327,9 @@ class System(OldAttributeNames):
 
         The first entry is the current position; it can usually be compared only at the end of the run. To allow
         comparisons under load, add past positions that all nodes choose alike, such as the latest multiple of 100.
+
+        A node that stays behind for `ready_timeout_s` after the last heal also makes the run invalid. Return `{}` for a
+        node that need not keep up, such as a witness.
         """
         raise NotImplementedError
 

@@ -103,6 +103,27 @@ class ReplicasDiffer(_Finding, frozen=True, tag="replicas-differ"):
         )
 
 
+class ReplicaBehind(_Finding, frozen=True, tag="replica-behind"):
+    """After the last heal, `node` stayed at `position` for `waited_s`, although `other` was at `other_position`."""
+
+    node: str
+    position: str
+    other: str
+    other_position: str
+    waited_s: float
+
+    def lines(self) -> tuple[str, ...]:
+        return (
+            (
+                f"{self.node} did not catch up: it stayed at {self.position} for {self.waited_s:g} s after all faults "
+                f"were healed, while {self.other} was at {self.other_position}"
+            ),
+        )
+
+    def anomaly(self) -> str:
+        return "replica stays behind"
+
+
 class NoProgress(_Finding, frozen=True, tag="no-progress"):
     """Clients of a healthy majority did not complete `needed` operations within `bound_s`.
 

@@ -4,7 +4,7 @@
     ...            the workload's checkers, each under its own name (`checkers.judge.catalogue`); and `revisions`, if
                    the system gives each change a revision number
     invariants     no term had two leaders; in the simulator, all invariants of the protocol held after each event
-    replicas       nodes at the same log position held the same data, if the system reports digests of its data
+    replicas       nodes at the same log position held the same data, and none stayed behind, if they report digests
     logs           no line of a node's output matches the system's patterns for panics and failed assertions
     recovery       after the last heal, real nodes were ready again, and reads and a write succeeded
     stopped        the violation at which the load was stopped is confirmed by another check
@@ -56,10 +56,16 @@ from splitbrain.harness.verdict.checks import Check, merged
 from splitbrain.harness.verdict.disk import check_disk
 from splitbrain.harness.verdict.effect import Span
 from splitbrain.harness.verdict.exercise_figures import exercise_of, untested
-from splitbrain.harness.verdict.findings import FaultWithoutEffect, IncompleteLog, NoProgress, ReplicasDiffer
+from splitbrain.harness.verdict.findings import (
+    FaultWithoutEffect,
+    IncompleteLog,
+    NoProgress,
+    ReplicaBehind,
+    ReplicasDiffer,
+)
 from splitbrain.harness.verdict.linearizable import check_model, checker_failure, crashed, details, judge_run
 from splitbrain.harness.verdict.proofs import find_proof
-from splitbrain.harness.verdict.recovery import check_recovery
+from splitbrain.harness.verdict.recovery import REMEDY, check_recovery
 from splitbrain.harness.verdict.run_checks import (
     PROBLEMS_SHOWN,
     check_faults,
@@ -236,13 +242,17 @@ def check_invariants(record: RunRecord) -> tuple[Check, ...]:
 
 
 def check_replicas(record: RunRecord) -> tuple[Check, ...]:
-    """Check that nodes at the same position held the same data, if the system reports digests."""
+    """Check that nodes at the same position held the same data, and that none stayed behind."""
     replicas = record.replicas
     if replicas is None:
         return ()
     figures = {"positions_compared": replicas.compared}
     if (difference := replicas.difference) is not None:
         return (Check.of("replicas", "invalid", [ReplicasDiffer(*difference)], **figures),)
+    if replicas.lags and not record.crashes:  # a crash may be the cause, and `harness` reports it
+        findings = [ReplicaBehind(*lag, waited_s=replicas.lag_timeout_s) for lag in replicas.lags]
+        check = Check.of("replicas", "invalid", findings, **figures)
+        return (replace(check, lines=(*check.lines, REMEDY)),)
     return (Check("replicas", "unknown" if replicas.is_unknown else "valid", replicas.lines, figures),)
 
 

@@ -17,7 +17,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import functools
-from collections.abc import Callable, Coroutine, Sequence
+from collections.abc import Callable, Coroutine, Mapping, Sequence
 from typing import Any, TypeVar
 
 import msgspec
@@ -26,6 +26,7 @@ from splitbrain.harness.clusters.base import Observations, OptionalFeatures
 from splitbrain.harness.clusters.real import retention
 from splitbrain.harness.clusters.real.log_patterns import LogPatterns
 from splitbrain.harness.clusters.real.machines import Machines
+from splitbrain.harness.clusters.real.replicas import Write
 from splitbrain.harness.clusters.real.run_loop import RunLoop, cancel
 from splitbrain.harness.clusters.real.target import RealTarget
 from splitbrain.harness.config.credentials import masking
@@ -37,7 +38,8 @@ from splitbrain.harness.record.replicas import Replicas
 from splitbrain.harness.systems.base import CommittedRequests
 from splitbrain.harness.systems.transport import Transport
 from splitbrain.nemesis.linux.network import NetworkError
-from splitbrain.nemesis.node_exits import NodeExit, count_excused
+from splitbrain.nemesis.node_exits import NodeExit, count_excused, unexcused
+from splitbrain.nemesis.target import CustomStep
 
 T = TypeVar("T")
 
@@ -51,6 +53,8 @@ class RealCluster(RealTarget, OptionalFeatures):
         super().__init__(machines, self._loop)
         self._tasks: list[asyncio.Task[None]] = []
         self._server_version = ""
+        self._recovery: Recovery | None = None  # the latest result of `recover`, which its caller completes
+        self._altered_nodes: set[str] = set()  # the targets of user-defined faults that have no undo
         self._patterns = LogPatterns(machines.service.log_patterns, machines.nodes)
 
     def run(self, main: Callable[[], Coroutine[Any, Any, T]]) -> T:
@@ -126,6 +130,11 @@ class RealCluster(RealTarget, OptionalFeatures):
             with contextlib.suppress(Exception):
                 await self.machines.network.heal()
 
+    async def call_custom(self, name: str, step: CustomStep, node: str, arguments: Mapping[str, Any]) -> bool:
+        if not self.custom_traits(name).has_undo:
+            self._altered_nodes.add(node)  # the fault may remove it from the cluster
+        return await super().call_custom(name, step, node, arguments)
+
     async def recover(self) -> Recovery:
         await self.supervisor.restart_after_skew()
         unready = await self.monitor.wait_for_recovery()
@@ -133,7 +142,8 @@ class RealCluster(RealTarget, OptionalFeatures):
         damaged = [name for name, node in self.machines.nodes.items() if "damaged-data" in node.faults_at()]
         has_policies = any(spec.restart.condition != "never" for spec in self.machines.specs.values())
         timeout_s = self.monitor.readiness.timeout_s
-        return Recovery(timeout_s, unready, tuple(damaged), has_restart_policies=has_policies)
+        self._recovery = Recovery(timeout_s, unready, tuple(damaged), has_restart_policies=has_policies)
+        return self._recovery
 
     async def restart_after_disk_errors(self) -> bool:
         for disk in self.supervisor.disks.values():
@@ -238,8 +248,25 @@ class RealCluster(RealTarget, OptionalFeatures):
     async def committed(self, leader: str | None) -> CommittedRequests | str:
         return await self.monitor.committed(leader)
 
-    async def compare_replicas(self) -> None:
-        await self.monitor.compare_replicas()
+    async def compare_replicas(self, write: Write | None = None) -> None:
+        await self.monitor.compare_replicas(await self._nodes_that_must_catch_up(), write)
+
+    async def _nodes_that_must_catch_up(self) -> list[str]:
+        """Return the nodes that have no excuse for staying behind."""
+        recovery = self._recovery
+        if self.monitor.replicas is None or recovery is None:
+            return []
+        # A damaged node may lack what the others need from it. Other checks report the remaining cases.
+        if recovery.damaged or recovery.is_stuck or not recovery.is_healed or unexcused(self.exits()):
+            return []
+        for disk in self.supervisor.disks.values():
+            await disk.note_exposure()
+        # After a disk error, a node may stop writing until it is restarted.
+        return [
+            name
+            for name, node in self.machines.nodes.items()
+            if node.can_respond and "disk-error" not in node.faults_at() and name not in self._altered_nodes
+        ]
 
     def _replicas(self) -> Replicas | None:
         return self.monitor.replicas.replicas if self.monitor.replicas is not None else None

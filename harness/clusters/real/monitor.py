@@ -26,7 +26,7 @@ from splitbrain.harness.clusters.real.events import EventStream
 from splitbrain.harness.clusters.real.log_follower import LogFollower, LoggedService
 from splitbrain.harness.clusters.real.machines import Machines
 from splitbrain.harness.clusters.real.readiness import Readiness
-from splitbrain.harness.clusters.real.replicas import ReplicaWatch
+from splitbrain.harness.clusters.real.replicas import ReplicaWatch, Write
 from splitbrain.harness.clusters.real.run_loop import cancel
 from splitbrain.harness.clusters.real.supervisor import Supervisor
 from splitbrain.harness.clusters.real.versions import Versions
@@ -122,7 +122,13 @@ class Monitor:
             )
             jobs["log"] = self._log_follower.follow()
         if len(names) > 1 and self._service.tells_digests:
-            self.replicas = ReplicaWatch(names, self._digests, self._now_ns)
+            self.replicas = ReplicaWatch(
+                names,
+                self._digests,
+                self._now_ns,
+                config.failover_s,
+                lambda: self._supervisor.restarts.has_active_fault,
+            )
             jobs["replicas"] = self.replicas.watch()
         if not self._service.has_leader:
             self.claims.is_leaderless = True
@@ -330,11 +336,27 @@ class Monitor:
             return await self._access.call(name, call) if self._nodes[name].can_respond else None
         return None
 
-    async def compare_replicas(self) -> None:
-        """Compare the nodes' data a last time, after the load."""
-        if self.replicas is not None:
-            await cancel(self._tasks["replicas"])
-            await self.replicas.settle()
+    async def compare_replicas(self, must_catch_up: Sequence[str] = (), write: Write | None = None) -> None:
+        """Compare the nodes' data a last time, after the load, and wait for those of these nodes that are behind."""
+        if self.replicas is None:
+            return
+        await cancel(self._tasks["replicas"])
+        if await self.replicas.settle() or not must_catch_up:
+            return
+        statuses = await self.statuses()
+        if (leader := self.claims.leader(statuses)) is None:
+            return
+        if self._service.membership is not None:
+            members = self._service.membership.members(statuses[leader])
+            must_catch_up = [name for name in must_catch_up if name in (*members.voters, *members.learners)]
+        roles = dict(zip(self._nodes, self._service.roles, strict=False))
+        by_role: dict[str | None, list[str]] = {}
+        for name in must_catch_up:
+            by_role.setdefault(roles.get(name), []).append(name)
+        leading = await self.primaries() if self._is_sharded or self.assumes_shards else [leader]
+        await self.replicas.wait_for_laggards(
+            by_role.values(), () if self.claims.is_leaderless else leading, self.readiness.timeout_s, write
+        )
 
     async def _digests(self, name: str) -> Digests | str | None:
         """Ask a node for its digests by position, and record the first position as an event."""

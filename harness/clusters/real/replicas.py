@@ -1,66 +1,153 @@
 """Polls all nodes for digests of their data, during a run and at its end, so that the replicas can be compared.
 
 A digest belongs to a *position* in the system's history, such as a log index, and only digests of the same position can
-be compared. So all nodes are polled at once. The pause between rounds grows with the time that a round takes, so that
+be compared. So all nodes are polled at once. The pause between rounds grows with the cost of a digest, so that
 expensive digests do not slow the workload down. At the end, the nodes are polled until all that respond are at the same
-position, for at most `SETTLE_S`.
+position, for at most `SETTLE_S`. A node that is then clearly behind gets the system's own time limit to move on.
 """
 
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Callable, Sequence
+import statistics
+from collections import deque
+from collections.abc import Awaitable, Callable, Iterable, Iterator, Sequence
+from typing import Any
 
+from splitbrain.harness.clusters.real.run_loop import cancel
+from splitbrain.harness.record.replica_progress import ReplicaProgress
 from splitbrain.harness.record.replicas import Replicas
 from splitbrain.harness.systems.base import Digests
 
-INTERVAL_S = 2.0  # the shortest pause between rounds
-PAUSE_FACTOR = 50  # a pause is at least this many times as long as the round before it
-SETTLE_S, SETTLE_PAUSE_S = 5.0, 0.1
+INTERVAL_S = 2.0  # between rounds, if digests are cheap
+# A new leader may overwrite a divergence, so a system that fails over within this time is polled once per failover.
+QUICK_FAILOVER_S = 1.0
+INTERVAL_S_MIN = 0.5
+PAUSE_FACTOR = 50  # a pause is at least this many times the cost of a digest
+COST_SAMPLES = 3  # a node's cost is the quickest of so many polls, since a stall can delay any one of them
+SETTLE_S = 5.0
+SETTLE_PAUSE_S, SETTLE_PAUSE_GROWTH = 0.1, 1.3
 
 #: Returns a node's digests, an error message of the adapter, or None without a response. It has its own timeout.
 Ask = Callable[[str], Awaitable[Digests | str | None]]
+#: Attempts one write that stays out of the history.
+Write = Callable[[], Awaitable[object]]
 
 
 class ReplicaWatch:
     """The polls of one run. `replicas` compares their digests, and `is_broken` once it has found a difference."""
 
-    def __init__(self, nodes: Sequence[str], ask: Ask, now_ns: Callable[[], int]) -> None:
+    def __init__(
+        self,
+        nodes: Sequence[str],
+        ask: Ask,
+        now_ns: Callable[[], int],
+        failover_s: float | None = None,
+        has_active_fault: Callable[[], bool] = lambda: False,
+    ) -> None:
         self.replicas = Replicas()
+        self._progress = ReplicaProgress()
         self._nodes = nodes
         self._ask = ask
         self._now_ns = now_ns
+        self._has_active_fault = has_active_fault
         self._has_any_digest = False  # from any node
+        self._durations_s: dict[str, deque[float]] = {}  # of each node's latest polls outside faults
+        self._interval_s = INTERVAL_S
+        if failover_s and failover_s < QUICK_FAILOVER_S:
+            self._interval_s = max(INTERVAL_S_MIN, failover_s)
 
     async def watch(self) -> None:
-        """Poll until cancelled, or until the replicas differ."""
-        while not self.replicas.is_broken:
-            began_s = asyncio.get_running_loop().time()
-            await self._ask_all()
-            await asyncio.sleep(max(INTERVAL_S, PAUSE_FACTOR * (asyncio.get_running_loop().time() - began_s)))
+        """Poll until cancelled, or until the replicas differ. A round skips the nodes whose polls are in flight."""
+        polls: dict[str, asyncio.Task[Any]] = {}
+        try:
+            while not self.replicas.is_broken:
+                for node in self._nodes:
+                    if node in polls and polls[node].done():
+                        polls.pop(node).result()  # raises the poll's exception
+                    if node not in polls:
+                        polls[node] = asyncio.create_task(self._poll(node))
+                await asyncio.sleep(max(self._interval_s, PAUSE_FACTOR * self._cost_s()))
+        finally:
+            await cancel(*polls.values())
 
-    async def settle(self) -> None:
-        """Poll until the nodes have converged; call it after the load has ended and all faults are healed."""
-        deadline_s = asyncio.get_running_loop().time() + SETTLE_S
-        while asyncio.get_running_loop().time() < deadline_s and not self.replicas.is_broken:
-            reported = await self._ask_all()
-            # A node lists its current position first.
-            current_positions = {next(iter(digests)) for digests in reported}
-            if len(reported) > 1 and len(current_positions) == 1:
-                return
-            if not self._has_any_digest:  # these servers report no digests
-                return
-            await asyncio.sleep(SETTLE_PAUSE_S)
+    def _cost_s(self) -> float:
+        """Return the time that a typical node needs for a digest."""
+        costs_s = [min(durations_s) for durations_s in self._durations_s.values()]
+        return statistics.median_low(costs_s or [0.0])
 
-    async def _ask_all(self) -> list[Digests]:
-        """Poll all nodes once, and return the digests of those that reported any."""
-        answers = await asyncio.gather(*map(self._ask, self._nodes))
-        reported = []
-        for node, answer in zip(self._nodes, answers, strict=True):
-            if isinstance(answer, str):
-                self.replicas.last_error = f"{node}: {answer}"
-            elif answer:
-                self.replicas.take(node, answer, self._now_ns())
-                reported.append(answer)
-                self._has_any_digest = True
-        return reported
+    async def settle(self) -> bool:
+        """Poll until the nodes have converged, after the last heal; return False if they are still apart."""
+        for pause_s in _growing_pauses_s(SETTLE_S):
+            await asyncio.sleep(pause_s)
+            positions = await self._poll_all()
+            has_converged = len(positions) > 1 and len(set(positions.values())) == 1
+            if has_converged or not self._has_any_digest or self.replicas.is_broken:
+                return True
+        return False
+
+    async def wait_for_laggards(
+        self,
+        groups: Iterable[Sequence[str]],
+        leaders: Sequence[str],
+        timeout_s: float,
+        write: Write | None = None,
+    ) -> None:
+        """Wait until each node that is behind has moved, however little; record the others in `replicas.lags`.
+
+        Args:
+            groups: the nodes that must keep up, by role.
+            leaders: the current leader of each shard; none in a leaderless system.
+            timeout_s: how long a node may stay at its position.
+            write: called between rounds, for systems whose replicas notice a gap only at the next write.
+        """
+        lags = [lag for group in groups for lag in self._progress.lags(group, leaders)]
+        positions: dict[str, str] = {}
+        for pause_s in _growing_pauses_s(timeout_s):
+            await asyncio.sleep(pause_s)
+            positions = await self._poll_all()
+            lags = [lag for lag in map(self._progress.remaining, lags) if lag is not None]
+            if not lags or self.replicas.is_broken:
+                return
+            if write is not None:
+                await write()
+        self.replicas.lags = tuple(
+            lag for lag in lags if lag.node in positions
+        )  # a silent node may have moved
+        self.replicas.lag_timeout_s = timeout_s
+
+    async def _poll_all(self) -> dict[str, str]:
+        """Return the current position of each node that reports one."""
+        positions = await asyncio.gather(*map(self._poll, self._nodes))
+        return {node: at for node, at in zip(self._nodes, positions, strict=True) if at is not None}
+
+    async def _poll(self, node: str) -> str | None:
+        """Record a node's digests, and return its current position if it reports one."""
+        loop = asyncio.get_running_loop()
+        began_s = loop.time()
+        began_in_fault = self._has_active_fault()
+        response = await self._ask(node)
+        if isinstance(response, str):
+            self.replicas.last_error = f"{node}: {response}"
+            return None
+        if response is not None and not began_in_fault and not self._has_active_fault():
+            self._durations_s.setdefault(node, deque([0.0], COST_SAMPLES)).append(loop.time() - began_s)
+        if not response:
+            return None
+        self._has_any_digest = True
+        self.replicas.take(node, response, self._now_ns())
+        self._progress.take(node, list(response))
+        return next(iter(response))
+
+
+def _growing_pauses_s(timeout_s: float) -> Iterator[float]:
+    """Yield the pause before each round: none before the first, and the last one ends at the timeout."""
+    loop = asyncio.get_running_loop()
+    deadline_s = loop.time() + timeout_s
+    yield 0.0
+    pause_s = SETTLE_PAUSE_S
+    while (left_s := deadline_s - loop.time()) > pause_s:
+        yield pause_s
+        pause_s *= SETTLE_PAUSE_GROWTH
+    if left_s > 0:
+        yield left_s

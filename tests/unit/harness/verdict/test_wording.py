@@ -15,6 +15,7 @@ from splitbrain.harness.plan.liveness import LivenessRecord
 from splitbrain.harness.plan.operations import LivenessPlan
 from splitbrain.harness.record.facts import RunRecord
 from splitbrain.harness.record.legacy import upgraded
+from splitbrain.harness.record.replica_progress import Lag
 from splitbrain.harness.record.replicas import Replicas
 from splitbrain.harness.record.results import read_results
 from splitbrain.harness.systems.invariants import InvariantViolation
@@ -44,6 +45,13 @@ def replicas(*digests):
     return judge.check_replicas(RunRecord(replicas=compared))[0]
 
 
+def replica_behind():
+    compared = Replicas()
+    compared.lags = (Lag("n3", "entry 23", "n1", "entry 557"),)
+    compared.lag_timeout_s = 60.0
+    return judge.check_replicas(RunRecord(replicas=compared))[0]
+
+
 #: A check, its code, and its signature. Saved failures are matched by these signatures: never update them.
 CASES = [
     (
@@ -68,6 +76,7 @@ CASES = [
         "replicas-differ",
         "replicas: n#, n# hold other states than n#, n# at entry #, seen at # s",
     ),
+    (replica_behind(), "replica-behind", "replicas: replica stays behind"),
     (
         judge.check_invariants(RunRecord(violations=[VIOLATION]))[0],
         "invariant-violated",

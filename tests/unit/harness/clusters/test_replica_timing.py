@@ -1,0 +1,143 @@
+"""How often replicas are polled, and which of them count as left behind, on simulated time."""
+
+import asyncio
+import contextlib
+import itertools
+
+import pytest
+
+from splitbrain.harness.clusters.real.replicas import ReplicaWatch
+from splitbrain.harness.record.facts import RunRecord
+from splitbrain.harness.sim.kernel import loop as sim_loop
+from splitbrain.harness.verdict.judge import check_replicas
+
+LOAD_S, TIMEOUT_S = 20, 60
+NODES = ("n1", "n2", "n3")
+
+
+def now_s():
+    return asyncio.get_running_loop().time()
+
+
+async def watch_for(watch, duration_s):
+    with contextlib.suppress(TimeoutError):
+        await asyncio.wait_for(watch.watch(), duration_s)
+
+
+def pauses_of_n1(delay_s, **options):
+    times_s = []
+
+    async def ask(node):
+        if node == "n1":
+            times_s.append(now_s())
+        await asyncio.sleep(delay_s(node))
+        return {"1": "a"}
+
+    sim_loop.run(watch_for(ReplicaWatch(NODES, ask, lambda: 0, **options), 70), sim_loop.SimLoop())
+    return [round(later - earlier, 1) for earlier, later in itertools.pairwise(times_s)]
+
+
+def test_a_silent_node_does_not_delay_the_polls_of_the_others():
+    assert set(pauses_of_n1(lambda node: 5 if node == "n3" else 0)) == {2}
+
+
+def test_one_slow_round_does_not_lengthen_the_pause():
+    assert set(pauses_of_n1(lambda node: 0.3 if now_s() < 1 else 0)) == {2}
+
+
+def test_a_fault_that_slows_all_nodes_does_not_lengthen_the_pause():
+    assert set(pauses_of_n1(lambda node: 0.3, has_active_fault=lambda: True)) == {2}
+
+
+def test_expensive_digests_are_polled_rarely():
+    assert pauses_of_n1(lambda node: 0.3)[-3:] == [15, 15, 15]
+
+
+@pytest.mark.parametrize(("failover_s", "pause_s"), [(0.1, 0.5), (0.7, 0.7), (1.5, 2), (0, 2), (None, 2)])
+def test_a_quick_failover_shortens_the_pause(failover_s, pause_s):
+    assert set(pauses_of_n1(lambda node: 0, failover_s=failover_s)) == {pause_s}
+
+
+def test_an_error_of_a_poll_ends_the_watch():
+    with pytest.raises(ZeroDivisionError):
+        pauses_of_n1(lambda node: 1 / 0)
+
+
+def healthy(at_s):
+    return int(min(at_s, LOAD_S))
+
+
+def stuck(at_s):
+    return int(min(at_s, 3))
+
+
+def outcome(n3, n1=healthy, n2=None, leaders=("n1",), groups=(NODES,), write=None):
+    """Run nodes whose positions are these functions of time; return the check, and the times of the final polls."""
+    position_of, polls_s = {"n1": n1, "n2": n2 or n1, "n3": n3}, set()
+
+    async def ask(node):
+        position = position_of[node](now_s())
+        polls_s.add(now_s())
+        return None if position is None else {f"entry {position}": "a"}
+
+    async def main():
+        watch = ReplicaWatch(NODES, ask, lambda: 0)
+        await watch_for(watch, LOAD_S)
+        polls_s.clear()
+        if not await watch.settle():
+            await watch.wait_for_laggards(groups, leaders, TIMEOUT_S, write)
+        return check_replicas(RunRecord(replicas=watch.replicas))[0], polls_s
+
+    return sim_loop.run(main(), sim_loop.SimLoop())
+
+
+@pytest.mark.parametrize("leaders", [("n1",), ()], ids=["leader", "leaderless"])
+def test_a_node_that_stays_behind_is_named_with_both_positions(leaders):
+    check, polls_s = outcome(stuck, leaders=leaders)
+    (lag,) = check.findings
+    assert check.valid == "invalid"
+    assert (lag.node, lag.position, lag.other, lag.other_position) == ("n3", "entry 3", "n1", "entry 20")
+    assert max(polls_s) >= LOAD_S + TIMEOUT_S
+    assert len(polls_s) < 40
+
+
+def test_background_writes_do_not_hide_a_node_that_stays_behind():
+    assert outcome(stuck, n1=int)[0].valid == "invalid"
+
+
+@pytest.mark.parametrize(
+    "case",
+    [
+        pytest.param({"n3": lambda at_s: healthy(at_s) if at_s > 75 else stuck(at_s)}, id="backoff"),
+        pytest.param({"n3": lambda at_s: int(at_s / 30)}, id="slow"),
+        pytest.param({"n3": lambda at_s: stuck(at_s) if at_s < 30 else None}, id="down"),
+    ],
+)
+def test_a_node_that_moves_in_time_or_is_down_is_not_behind(case):
+    assert outcome(**case)[0].valid == "valid"
+
+
+@pytest.mark.parametrize(
+    "case",
+    [
+        pytest.param({"n3": lambda at_s: min(healthy(at_s), LOAD_S - 1)}, id="lacks the last commit"),
+        pytest.param({"n3": lambda at_s: int(9 * at_s), "n1": lambda at_s: int(10 * at_s)}, id="never idle"),
+        pytest.param({"n3": lambda at_s: "0 of shard b"}, id="other shard"),
+        pytest.param({"n3": lambda at_s: 0, "n2": lambda at_s: 0, "leaders": ("n1", "n2")}, id="idle shard"),
+        pytest.param({"n3": stuck, "groups": [("n1", "n2")]}, id="excused"),
+        pytest.param({"n3": stuck, "groups": [("n1", "n2"), ("n3",)]}, id="other role"),
+    ],
+)
+def test_nodes_that_rightly_differ_do_not_hold_up_the_run(case):
+    check, polls_s = outcome(**case)
+    assert check.valid == "valid"
+    assert max(polls_s) < LOAD_S + 7
+
+
+def test_a_node_may_catch_up_only_at_the_next_write():
+    writes = []
+
+    async def write():
+        writes.append(now_s())
+
+    assert outcome(lambda at_s: healthy(at_s) if writes else stuck(at_s), write=write)[0].valid == "valid"
