@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from pathlib import Path
-from typing import Any, Literal, TypeAlias
+from typing import Any, Literal, Self, TypeAlias
 
 import msgspec
 
@@ -203,6 +203,26 @@ class Config(msgspec.Struct, metaclass=_ConfigMeta, frozen=True, dict=True, forb
     payload_bytes: int = 0
     covered_sites: str = ""
     cpu_model: str = "x86-64-v3"
+
+    def replace(self, **changes: Any) -> Self:
+        """Return a copy with these settings changed. They count as set explicitly, as do the original's keywords.
+
+        `msgspec.structs.replace` forgets the keywords, so one that equals its default would be fitted to the system.
+        """
+        config = msgspec.structs.replace(self, **changes)
+        names = {*self.__dict__.get("_keywords", ()), *changes}
+        config.__dict__["_keywords"] = sorted(name for name in names if getattr(config, name) is not None)
+        return config
+
+    def __copy__(self) -> Self:
+        return self.replace()
+
+    def __replace__(self, **changes: Any) -> Self:
+        return self.replace(**changes)
+
+    def __reduce__(self) -> tuple[Any, ...]:
+        """Keep the keywords through `pickle` and `copy.deepcopy`."""
+        return type(self), msgspec.structs.astuple(self), self.__dict__
 
     @property
     def is_scenario(self) -> bool:
