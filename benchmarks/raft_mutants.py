@@ -55,6 +55,7 @@ from splitbrain.harness.config.seeds import seed_range
 from splitbrain.harness.record.failure import CRASH
 from splitbrain.harness.subjects import run_task
 from splitbrain.harness.subjects.base import Result, Task
+from splitbrain.harness.subjects.prepare import Prepared
 from splitbrain.raft import core
 from splitbrain.raft.core import Options
 
@@ -73,7 +74,7 @@ HALVES = ("tuning", "held-out")
 KILLED = ("invalid", "crash", "unknown", "timeout")
 SEED_CPU_S = 10.0  # the slowest seed of the correct store takes less than one second
 MEMORY_BYTES = 6 << 30
-DEFAULT_SWEEP = Task(Config(), 0, keep=False, stated=())
+DEFAULT_SWEEP = Task(Prepared(Config(), (), "search"), 0, keep=False)
 
 _PAIRS: Sequence[tuple[Any, Any]] = (
     (ast.Lt, ast.LtE), (ast.Gt, ast.GtE), (ast.Eq, ast.NotEq), (ast.Is, ast.IsNot), (ast.In, ast.NotIn),

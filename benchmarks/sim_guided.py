@@ -30,6 +30,7 @@ from splitbrain.harness.config import Config
 from splitbrain.harness.plan.search import SHORT_RECOVERY_S, SHORT_S, varied
 from splitbrain.harness.subjects import run_task
 from splitbrain.harness.subjects.base import Task
+from splitbrain.harness.subjects.prepare import Prepared
 
 BUGS = ("stale-suffix-retained", "uptodate-wrong-order")
 ARMS = {"random": "#888888", "swarm": "#d9930d", "default": "#2c6fbb", "guided": "#c0392b"}
@@ -90,8 +91,8 @@ def hunt(bug, arm, first, seconds_max):
     while True:
         seed, runs = first + runs, runs + 1
         plan = guided.plan(seed) if arm == "guided" else None
-        stated = STATED if arm == "default" else None
-        result = run_task(Task(config, seed, swarm=arm == "swarm", keep=False, plan=plan, stated=stated))
+        prepared = Prepared(config, tuple(STATED), {"default": "search", "swarm": "swarm"}.get(arm, "none"))
+        result = run_task(Task(prepared, seed, keep=False, plan=plan))
         seconds = time.process_time() - started_s
         if result.broken or seconds >= seconds_max:
             return {"runs": runs, "seconds": round(seconds, 3), "found": bool(result.broken)}

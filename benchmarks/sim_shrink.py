@@ -26,7 +26,7 @@ from splitbrain.harness.shrink.driver import Budget
 from splitbrain.harness.shrink.simulated import shrink
 from splitbrain.harness.subjects import run_task
 from splitbrain.harness.subjects.base import Task
-from splitbrain.harness.subjects.cluster import config_of
+from splitbrain.harness.subjects.prepare import Prepared
 from splitbrain.harness.systems import by_name
 
 OPERATIONS_MAX, FAULTS_MAX = 12, 5
@@ -74,9 +74,9 @@ def failing(bug, look_s):
     """The plan of the first run that fails."""
     started_s = time.process_time()
     for seed in itertools.count():
-        task = Task(Config(bug=bug), seed, keep=False, stated=("bug",))
+        task = Task(Prepared(Config(bug=bug), ("bug",), "search"), seed, keep=False)
         if run_task(task).broken:
-            return plans.draw(config_of(task), seed)
+            return task.draw()
         if time.process_time() - started_s > look_s:
             break
     return None

@@ -5,6 +5,7 @@ import pytest
 from splitbrain.harness import plan as plans
 from splitbrain.harness.subjects import run_task
 from splitbrain.harness.subjects.base import Task
+from splitbrain.harness.subjects.prepare import Prepared
 
 #: Options of a short run in which about every second seed has a stale read.
 STALE_READ = (
@@ -37,7 +38,9 @@ def found_within(seeds, run, *, until):
 def failing_plan(config, check="linearizable"):
     """The plan of the first seed for which that check is invalid; the seed of the configuration is ignored."""
     result = found_within(
-        40, lambda seed: run_task(Task(config, seed, keep=False)), until=lambda one: check in one.broken
+        40,
+        lambda seed: run_task(Task(Prepared(config), seed, keep=False)),
+        until=lambda one: check in one.broken,
     )
     return plans.draw(config, result.seed)
 

@@ -19,14 +19,13 @@ from typing import Any, Literal
 import msgspec
 from msgspec.structs import replace
 
-from splitbrain.harness import plan as plans
 from splitbrain.harness.campaign.loop import run_tasks
 from splitbrain.harness.config import Config
 from splitbrain.harness.record.failure import CRASH
 from splitbrain.harness.shrink.driver import Budget
 from splitbrain.harness.shrink.simulated import shrink
 from splitbrain.harness.subjects.base import Task
-from splitbrain.harness.subjects.cluster import config_of
+from splitbrain.harness.subjects.prepare import Prepared
 
 #: The checks that need more than the history.
 INTERNAL_CHECKS = frozenset({"invariants", "liveness", CRASH})
@@ -110,7 +109,7 @@ def hunt(mutant: Mutant) -> HuntResult:
     first_failing_task: Task | None = None
     elapsed_s = first_run_s = 0.0
     # Each seed chooses random values for all settings except the bug. The runs are not stored.
-    task = Task(mutant.config, 0, keep=False, stated=("bug",))
+    task = Task(Prepared(mutant.config, ("bug",), "search"), 0, keep=False)
 
     # The tasks are consumed one at a time. So each sees the current `first` and `elapsed_s`, and in the loop below
     # `task` is the one that gave the result.
@@ -127,7 +126,7 @@ def hunt(mutant: Mutant) -> HuntResult:
         runs += 1
         before_s, elapsed_s = elapsed_s, time.process_time() - started_s
         if result.broken:  # the names of the checks that failed
-            workload = config_of(task).workload
+            workload = task.prepared.config_of(seed).workload
             if first is None:
                 first = Detection(seed, round(elapsed_s, 2), result.broken[0], workload, result.command)
                 first_failing_task = task
@@ -149,7 +148,7 @@ def hunt(mutant: Mutant) -> HuntResult:
 
 def _shrunk_size(task: Task, seconds: float) -> tuple[int, int] | None:
     """Shrink a failure, and return its numbers of operations and faults."""
-    plan = plans.draw(config_of(task), task.seed)
+    plan = task.draw()
     shrunk = shrink(plan, Budget(seconds=seconds, clock=time.process_time))
     if shrunk is None or shrunk.run is None:
         return None

@@ -55,7 +55,6 @@ class Campaign:
     Attributes:
         task: the template of all tasks. Its seed is replaced, and its `keep` (whether to store a run) is turned off
             once `STORED_MAX` runs are stored.
-        stated: the names of the settings that the user set explicitly, if the task does not list them.
         is_single_run: the user asked for one particular seed, so the rules for many seeds do not apply.
         stops_at_failure: start no seed after one has failed. Seeds start in order, so the lowest failing one is found.
         until_s: start no seed after this many seconds.
@@ -63,17 +62,17 @@ class Campaign:
     """
 
     task: Task
-    stated: tuple[str, ...] = ()
     is_single_run: bool = False
     stops_at_failure: bool = False
     until_s: float | None = None
     tally: Tally = field(init=False)
 
     def __post_init__(self) -> None:
-        config, stated = self.task.config, self.task.stated or self.stated
-        self.tally = Tally.of(config, stated)
+        prepared = self.task.prepared
+        self.tally = Tally.of(prepared.config, prepared.explicit)
         if self.is_single_run:
-            self.task = replace(self.task, config=for_single_run(config, stated))
+            config = for_single_run(prepared.config, prepared.explicit)
+            self.task = replace(self.task, prepared=replace(prepared, config=config))
             self.tally.required_faults, self.tally.requires_properties = (), False
 
     def run(

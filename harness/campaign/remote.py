@@ -111,7 +111,7 @@ def _end_child(thread: int) -> None:
 def pack(work: Callable[[Task], Result], task: Task) -> Parcel:
     """Run a task with a temporary folder for its runs (the store), and archive the run directory if it keeps one."""
     with tempfile.TemporaryDirectory(prefix="splitbrain-") as store:
-        result = work(replace(task, config=replace(task.config, store=store)))
+        result = work(replace(task, prepared=task.prepared.with_settings(store=store)))
         if result.run_dir is None:
             return Parcel(task, result)
         run_dir, archive, size = Path(result.run_dir), io.BytesIO(), 0

@@ -25,6 +25,7 @@ from splitbrain.harness.config.own_code import short
 from splitbrain.harness.errors import ConfigError, SetupError
 from splitbrain.harness.record.store import unwritable
 from splitbrain.harness.subjects.base import DISAGREEMENT, Result
+from splitbrain.harness.subjects.prepare import Prepared
 from splitbrain.harness.verdict.stored import signature_of
 
 SAME_SECOND_MAX = 1000  # the number of file names to try for sweeps that start in the same second
@@ -40,6 +41,7 @@ class Header(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
         stated: the names of the settings that the user set; each seed draws the others. With None it draws none.
         until_s: the time limit, which starts anew on resuming; None for no limit. Unset in files of version 0.1.0.
         code_version: a digest of the tested code; None in files up to version 0.5.0.
+        explicit: the names of the settings that the user set, also if `stated` is None; empty up to version 0.6.0.
     """
 
     config: Config
@@ -52,6 +54,27 @@ class Header(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     stated: tuple[str, ...] | None = None
     until_s: float | msgspec.UnsetType | None = msgspec.UNSET
     code_version: str | None = None
+    explicit: tuple[str, ...] = ()
+
+    @classmethod
+    def of(cls, prepared: Prepared, first: int, last: int, until_s: float | None) -> Self:
+        """Return the header of a new sweep."""
+        return cls(
+            prepared.config,
+            first,
+            last,
+            swarm=prepared.variation == "swarm",
+            stated=prepared.explicit if prepared.variation == "search" else None,
+            until_s=until_s,
+            explicit=prepared.explicit,
+        )
+
+    @property
+    def prepared(self) -> Prepared:
+        """The sweep's settings, as they were fitted when it began."""
+        if self.stated is not None:
+            return Prepared(self.config, self.stated, "search")
+        return Prepared(self.config, self.explicit, "swarm" if self.swarm else "none")
 
 
 class ResultsFile:

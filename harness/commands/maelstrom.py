@@ -18,7 +18,6 @@ from rich.markup import escape
 
 from splitbrain.checkers.verdict.words import counted
 from splitbrain.harness import clusters
-from splitbrain.harness import config as configs
 from splitbrain.harness.campaign.loop import Campaign
 from splitbrain.harness.clusters.maelstrom.cluster import LOGS
 from splitbrain.harness.clusters.maelstrom.journal import Journal
@@ -26,7 +25,7 @@ from splitbrain.harness.clusters.maelstrom.network import DISTRIBUTIONS
 from splitbrain.harness.commands.console import Console
 from splitbrain.harness.commands.recording import new_run
 from splitbrain.harness.commands.run import add_verbose_flag, print_summary, run_with_progress
-from splitbrain.harness.config import durations, flags
+from splitbrain.harness.config import Resolved, durations, flags
 from splitbrain.harness.config.flags import command_of
 from splitbrain.harness.config.own_code import MAELSTROM
 from splitbrain.harness.config.seeds import fresh_seed
@@ -36,7 +35,8 @@ from splitbrain.harness.record.results import Results
 from splitbrain.harness.run.execute import Execution
 from splitbrain.harness.subjects import settings
 from splitbrain.harness.subjects.base import Result, Task
-from splitbrain.harness.subjects.cluster import ClusterSubject, summarize
+from splitbrain.harness.subjects.cluster import summarize
+from splitbrain.harness.subjects.prepare import prepare
 from splitbrain.harness.workloads.maelstrom import WORKLOADS
 from splitbrain.harness.workloads.maelstrom import by_name as workload_by_name
 from splitbrain.harness.workloads.maelstrom.topologies import TOPOLOGIES
@@ -164,7 +164,7 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
             "machine's clock. auto (default): virtual if this machine supports it"
         ),
     )
-    add_verbose_flag(parser)
+    add_verbose_flag(parser, shows_sources=True)
     add("--log-stderr", action="store_true", help="show what nodes printed to standard error, after the run")
     add("--log-net-send", action="store_true", help="show messages as they are sent")
     add("--log-net-recv", action="store_true", help="show messages as they arrive")
@@ -202,13 +202,16 @@ def main(args: argparse.Namespace) -> int:
     """Run seeds until one is not valid."""
     if args.test_count < 1:
         raise ConfigError(f"test count is {args.test_count}; give a number of at least 1")
-    config = config_of(args)
+    prepared = prepare(settings_of(args), "campaign")
+    config = prepared.config
     Journal.shows_sent, Journal.shows_arrived = args.log_net_send, args.log_net_recv
     first_seed = config.seed if config.seed is not None else fresh_seed()
     console = Console()
+    if args.verbose:
+        console.print_plain(*prepared.source_lines())
 
     def run_and_print(task: Task) -> Result:
-        seed, plan = task.seed, ClusterSubject().draw(task)
+        seed, plan = task.seed, task.draw()
         clusters.check(plan)
         with new_run(Path(config.store), plan) as run_dir:
             console.print(
@@ -229,8 +232,7 @@ def main(args: argparse.Namespace) -> int:
         return summarize(execution)
 
     campaign = Campaign(
-        Task(config, first_seed),
-        stated=("faults",),  # the faults count as the user's explicit choice
+        Task(prepared, first_seed),
         is_single_run=args.test_count == 1,
         stops_at_failure=True,
     )
@@ -275,7 +277,7 @@ def _focus_on_protocol_error(execution: Execution) -> Execution:
     return dataclasses.replace(execution, checks=protocol_errors)
 
 
-def config_of(args: argparse.Namespace) -> configs.Config:
+def settings_of(args: argparse.Namespace) -> Resolved:
     """Translate the flags into a configuration.
 
     Raises:
@@ -305,7 +307,7 @@ def config_of(args: argparse.Namespace) -> configs.Config:
     }
     if args.availability is not None:
         values["checkers"] = [f"answered:share={_parse_availability(args.availability)}"]
-    return settings.load(None, values, defaults=DEFAULTS).config
+    return settings.load(None, values, defaults=DEFAULTS)
 
 
 def _parse_concurrency(text: str, nodes: int) -> int:

@@ -30,14 +30,15 @@ from splitbrain.harness import plan as plans
 from splitbrain.harness import systems, workloads
 from splitbrain.harness.campaign import pool
 from splitbrain.harness.campaign.loop import Campaign
-from splitbrain.harness.config import Config, changed_settings
+from splitbrain.harness.config import Config
 from splitbrain.harness.config.own_code import short
+from splitbrain.harness.config.resolve import resolve_object
 from splitbrain.harness.errors import Interrupted, SetupError
 from splitbrain.harness.run.execute import execute
 from splitbrain.harness.run.progress import QuietProgress
 from splitbrain.harness.subjects.base import Result, Task
 from splitbrain.harness.subjects.cluster import summarize
-from splitbrain.harness.subjects.fitting import fitted
+from splitbrain.harness.subjects.prepare import Prepared, prepare
 from splitbrain.harness.systems.contract import OPERATIONS
 
 Log = Callable[[str], object]  # takes a line of progress
@@ -109,11 +110,12 @@ def measure(
         config = msgspec.structs.replace(base, workload=workload, system=bug)
         if not is_served(config):
             return Cell(workload, bug, None, 0, of_system=True)
-        config = fitted(config, changed_settings(config), log)
+        prepared = prepare(resolve_object(config), "draft", times="measured", log=log)
     else:
         config = msgspec.structs.replace(base, workload=workload, bug=None if bug == NONE else bug)
-    workload_checks = {"linearizable", *(short(call.name) for call in _checker_calls(config))}
-    campaign = Campaign(Task(config, 0))
+        prepared = Prepared(config, purpose="draft")
+    workload_checks = {"linearizable", *(short(call.name) for call in _checker_calls(prepared.config))}
+    campaign = Campaign(Task(prepared, 0))
     for result in campaign.run(range(seeds), work=lambda task: _run(task, log)):
         log(
             f"  {Path(workload).name} {Path(bug).name} seed {result.seed}: {result.answered} of {result.ops} "
@@ -143,7 +145,7 @@ def _run(task: Task, log: Log) -> Result:
     for is_last_attempt in (False, True):
         try:
             with tempfile.TemporaryDirectory() as directory:
-                execution = execute(plans.draw(config, seed), Path(directory), QuietProgress())
+                execution = execute(task.draw(), Path(directory), QuietProgress())
         except SetupError as error:
             if is_last_attempt:
                 raise

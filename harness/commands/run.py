@@ -24,6 +24,7 @@ from splitbrain.harness.report import summary
 from splitbrain.harness.run.execute import Execution
 from splitbrain.harness.subjects import settings, single_run, subject_of
 from splitbrain.harness.subjects.base import Subject
+from splitbrain.harness.subjects.prepare import prepare
 from splitbrain.harness.verdict import report
 from splitbrain.harness.verdict.signature import describe_and_quote
 
@@ -46,7 +47,7 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
     parser.description = f"{parser.description}\n\n{EXAMPLES}"
     parser.formatter_class = argparse.RawDescriptionHelpFormatter
     flags.add_run_flags(parser)
-    add_verbose_flag(parser)
+    add_verbose_flag(parser, shows_sources=True)
     parser.add_argument(
         "--json", action="store_true", help="print one JSON object as the last line of standard output"
     )
@@ -55,7 +56,7 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
 def main(args: argparse.Namespace) -> int:
     """Load, plan, run, check, report."""
     plan, rerun_command, is_seed_random = plan_of(args)
-    plan = single_run.prepare(plan)
+    plan = single_run.validate_plan(plan)
     with new_run(Path(plan.config.store), plan) as run_dir:
         console = Console(stderr=args.json)
         console.print(_headline(plan), highlight=False, soft_wrap=True)
@@ -71,9 +72,11 @@ def main(args: argparse.Namespace) -> int:
 def plan_of(args: argparse.Namespace) -> tuple[Plan, str, bool]:
     """Draw the plan that the flags describe; return it, the command that repeats it, and whether its seed is random."""
     fault_plan = Path(args.fault_plan) if args.fault_plan is not None else None
-    config, explicit = settings.load(args.config, flags.options_of(args))
-    plan = single_run.draw(config, explicit, fault_plan)
-    return plan, settings.rerun_command(plan.config, plan.seed, fault_plan), config.seed is None
+    prepared = prepare(settings.load(args.config, flags.options_of(args)), "run", fault_plan=fault_plan)
+    if args.verbose:
+        Console(stderr=args.json).print_plain(*prepared.source_lines())
+    plan = prepared.plan()
+    return plan, settings.rerun_command(plan.config, plan.seed, fault_plan), prepared.config.seed is None
 
 
 def _headline(plan: Plan) -> str:
@@ -118,11 +121,12 @@ def run_with_progress(
     return execution
 
 
-def add_verbose_flag(parser: argparse.ArgumentParser) -> None:
+def add_verbose_flag(parser: argparse.ArgumentParser, *, shows_sources: bool = False) -> None:
+    sources = ", and the source of each changed setting" if shows_sources else ""
     parser.add_argument(
         "--verbose",
         action="store_true",
-        help="print all evidence of a failure, instead of a one-screen report",
+        help=f"print all evidence of a failure, instead of a one-screen report{sources}",
     )
 
 

@@ -26,7 +26,7 @@ from splitbrain.checkers.verdict.text import one_line, shell_command
 from splitbrain.checkers.verdict.words import counted
 from splitbrain.harness.campaign.loop import Campaign
 from splitbrain.harness.campaign.tally import Group
-from splitbrain.harness.config import SCENARIO_S_MAX, Config, durations, flags
+from splitbrain.harness.config import SCENARIO_S_MAX, durations, flags
 from splitbrain.harness.config.requirements import for_campaign
 from splitbrain.harness.config.seeds import seed_range
 from splitbrain.harness.config.table import SCENARIO_SETTINGS
@@ -34,6 +34,7 @@ from splitbrain.harness.errors import JSON_VALID, ConfigError, Interrupted, Setu
 from splitbrain.harness.record import files
 from splitbrain.harness.subjects import settings, subject_of
 from splitbrain.harness.subjects.base import Result, Task
+from splitbrain.harness.subjects.prepare import prepare
 from splitbrain.harness.subjects.scenario import ScenarioSubject
 from splitbrain.harness.subjects.scenario_failure import SHRINK_S
 
@@ -115,13 +116,16 @@ def main(args: argparse.Namespace) -> int:
     """Run seeds until one fails, or all of them, and explain one failure of each kind."""
     started_s = time.monotonic()
     _validate(args)
-    config = _config_of(args)
+    prepared = prepare(settings.load(None, flags.options_of(args, SCENARIO_SETTINGS)), "campaign")
+    config = prepared.config
+    if not config.is_scenario:  # a test of a cluster, which may be unable to run here
+        subject_of(config).validate(prepared.plan(config.seed or 0))
     assert config.scenario is not None, "the command names one"
     test = settings.load_test(config.scenario.test)
     seeds = _seeds(args, 1 if config.scenario.search is not None else test.seeds)
     out = sys.stderr if args.json else sys.stdout
     # A test of a cluster stores a failure as it runs (`keep`); a scenario's is stored later, after shrinking.
-    task = Task(config, seeds[0] if seeds else 0, keep=not config.is_scenario)
+    task = Task(prepared, seeds[0] if seeds else 0, keep=not config.is_scenario)
     campaign = Campaign(task, is_single_run=args.seed is not None, stops_at_failure=not args.keep_going)
     command = _Command(args, campaign, out)
     try:
@@ -155,19 +159,6 @@ def _validate(args: argparse.Namespace) -> None:
         raise ConfigError(f"jobs is {args.jobs}; give a number of processes, or 0 for one for each core")
     if not 0 <= args.budget <= SCENARIO_S_MAX:
         raise ConfigError(f"budget is {args.budget:g}; give a number of seconds from 0 to {SCENARIO_S_MAX:g}")
-
-
-def _config_of(args: argparse.Namespace) -> Config:
-    config, explicit = settings.load(None, flags.options_of(args, SCENARIO_SETTINGS))
-    if config.is_scenario:
-        return config
-    from splitbrain.harness.subjects.fitting import fitted  # noqa: PLC0415 - slow to load
-
-    # A test of a cluster: fit the other settings to its system, and reject a plan that cannot run here.
-    config = fitted(config, explicit)
-    subject = subject_of(config)
-    subject.validate(subject.draw(Task(config, config.seed or 0)))
-    return config
 
 
 def _seeds(args: argparse.Namespace, by_default: int) -> range:

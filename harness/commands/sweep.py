@@ -2,8 +2,8 @@
 
 Each result is appended to a results file, from which `--resume` continues an interrupted sweep.
 
-By default each seed also draws the settings that the user did not set explicitly. `stated` holds the names of the
-explicit ones; it is None with `--as-stated` (nothing is drawn) and with `--swarm` (only load and faults are drawn).
+By default each seed also draws the settings that the user did not set explicitly. With `--swarm` it draws only load
+and faults, and with `--as-stated` nothing.
 """
 
 from __future__ import annotations
@@ -17,20 +17,19 @@ from pathlib import Path
 import msgspec
 
 from splitbrain.checkers.verdict.text import one_line, shell_command
-from splitbrain.harness import systems
 from splitbrain.harness.campaign import pool, results_file
 from splitbrain.harness.campaign.loop import Campaign, Workers
 from splitbrain.harness.campaign.results_file import Header, ResultsFile
 from splitbrain.harness.commands.console import Console
 from splitbrain.harness.commands.sweep_display import SweepDisplay
-from splitbrain.harness.config import Config, Resolved, flags, overlay, seconds
+from splitbrain.harness.config import Resolved, flags, overlay, seconds
 from splitbrain.harness.config.credentials.settings import concealed
 from splitbrain.harness.config.seeds import seed_range
 from splitbrain.harness.errors import ConfigError, CutShort
 from splitbrain.harness.subjects import settings, subject_of
 from splitbrain.harness.subjects.base import Task
 from splitbrain.harness.subjects.code_version import code_version
-from splitbrain.harness.subjects.fitting import fitted
+from splitbrain.harness.subjects.prepare import Variation, prepare
 
 SEEDS_DEFAULT = "0:100"
 SEEDS_UNTIL = f"0:{10**9}"  # the practically endless range of a sweep with --until
@@ -50,6 +49,9 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
         "--json", action="store_true", help="print one JSON object as the last line of standard output"
     )
     add = parser.add_argument
+    add(
+        "--verbose", action="store_true", help="when a sweep begins, print the source of each changed setting"
+    )
     add(
         "--seeds",
         metavar="A:B",
@@ -107,7 +109,7 @@ def main(args: argparse.Namespace) -> int:
         console.print_plain(GUIDED_NOTE)
     with contextlib.ExitStack() as stack:
         resolved = settings.load(args.config, flags.options_of(args))
-        file = stack.enter_context(_open_results_file(args, resolved, until_s))
+        file = stack.enter_context(_open_results_file(args, resolved, until_s, console))
         if until_s is None:
             until_s = _stored_until_s(file.header, console)
         # Real clusters run one at a time by default. Otherwise timeouts would reflect the machine's load.
@@ -119,7 +121,7 @@ def main(args: argparse.Namespace) -> int:
             from splitbrain.harness.campaign import dask  # noqa: PLC0415 - slow to load
 
             workers = stack.enter_context(dask.connect(args.dask, queued=queued))
-        display = _sweep(file, workers, until_s, resolved.explicit, console)
+        display = _sweep(file, workers, until_s, console)
         tally = display.tally
         lines = display.closing_lines()
         if tally.is_interrupted:
@@ -146,7 +148,9 @@ def _stored_until_s(header: Header, console: Console) -> float | None:
     return UNTIL_UNKNOWN_S
 
 
-def _open_results_file(args: argparse.Namespace, resolved: Resolved, until_s: float | None) -> ResultsFile:
+def _open_results_file(
+    args: argparse.Namespace, resolved: Resolved, until_s: float | None, console: Console
+) -> ResultsFile:
     """Validate the options, and create the results file or reopen it for `--resume`."""
     if args.seed is not None:
         raise ConfigError(f"--seed {args.seed} is for one run; a sweep takes --seeds A:B")
@@ -166,33 +170,25 @@ def _open_results_file(args: argparse.Namespace, resolved: Resolved, until_s: fl
         raise ConfigError(
             "--swarm randomizes the faults and the load, and --as-stated randomizes nothing; remove one of them"
         )
-    config, explicit = resolved
+    config = resolved.config
     default_seeds = (
         SEEDS_DEFAULT if config.scenario is None else f"0:{settings.load_test(config.scenario.test).seeds}"
     )
     first, last = seed_range(args.seeds or (default_seeds if args.until is None else SEEDS_UNTIL))
-    stated = None if args.swarm or args.as_stated else explicit
-    if not _draws_faults(config, stated):
-        config = fitted(config, explicit)  # scales the faults to the system's recovery times
-    header = Header(config, first, last, swarm=args.swarm, stated=stated, until_s=until_s)
-    return results_file.create(Path(config.store), _validated(header))
-
-
-def _draws_faults(config: Config, stated: tuple[str, ...] | None) -> bool:
-    """Whether each seed draws its own faults: on the simulated reference Raft, unless the user has named some."""
-    is_reference = config.cluster_kind.is_simulated and config.system == systems.RAFT
-    return is_reference and stated is not None and "faults" not in stated
+    variation: Variation = "swarm" if args.swarm else "none" if args.as_stated else "search"
+    prepared = prepare(resolved, "campaign", variation=variation)
+    if args.verbose:
+        console.print_plain(*prepared.source_lines())
+    return results_file.create(Path(config.store), _validated(Header.of(prepared, first, last, until_s)))
 
 
 def _validated(header: Header) -> Header:
     """Validate and build once here, rather than for each seed; return the header with today's `code_version`."""
-    # Faults that a seed draws always fit the other settings.
-    config = (
-        replace(header.config, faults=()) if _draws_faults(header.config, header.stated) else header.config
-    )
-    subject = subject_of(config)
-    plan = subject.draw(Task(config, header.first))
-    subject.validate(plan)
+    prepared = header.prepared
+    if prepared.draws_faults:  # those always fit the other settings
+        prepared = prepared.with_settings(faults=())
+    plan = replace(prepared, variation="none").plan(header.first)
+    subject_of(plan.config).validate(plan)
     return replace(header, code_version=code_version(plan))
 
 
@@ -224,16 +220,10 @@ def _reject_other_settings(resolved: Resolved, file: ResultsFile) -> None:
             )
 
 
-def _sweep(
-    file: ResultsFile, workers: Workers, until_s: float | None, stated: tuple[str, ...], console: Console
-) -> SweepDisplay:
-    """Run the seeds that the results file lacks, recording and displaying each result.
-
-    `stated` names the explicit settings, for the case that the header has None in their place.
-    """
+def _sweep(file: ResultsFile, workers: Workers, until_s: float | None, console: Console) -> SweepDisplay:
+    """Run the seeds that the results file lacks, recording and displaying each result."""
     header = file.header
-    task = Task(header.config, header.first, swarm=header.swarm, stated=header.stated)
-    campaign = Campaign(task, stated, until_s=until_s)
+    campaign = Campaign(Task(header.prepared, header.first), until_s=until_s)
     for result in file.done:
         campaign.tally.add(result)
     done = {result.seed for result in file.done}

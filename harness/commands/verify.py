@@ -15,17 +15,15 @@ from collections.abc import Iterator
 from dataclasses import replace
 from pathlib import Path
 
-import msgspec
 from rich.markup import escape
 
 from splitbrain.harness import clusters
-from splitbrain.harness import plan as plans
 from splitbrain.harness.clusters.node_files import finished_afterwards
 from splitbrain.harness.clusters.real.access import AdapterAccess
 from splitbrain.harness.clusters.real.cluster import RealCluster
 from splitbrain.harness.commands.adapter_checks import Finding, Verifier
 from splitbrain.harness.commands.console import Console
-from splitbrain.harness.config import flags
+from splitbrain.harness.config import Resolved, flags
 from splitbrain.harness.config.cluster_kinds import CLUSTER_KINDS
 from splitbrain.harness.config.resolve import resolve
 from splitbrain.harness.config.table import DEPLOYMENT_SETTINGS, SETTINGS
@@ -33,7 +31,7 @@ from splitbrain.harness.errors import EXIT_INVALID, EXIT_UNKNOWN, EXIT_VALID, Co
 from splitbrain.harness.process.interrupts import interruptible
 from splitbrain.harness.record import store
 from splitbrain.harness.run.settling import declared_settle_s
-from splitbrain.harness.subjects.fitting import adapted
+from splitbrain.harness.subjects.prepare import prepare
 from splitbrain.harness.systems.tuning import system_of
 
 DEFAULTS = {"cluster": "local", "nodes": 3, "faults": (), "time_limit_s": 1.0, "rate_hz": 1.0}
@@ -76,7 +74,7 @@ def main(args: argparse.Namespace) -> int:
             "see docs/own-system.md"
         )
     # A cluster is built from a plan. This plan's operations never run, so any supported workload will do.
-    plan = plans.draw(adapted(msgspec.structs.replace(config, workload=workloads[0]), explicit))
+    plan = prepare(Resolved(config.replace(workload=workloads[0]), explicit), "draft", times="ignored").plan()
     clusters.check(plan)
     console = Console(stderr=args.json)
     findings: list[Finding] = []

@@ -15,10 +15,11 @@ from splitbrain.harness import clusters, systems, workloads
 from splitbrain.harness import plan as plans
 from splitbrain.harness.commands.console import Console
 from splitbrain.harness.commands.measure import BUGS, is_served, table
-from splitbrain.harness.config import Config, changed_settings, flags, load, located
+from splitbrain.harness.config import Config, flags, load, located
+from splitbrain.harness.config.resolve import resolve_object
 from splitbrain.harness.config.table import DEPLOYMENT_SETTINGS, SETTINGS
 from splitbrain.harness.errors import ConfigError, unknown_name
-from splitbrain.harness.subjects.fitting import adapted
+from splitbrain.harness.subjects.prepare import prepare
 from splitbrain.harness.workloads import WORKLOADS
 from splitbrain.harness.workloads.base import Workload, defaults_of
 
@@ -126,7 +127,8 @@ def _measure_systems(args: argparse.Namespace, names: list[str]) -> int:
     for column, supported in served.items():
         for workload in supported[:1]:  # the first, if there is one
             sample = msgspec.structs.replace(config, system=column, workload=workload)
-            clusters.check(plans.draw(adapted(sample, changed_settings(sample), lambda _note: None), 0))
+            draft = prepare(resolve_object(sample), "draft", times="ignored", log=lambda _note: None)
+            clusters.check(draft.plan(0))
     _print_progress(
         f"{len(names)} workloads on {len(columns)} systems: up to {args.seeds} runs of {config.time_limit_s:g} s each"
     )

@@ -130,8 +130,8 @@ class SuiteCampaign:
     def __init__(self, suite: Suite) -> None:
         config = suite.config
         self.suite = suite
-        self.tally = Tally.of(config, suite.stated)
-        required = Requirements.of_campaign(config, suite.stated)
+        self.tally = Tally.of(config, suite.explicit)
+        required = Requirements.of_campaign(config, suite.explicit)
         # Requiring an effect of each kind of fault already implies an effect of some fault.
         self.tally.requires_any_fault = required.any_fault and not required.each_fault
         self.first_failure_s: float | None = None

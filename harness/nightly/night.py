@@ -37,7 +37,7 @@ from splitbrain.checkers.verdict.words import counted
 from splitbrain.harness.campaign import pool
 from splitbrain.harness.campaign.loop import run_tasks
 from splitbrain.harness.clusters.real.host import scratch
-from splitbrain.harness.config import Config
+from splitbrain.harness.config import Config, Resolved
 from splitbrain.harness.errors import SetupError, SplitbrainError
 from splitbrain.harness.nightly import real_cluster, schedule
 from splitbrain.harness.nightly.findings import FAILING, Finding, Night, SuiteCampaign
@@ -51,7 +51,7 @@ from splitbrain.harness.reproduce import corpus, trials
 from splitbrain.harness.reproduce.corpus import FailureRecord
 from splitbrain.harness.subjects import subject_of
 from splitbrain.harness.subjects.base import DISAGREEMENT, Result, StoredRun, Task
-from splitbrain.harness.subjects.fitting import fitted
+from splitbrain.harness.subjects.prepare import prepare
 from splitbrain.harness.verdict.signature import describe
 
 #: The fractions of the budget at which the rechecks and the fresh seeds end.
@@ -168,7 +168,8 @@ class _NightRunner:
             if suite.config.cluster_kind.is_simulated and suite.config.scenario is None:
                 continue
             try:
-                config = fitted(suite.config, suite.stated, partial(self._log_for_suite, suite))
+                resolved = Resolved(suite.config, suite.explicit)
+                config = prepare(resolved, "campaign", log=partial(self._log_for_suite, suite)).config
             except SplitbrainError as error:
                 self._night.add_problem(f"suite {suite.name}: {error}")
             else:
@@ -616,7 +617,7 @@ def _reproduction(suite: Suite, task: Task, result: Result) -> tuple[Plan, str]:
 
     In the simulator the story is empty until shrinking makes a timeline. Elsewhere it is the checks' output.
     """
-    plan = suite.applied_to(subject_of(task.config).draw(task))
+    plan = suite.applied_to(task.draw())
     if result.run_dir is not None:
         plan = trials.reproduction_of(plan, Path(result.run_dir))
     story = "" if plan.config.cluster_kind.is_simulated else "".join(f"{line}\n" for line in result.evidence)

@@ -1,7 +1,6 @@
 """Chooses the suite that runs the next fresh (newly drawn) seed of a nightly run, and the length of that run.
 
-Most runs are short, so that many seeds fit into the budget. `Task.stated` names the settings that stay fixed; the
-seed randomizes the others, and with None it randomizes nothing.
+Most runs are short, so that many seeds fit into the budget.
 """
 
 from __future__ import annotations
@@ -19,6 +18,7 @@ from splitbrain.harness.plan import timing_of
 from splitbrain.harness.plan.profiles import variant_of
 from splitbrain.harness.reproduce.trials import SEED_MAX
 from splitbrain.harness.subjects.base import Task
+from splitbrain.harness.subjects.prepare import Prepared
 
 SHORT_S = 5.0  # the time limit of a short run outside the simulator
 #: A virtual suite begins with so many short runs. Their failures are much cheaper to shrink, measure and confirm.
@@ -71,14 +71,12 @@ def task_of(suite: Suite, *, is_long: bool) -> Task:
     Elsewhere a short run lasts `SHORT_S`. But if the system's recovery times are known (`timing_of`), all its runs are
     long: its faults are scaled to those times and would not fit. A scenario (an asyncio test) is left unchanged.
     """
-    config, stated = suite.config, None  # None: the seed randomizes no setting
+    config, explicit = suite.config, suite.explicit
     if config.scenario is None and suite.is_simulated:
         # Leave the time limit to the seed, unless this is a long run.
-        stated = tuple(name for name in suite.stated if name != "time_limit_s")
+        explicit = tuple(name for name in explicit if name != "time_limit_s")
         if is_long:
-            stated += ("time_limit_s",)
-    elif config.scenario is None:
-        stated = suite.stated if not config.cluster_kind.is_simulated else None
-        if not is_long and timing_of(config) is None:
-            config = replace(config, time_limit_s=min(config.time_limit_s, SHORT_S))
-    return Task(config, 0, suite=suite.name, stated=stated)
+            explicit += ("time_limit_s",)
+    elif config.scenario is None and not is_long and timing_of(config) is None:
+        config = replace(config, time_limit_s=min(config.time_limit_s, SHORT_S))
+    return Task(Prepared(config, explicit, "search"), 0, suite=suite.name)

@@ -38,7 +38,7 @@ from msgspec.structs import replace
 
 from splitbrain.harness import config as configs
 from splitbrain.harness.archive.prune import bytes_of
-from splitbrain.harness.config import Config, paths
+from splitbrain.harness.config import Config, Resolved, paths
 from splitbrain.harness.config.credentials.masking import mask_value
 from splitbrain.harness.config.credentials.settings import with_secrets_of
 from splitbrain.harness.config.resolve import NIGHTLY_KEYS
@@ -49,8 +49,7 @@ from splitbrain.harness.errors import ConfigError, SetupError
 from splitbrain.harness.plan import Plan
 from splitbrain.harness.subjects import settings as subject_settings
 from splitbrain.harness.subjects import subject_of
-from splitbrain.harness.subjects.base import Task
-from splitbrain.harness.subjects.fitting import adapted
+from splitbrain.harness.subjects.prepare import prepare
 
 DEFAULT_FILE = Path("splitbrain.toml")
 _FILES_MAX = 100  # TOML files of one folder that are searched for suites
@@ -67,14 +66,14 @@ class Suite(msgspec.Struct, frozen=True):
     Attributes:
         share: its weight when the time is divided among the suites.
         config: the settings of its runs.
-        stated: the names of the settings that the file sets; each seed draws the others (`harness.plan.search`).
+        explicit: the names of the settings in the file; each seed draws the others (`harness.plan.search`).
         part, parts: `parts` shards run this suite, and this shard is number `part` of them, counted from 0.
     """
 
     name: str
     share: float
     config: Config
-    stated: tuple[str, ...] = ()
+    explicit: tuple[str, ...] = ()
     part: int = 0
     parts: int = 1
 
@@ -334,19 +333,18 @@ def _suite(file: Path, name: str, table: str, given: Mapping[str, Any], artifact
             f"{where}: a nightly run draws new seeds; remove seed, and use --seed to repeat a run"
         )
     try:
-        config, stated = subject_settings.load(
+        config, explicit = subject_settings.load(
             None, options, defaults={"time_limit_s": TIME_LIMIT_S}, beside=file.resolve().parent
         )
         # Pin the time limit, so that it is not scaled: only a slow system on real nodes gets longer runs.
         if config.cluster_kind.is_simulated:
-            stated = tuple(sorted({*stated, "time_limit_s"}))
+            explicit = tuple(sorted({*explicit, "time_limit_s"}))
         # Draw a plan to find configuration errors early. If the machine lacks something (`SetupError`), this suite's
         # runs will report that, and the other suites can still run.
         with contextlib.suppress(SetupError):
-            subject = subject_of(config)  # knows how to draw and validate this kind of test
-            with_defaults = adapted(config, stated, lambda _note: None)  # applies the adapter's defaults
-            subject.validate(subject.draw(Task(with_defaults, 0)))
-        return Suite(name, float(share), config, stated)
+            sample = prepare(Resolved(config, explicit), "campaign", times="ignored", log=lambda _note: None)
+            subject_of(config).validate(sample.plan(0))
+        return Suite(name, float(share), config, explicit)
     except ConfigError as error:
         line = line_of(file, error.setting, table) if error.setting else ""
         raise ConfigError(f"{where}: {error}{line}") from None

@@ -36,7 +36,7 @@ from splitbrain.harness.reproduce import corpus, trials
 from splitbrain.harness.reproduce.corpus import FailureRecord, Saved
 from splitbrain.harness.reproduce.trials import Outcome
 from splitbrain.harness.run.execute import Execution
-from splitbrain.harness.subjects import run_task, single_run, subject_of
+from splitbrain.harness.subjects import run_task, single_run
 from splitbrain.harness.subjects.base import CRASH_SIGNATURE, Result
 from splitbrain.harness.subjects.cluster import summarize
 from splitbrain.harness.verdict import stored
@@ -100,7 +100,7 @@ class Replay:
             raise ConfigError(
                 f"debug is {debugged_node!r}, which is no node; give one of {', '.join(plan.nodes)}"
             )
-        self.plan = self._next_plan = single_run.prepare(
+        self.plan = self._next_plan = single_run.validate_plan(
             replace(plan, until_s=until_s, debugged_node=debugged_node)
         )
         self._is_deterministic = plan.config.repeatability == "exact"
@@ -146,7 +146,7 @@ class Replay:
                 shown_rank, _ = self._shown
                 if self._judge(result) <= max(shown_rank, Outcome.UNDECIDED):
                     return result
-            plan = subject_of(task.config).draw(task)
+            plan = task.draw()
         execution = execute(plan)
         result = summarize(execution)
         self._is_interrupted = execution.results.interrupted

@@ -32,6 +32,7 @@ from splitbrain.harness.record.divergence import has_diverged
 from splitbrain.harness.record.performed import performed
 from splitbrain.harness.reproduce.corpus import FailureRecord, Saved
 from splitbrain.harness.subjects.base import Result, Task
+from splitbrain.harness.subjects.prepare import Prepared
 from splitbrain.nemesis.plan.faults import Hold
 from splitbrain.nemesis.plan.schedule import FaultEvent
 
@@ -83,8 +84,12 @@ def trial_task(saved: Saved, number: int, fresh: Task | None = None) -> Task:
     ):
         return task_of(_with_full_load(nearby(plan, seed, rng), original.config))
     if variant == "new plan":
-        template = fresh if fresh is not None and saved.original is None else Task(original.config, seed)
-        return replace(template, seed=seed, config=waived(template.config))
+        template = (
+            fresh if fresh is not None and saved.original is None else Task(Prepared(original.config), seed)
+        )
+        return replace(
+            template, seed=seed, prepared=replace(template.prepared, config=waived(template.config))
+        )
     source = original if variant == "original" else plan
     is_shifted = plan.config.repeatability != "statistical" or variant == "shifted best"
     return task_of(nearby(source, seed, rng) if is_shifted else source)
@@ -102,7 +107,7 @@ def _with_full_load(plan: Plan, config: Config) -> Plan:
 def task_of(plan: Plan) -> Task:
     """Return the task that runs a saved plan, without the requirement that its faults take effect (`waived`)."""
     config = waived(plan.config)
-    return Task(config, plan.seed, plan=for_replay(replace(plan, config=config)))
+    return Task(Prepared(config), plan.seed, plan=for_replay(replace(plan, config=config)))
 
 
 def for_replay(plan: Plan) -> Plan:

@@ -1,7 +1,7 @@
 """Takes a plan to its stored result: run it, check the history, and write the run directory.
 
 The commands `run` and `replay` both use this module. A run directory is *sealed* once its results and its report are
-written. The module also validates a configuration before a plan is made from it (`checked`).
+written.
 """
 
 from __future__ import annotations
@@ -19,11 +19,9 @@ from splitbrain.checkers.linear.online import Online
 from splitbrain.checkers.models import Register
 from splitbrain.checkers.plugins import own_code
 from splitbrain.checkers.plugins.user_checker import is_own
-from splitbrain.harness import clusters
 from splitbrain.harness import plan as plans
 from splitbrain.harness.clusters import make_cluster
 from splitbrain.harness.clusters.node_files import finished_afterwards
-from splitbrain.harness.config import Config
 from splitbrain.harness.errors import ConfigError, DisagreementError, SetupError
 from splitbrain.harness.plan import Plan
 from splitbrain.harness.plan.components import Components, resolve
@@ -38,9 +36,6 @@ from splitbrain.harness.run.load import LoadSource
 from splitbrain.harness.run.progress import Announcer, Progress
 from splitbrain.harness.verdict import judge, report
 from splitbrain.harness.verdict.checks import Check, merged
-from splitbrain.nemesis.plan.composition import kinds_in, parse
-from splitbrain.nemesis.plan.faults import FaultError
-from splitbrain.nemesis.plan.kinds import kind
 
 #: A run with at most this time limit is checked only at its end, since stopping it early would save little.
 SHORT_RUN_S = 5.0
@@ -181,40 +176,6 @@ def seal(
         if check.is_disagreement:
             raise DisagreementError(check.details["cause"], str(run_dir))
     return Execution(run_dir, result, checks, text, plan)
-
-
-def checked(config: Config) -> Config:
-    """Validate a configuration, and return it with the names of its nodes if its cluster chooses them.
-
-    Raises:
-        ConfigError: a workload, option, cluster, system or bug is unknown, or settings contradict each other.
-    """
-    components = resolve(config)
-    if config.with_log and components.model is None:
-        raise ConfigError(
-            f"--with-log needs a linearizability model, and the workload {config.workload} has none; "
-            "remove --with-log"
-        )
-    clusters.require(config.cluster)
-    _reject_untriggered_faults(components)
-    return clusters.with_nodes(config)
-
-
-def _reject_untriggered_faults(components: Components) -> None:
-    """Reject a reactive fault whose trigger is a fault that the run lacks: it would never be injected."""
-    try:
-        catalogue = plans.catalogue_of(components.config)
-        requested_kinds = kinds_in(parse(text, catalogue) for text in components.config.faults)
-        kinds = (*requested_kinds, *components.workload.faults)
-        # For each kind, the prefix of the name of the kind that triggers it; None if it needs no other.
-        triggers = {name: kind(name, catalogue).only_with for name in kinds}
-    except FaultError as error:
-        raise ConfigError(str(error)) from None
-    for name, trigger in triggers.items():
-        if trigger is not None and not any(present.startswith(trigger) for present in kinds):
-            raise ConfigError(
-                f"fault {name!r} is triggered by the fault {trigger!r}, which the run lacks; add --fault {trigger}"
-            )
 
 
 def online_check(plan: Plan) -> Online | None:

@@ -1,6 +1,7 @@
 """Subjects: the things under test, behind one interface.
 
     base           the interface `Subject`, with its input `Task` and its output `Result`
+    prepare        the one way from settings to a plan; it uses `fitting` and `variation`
     cluster        a workload on a cluster of any kind, Maelstrom's included
     scenario       an asyncio program in the simulator
     cluster_test   an async test that drives a cluster

@@ -20,6 +20,7 @@ from splitbrain.harness.config.credentials.masking import mask
 from splitbrain.harness.config.own_code import short
 from splitbrain.harness.errors import Valid
 from splitbrain.harness.record.failure import CRASH, Failure
+from splitbrain.harness.subjects.prepare import Prepared
 from splitbrain.harness.verdict.checks import Check, merged
 from splitbrain.harness.verdict.exercise import Exercise
 from splitbrain.harness.verdict.signature import Signature, by_relevance, normalize, signature
@@ -44,30 +45,34 @@ class Task(msgspec.Struct, frozen=True):
     """One seed to run.
 
     Attributes:
-        config: the configuration, except for the seed.
-        swarm: the seed draws its own mix of faults and rates.
+        prepared: the settings from which the seed draws its plan.
         keep: store a failure in a run directory.
         plan: run this plan instead of drawing one.
         suite: the name of the nightly suite, which is copied to the result.
-        stated: the names of the settings that the user set explicitly; the seed randomizes the others
-            (`harness.plan.search`). With None, the configuration is run as it is.
         monitors_invariants: without the monitor a run is a third faster, and only the history can show a failure.
         cpu_limit_s: CPU time after which a simulated run is interrupted.
         checks_determinism: a scenario that passes is run twice, and is unknown if the runs differ.
-        covered_sites: for each kind of fault, the sites that earlier seeds have covered. It applies with `stated`.
+        covered_sites: for each kind of fault, the sites that earlier seeds have covered. Only a search uses it.
     """
 
-    config: Config
+    prepared: Prepared
     seed: int
-    swarm: bool = False
     keep: bool = True
     plan: Plan | None = None
     suite: str = ""
-    stated: tuple[str, ...] | None = None
     monitors_invariants: bool = True
     cpu_limit_s: float | None = None
     checks_determinism: bool = False
     covered_sites: dict[str, tuple[str, ...]] = {}
+
+    @property
+    def config(self) -> Config:
+        """The settings before the seed varies them."""
+        return self.prepared.config
+
+    def draw(self) -> Plan:
+        """Return the given plan, or else draw that of the seed."""
+        return self.plan if self.plan is not None else self.prepared.plan(self.seed, self.covered_sites)
 
 
 class Result(msgspec.Struct, frozen=True):
@@ -211,9 +216,6 @@ def with_digest(result: Result, ops: Sequence[Op]) -> Result:
 
 class Subject(Protocol):
     """A thing under test."""
-
-    def draw(self, task: Task) -> Plan:
-        """Return the plan of a task."""
 
     def validate(self, plan: Plan) -> None:
         """Raise a `SplitbrainError` if the plan cannot run here, before anything is started or stored."""

@@ -18,22 +18,16 @@ from pathlib import Path
 from msgspec.structs import replace
 
 from splitbrain.harness import clusters
-from splitbrain.harness import plan as plans
 from splitbrain.harness.clusters.base import Cluster
-from splitbrain.harness.config import Config
-from splitbrain.harness.config.requirements import fault_kinds, for_campaign
+from splitbrain.harness.config.requirements import fault_kinds
 from splitbrain.harness.errors import (
     JSON_VALID,
     DisagreementError,
     InternalError,
     SetupError,
-    SplitbrainError,
     Valid,
 )
 from splitbrain.harness.plan import Plan
-from splitbrain.harness.plan.profiles import profiled
-from splitbrain.harness.plan.search import varied
-from splitbrain.harness.plan.swarm import swarmed
 from splitbrain.harness.process.interrupts import UNINTERRUPTED
 from splitbrain.harness.record import store
 from splitbrain.harness.record.divergence import events_of, events_sha256
@@ -56,8 +50,6 @@ from splitbrain.harness.subjects.settings import rerun_command
 from splitbrain.harness.subjects.stored_failures import note_stored
 from splitbrain.harness.verdict import exercise
 from splitbrain.harness.verdict.checks import Check
-from splitbrain.nemesis.live.site_guide import kind_at_site
-from splitbrain.nemesis.site_filter import SiteFilter
 
 
 class ClusterSubject:
@@ -74,10 +66,6 @@ class ClusterSubject:
         self.original_sha256: str | None = None
         self._generator = generator
 
-    def draw(self, task: Task) -> Plan:
-        """Return the plan of a task."""
-        return task.plan if task.plan is not None else _guided(plans.draw(config_of(task), task.seed), task)
-
     def validate(self, plan: Plan) -> None:
         """Reject a plan that this cluster or machine cannot perform."""
         online_check(plan)  # raises if the plan asks for an online check that is impossible
@@ -85,7 +73,7 @@ class ClusterSubject:
 
     def run(self, task: Task) -> Result:
         """Run and check one seed; if `Task.keep` is set, store a failure."""
-        plan = self.draw(task)
+        plan = task.draw()
         is_in_memory = plan.config.repeatability == "exact" and plan.config.scenario is None
         return _run_simulated(plan, task) if is_in_memory else self._run_stored(plan, task)
 
@@ -170,37 +158,6 @@ class ClusterSubject:
                 return result
             store.discard(run_dir)
         return replace(result, run_dir=None)
-
-
-def config_of(task: Task) -> Config:
-    """Return the configuration of a task's seed, in which the seed has randomized the settings that it may."""
-    config = for_campaign(task.config)
-    if task.stated is not None and not config.cluster_kind.is_simulated:
-        return profiled(config, task.seed, task.stated, _can_inject_disk_faults)
-    if task.stated is not None:
-        return varied(config, task.seed, task.stated)  # the simulator: draw the settings not in `stated`
-    return swarmed(config, task.seed) if task.swarm else config  # a swarm draws only the faults and the load
-
-
-def _can_inject_disk_faults(config: Config) -> bool:
-    """Whether the nodes would get FUSE disks. The other backend misses some writes, which makes a run unknown."""
-    from splitbrain.harness.clusters.real.faults import fuse_disks  # noqa: PLC0415 - only for real nodes
-
-    plan = plans.draw(replace(config, rate_hz=1.0), 0)
-    try:
-        clusters.check(plan)
-    except SplitbrainError:
-        return False
-    return fuse_disks.is_used(plan)
-
-
-def _guided(plan: Plan, task: Task) -> Plan:
-    """Store in the plan where its kinds of failpoint have been injected already."""
-    if task.stated is None or not task.covered_sites or plan.config.covered_sites:
-        return plan
-    kinds = {kind_at_site(event) for event in plan.faults if event.is_at_site}
-    covered = [(kind, site) for kind in kinds for site in task.covered_sites.get(kind, ())]
-    return replace(plan, config=replace(plan.config, covered_sites=SiteFilter.encode(covered, plan.seed)))
 
 
 def summarize(execution: Execution) -> Result:

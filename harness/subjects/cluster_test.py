@@ -14,9 +14,7 @@ from typing import Any, Self
 
 from msgspec.structs import replace
 
-from splitbrain.harness import plan as plans
 from splitbrain.harness.clusters.base import Cluster
-from splitbrain.harness.config.requirements import for_campaign
 from splitbrain.harness.config.seeds import Streams
 from splitbrain.harness.plan import Plan
 from splitbrain.harness.record import store
@@ -27,7 +25,7 @@ from splitbrain.harness.run.progress import Progress
 from splitbrain.harness.scenario.checks import check_test
 from splitbrain.harness.scenario.context import eventually
 from splitbrain.harness.shrink.driver import Budget
-from splitbrain.harness.subjects.base import SHRINK_REAL_S, SHRINK_S, Reduction, StoredRun, Task
+from splitbrain.harness.subjects.base import SHRINK_REAL_S, SHRINK_S, Reduction, StoredRun
 from splitbrain.harness.subjects.cluster import ClusterSubject
 from splitbrain.harness.subjects.settings import load_test
 from splitbrain.harness.systems.contract import Refused
@@ -150,12 +148,6 @@ class ClusterTestSubject(ClusterSubject):
     def load(cls, test: str) -> Self:
         """Import the decorated test `FILE.py:NAME` or `MODULE:NAME`."""
         return cls(load_test(test).function)
-
-    def draw(self, task: Task) -> Plan:
-        """Return the plan of a task, without operations."""
-        if task.plan is not None:
-            return task.plan
-        return replace(plans.draw(for_campaign(task.config), task.seed), ops=(), final=())
 
     def shrink(self, plan: Plan, seconds: float | None, stored: StoredRun | None = None) -> Reduction | None:
         """Shrink the operations that the test made; if the test itself failed, rerun it with fewer faults."""

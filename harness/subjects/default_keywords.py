@@ -8,25 +8,23 @@ both working, such a keyword is respected unless the system cannot be tested wit
 from __future__ import annotations
 
 import warnings
-from collections.abc import Collection
 
 from msgspec.structs import replace
 
-from splitbrain.harness.config import Config, Resolved, changed_settings
+from splitbrain.harness import clusters
+from splitbrain.harness.config import Resolved, changed_settings
 from splitbrain.harness.plan import timing_of
-from splitbrain.harness.subjects.fitting import fitted
+from splitbrain.harness.subjects.prepare import Purpose, prepare
 
 
-def with_workable_keywords(config: Config, explicit: Collection[str], *, is_draft: bool = False) -> Resolved:
-    """Return the configuration, and the names in `explicit` except those that repeat a default unfit for the system.
-
-    The caller fits the settings that are no longer listed. For `is_draft`, see `fitted`.
-    """
+def with_workable_keywords(resolved: Resolved, purpose: Purpose) -> Resolved:
+    """Return the settings, in which a keyword that repeats a default unfit for the system is no longer explicit."""
+    config, explicit = clusters.with_nodes(resolved.config), resolved.explicit
     changed = changed_settings(config)
     repeated = {"nodes", "faults", "time_limit_s", "liveness_bound_s"}.intersection(explicit) - changed.keys()
     if not repeated:
-        return Resolved(config, tuple(explicit))
-    fitted_config = fitted(config, changed, is_draft=is_draft)
+        return resolved
+    fitted_config = prepare(Resolved(config, tuple(changed)), purpose).config
     timing = timing_of(fitted_config)
     is_unworkable = {
         "nodes": fitted_config.nodes != config.nodes,

@@ -1,21 +1,20 @@
 """Fits the settings that the user did not set to the system under test.
 
-The defaults suit the reference Raft. For any other system, `fitted` takes the failover and restart times from the
-user, from the adapter, or from a measurement, and derives the pauses between faults, the timeouts and the length of a
-run from them. The result is an ordinary configuration: plans store it, and `flags.command_of` prints it as a command
-line. `adapted` is only the first step of `fitted`: it needs no times, and so never starts a cluster.
+The defaults suit the reference Raft. For any other system, the failover and restart times come from the user, from the
+adapter, or from a measurement. They determine the pauses between faults, the timeouts and the length of a run. The
+result is an ordinary configuration: plans store it, and `flags.command_of` prints it as a command line.
+`harness.subjects.prepare` orders these steps.
 
 Measured times are rounded up to coarse steps and cached for a day, so that a seed draws the same plan again.
 
 A disruptive fault is one that the system must recover from, such as a partition. A slot is the time for one such fault
 and the recovery after it (`nemesis.plan.timing`). An application is a deployment of different services that depend on
-each other, as opposed to one replicated database. `stated` names the settings that the user set explicitly.
+each other, as opposed to one replicated database. `explicit` names the settings that the user gave.
 """
 
 from __future__ import annotations
 
 import math
-import sys
 from collections.abc import Callable, Collection
 from typing import Any
 
@@ -31,8 +30,6 @@ from splitbrain.harness.errors import ConfigError
 from splitbrain.harness.plan.components import resolve
 from splitbrain.harness.plan.model import layout_of, profile_of
 from splitbrain.harness.subjects.code_version import code_version
-from splitbrain.harness.systems.base import Driver
-from splitbrain.harness.systems.contract import System
 from splitbrain.harness.systems.tuning import system_of
 from splitbrain.harness.verdict.exercise import FIXED_PRIMARY_NOTE
 from splitbrain.nemesis.plan.kinds import UPGRADES, kind
@@ -52,40 +49,27 @@ CALIBRATION_OPS = 100  # operations in the plan with which times are measured
 FIXED_LENGTHS = 3  # a run lasts at least this many times `fault_length_s` for each disruptive kind
 
 
-def _to_stderr(line: str) -> None:
-    sys.stderr.write(f"{line}\n")
+def applies_to(config: Config) -> bool:
+    """Whether the settings of this kind of system are fitted at all."""
+    return profile_of(config).fits_recovery_times
 
 
-def fitted(
-    config: Config, stated: Collection[str], log: Log = _to_stderr, *, is_draft: bool = False
-) -> Config:
-    """Return the configuration with defaults that fit its system; `stated` are the settings that the user set.
+def _all_kinds(config: Config) -> tuple[str, ...]:
+    return (*fault_kinds(config), *workloads.by_name(config.workload).faults)
 
-    With `is_draft`, the caller may still edit the faults, and no cluster is started: only declared times are used.
 
-    Raises:
-        SplitbrainError: a measurement was necessary, and the system cannot run here.
-    """
-    if config.is_scenario or not profile_of(config).fits_recovery_times:
-        return config
-    config = adapted(config, stated, log)
-    kinds = (*fault_kinds(config), *workloads.by_name(config.workload).faults)
-    if (
-        config.upgrade_to is not None
-        and UPGRADES.keys().isdisjoint(name.partition(":")[0] for name in kinds)
-        and not is_draft
-    ):
+def reject_unused_upgrade(config: Config) -> None:
+    """Raise `ConfigError` if there is a version to upgrade to, but no fault that upgrades."""
+    kinds = (name.partition(":")[0] for name in _all_kinds(config))
+    if config.upgrade_to is not None and UPGRADES.keys().isdisjoint(kinds):
         raise ConfigError(
             "upgrade_to is set, but no fault uses it; add --fault upgrade", setting="upgrade_to"
         )
-    # Complete the failover and restart times: the user's come first, then the adapter's, then measured ones.
-    if kinds and (system := system_of(config)).adapter is not None:
-        declared = _with_declared_times(config, system.adapter)
-        if None in (declared.failover_s, declared.restart_s) and not is_draft:
-            config = _with_measured_times(declared, system, system.adapter, log)
-        elif declared.failover_s is not None:
-            config = declared
-    # Derive the settings in `FITTED` from those times.
+
+
+def scale_to_times(config: Config, explicit: Collection[str]) -> Config:
+    """Derive the settings in `FITTED` from the failover and restart times, if those are known."""
+    kinds = _all_kinds(config)
     timing = plans.timing_of(config)
     if timing is None or not kinds:
         return config
@@ -93,7 +77,7 @@ def fitted(
     disruptive_kinds = sum(is_disruptive(kind(name, catalogue)) for name in kinds)
     derived = _derived_settings(config, timing, max(1, disruptive_kinds))
     return replace(
-        config, **{name: SETTINGS[name].capped(derived[name]) for name in FITTED if name not in stated}
+        config, **{name: SETTINGS[name].capped(derived[name]) for name in FITTED if name not in explicit}
     )
 
 
@@ -127,31 +111,29 @@ def _derived_settings(config: Config, timing: Timing, disruptive_kinds: int) -> 
     return derived | {"time_limit_s": max(derived["time_limit_s"], min(longest_s, needed_s))}
 
 
-def adapted(config: Config, stated: Collection[str], log: Log = _to_stderr) -> Config:
-    """Apply the part of `fitted` that needs no times: the adapter's defaults, and the faults that can apply."""
-    if config.is_scenario or not profile_of(config).fits_recovery_times:
-        return config
+def with_system_defaults(config: Config, explicit: Collection[str], log: Log) -> Config:
+    """Apply the adapter's defaults, and keep only the default faults that can apply."""
     system = system_of(config)
     defaults = system.workload_defaults.get(config.workload, {})
     config = replace(config, workload_options={**defaults, **config.workload_options})
-    if system.node_count and "nodes" not in stated and not config.hosts:
+    if system.node_count and "nodes" not in explicit and not config.hosts:
         config = replace(config, nodes=system.node_count)
     # A failover time of 0 means that there is no failover: the adapter says so, or the system has no leader.
     if config.failover_s is None and system.adapter is not None and system.service is not None:
         declared_s = system.adapter.failover_s
         if declared_s == 0 or (declared_s is None and not system.service.has_leader):
             config = replace(config, failover_s=0.0)
-    if "rate_hz" not in stated:
+    if "rate_hz" not in explicit:
         config = replace(config, rate_hz=min(config.rate_hz, profile_of(config).rate_hz_max))
-    return _with_applicable_faults(config, stated, log)
+    return _with_applicable_faults(config, explicit, log)
 
 
-def _with_applicable_faults(config: Config, stated: Collection[str], log: Log) -> Config:
+def _with_applicable_faults(config: Config, explicit: Collection[str], log: Log) -> Config:
     """Leave out the default faults that cannot apply, each with a note; with `upgrade_to`, add an upgrade.
 
     Faults that the user named stay as they are.
     """
-    if config.faults != DEFAULT_FAULTS or "faults" in stated:
+    if config.faults != DEFAULT_FAULTS or "faults" in explicit:
         return config
     system = system_of(config)
     why_inapplicable = dict(system.inapplicable_faults)
@@ -173,15 +155,24 @@ def _with_applicable_faults(config: Config, stated: Collection[str], log: Log) -
     )
 
 
-def _with_declared_times(config: Config, adapter: System) -> Config:
-    return replace(
+def with_declared_times(config: Config, *, will_measure: bool) -> Config:
+    """Complete the user's times with the adapter's. A restart time counts only if the failover time will be known."""
+    if not _all_kinds(config) or (adapter := system_of(config).adapter) is None:
+        return config
+    declared = replace(
         config,
         failover_s=_given_or(config.failover_s, 0.0 if config.nodes == 1 else adapter.failover_s),
         restart_s=_given_or(config.restart_s, adapter.restart_s),
     )
+    return declared if will_measure or declared.failover_s is not None else config
 
 
-def _with_measured_times(config: Config, system: Driver, adapter: System, log: Log) -> Config:
+def with_measured_times(config: Config, log: Log) -> Config:
+    """Measure the times that the faults need and the configuration lacks, which may start a cluster."""
+    system = system_of(config)
+    adapter = system.adapter
+    if adapter is None or not _all_kinds(config) or None not in (config.failover_s, config.restart_s):
+        return config
     from splitbrain.harness.clusters.real.host import measurement_cache  # noqa: PLC0415 - loaded only for real nodes
     from splitbrain.harness.report.artifacts import present  # noqa: PLC0415
     from splitbrain.harness.run import calibration  # noqa: PLC0415

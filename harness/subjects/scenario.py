@@ -18,7 +18,7 @@ from msgspec.structs import replace
 from splitbrain.harness.config import Config
 from splitbrain.harness.config.credentials.settings import require_variables
 from splitbrain.harness.config.flags import command_of
-from splitbrain.harness.config.requirements import fault_kinds, for_campaign
+from splitbrain.harness.config.requirements import fault_kinds
 from splitbrain.harness.errors import SetupError
 from splitbrain.harness.process.interrupts import UNINTERRUPTED
 from splitbrain.harness.scenario import Scenario, ScenarioResult
@@ -76,19 +76,13 @@ class ScenarioSubject:
         """Import the scenario `FILE.py:NAME` or `MODULE:NAME`."""
         return cls(load_test(test).function)
 
-    def draw(self, task: Task) -> Plan:
-        """Return the plan of a task."""
-        from splitbrain.harness.subjects.scenario_store import plan_of  # noqa: PLC0415 - see the module
-
-        return task.plan if task.plan is not None else plan_of(task.config, task.seed)
-
     def validate(self, plan: Plan) -> None:
         """Reject a plan that refers to a secret which this machine lacks; the simulator requires nothing else."""
         require_variables(plan.config)
 
     def run(self, task: Task) -> Result:
         """Run and check one seed; if `Task.keep` is set, store a failure."""
-        config = task.plan.config if task.plan is not None else for_campaign(task.config)
+        config = task.plan.config if task.plan is not None else task.prepared.config_of(task.seed)
         outcome = self.simulate(config, task.seed, _planned_faults(task.plan), is_quiet=not self.shows_output)
         if task.checks_determinism and outcome.valid == "valid" and not self.is_debugged:
             outcome = self._with_determinism_check(config, outcome)

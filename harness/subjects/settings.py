@@ -64,32 +64,28 @@ def load(
     beside: Path | None = None,
 ) -> Resolved:
     """Resolve settings as `harness.config.resolve` does, and check that everything that they name exists."""
-    return _check_names(
-        resolve(
-            file,
-            options,
-            defaults=defaults,
-            decorator_of=lambda test: load_test(test).settings,
-            beside=beside,
-        )
+    config, explicit = resolve(
+        file, options, defaults=defaults, decorator_of=lambda test: load_test(test).settings, beside=beside
     )
+    return Resolved(validate_config(config), explicit)
 
 
 def configure(test: str, settings: Mapping[str, Any]) -> Resolved:
     """Resolve the settings of a test's decorator, without importing the test."""
-    return _check_names(resolve(None, {"scenario": test}, decorator_of=lambda _test: settings))
+    config, explicit = resolve(None, {"scenario": test}, decorator_of=lambda _test: settings)
+    return Resolved(validate_config(config), explicit)
 
 
-def _check_names(resolved: Resolved) -> Resolved:
-    """Raise an error if the configuration names something that does not exist, such as a kind of fault."""
-    if resolved.config.is_scenario:
+def validate_config(config: Config) -> Config:
+    """Check that everything that the configuration names exists; fill in the nodes of a Compose file."""
+    if config.is_scenario:
         from splitbrain.harness.scenario.faults import check_kinds  # noqa: PLC0415 - only for a scenario
 
-        check_kinds(resolved.config.faults)
-        return resolved
-    from splitbrain.harness.run.execute import checked  # noqa: PLC0415 - slow to load
+        check_kinds(config.faults)
+        return config
+    from splitbrain.harness.subjects import cluster_validation  # noqa: PLC0415 - slow to load
 
-    return resolved._replace(config=checked(resolved.config))
+    return cluster_validation.validate_cluster_config(config)
 
 
 def rerun_command(config: Config, seed: int, fault_plan: Path | None = None) -> str:

@@ -6,7 +6,6 @@
 from __future__ import annotations
 
 import warnings
-from collections.abc import Collection
 from pathlib import Path
 from typing import Any
 
@@ -14,39 +13,18 @@ from msgspec.structs import replace
 
 from splitbrain.harness import plan as plans
 from splitbrain.harness.config import Config
-from splitbrain.harness.config.requirements import for_single_run, with_failover_decided
+from splitbrain.harness.config.requirements import for_single_run
 from splitbrain.harness.config.resolve import resolve_object
-from splitbrain.harness.config.seeds import fresh_seed
 from splitbrain.harness.config.validation import mistakes
 from splitbrain.harness.plan import Plan
 from splitbrain.harness.process.command_cache import begin_command
 from splitbrain.harness.record import store
 from splitbrain.harness.record.results import Run, run_of
-from splitbrain.harness.run.execute import checked
 from splitbrain.harness.run.progress import QuietProgress
 from splitbrain.harness.subjects import subject_of
-from splitbrain.harness.subjects.base import Task
 from splitbrain.harness.subjects.cluster import ClusterSubject
 from splitbrain.harness.subjects.default_keywords import with_workable_keywords
-from splitbrain.harness.subjects.fitting import adapted, fitted
-
-
-def draw(config: Config, stated: Collection[str] = (), fault_plan: Path | None = None) -> Plan:
-    """Draw the plan of a single run, with defaults that fit its system (`harness.subjects.fitting`).
-
-    `stated` names the settings that the user set explicitly. `fault_plan` is a file with the faults to inject.
-    """
-    if fault_plan is not None and config.require_effect is None:
-        config = replace(config, require_effect=True)
-    if fault_plan is not None and config.scenario is not None and config.is_scenario:
-        # A scenario reads the file itself, once its nodes are known.
-        config = replace(config, scenario=replace(config.scenario, fault_plan=str(fault_plan.absolute())))
-        fault_plan = None
-    config = for_single_run(config, stated)
-    config = fitted(config, stated) if fault_plan is None else adapted(replace(config, faults=()), stated)
-    config = with_failover_decided(config)
-    plan = subject_of(config).draw(Task(config, config.seed if config.seed is not None else fresh_seed()))
-    return plans.with_faults(plan, fault_plan) if fault_plan is not None else plan
+from splitbrain.harness.subjects.prepare import prepare
 
 
 def draw_plan(config: Config, seed: int | None = None) -> Plan:
@@ -58,13 +36,10 @@ def draw_plan(config: Config, seed: int | None = None) -> Plan:
         ConfigError: the system, the workload or a kind of fault is unknown.
     """
     begin_command()
-    config, explicit = resolve_object(config)
-    if config.cluster_kind.names_nodes:
-        config = checked(config)
-    return plans.draw(fitted(*with_workable_keywords(config, explicit, is_draft=True), is_draft=True), seed)
+    return prepare(with_workable_keywords(resolve_object(config), "draft"), "draft").plan(seed)
 
 
-def prepare(plan: Plan) -> Plan:
+def validate_plan(plan: Plan) -> Plan:
     """Validate the plan of a single run, and decide which of its faults must take effect."""
     subject_of(plan.config).validate(plan)
     return replace(plan, config=for_single_run(plan.config, has_fault_plan=bool(plan.faults)))
@@ -84,14 +59,14 @@ def run(test: Config | Plan, *, store_in: str | Path | None = None, generator: A
         SplitbrainError: the test is invalid (`ConfigError`), or there is a problem with the environment (`SetupError`).
     """
     begin_command()
-    config, explicit = resolve_object(test if isinstance(test, Config) else test.config)
-    for mistake in mistakes(config):
+    resolved = resolve_object(test if isinstance(test, Config) else test.config)
+    for mistake in mistakes(resolved.config):
         warnings.warn(str(mistake), stacklevel=2)
     if isinstance(test, Config):
-        test = draw(*with_workable_keywords(config if config.is_scenario else checked(config), explicit))
+        test = prepare(with_workable_keywords(resolved, "run"), "run").plan()
     elif generator is None:
         plans.check_operations(test, "the plan")  # `read_plan` cannot do so for user-defined code
-    plan = prepare(test)
+    plan = validate_plan(test)
     run_dir = store.create(Path(store_in if store_in is not None else plan.config.store), plan)
     subject = subject_of(plan.config) if generator is None else ClusterSubject(generator)
     return run_of(subject.execute(plan, run_dir, QuietProgress()).results, run_dir)

@@ -28,7 +28,7 @@ from typing import TYPE_CHECKING, Any, overload
 from msgspec.structs import replace
 
 from splitbrain.harness.campaign.loop import Campaign, Work
-from splitbrain.harness.config import Config, overlay
+from splitbrain.harness.config import overlay
 from splitbrain.harness.errors import ConfigError, Interrupted, SetupError, SplitbrainError
 from splitbrain.harness.process.command_cache import begin_command
 from splitbrain.harness.scenario import blind_assertions
@@ -37,6 +37,7 @@ from splitbrain.harness.sim.isolation.import_effects import remember_imports
 from splitbrain.harness.sim.isolation.modules import is_user_file
 from splitbrain.harness.sim.isolation.usage import Tripwire
 from splitbrain.harness.subjects.base import Result, Task
+from splitbrain.harness.subjects.prepare import Prepared, prepare
 from splitbrain.harness.subjects.scenario import ScenarioSubject
 from splitbrain.harness.subjects.scenario_failure import SHRINK_S
 from splitbrain.harness.subjects.settings import Declaration, configure
@@ -170,9 +171,9 @@ def _decorate(test: AsyncTest, *, seeds: int, settings: Mapping[str, Any]) -> Ca
         begin_command()
         test_call = _TestCall(test, args, kwargs, (session.get() or Session()).fixtures)
         try:
-            config = _configure(test, settings, has_arguments=bool(other_parameters))
-            run_seeds = _run_scenario if config.is_scenario else _run_on_cluster
-            error = run_seeds(test_call, config, seeds)
+            prepared = _prepare_test(test, settings, has_arguments=bool(other_parameters))
+            run_seeds = _run_scenario if prepared.config.is_scenario else _run_on_cluster
+            error = run_seeds(test_call, prepared, seeds)
         except Interrupted as interrupted:
             raise KeyboardInterrupt(str(interrupted)) from None
         except SplitbrainError as rejected:  # its message needs no traceback
@@ -189,22 +190,18 @@ def _decorate(test: AsyncTest, *, seeds: int, settings: Mapping[str, Any]) -> Ca
     return run_test
 
 
-def _configure(test: AsyncTest, settings: Mapping[str, Any], *, has_arguments: bool) -> Config:
+def _prepare_test(test: AsyncTest, settings: Mapping[str, Any], *, has_arguments: bool) -> Prepared:
     """Build the test's configuration; for a test with a `system`, fit it to that system."""
-    config, explicit_settings = configure(
+    resolved = configure(
         f"{Path(inspect.unwrap(test).__code__.co_filename).absolute()}:{test.__qualname__}", settings
     )
-    if config.is_scenario:
-        return config
-    from splitbrain.harness.subjects.fitting import fitted  # noqa: PLC0415 - slow to load
-
-    config = fitted(config, explicit_settings)
+    prepared = prepare(resolved, "campaign")
     # Only pytest can call a test that has fixtures, or is in a class or a package. A replay of such a test cannot run
     # its function, and repeats the recorded operations instead.
     needs_pytest = has_arguments or "." in test.__qualname__ or "." in test.__module__
-    if needs_pytest:
-        return replace(config, scenario=None)
-    return config
+    if needs_pytest and not prepared.config.is_scenario:
+        return prepared.with_settings(scenario=None)
+    return prepared
 
 
 @dataclass(frozen=True, slots=True, eq=False)
@@ -234,7 +231,7 @@ class _TestCall:
         return start
 
 
-def _run_campaign(config: Config, seeds: int, work: Work) -> Campaign:
+def _run_campaign(prepared: Prepared, seeds: int, work: Work) -> Campaign:
     """Run the seeds that failed before, then the others, until one fails."""
     test_session = session.get() or Session()
     seeds_to_run = (
@@ -243,8 +240,7 @@ def _run_campaign(config: Config, seeds: int, work: Work) -> Campaign:
         else [*dict.fromkeys([*test_session.saved_seeds, *range(test_session.seeds or seeds)])]
     )
     campaign = Campaign(
-        Task(config, 0, keep=False),  # the template for each seed's task
-        stated=("faults",),  # the settings that count as chosen by the user
+        Task(prepared, 0, keep=False),  # the template for each seed's task
         is_single_run=test_session.seed is not None,
         stops_at_failure=True,
     )
@@ -254,13 +250,13 @@ def _run_campaign(config: Config, seeds: int, work: Work) -> Campaign:
 
 
 @Tripwire.sweeping()  # for speed, keep watching the unused modules between seeds
-def _run_scenario(test_call: Any, config: Config, seeds: int) -> BaseException | None:
+def _run_scenario(test_call: Any, prepared: Prepared, seeds: int) -> BaseException | None:
     """Run the seeds in the simulator, and shrink and store the first failure. Return the exception to raise, if any."""
     test_session = session.get() or Session()
     subject = ScenarioSubject(test_call)
     subject.watch = test_session.watch
     subject.shows_output = subject.is_debugged = test_session.seed is not None
-    campaign = _run_campaign(config, seeds, subject.run)
+    campaign = _run_campaign(prepared, seeds, subject.run)
     result = subject.last
     if result is None or not campaign.tally.has_failure:
         # Warn of assertions on global variables that only nodes changed, which the test cannot see.
@@ -292,7 +288,7 @@ def _run_scenario(test_call: Any, config: Config, seeds: int) -> BaseException |
     return _attach_report(test_error, result.seed, report_lines)
 
 
-def _run_on_cluster(test_call: Any, config: Config, seeds: int) -> BaseException | None:
+def _run_on_cluster(test_call: Any, prepared: Prepared, seeds: int) -> BaseException | None:
     """Run and store the seeds of a test with a `system`. Return the exception to raise, if any."""
     from splitbrain.harness.record import store  # noqa: PLC0415 - slow to load
     from splitbrain.harness.run.progress import QuietProgress  # noqa: PLC0415
@@ -303,9 +299,9 @@ def _run_on_cluster(test_call: Any, config: Config, seeds: int) -> BaseException
     report: list[str] = []
 
     def run_stored(task: Task) -> Result:
-        plan = subject.draw(task)
+        plan = replace(task.draw(), ops=(), final=())  # also for a test that the configuration does not name
         subject.validate(plan)
-        execution = subject.execute(plan, store.create(Path(config.store), plan), QuietProgress())
+        execution = subject.execute(plan, store.create(Path(prepared.config.store), plan), QuietProgress())
         if execution.results.interrupted:
             result = summarize(execution)
             failure = f" after seed {result.seed} failed ({result.signature})" if result.is_failure else ""
@@ -313,7 +309,7 @@ def _run_on_cluster(test_call: Any, config: Config, seeds: int) -> BaseException
         report[:] = [*execution.report.splitlines(), f"stored in {execution.run_dir}"]
         return summarize(execution)
 
-    campaign = _run_campaign(config, seeds, run_stored)
+    campaign = _run_campaign(prepared, seeds, run_stored)
     if not campaign.tally.has_failure:
         return _error_if_inconclusive(campaign)
     if is_pytest_outcome(subject.error):

@@ -43,12 +43,11 @@ import msgspec
 from hypothesis import strategies as st
 
 from splitbrain.checkers import Op
-from splitbrain.harness import plan as plan_module
-from splitbrain.harness.config import Config, located
+from splitbrain.harness.config import Config, Resolved, located
 from splitbrain.harness.config.seeds import Streams
 from splitbrain.harness.plan import Plan
 from splitbrain.harness.plan.operations import PlannedOp
-from splitbrain.harness.subjects.fitting import adapted
+from splitbrain.harness.subjects.prepare import prepare
 from splitbrain.nemesis.plan.faults import Fault
 from splitbrain.nemesis.plan.kinds import FAULTS, kind
 from splitbrain.nemesis.plan.schedule import FaultEvent, with_shared_victims
@@ -152,9 +151,10 @@ def plans(draw: st.DrawFn, /, **settings: Any) -> Plan:
     if "concurrency" not in settings:
         config = msgspec.structs.replace(config, concurrency=draw(st.integers(1, 6)))
     # Resolve the paths of the user's files, and fit the settings that were not given to the system; discard the notes.
-    config = adapted(located(config), settings, lambda _note: None)
+    resolved = Resolved(located(config), tuple(sorted(settings)))
+    draft = prepare(resolved, "draft", times="ignored", log=lambda _note: None)
     # Start from an ordinary seeded plan, and replace its faults and operations by shrinkable ones.
-    base = plan_module.draw(config, settings.get("seed", draw(st.integers(0, SEEDS_MAX))))
+    base = draft.plan(settings.get("seed", draw(st.integers(0, SEEDS_MAX))))
     kinds = [*base.config.faults]
     events = draw(fault_plans(base.nodes, kinds=kinds, duration_ms=round(config.time_limit_s * 1000)))
     # Operations need the most choices, so they come last: removing some then shifts no other choice.

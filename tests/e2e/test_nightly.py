@@ -19,6 +19,7 @@ from splitbrain.harness.record.files import try_lock
 from splitbrain.harness.reproduce import corpus, evidence, trials
 from splitbrain.harness.subjects import run_task
 from splitbrain.harness.subjects.base import Result, Task, result_of
+from splitbrain.harness.subjects.prepare import Prepared
 from splitbrain.harness.verdict.checks import Check
 from tests.tiers import failing_plan
 
@@ -96,7 +97,7 @@ def without_clients(folder, **config):
     """Save a failure of nodes in which no client does anything, as `shrink` leaves it."""
     asked = Config(nodes=2, faults=(), time_limit_s=0.001, bug="vote-not-persisted", **config)
     plan = msgspec.structs.replace(plans.draw(asked, 1), ops=(), final=())
-    found = run_task(Task(plan.config, plan.seed, keep=False, plan=plan))
+    found = run_task(Task(Prepared(plan.config), plan.seed, keep=False, plan=plan))
     assert (found.valid, found.ops) == ("invalid", 0)
     failure = corpus.FailureRecord(
         suite="registers", signature=found.signature, since="2026-01-02", found_by="0.1"
@@ -235,7 +236,10 @@ def test_an_interrupted_night_keeps_what_it_found(tmp_path):
     assert (done.interrupted, done.valid, seen) == (True, "invalid", [1])
     assert "valid order" in reports.markdown(done), "why, though there was no time for a story"
     (saved,) = corpus.read_all(wanted.failures)
-    assert run_task(Task(saved.plan.config, saved.plan.seed, keep=False, plan=saved.plan)).valid == "invalid"
+    assert (
+        run_task(Task(Prepared(saved.plan.config), saved.plan.seed, keep=False, plan=saved.plan)).valid
+        == "invalid"
+    )
 
 
 def test_two_nights_at_once_in_one_folder(cli, night, tmp_path):
@@ -254,7 +258,7 @@ def test_a_failure_that_cannot_be_stored_is_one_all_the_same(tmp_path):
         nodes=3, rate_hz=150, time_limit_s=3, keys=2, faults=("partition-leader",), fault_interval_s=1,
         bug="stale-read", store=str(tmp_path / "full/store"),
     )  # fmt: skip
-    result = run_task(Task(config, failing_plan(config).seed))
+    result = run_task(Task(Prepared(config), failing_plan(config).seed))
     assert (result.valid, result.run_dir) == ("invalid", None)
     assert "the run is not stored" in result.evidence[-1]
 

@@ -1,24 +1,29 @@
 """Every entry point takes its settings from one table, and the rerun command draws the same plan."""
 
+import copy
 import functools
 import json
+import pickle
 import re
 import shlex
 from pathlib import Path
 from random import Random
 
+import msgspec
 import pytest
 
 import splitbrain
+from splitbrain.harness.campaign.results_file import Header
 from splitbrain.harness.cli import parser
 from splitbrain.harness.commands import run
-from splitbrain.harness.config import Config, ScenarioConfig, flags
+from splitbrain.harness.config import Config, Resolved, ScenarioConfig, flags
 from splitbrain.harness.config.table import SCENARIO_SETTINGS, SETTINGS
 from splitbrain.harness.errors import ConfigError
 from splitbrain.harness.plan.components import resolve
 from splitbrain.harness.subjects import settings, single_run, subject_of
 from splitbrain.harness.subjects.base import Task
-from splitbrain.harness.subjects.fitting import fitted
+from splitbrain.harness.subjects.prepare import Prepared, prepare
+from tests.support.planning import plan_of_run
 
 CODE = """
 import splitbrain
@@ -31,6 +36,9 @@ class Db(splitbrain.System):
     def read(self, db, key): ...
     def write(self, db, key, value): ...
     def cas(self, db, key, old, new): ...
+
+class Unmeasured(Db):
+    restart_s = None
 
 class Single(Db):
     node_count, restart_s, cas = 1, 50.0, None
@@ -93,9 +101,9 @@ def random_plan(rng):
     config, explicit = settings.load(None, dict(random_settings(rng, rows, 0.2)) | options | {"seed": seed})
     if rng.random() < 0.5:
         fault_plan = rng.choice([None, None, Path("faults.json")])
-        return single_run.draw(config, explicit, fault_plan), fault_plan
-    mode = rng.choice([{}, {"swarm": True}, {"stated": explicit}])
-    return subject_of(config).draw(Task(fitted(config, explicit), seed, **mode)), None
+        return plan_of_run(config, explicit, fault_plan), fault_plan
+    variation = rng.choice(["none", "swarm", "search"])
+    return prepare(Resolved(config, explicit), "campaign", variation=variation).plan(seed), None
 
 
 @pytest.mark.integration
@@ -115,21 +123,71 @@ def test_for_any_settings_the_rerun_command_draws_the_same_plan(count):
     assert accepted > count / 2
 
 
+class PlannedError(Exception):
+    """Ends `splitbrain.run` before it starts a cluster, and carries the plan."""
+
+
+@pytest.mark.parametrize("seed", range(8))
+def test_the_same_settings_give_the_same_plan_from_every_entry_point(monkeypatch, seed):
+    def stop(plan):
+        raise PlannedError(plan)
+
+    monkeypatch.setattr(single_run, "validate_plan", stop)
+    rng = Random(seed)
+    given = {"system": "subjects.py:Db", "cluster": "local"} if seed % 2 else {"failover_s": 8}
+    given |= {"seed": seed, "rate_hz": 0.5, "nodes": rng.choice([3, 5])}
+    given |= {name: SETTINGS[name].default for name in rng.sample(flags.FITTED, 3)}  # explicit, yet unchanged
+    words = " ".join(f"{SETTINGS[name].flag} {value}" for name, value in given.items())
+    plan, rerun_command, _ = run.plan_of(parse(f"splitbrain run {words}"))
+    Path("a.toml").write_text("".join(f"{name} = {json.dumps(value)}\n" for name, value in given.items()))
+    for command in ("splitbrain run --config a.toml", rerun_command):
+        assert run.plan_of(parse(command))[0] == plan
+    config = Config(**given)
+    unpickled = pickle.loads(pickle.dumps(config))
+    copies = (copy.copy(config), copy.deepcopy(config), unpickled, config.replace(seed=seed))
+    for other in (config, Config().replace(**given), *copies):
+        with pytest.raises(PlannedError) as caught:
+            splitbrain.run(other)
+        assert caught.value.args == (plan,)
+
+
+@pytest.mark.parametrize("variation", ["none", "swarm", "search"])
+def test_a_resumed_sweep_has_the_settings_with_which_it_began(variation):
+    prepared = prepare(
+        settings.load(None, {"faults": ["kill"], "failover_s": 8}), "campaign", variation=variation
+    )
+    header = msgspec.json.decode(msgspec.json.encode(Header.of(prepared, 0, 1, None)), type=Header)
+    assert header.prepared == msgspec.structs.replace(prepared, sources={})
+
+
+def test_verbose_prints_the_source_of_each_changed_setting(capsys):
+    prepared = prepare(
+        settings.load(None, {"system": "subjects.py:Db", "cluster": "local", "rate_hz": 1}), "run"
+    )
+    names = ("rate_hz", "failover_s", "time_limit_s", "require_failover", "keys")
+    assert list(map(prepared.sources.get, names)) == ["given", "system", "scaled", "requirements", None]
+    run.plan_of(parse("splitbrain run --system subjects.py:Db --cluster local --rate 1 --verbose"))
+    assert capsys.readouterr().out.splitlines() == prepared.source_lines()
+
+
+def test_a_campaign_can_be_planned_before_its_times_are_measured():
+    resolved = settings.load(None, {"system": "subjects.py:Unmeasured", "cluster": "local", "rate_hz": 1})
+    assert prepare(resolved, "campaign", times="declared").plan(1).config.restart_s is None
+
+
 def test_the_rerun_command_of_a_scenario_overrides_its_decorator():
     for seed in range(40):
         options = dict(random_settings(Random(seed), SCENARIO_SETTINGS.values(), 0.5))
-        plan = single_run.draw(
-            *settings.load(None, options | {"scenario": "subjects.py:scenario", "seed": seed})
-        )
+        plan = plan_of_run(*settings.load(None, options | {"scenario": "subjects.py:scenario", "seed": seed}))
         args = parse(settings.rerun_command(plan.config, seed))
-        assert single_run.draw(*settings.load(None, flags.options_of(args, SCENARIO_SETTINGS))) == plan
+        assert plan_of_run(*settings.load(None, flags.options_of(args, SCENARIO_SETTINGS))) == plan
 
 
 def test_python_keeps_an_explicit_setting_that_equals_its_default():
     given = {"seed": 1, "nodes": 3, "rate_hz": 1, "time_limit_s": 2, "failover_s": 8, "op_timeout_ms": 1000}
     plan = splitbrain.run(Config(**given)).plan
     assert plan.config.op_timeout_ms == 1000
-    assert plan == single_run.draw(*settings.load(None, given))
+    assert plan == plan_of_run(*settings.load(None, given))
 
 
 def test_a_flag_keeps_the_checkers_of_the_file_and_can_turn_off_a_switch():
@@ -165,7 +223,7 @@ def test_a_seed_of_a_sweep_stops_at_a_violation_as_its_stored_run_does():
         bug="stale-read", online=True, unique_values=True, workload_options={"cas": False}, time_limit_s=10,
         nodes=3, keys=1, rate_hz=60, faults=("partition-leader",), fault_interval_s=1,
     )  # fmt: skip
-    results = (subject_of(config).run(Task(config, seed)) for seed in range(1, 30))
+    results = (subject_of(config).run(Task(Prepared(config), seed)) for seed in range(1, 30))
     failure = next(result for result in results if result.valid == "invalid")
     stored = splitbrain.read_run(failure.run_dir)
     assert (failure.ops, failure.signature) == (stored.ops, stored.signature)
@@ -173,10 +231,7 @@ def test_a_seed_of_a_sweep_stops_at_a_violation_as_its_stored_run_does():
 
 def test_a_sweep_draws_enough_nodes_for_those_to_be_damaged():
     config, explicit = settings.load(None, {"damaged_nodes": 5, "rate_hz": 1})
-    assert (
-        min(len(subject_of(config).draw(Task(config, seed, stated=explicit)).nodes) for seed in range(10))
-        == 5
-    )
+    assert min(len(Prepared(config, explicit, "search").plan(seed).nodes) for seed in range(10)) == 5
 
 
 @pytest.mark.integration
@@ -234,7 +289,7 @@ def test_each_command_that_starts_a_cluster_takes_the_settings_of_system_and_mac
 @pytest.mark.parametrize("system", ["subjects.py:Db", "subjects.py:Single"])
 def test_draw_plan_draws_the_operations_and_faults_of_run(system):
     given = {"system": system, "cluster": "local", "rate_hz": 1, "seed": 1}
-    drawn, planned = splitbrain.draw_plan(Config(**given)), single_run.draw(*settings.load(None, given))
+    drawn, planned = splitbrain.draw_plan(Config(**given)), plan_of_run(*settings.load(None, given))
     assert (drawn.nodes, drawn.ops, drawn.faults) == (planned.nodes, planned.ops, planned.faults)
 
 

@@ -14,6 +14,7 @@ from splitbrain.harness.config import Config
 from splitbrain.harness.record.legacy import same_values
 from splitbrain.harness.subjects import run_task
 from splitbrain.harness.subjects.base import Task
+from splitbrain.harness.subjects.prepare import Prepared
 
 
 def check(*operations):
@@ -91,7 +92,7 @@ def test_a_read_may_tell_the_last_change_of_its_key():
 @pytest.mark.long
 def test_the_checker_can_be_asked_for_with_every_workload(workload):
     config = Config(workload=workload, checkers=("revisions",), time_limit_s=5.0, rate_hz=300.0)
-    assert run_task(Task(config, 1, keep=False)).broken == ()
+    assert run_task(Task(Prepared(config), 1, keep=False)).broken == ()
 
 
 def test_without_revisions_there_is_nothing_to_check():
@@ -122,9 +123,9 @@ def test_a_counter_of_changes_passes_and_one_that_falls_back_does_not(seed):
 @pytest.mark.parametrize("workload", ["set-full", "register"])
 def test_the_store_numbers_changes_and_a_run_looks_at_them(workload):
     config = Config(workload=workload, time_limit_s=5.0, rate_hz=50.0, faults=("moving-majority",))
-    assert run_task(Task(config, 1, keep=False)).valid == "valid"
+    assert run_task(Task(Prepared(config), 1, keep=False)).valid == "valid"
     config = msgspec.structs.replace(config, bug="vote-not-persisted")
-    assert any("revisions" in run_task(Task(config, seed, keep=False)).broken for seed in range(20))
+    assert any("revisions" in run_task(Task(Prepared(config), seed, keep=False)).broken for seed in range(20))
 
 
 def test_a_replay_says_the_same_as_a_version_that_recorded_no_revisions():

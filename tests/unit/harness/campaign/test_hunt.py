@@ -17,6 +17,7 @@ from splitbrain.harness.config import Config
 from splitbrain.harness.record.failure import CRASH
 from splitbrain.harness.subjects import run_task
 from splitbrain.harness.subjects.base import Task
+from splitbrain.harness.subjects.prepare import Prepared
 from splitbrain.raft.bugs import BUGS
 from splitbrain.raft.node import Node
 
@@ -48,17 +49,20 @@ def test_a_bug_is_found_by_its_history(hunted):
 def test_replicas_that_differ_are_found_although_no_client_read_them():
     """A read that counts changes a number that no client is told."""
     config = Config(bug="read-changes-state", time_limit_s=5.0, faults=(), recovery_s=1.0)
-    result = run_task(Task(config, 1, keep=False))
+    result = run_task(Task(Prepared(config), 1, keep=False))
     assert result.broken == ("invariants",)
     assert "have applied the same entries up to" in result.evidence[0]
-    assert run_task(Task(Config(time_limit_s=5.0, faults=(), recovery_s=1.0), 1, keep=False)).valid == "valid"
+    assert (
+        run_task(Task(Prepared(Config(time_limit_s=5.0, faults=(), recovery_s=1.0)), 1, keep=False)).valid
+        == "valid"
+    )
 
 
 @pytest.mark.integration
 @pytest.mark.parametrize("bug", ["uncommitted-bytes-leak", "inflight-leak"])
 def test_a_cluster_that_answers_reads_and_no_writes_makes_no_progress(bug):
     config = Config(bug=bug, time_limit_s=5.0, faults=(), liveness=True)
-    result = run_task(Task(config, 1, keep=False))
+    result = run_task(Task(Prepared(config), 1, keep=False))
     assert result.broken == ("liveness",)
     assert any("request failed or timed out" in line for line in result.evidence)
 
@@ -117,7 +121,7 @@ def test_what_is_no_bug_survives(hunted):
     ids=["a learner lags when a new leader is to promote it", "the run ends just after a restore"],
 )
 def test_what_is_no_bug_survives_rare_moments(seed, config):
-    assert run_task(Task(config, seed, keep=False)).valid == "valid"
+    assert run_task(Task(Prepared(config), seed, keep=False)).valid == "valid"
 
 
 def test_the_summary_counts_bugs_only():
@@ -202,7 +206,7 @@ def test_a_run_is_interrupted_when_the_budget_is_spent(monkeypatch):
 
     messages, on_message = itertools.count(), Node.on_message
     monkeypatch.setattr(Node, "on_message", expire_timer)
-    result = run_task(Task(Config(time_limit_s=20), 1, keep=False, cpu_limit_s=RUN_S))
+    result = run_task(Task(Prepared(Config(time_limit_s=20)), 1, keep=False, cpu_limit_s=RUN_S))
     assert result.valid == "unknown"
     assert any(line.startswith("interrupted at ") for line in result.evidence)
 
@@ -210,6 +214,6 @@ def test_a_run_is_interrupted_when_the_budget_is_spent(monkeypatch):
 def test_a_run_whose_messages_multiply_is_given_up(monkeypatch):
     monkeypatch.setattr(base, "CALLBACKS_MAX_PER_S", 100)
     monkeypatch.setattr(base, "CALLBACKS_MAX_PER_OP", 1)
-    result = run_task(Task(Config(time_limit_s=5.0, faults=()), 1, keep=False))
+    result = run_task(Task(Prepared(Config(time_limit_s=5.0, faults=())), 1, keep=False))
     assert result.valid == "unknown"
     assert "the run was aborted after 1," in result.evidence[0]

@@ -37,7 +37,8 @@ def test_the_same_states_have_the_same_numbers_in_another_process():
         "import json; from splitbrain.harness.config import Config;"
         "from splitbrain.harness.subjects import Task, run_task;"
         "c = Config(nodes=3, concurrency=3, time_limit_s=1.0, rate_hz=20.0, recovery_s=0.3);"
-        "print(json.dumps(run_task(Task(c, 3, keep=False)).features))"
+        "from splitbrain.harness.subjects.prepare import Prepared;"
+        "print(json.dumps(run_task(Task(Prepared(c), 3, keep=False)).features))"
     )
     found = {
         subprocess.run(

@@ -11,6 +11,7 @@ from splitbrain.harness.campaign import pool
 from splitbrain.harness.campaign.loop import Campaign
 from splitbrain.harness.config import Config
 from splitbrain.harness.subjects.base import Result, Task
+from splitbrain.harness.subjects.prepare import Prepared
 from splitbrain.harness.subjects.stored_failures import note_stored
 
 
@@ -33,12 +34,12 @@ def test_an_interrupted_campaign_counts_each_stored_failure_once(tmp_path):
         if len(list(tmp_path.iterdir())) == 2:
             signal.raise_signal(signal.SIGINT)
 
-    campaign, work = Campaign(Task(Config(), 0)), functools.partial(fail_and_hang, tmp_path)
+    campaign, work = Campaign(Task(Prepared(Config()), 0)), functools.partial(fail_and_hang, tmp_path)
     with pytest.raises(KeyboardInterrupt):
         list(campaign.run(range(3), pool.local_workers(2), work=work, idle=interrupt))
     assert (campaign.tally.exit_code, campaign.tally.failures()[0].seeds) == (1, [0, 1, 2])
 
 
 def test_a_stored_failure_outlasts_its_worker():
-    (result,) = Campaign(Task(Config(), 0)).run([7], pool.local_workers(1), work=fail_and_die)
+    (result,) = Campaign(Task(Prepared(Config()), 0)).run([7], pool.local_workers(1), work=fail_and_die)
     assert (result.seed, result.valid) == (7, "invalid")

@@ -27,6 +27,7 @@ from splitbrain.harness.record.failure import CRASH
 from splitbrain.harness.sim.kernel.loop import SimLoop
 from splitbrain.harness.subjects import run_task
 from splitbrain.harness.subjects.base import Result, Task, error_result
+from splitbrain.harness.subjects.prepare import Prepared
 from splitbrain.raft.node import Node
 
 SMALL = Config(time_limit_s=0.5, rate_hz=20.0, recovery_s=0.5)
@@ -37,7 +38,7 @@ def nothing():
 
 
 def tasks(count):
-    return [Task(SMALL, seed) for seed in range(count)]
+    return [Task(Prepared(SMALL), seed) for seed in range(count)]
 
 
 def succeed(task):
@@ -137,7 +138,7 @@ def test_a_seed_that_kills_its_worker_is_named_and_the_others_are_not_lost():
 @pytest.mark.integration
 def test_a_worker_that_dies_once_costs_nothing(tmp_path):
     config = msgspec.structs.replace(SMALL, store=str(tmp_path / "died"))
-    found = swept(die_once, todo=[Task(config, seed) for seed in range(6)])
+    found = swept(die_once, todo=[Task(Prepared(config), seed) for seed in range(6)])
     assert sorted((r.seed, r.valid) for r in found) == [(seed, "valid") for seed in range(6)]
 
 
@@ -154,7 +155,7 @@ def test_tasks_are_taken_as_there_is_room_for_them():
     def endless():
         for seed in range(10**9):
             taken.append(seed)
-            yield Task(SMALL, seed)
+            yield Task(Prepared(SMALL), seed)
 
     with concurrent.futures.ThreadPoolExecutor(1) as threads:
         stream = pool.results(endless(), 1, lambda: threads, work=succeed, failed=error_result, idle=nothing)
@@ -164,7 +165,9 @@ def test_tasks_are_taken_as_there_is_room_for_them():
 
 
 def test_one_seed_runs_to_a_result_and_repeats_itself():
-    first, second = (msgspec.structs.replace(run_task(Task(SMALL, 7)), wall_seconds=0) for _ in range(2))
+    first, second = (
+        msgspec.structs.replace(run_task(Task(Prepared(SMALL), 7)), wall_seconds=0) for _ in range(2)
+    )
     assert first == second
     assert first.seed == 7
     assert first.ops > 0
@@ -172,7 +175,7 @@ def test_one_seed_runs_to_a_result_and_repeats_itself():
 
 
 def test_what_cannot_be_run_is_unknown_and_says_why():
-    result = run_task(Task(msgspec.structs.replace(SMALL, workload="nonsense"), 1))
+    result = run_task(Task(Prepared(msgspec.structs.replace(SMALL, workload="nonsense")), 1))
     assert result.valid == "unknown"
     assert "nonsense" in result.evidence[0]
 
@@ -218,7 +221,7 @@ def test_workers_are_gone_when_somebody_stops_in_the_middle():
 
 def test_what_a_worker_stores_is_whole_whoever_ends_it(tmp_path):
     config = msgspec.structs.replace(SMALL, store=str(tmp_path))
-    todo = iter([Task(config, seed) for seed in range(2)])
+    todo = iter([Task(Prepared(config), seed) for seed in range(2)])
     stream = pool.results(
         todo, 2, pool.local(2), work=store_until_told_to_end, failed=error_result, idle=nothing
     )
@@ -290,7 +293,7 @@ def test_a_node_in_an_endless_loop_ends_and_the_sweep_does_too(monkeypatch):
 
     monkeypatch.setattr(SimLoop, "patience_s", 0.1)
     monkeypatch.setattr(Node, "_snapshot_is_due", goes_round)
-    result = run_task(Task(msgspec.structs.replace(SMALL, faults=(), nodes=3), 1, keep=False))
+    result = run_task(Task(Prepared(msgspec.structs.replace(SMALL, faults=(), nodes=3)), 1, keep=False))
     assert CRASH in result.broken
 
 

@@ -41,7 +41,7 @@ def config_of(*words):
     parser = argparse.ArgumentParser()
     maelstrom.add_arguments(parser)
     args, _ = parser.parse_known_args([*map(str, words)])
-    return maelstrom.config_of(args)
+    return maelstrom.settings_of(args).config
 
 
 def run(program, tmp_path, *flags, workload="echo", nodes=2, seconds=2, rate=20):

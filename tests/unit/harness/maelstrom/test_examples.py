@@ -37,7 +37,7 @@ def judge(tmp_path, workload, program, *flags, recovery_s=1.0):
     maelstrom.add_arguments(parser)
     words = ["-w", workload, "--bin", str(NODES / program), "--node-count", "3", "--time-limit", "2"]
     args, _ = parser.parse_known_args([*words, "--rate", "60", "--seed", "1", *flags])
-    config = msgspec.structs.replace(maelstrom.config_of(args), recovery_s=recovery_s)
+    config = msgspec.structs.replace(maelstrom.settings_of(args).config, recovery_s=recovery_s)
     return splitbrain.run(config, store_in=tmp_path)
 
 

@@ -5,13 +5,12 @@ import pytest
 from splitbrain.harness.config import Config
 from splitbrain.harness.nightly.schedule import task_of
 from splitbrain.harness.nightly.settings import Suite
-from splitbrain.harness.plan.search import SHORT_S, varied
+from splitbrain.harness.plan.search import SHORT_S
 
 
 def lengths(suite, *, is_long):
     task = task_of(suite, is_long=is_long)
-    config, stated = task.config, task.stated
-    runs = [config if stated is None else varied(config, seed, stated) for seed in range(300)]
+    runs = [task.prepared.config_of(seed) for seed in range(300)]
     return {(run.time_limit_s, run.workload == "lease") for run in runs}
 
 

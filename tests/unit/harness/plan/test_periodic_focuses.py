@@ -17,6 +17,7 @@ from splitbrain.harness.plan.search import varied
 from splitbrain.harness.run.in_memory import run_in_memory
 from splitbrain.harness.subjects import run_task
 from splitbrain.harness.subjects.base import Task
+from splitbrain.harness.subjects.prepare import Prepared
 from splitbrain.harness.systems.raft.random_commands import RandomClient
 from splitbrain.harness.systems.raft.recovery import WriteHistory
 from splitbrain.raft.core import Entry, EntryKind, HardState, Saved, SaveEntries, SaveHardState
@@ -29,7 +30,7 @@ SEEDS = range(10 * PERIOD)
 def task_of(focus, number):
     """The task of a default sweep in which this focus has its turn for the `number`th time."""
     (remainder,) = (remainder for remainder, other in PERIODIC.items() if other is focus)
-    return Task(Config(), number * PERIOD + remainder, keep=False, stated=())
+    return Task(Prepared(Config(), (), "search"), number * PERIOD + remainder, keep=False)
 
 
 def mutated(module, function, change):
@@ -120,7 +121,7 @@ def test_a_run_with_random_commands_is_deterministic_and_has_a_command_line():
 
 def test_an_error_in_a_random_client_is_not_lost(monkeypatch):
     monkeypatch.setattr(RandomClient, "_learn", lambda *_: 1 / 0)
-    assert "ZeroDivisionError" in run_task(Task(SHORT, 1, keep=False)).evidence[0]
+    assert "ZeroDivisionError" in run_task(Task(Prepared(SHORT), 1, keep=False)).evidence[0]
 
 
 @pytest.mark.parametrize(("count", "is_allowed"), [(0, False), (1, True), (2, True), (3, False)])
@@ -140,4 +141,6 @@ def test_the_log_is_not_blamed_for_a_damaged_disk(fault):
         depth="whole", faults=(fault, "kill"), time_limit_s=4.0, rate_hz=50.0, fault_intensity=2.5
     )
     for seed in range(4):
-        assert "invariants: Recovery (raft)" not in run_task(Task(config, seed, keep=False)).signatures
+        assert (
+            "invariants: Recovery (raft)" not in run_task(Task(Prepared(config), seed, keep=False)).signatures
+        )

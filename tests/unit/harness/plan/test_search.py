@@ -13,7 +13,7 @@ from splitbrain.harness.errors import ConfigError
 from splitbrain.harness.plan.search import CAS_OPS_MIN, LONGER_S, SHORT_S, WORKLOAD_OPS_MIN, varied
 from splitbrain.harness.subjects import run_task
 from splitbrain.harness.subjects.base import Task
-from splitbrain.harness.subjects.cluster import ClusterSubject
+from splitbrain.harness.subjects.prepare import Prepared
 from splitbrain.harness.systems import by_name, payloads
 from splitbrain.harness.systems.tuning import tuned
 from splitbrain.nemesis.plan.kinds import FAULTS
@@ -109,7 +109,9 @@ def test_what_is_rarely_done_is_drawn_where_there_are_operations_enough():
     ("seed", "stated"), [(307, {}), (6951, {"depth": "whole"}), (2772, {"workload": "membership"})]
 )
 def test_faults_leave_each_kind_of_operation_a_chance(seed, stated):
-    assert run_task(Task(Config(**stated), seed, keep=False, stated=tuple(stated))).evidence == ()
+    assert (
+        run_task(Task(Prepared(Config(**stated), tuple(stated), "search"), seed, keep=False)).evidence == ()
+    )
 
 
 def test_an_attempt_lasts_longer_than_a_watch_waits_for_news():
@@ -153,10 +155,10 @@ def test_who_switches_something_off_is_not_asked_for_liveness():
 
 def test_the_plan_of_a_varied_seed_repeats_it():
     """What was drawn stands in the plan, which gives the same history without any of this."""
-    plan = ClusterSubject().draw(Task(Config(), 5, stated=()))
+    plan = Task(Prepared(Config(), (), "search"), 5).draw()
     again = msgspec.json.decode(plans.encode(plan), type=plans.Plan)
     assert again == plan
-    one, two = (run_task(Task(plan.config, 5, plan=plan, keep=False)) for plan in (plan, again))
+    one, two = (run_task(Task(Prepared(plan.config), 5, plan=plan, keep=False)) for plan in (plan, again))
     assert (one.ops, one.features) == (two.ops, two.features)
 
 

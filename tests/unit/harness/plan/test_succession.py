@@ -11,14 +11,14 @@ from splitbrain.harness.campaign.hunt import INTERNAL_CHECKS
 from splitbrain.harness.config import Config, validate
 from splitbrain.harness.errors import ConfigError
 from splitbrain.harness.plan import focus, search
-from splitbrain.harness.run.execute import checked
 from splitbrain.harness.shrink import edits
 from splitbrain.harness.shrink.attempt import attempt
 from splitbrain.harness.shrink.driver import Budget
 from splitbrain.harness.shrink.simulated import shrink
 from splitbrain.harness.subjects import run_task
 from splitbrain.harness.subjects.base import Task
-from splitbrain.harness.subjects.cluster import ClusterSubject
+from splitbrain.harness.subjects.prepare import Prepared
+from splitbrain.harness.subjects.settings import validate_config
 from splitbrain.nemesis.plan.faults import FaultError, Kill, Partition
 from splitbrain.nemesis.plan.schedule import FaultEvent
 from splitbrain.nemesis.plan.trigger import Trigger
@@ -77,7 +77,7 @@ def test_what_cannot_be_is_refused():
 
 def test_hasty_changes_set_off_faults_as_other_changes_do():
     config = Config(faults=("membership-hasty", "split-in-change"))
-    assert checked(config) == config
+    assert validate_config(config) == config
 
 
 @pytest.mark.integration
@@ -100,10 +100,10 @@ def test_hasty_changes_set_off_faults_as_other_changes_do():
 def test_clients_see_a_bug_under_its_focus_and_nothing_without_the_bug(monkeypatch, name, bug):
     monkeypatch.setattr(search, "ROUND", (getattr(focus, name),))
     tasks = (
-        Task(Config(bug=bug), seed, keep=False, stated=("bug",), monitors_invariants=False)
+        Task(Prepared(Config(bug=bug), ("bug",), "search"), seed, keep=False, monitors_invariants=False)
         for seed in range(0, 200, 2)
     )
-    plan = ClusterSubject().draw(next(task for task in tasks if set(run_task(task).broken) - INTERNAL_CHECKS))
+    plan = next(task for task in tasks if set(run_task(task).broken) - INTERNAL_CHECKS).draw()
     right = attempt(replace(plan, config=replace(plan.config, bug=None)))
     assert (right.error, right.violations) == (None, ())
 

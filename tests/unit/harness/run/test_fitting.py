@@ -19,12 +19,11 @@ from splitbrain.harness.errors import ConfigError
 from splitbrain.harness.nightly import schedule, settings
 from splitbrain.harness.plan.profiles import profiled
 from splitbrain.harness.run import calibration
-from splitbrain.harness.subjects import single_run
 from splitbrain.harness.subjects.base import Task
-from splitbrain.harness.subjects.cluster import config_of
-from splitbrain.harness.subjects.fitting import fitted
+from splitbrain.harness.subjects.prepare import Prepared
 from splitbrain.harness.systems.tuning import system_of
 from splitbrain.nemesis.plan.timing import Timing
+from tests.support.planning import fitted, plan_of_run
 
 ADAPTER = """
 import splitbrain
@@ -71,7 +70,7 @@ def of(tmp_path, monkeypatch):
 
 
 def test_pauses_timeouts_and_the_length_follow_the_adapters_times_and_are_stored_in_the_plan(of):
-    plan = single_run.draw(of("Slow", seed=1))
+    plan = plan_of_run(of("Slow", seed=1))
     config = plan.config
     assert (config.failover_s, config.restart_s) == (10, 8)
     assert (config.time_limit_s, config.fault_interval_s, config.op_timeout_ms) == (270, 135, 2500)
@@ -122,8 +121,10 @@ def test_calibration_does_not_add_up_the_latencies_of_its_keys():
 
 
 def test_the_printed_command_draws_the_same_plan(of):
-    task = Task(fitted(of("Slow", workload="append", rate_hz=2.0), ["rate_hz"]), 1, stated=("rate_hz",))
-    plan = plans.draw(config_of(task), task.seed)
+    task = Task(
+        Prepared(fitted(of("Slow", workload="append", rate_hz=2.0), ["rate_hz"]), ("rate_hz",), "search"), 1
+    )
+    plan = task.draw()
     args = cli.parser(["run"]).parse_args(shlex.split(command_of(plan.config, plan.seed))[1:])
     again, _, _ = run.plan_of(args)
     assert (plan.config.key_skew, again.faults, again.ops) == (2, plan.faults, plan.ops)
@@ -208,8 +209,8 @@ def test_a_suite_lists_versions_and_its_runs_are_long_enough_and_vary_the_load(o
         ("db-1.0", str(tmp_path / "1.0"), 5),
         ("db-2.0", str(tmp_path / "2.0"), 3),
     ]
-    task = schedule.task_of(replace(new, config=fitted(new.config, new.stated)), is_long=False)
-    configs = [config_of(replace(task, seed=seed)) for seed in range(5)]
+    task = schedule.task_of(replace(new, config=fitted(new.config, new.explicit)), is_long=False)
+    configs = [task.prepared.config_of(seed) for seed in range(5)]
     assert {config.time_limit_s for config in configs} == {270}
     assert len({config.faults for config in configs}) == 4
     assert len({(config.keys, config.ops_per_key) for config in configs}) == 5
@@ -240,6 +241,6 @@ def test_a_fault_plan_is_not_rejected_for_default_faults_that_it_does_not_use(of
         '[{"id": "a", "start_ms": 1, "stop_ms": 2, "fault": {"fault": "pause", "aim": "named", "nodes": ["n1"]}}]'
     )
     for config in (of("InMemory", rate_hz=1.0), of("Slow", rate_hz=1.0, nodes=1)):
-        plan = single_run.draw(config, (), file)
+        plan = plan_of_run(config, (), file)
         suitable.check(plan, system_of(plan.config))
         assert [event.id for event in plan.faults] == ["a"]

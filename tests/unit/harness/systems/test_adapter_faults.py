@@ -22,6 +22,7 @@ from splitbrain.harness.systems.external import ExternalDriver
 from splitbrain.harness.verdict.judge import check_node_logs, check_workload
 from splitbrain.nemesis.plan.faults import Custom, DiskDamage, PowerLoss, Upgrade
 from splitbrain.nemesis.plan.schedule import FaultEvent
+from tests.support.planning import fitted
 
 STORE = Path(__file__).parents[3] / "support" / "file_store.py"
 DESTRUCTIVE = ("bit-flip", "truncate", "lying-disk", "misdirected-write")
@@ -81,8 +82,8 @@ def test_the_first_power_loss_of_a_fitted_run_hits_all_nodes():
 
 
 def test_a_nats_stream_that_vanishes_after_it_was_polled_is_invalid():
-    settings = fitting.adapted(
-        config.load(None, {"system": "nats", "cluster": "local", "workload": "log"}), ()
+    settings = fitting.with_system_defaults(
+        config.load(None, {"system": "nats", "cluster": "local", "workload": "log"}), (), print
     )
     calls = [
         ("send", "k", 7, [1, 7]), ("poll", None, ["k"], {"k": [[1, 7]]}),
@@ -218,9 +219,9 @@ def test_an_upgrade_reaches_every_node_once_and_one_at_a_time(kind, versions, ti
 
 def test_a_second_version_is_never_ignored():
     settings = config.load(None, {"system": "etcd", "cluster": "local", "upgrade_to": "/new"} | TIMED)
-    assert fitting.fitted(settings, ()).faults == (*config.DEFAULT_FAULTS, "upgrade")
+    assert fitted(settings, ()).faults == (*config.DEFAULT_FAULTS, "upgrade")
     with pytest.raises(ConfigError, match="no fault uses it; add --fault upgrade"):
-        fitting.fitted(replace(settings, faults=("kill",)), ("faults",))
+        fitted(replace(settings, faults=("kill",)), ("faults",))
 
 
 # -- logs -------------------------------------------------------------------------------------------------------

@@ -22,6 +22,7 @@ from splitbrain.harness.report.timeline.text import ROWS_MAX, render
 from splitbrain.harness.shrink import edits
 from splitbrain.harness.subjects import run_task
 from splitbrain.harness.subjects.base import Task
+from splitbrain.harness.subjects.prepare import Prepared
 from splitbrain.harness.subjects.shrinking import timeline
 from splitbrain.harness.systems.invariants import INVARIANTS
 from splitbrain.harness.systems.raft import simulated
@@ -161,7 +162,7 @@ class Dies(Node):
 def test_a_run_in_which_a_node_died_by_itself_is_stored_and_becomes_one_operation(cli, monkeypatch, tmp_path):
     monkeypatch.setattr(simulated, "_node_class", lambda *_: Dies)
     config = Config(nodes=3, time_limit_s=0.5, rate_hz=40.0, faults=(), recovery_s=0.0, store=str(tmp_path))
-    result = run_task(Task(config, 3))
+    result = run_task(Task(Prepared(config), 3))
     assert (result.valid, result.broken) == ("unknown", (CRASH,))
     assert result.run_dir is not None
     done = cli("shrink", result.run_dir, "--json")

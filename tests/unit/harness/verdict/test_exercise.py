@@ -23,6 +23,7 @@ from splitbrain.harness.verdict.availability import Availability
 from splitbrain.harness.verdict.exercise import Exercise
 from splitbrain.harness.verdict.exercise_figures import exercise_of
 from splitbrain.nemesis.plan import kinds
+from tests.support.planning import plan_of_run
 
 #: Followers wait for 4 s, so that no partition of this run makes them elect another leader.
 PATIENT = {"election_timeout_ms_min": 4_000, "election_timeout_ms_max": 4_100}
@@ -101,7 +102,7 @@ def test_a_short_run_needs_a_failover_if_its_time_is_known():
 
 @pytest.mark.integration
 def test_defaults_from_which_one_was_left_out_do_not_count_as_named():
-    plan = single_run.prepare(single_run.draw(Config(seed=1, nodes=1, rate_hz=20)))
+    plan = single_run.validate_plan(plan_of_run(Config(seed=1, nodes=1, rate_hz=20)))
     assert "partition" not in plan.config.faults
     assert not plan.config.require_effect
     assert splitbrain.run(plan).valid == "valid"  # a single node has no failover
@@ -118,8 +119,8 @@ def test_defaults_from_which_one_was_left_out_do_not_count_as_named():
     ids=str,
 )
 def test_a_stored_plan_needs_a_failover_however_its_faults_were_chosen(settings):
-    drawn = single_run.draw(Config(seed=1, **settings))
-    plan = single_run.prepare(msgspec.json.decode(msgspec.json.encode(drawn), type=type(drawn)))
+    drawn = plan_of_run(Config(seed=1, **settings))
+    plan = single_run.validate_plan(msgspec.json.decode(msgspec.json.encode(drawn), type=type(drawn)))
     assert plan.faults
     assert requirements.Requirements.of_run(plan.config).failover
     assert not plan.config.require_effect
@@ -152,10 +153,10 @@ def test_the_failover_alone_can_be_waived(cli):
 
 
 def test_the_rerun_command_names_the_failover_requirement_only_if_a_run_would_not_derive_it():
-    derived = single_run.draw(Config(seed=1)).config
+    derived = plan_of_run(Config(seed=1)).config
     assert derived.require_failover
     assert command_of(derived, 1) == "splitbrain run --seed 1"
-    short = single_run.draw(Config(seed=1, time_limit_s=1.0, require_failover=True)).config
+    short = plan_of_run(Config(seed=1, time_limit_s=1.0, require_failover=True)).config
     assert (
         command_of(short, 1)
         == "splitbrain run --seed 1 --time-limit 1 --no-require-effect --require-failover"
@@ -163,7 +164,7 @@ def test_the_rerun_command_names_the_failover_requirement_only_if_a_run_would_no
 
 
 def test_a_trial_of_a_saved_failure_needs_no_failover():
-    plan = single_run.draw(Config(seed=1))
+    plan = plan_of_run(Config(seed=1))
     assert requirements.Requirements.of_run(plan.config).failover
     assert not requirements.Requirements.of_run(trials.task_of(plan).plan.config).failover
 

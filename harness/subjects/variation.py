@@ -1,0 +1,47 @@
+"""How the seeds of a search differ: in the settings that the user did not give, and in the sites left to cover."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Mapping, Sequence
+
+from msgspec.structs import replace
+
+from splitbrain.harness import clusters
+from splitbrain.harness import plan as plans
+from splitbrain.harness.config import Config
+from splitbrain.harness.errors import (
+    SplitbrainError,
+)
+from splitbrain.harness.plan import Plan
+from splitbrain.harness.plan.profiles import profiled
+from splitbrain.harness.plan.search import varied
+from splitbrain.nemesis.live.site_guide import kind_at_site
+from splitbrain.nemesis.site_filter import SiteFilter
+
+
+def vary_settings(config: Config, seed: int, explicit: Collection[str]) -> Config:
+    """Return the configuration in which the seed has drawn the settings that are not `explicit`."""
+    if config.cluster_kind.is_simulated:
+        return varied(config, seed, explicit)
+    return profiled(config, seed, explicit, _can_inject_disk_faults)
+
+
+def _can_inject_disk_faults(config: Config) -> bool:
+    """Whether the nodes would get FUSE disks. The other backend misses some writes, which makes a run unknown."""
+    from splitbrain.harness.clusters.real.faults import fuse_disks  # noqa: PLC0415 - only for real nodes
+
+    plan = plans.draw(replace(config, rate_hz=1.0), 0)
+    try:
+        clusters.check(plan)
+    except SplitbrainError:
+        return False
+    return fuse_disks.is_used(plan)
+
+
+def with_covered_sites(plan: Plan, covered_sites: Mapping[str, Sequence[str]]) -> Plan:
+    """Store in the plan where its kinds of failpoint have been injected already."""
+    if plan.config.covered_sites:
+        return plan
+    kinds = {kind_at_site(event) for event in plan.faults if event.is_at_site}
+    covered = [(kind, site) for kind in kinds for site in covered_sites.get(kind, ())]
+    return replace(plan, config=replace(plan.config, covered_sites=SiteFilter.encode(covered, plan.seed)))
