@@ -33,6 +33,7 @@ nav:
       - maelstrom.md
       - first-system.md
       - history-format.md
+      - other-formats.md
   - How to:
       - sweeps.md
       - nightly.md

@@ -124,7 +124,7 @@ def add_reading_options(parser: argparse.ArgumentParser) -> None:
         "--format",
         choices=("auto", *FORMATS, "text"),
         default="auto",
-        help="format of the file (default: detected); text is for --convert; see docs/history-format.md",
+        help="format of the file (default: detected); text is for --convert; see docs/other-formats.md",
     )
     add(
         "--convert",
@@ -140,7 +140,7 @@ def add_reading_options(parser: argparse.ArgumentParser) -> None:
         'reads keys from the field "path". To translate the field\'s values, list them after a colon: '
         'outcome=status:0=ok reads outcomes from the field "status", and treats 0 as ok. '
         "To skip a field, pass ignore=FIELD. To say what an error means, pass absent=TEXT or mismatch=TEXT. "
-        f"ROLE is one of {', '.join(sorted((*LAYOUT_ROLES, *EXTRA_ROLES)))}; docs/history-format.md defines each role",
+        f"ROLE is one of {', '.join(sorted((*LAYOUT_ROLES, *EXTRA_ROLES)))}; docs/other-formats.md defines each role",
     )
     add(
         "--order",
