@@ -125,6 +125,7 @@ def measure(attempt: Attempt, folder: Path, extra_options: list[str]) -> Record:
                 found_by = result.get("basic_check") or f"seed {result['seed']}"
                 break
         took_s = clock_s()
+        basic_checks += sweep.passed_checks()
         results = [*basic_checks, *seeds]
         return {
             "row": attempt.name,

@@ -72,13 +72,12 @@ class TimedSweep:
 
     def __exit__(self, *_exception: object) -> None:
         self._process.terminate()
-        with contextlib.suppress(subprocess.TimeoutExpired):
+        try:
             self._process.wait(EXIT_TIMEOUT_S)
-        # Leftover processes would add to the time of the next sweep.
-        _, alive = psutil.wait_procs(psutil.Process().children(recursive=True), EXIT_TIMEOUT_S)
-        for process in alive:
-            with contextlib.suppress(psutil.NoSuchProcess):
-                process.kill()
+        except subprocess.TimeoutExpired:  # its processes would add to the time of the next sweep
+            for process in psutil.Process().children(recursive=True):
+                with contextlib.suppress(psutil.NoSuchProcess):
+                    process.kill()
         shutil.rmtree(self._cache)
 
     def cpu_s(self) -> float:
@@ -86,6 +85,11 @@ class TimedSweep:
 
     def wall_s(self) -> float:
         return time.monotonic() - self._started_s
+
+    def passed_checks(self) -> list[dict[str, Any]]:
+        """Return the basic checks that have no line in the results file."""
+        headers = (file.read_text().partition("\n")[0] for file in self.store.glob("*-sweep-*.jsonl"))
+        return [check for header in headers for check in json.loads(header).get("basic_checks", ())]
 
     def results(self, should_stop: Callable[[], bool]) -> Iterator[dict[str, Any]]:
         """Yield the lines of the results file as they appear, until the sweep ends or `should_stop`."""

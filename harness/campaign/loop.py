@@ -8,8 +8,10 @@ from __future__ import annotations
 
 import contextlib
 import functools
+import itertools
+import math
 import time
-from collections.abc import Callable, Generator, Iterable, Iterator
+from collections.abc import Callable, Generator, Iterable, Iterator, Sequence
 from dataclasses import dataclass, field
 from typing import Protocol
 
@@ -57,7 +59,7 @@ class Campaign:
             once `STORED_MAX` runs are stored.
         is_single_run: the user asked for one particular seed, so the rules for many seeds do not apply.
         stops_at_failure: start no seed after one has failed. Seeds start in order, so the lowest failing one is found.
-        until_s: start no seed after this many seconds.
+        until_s: start no seed after this many seconds. The basic checks leave time for at least one.
         tally: the results so far, and their verdict.
     """
 
@@ -82,18 +84,25 @@ class Campaign:
         *,
         work: Work = run_task,
         idle: Callable[[], None] = lambda: None,
+        only_check: str = "",
     ) -> Generator[Result, None, None]:
-        """Run seeds, count their results and yield them; see `run_tasks`."""
-        with contextlib.closing(run_tasks(self._tasks(seeds), workers, work=work, idle=idle)) as results:
+        """Run the remaining basic checks, or only one, and then seeds. Count the results and yield them."""
+        checks = [
+            task for task in self.tally.checklist.open(self.task) if only_check in ("", task.basic_check)
+        ]
+        with contextlib.closing(
+            run_tasks(self._tasks(checks, seeds), workers, work=work, idle=idle)
+        ) as results:
             for result in results:
                 yield self.tally.add(result)
 
-    def _tasks(self, seeds: Iterable[int]) -> Iterator[Task]:
-        started_s = time.monotonic()
-        for seed in seeds:
+    def _tasks(self, checks: Sequence[Task], seeds: Iterable[int]) -> Iterator[Task]:
+        deadline_s = math.inf if self.until_s is None else time.monotonic() + self.until_s
+        yield from itertools.takewhile(lambda _check: time.monotonic() < deadline_s, checks)
+        for number, seed in enumerate(seeds):
             if self.stops_at_failure and self.tally.has_failure:
                 return
-            if self.until_s is not None and time.monotonic() - started_s >= self.until_s:
+            if time.monotonic() >= deadline_s and (number or not checks):
                 return
             yield replace(
                 self.task,

@@ -2,7 +2,7 @@
 
 Each line is written with a single system call, so it survives if the process is killed later. The header holds the
 configuration and the seeds, so a sweep can resume from this file alone. A torn last line is dropped on resuming, and
-its seed is run again.
+its seed is run again. A basic check has a line only if it rules out a pass; the header holds the others.
 
 A *sweep* runs one configuration under many seeds. A seed *draws* a setting if it chooses its value at random.
 """
@@ -15,7 +15,7 @@ import os
 from collections.abc import Sequence
 from pathlib import Path
 from types import TracebackType
-from typing import Self
+from typing import Any, Self
 
 import msgspec
 
@@ -23,6 +23,7 @@ from splitbrain.harness.config import Config, paths
 from splitbrain.harness.config.credentials.settings import concealed
 from splitbrain.harness.config.own_code import short
 from splitbrain.harness.errors import ConfigError, SetupError
+from splitbrain.harness.record.files import write_atomically
 from splitbrain.harness.record.store import unwritable
 from splitbrain.harness.subjects.base import DISAGREEMENT, Result
 from splitbrain.harness.subjects.prepare import Prepared
@@ -42,6 +43,8 @@ class Header(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
         until_s: the time limit, which starts anew on resuming; None for no limit. Unset in files of version 0.1.0.
         code_version: a digest of the tested code; None in files up to version 0.5.0.
         explicit: the names of the settings that the user set, also if `stated` is None; empty up to version 0.6.0.
+        needs_calibration: the recovery times are yet to be measured, after the first basic check.
+        basic_checks: the results of the basic checks that have no line.
     """
 
     config: Config
@@ -55,6 +58,8 @@ class Header(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     until_s: float | msgspec.UnsetType | None = msgspec.UNSET
     code_version: str | None = None
     explicit: tuple[str, ...] = ()
+    needs_calibration: bool = False
+    basic_checks: tuple[Result, ...] = ()
 
     @classmethod
     def of(cls, prepared: Prepared, first: int, last: int, until_s: float | None) -> Self:
@@ -87,10 +92,24 @@ class ResultsFile:
         self._fd = os.open(path, os.O_WRONLY | os.O_APPEND)
 
     def append(self, result: Result) -> None:
+        if result.basic_check and (result.valid == "valid" or result.is_thin):
+            self.update_header(basic_checks=(*self.header.basic_checks, result))
+            return
         try:
             os.write(self._fd, msgspec.json.encode(result) + b"\n")
         except OSError as error:
             raise SetupError(f"sweep {self.path}: {error.strerror}; the results so far are kept") from None
+
+    def update_header(self, **fields: Any) -> None:
+        """Change fields of the header, by replacing the whole file. That happens only while it is short."""
+        self.header = msgspec.structs.replace(self.header, **fields)
+        try:
+            _, _, results = self.path.read_bytes().partition(b"\n")
+            write_atomically(self.path, _encode_header(self.header, self.path.parent) + results)
+            old_fd, self._fd = self._fd, os.open(self.path, os.O_WRONLY | os.O_APPEND)
+        except OSError as error:
+            raise SetupError(f"sweep {self.path}: {error.strerror}; the results so far are kept") from None
+        os.close(old_fd)
 
     def __enter__(self) -> Self:
         return self
@@ -99,6 +118,12 @@ class ResultsFile:
         self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
     ) -> None:
         os.close(self._fd)
+
+
+def _encode_header(header: Header, directory: Path) -> bytes:
+    """The stored configuration has no secrets, and its paths are relative to the file."""
+    config = paths.portable(concealed(header.config), directory)
+    return msgspec.json.encode(msgspec.structs.replace(header, config=config)) + b"\n"
 
 
 def create(directory: Path, header: Header) -> ResultsFile:
@@ -114,11 +139,7 @@ def create(directory: Path, header: Header) -> ResultsFile:
             suffix = f"-{attempt + 1}" if attempt else ""
             path = directory / f"{now:%Y%m%dT%H%M%S}-sweep-{short(header.config.system)}{suffix}.jsonl"
             if not path.exists():
-                # The stored configuration has no secrets, and its paths are relative to the file.
-                stored = msgspec.structs.replace(
-                    header, config=paths.portable(concealed(header.config), directory)
-                )
-                path.write_bytes(msgspec.json.encode(stored) + b"\n")
+                path.write_bytes(_encode_header(header, directory))
                 return ResultsFile(path, header)
     except OSError as error:
         raise unwritable(directory, error) from None
@@ -142,7 +163,7 @@ def resume(path: Path) -> ResultsFile:
         done = _migrated([msgspec.json.decode(line, type=Result) for line in lines[1:]], header.config.system)
         if len(complete_lines) < len(data):
             os.truncate(path, len(complete_lines))
-        return ResultsFile(path, header, done)
+        return ResultsFile(path, header, (*header.basic_checks, *done))
     except OSError as error:
         raise ConfigError(f"sweep {path}: {error.strerror}; give the results file of a sweep") from None
     except (msgspec.DecodeError, UnicodeDecodeError) as error:

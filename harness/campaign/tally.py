@@ -1,9 +1,11 @@
 """The results of a campaign (one configuration under many seeds), and its verdict.
 
-A campaign is invalid if any seed is. Otherwise it is valid only if it tested what it was asked to. It is unknown if
+A campaign is invalid if any seed or basic check is. Otherwise it is valid only if it tested what it was asked to. It is
+unknown if
 
     - a seed is unknown. *Thin* seeds (`Result.is_thin`), in which too few operations succeeded, count only if they are
       the majority;
+    - a basic check is unknown, and not thin;
     - no seed ran, or it was interrupted;
     - a required kind of fault took effect in no seed (`harness.config.requirements`);
     - faults hit the leader, and no seed had a failover (`harness.verdict.exercise`);
@@ -22,6 +24,7 @@ from dataclasses import dataclass, field
 from msgspec.structs import replace
 
 from splitbrain.checkers.verdict.words import counted
+from splitbrain.harness.campaign.checklist import Checklist
 from splitbrain.harness.campaign.site_coverage import SiteCoverage
 from splitbrain.harness.config import Config
 from splitbrain.harness.config.requirements import Requirements, fault_kinds
@@ -43,12 +46,14 @@ class Group:
     Attributes:
         first: the result of the lowest seed, preferring one that is not thin.
         run_dir: the directory of any of these seeds that was stored.
+        basic_checks: the checks that have this signature too; `count` includes them.
     """
 
     first: Result
     count: int = 0
     seeds: list[int] = field(default_factory=list)
     run_dir: str | None = None
+    basic_checks: list[str] = field(default_factory=list)
 
 
 @dataclass(slots=True)
@@ -70,6 +75,7 @@ class Tally:
         effects: for each kind of fault, "" if it took effect in some seed, else the reason why it did not.
         properties: for each `splitbrain.sometimes`, whether it held in some seed.
         groups: the seeds that were not valid, by signature.
+        checklist: the basic checks, which count towards the verdict and the reach, but not as seeds.
     """
 
     required_faults: tuple[str, ...] = ()
@@ -94,6 +100,7 @@ class Tally:
     effects: dict[str, str] = field(default_factory=dict)
     properties: dict[str, bool] = field(default_factory=dict)
     groups: dict[str, Group] = field(default_factory=dict)
+    checklist: Checklist = field(default_factory=Checklist)
 
     @classmethod
     def of(cls, config: Config, stated: Collection[str]) -> Tally:
@@ -106,22 +113,12 @@ class Tally:
 
     def add(self, result: Result) -> Result:
         """Count a result, and return it with only those features that no earlier seed reached."""
-        self.seeds += 1
-        self.by_verdict[result.valid] += 1
-        self.thin += result.is_thin
+        if result.basic_check:
+            self.checklist.results[result.basic_check] = result
+        else:
+            self._count_seed(result)
         self.stored += result.run_dir is not None
-        self.ops += result.ops
-        self.faults += result.faults
-        self.without_faults += not result.faults
-        self.sim_seconds += result.sim_seconds
         self.wall_seconds += result.wall_seconds
-        if result.recovered_ms is not None:
-            self.recovered_ms_max = max(result.recovered_ms, self.recovered_ms_max or 0.0)
-        for kind, why_no_effect in result.effects.items():
-            if why_no_effect:  # keep an earlier success or reason, if there is one
-                self.effects.setdefault(kind, why_no_effect)
-            else:  # it took effect, which replaces any earlier reason
-                self.effects[kind] = why_no_effect
         for name, held in result.properties.items():
             self.properties[name] = held or self.properties.get(name, False)
         if result.exercise is not None:
@@ -132,10 +129,27 @@ class Tally:
             and len(self.server_versions) < VERSIONS_MAX
         ):
             self.server_versions.append(str(result.server_version))
-        self._group(result)
+        if not (result.basic_check and result.is_thin):
+            self._group(result)
         new = tuple(dict.fromkeys(feature for feature in result.features if feature not in self.reached))
         self.reached.update(new)
         return replace(result, features=new, new_features=len(new))
+
+    def _count_seed(self, result: Result) -> None:
+        self.seeds += 1
+        self.by_verdict[result.valid] += 1
+        self.thin += result.is_thin
+        self.ops += result.ops
+        self.faults += result.faults
+        self.without_faults += not result.faults
+        self.sim_seconds += result.sim_seconds
+        if result.recovered_ms is not None:
+            self.recovered_ms_max = max(result.recovered_ms, self.recovered_ms_max or 0.0)
+        for kind, why_no_effect in result.effects.items():
+            if why_no_effect:  # keep an earlier success or reason, if there is one
+                self.effects.setdefault(kind, why_no_effect)
+            else:  # it took effect, which replaces any earlier reason
+                self.effects[kind] = why_no_effect
 
     def _group(self, result: Result) -> None:
         # Failures have a higher limit, so that they still get a group when unknown seeds have filled the table.
@@ -146,14 +160,20 @@ class Tally:
         if (result.is_thin, result.seed) < (group.first.is_thin, group.first.seed):
             group.first = result
         group.count += 1
-        if len(group.seeds) < SEEDS_KEPT:
+        if result.basic_check:
+            group.basic_checks.append(result.basic_check)
+        elif len(group.seeds) < SEEDS_KEPT:
             group.seeds.append(result.seed)
         group.run_dir = group.run_dir or result.run_dir
+
+    def count(self, verdict: Valid) -> int:
+        """Return the number of seeds and basic checks with this verdict."""
+        return self.by_verdict[verdict] + self.checklist.count(verdict)
 
     @property
     def has_failure(self) -> bool:
         """Whether some seed rules out a pass, whatever the other seeds do: it is invalid, or unknown and not thin."""
-        return self.by_verdict["invalid"] + self.by_verdict["unknown"] > self.thin
+        return self.count("invalid") + self.count("unknown") > self.thin
 
     def failures(self) -> list[Group]:
         """Return the groups that rule out a pass: invalid ones first, then by their lowest seed."""
@@ -192,14 +212,15 @@ class Tally:
         return gaps
 
     def coverage(self) -> list[str]:
-        """Return lines on what was tested: the versions of the server, and what the seeds exercised."""
+        """Return lines on what was tested: the basic checks, the server's versions, and what the runs exercised."""
         versions = f"server version: {', '.join(self.server_versions)}" if self.server_versions else ""
-        return [line for line in (versions, self.exercise.summary(), *reach.lines(self.exercise)) if line]
+        lines = (*self.checklist.lines(), versions, self.exercise.summary(), *reach.lines(self.exercise))
+        return [line for line in lines if line]
 
     @property
     def valid(self) -> Valid:
         """The verdict of the campaign; see the module."""
-        if self.by_verdict["invalid"]:
+        if self.count("invalid"):
             return "invalid"
         return "unknown" if self.has_failure or self.is_interrupted or self.gaps() else "valid"
 

@@ -7,7 +7,7 @@ Invariants
 
 from __future__ import annotations
 
-from collections.abc import Callable, Coroutine, Sequence
+from collections.abc import Awaitable, Callable, Coroutine, Sequence
 from dataclasses import dataclass, field
 from typing import Any, Protocol, TypeVar
 
@@ -112,9 +112,12 @@ class OptionalFeatures(Protocol):
         del nodes
         return ()
 
-    async def compare_replicas(self) -> None:
-        """Compare the nodes' data a last time, after the load has ended and the faults are healed."""
-        return
+    async def compare_replicas(self, write: Callable[[], Awaitable[object]] | None = None) -> None:
+        """Compare the nodes' data a last time, after the load has ended and the faults are healed.
+
+        `write` attempts an unrecorded write, for replicas that notice a gap only at the next one.
+        """
+        del write
 
     async def watch_restarted_nodes(self) -> None:
         """At the end of a run, wait until the nodes that their policies have restarted either stay up or crash."""

@@ -10,8 +10,10 @@ from __future__ import annotations
 
 import argparse
 import contextlib
+import functools
 import json
 import sys
+from collections.abc import Callable, Iterable
 from pathlib import Path
 
 import msgspec
@@ -25,11 +27,12 @@ from splitbrain.harness.commands.sweep_display import SweepDisplay
 from splitbrain.harness.config import Resolved, flags, overlay, seconds
 from splitbrain.harness.config.credentials.settings import concealed
 from splitbrain.harness.config.seeds import seed_range
-from splitbrain.harness.errors import ConfigError, CutShort
+from splitbrain.harness.config.situations import NO_FAULTS_CHECK
+from splitbrain.harness.errors import ConfigError, CutShort, Interrupted, SplitbrainError
 from splitbrain.harness.subjects import settings, subject_of
 from splitbrain.harness.subjects.base import Task
 from splitbrain.harness.subjects.code_version import code_version
-from splitbrain.harness.subjects.prepare import Variation, prepare
+from splitbrain.harness.subjects.prepare import Prepared, Variation, prepare
 
 SEEDS_DEFAULT = "0:100"
 SEEDS_UNTIL = f"0:{10**9}"  # the practically endless range of a sweep with --until
@@ -121,7 +124,10 @@ def main(args: argparse.Namespace) -> int:
             from splitbrain.harness.campaign import dask  # noqa: PLC0415 - slow to load
 
             workers = stack.enter_context(dask.connect(args.dask, queued=queued))
-        display = _sweep(file, workers, until_s, console)
+        if args.resume is not None:
+            resolved = Resolved(file.header.config, file.header.explicit)
+        calibrate = functools.partial(_calibrate, resolved, "search", console, is_verbose=args.verbose)
+        display = _sweep(file, workers, until_s, console, calibrate)
         tally = display.tally
         lines = display.closing_lines()
         if tally.is_interrupted:
@@ -176,10 +182,22 @@ def _open_results_file(
     )
     first, last = seed_range(args.seeds or (default_seeds if args.until is None else SEEDS_UNTIL))
     variation: Variation = "swarm" if args.swarm else "none" if args.as_stated else "search"
+    # A measurement can take minutes, so the first basic check comes before it.
+    prepared = prepare(resolved, "campaign", variation=variation, times="declared", log=lambda _note: None)
+    needs_calibration = None in (prepared.config.failover_s, prepared.config.restart_s) and bool(
+        prepared.basic_checks()
+    )
+    if not needs_calibration:
+        prepared = _calibrate(resolved, variation, console, is_verbose=args.verbose)
+    header = replace(Header.of(prepared, first, last, until_s), needs_calibration=needs_calibration)
+    return results_file.create(Path(config.store), _validated(header))
+
+
+def _calibrate(resolved: Resolved, variation: Variation, console: Console, *, is_verbose: bool) -> Prepared:
     prepared = prepare(resolved, "campaign", variation=variation)
-    if args.verbose:
+    if is_verbose:
         console.print_plain(*prepared.source_lines())
-    return results_file.create(Path(config.store), _validated(Header.of(prepared, first, last, until_s)))
+    return prepared
 
 
 def _validated(header: Header) -> Header:
@@ -202,7 +220,7 @@ def _resume(path: Path, resolved: Resolved) -> ResultsFile:
             stack.pop_all()  # the file stays open
             return file
     sys.stderr.write(f"the tested code has changed since {path} was written, so all its seeds run again\n")
-    return results_file.create(path.parent, header)
+    return results_file.create(path.parent, replace(header, basic_checks=()))
 
 
 def _reject_other_settings(resolved: Resolved, file: ResultsFile) -> None:
@@ -220,23 +238,43 @@ def _reject_other_settings(resolved: Resolved, file: ResultsFile) -> None:
             )
 
 
-def _sweep(file: ResultsFile, workers: Workers, until_s: float | None, console: Console) -> SweepDisplay:
+def _sweep(
+    file: ResultsFile,
+    workers: Workers,
+    until_s: float | None,
+    console: Console,
+    calibrate: Callable[[], Prepared],
+) -> SweepDisplay:
     """Run the seeds that the results file lacks, recording and displaying each result."""
     header = file.header
     campaign = Campaign(Task(header.prepared, header.first), until_s=until_s)
     for result in file.done:
         campaign.tally.add(result)
-    done = {result.seed for result in file.done}
+    done = {result.seed for result in file.done if not result.basic_check}
     seeds = (seed for seed in range(header.first, header.last) if seed not in done)
     display = SweepDisplay(campaign.tally, header.last - header.first if until_s is None else None, console)
-    with display, contextlib.closing(campaign.run(seeds, workers, idle=display.refresh)) as results:
-        try:
+
+    def run(seeds: Iterable[int], only_check: str = "") -> None:
+        results = campaign.run(seeds, workers, idle=display.refresh, only_check=only_check)
+        with display, contextlib.closing(results):
             for result in results:
                 file.append(result)
                 display.announce(result)
-        except KeyboardInterrupt:
-            campaign.tally.is_interrupted = True
-        except CutShort as error:
-            campaign.tally.is_interrupted = True
-            console.print_plain(one_line(str(error)))
+
+    try:
+        if header.needs_calibration:
+            run((), NO_FAULTS_CHECK)
+            file.update_header(config=calibrate().config, needs_calibration=False)
+            campaign.task = Task(file.header.prepared, header.first)
+        run(seeds)
+    except (KeyboardInterrupt, Interrupted):
+        campaign.tally.is_interrupted = True
+    except (CutShort, SplitbrainError) as error:
+        # A measurement that fails must not hide a violation that the first check has found.
+        if not isinstance(error, CutShort) and not (
+            file.header.needs_calibration and campaign.tally.valid == "invalid"
+        ):
+            raise
+        campaign.tally.is_interrupted = True
+        console.print_plain(one_line(str(error)))
     return display

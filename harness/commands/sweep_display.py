@@ -60,7 +60,11 @@ class SweepDisplay:
 
     def announce(self, result: Result) -> None:
         """Show a result that has just arrived."""
-        if result.valid == "invalid" and self._live is None:
+        if result.basic_check:
+            self._print(f"basic check {one_line(self.tally.checklist.entry(result.basic_check).text())}")
+            if result.is_failure and result.run_dir:
+                self._print(f"    {result.valid}; stored in {one_line(result.run_dir)}")
+        elif result.valid == "invalid" and self._live is None:
             where = f"; stored in {result.run_dir}" if result.run_dir else ""
             self._print(f"seed {result.seed}: invalid: {one_line(describe(result.signature) + where)}")
             self._print(f"    to rerun this seed: {result.command}")
@@ -80,16 +84,13 @@ class SweepDisplay:
         groups = self._groups()
         for group in groups[:GROUPS_SHOWN]:
             first = group.first
-            seeds = " ".join(map(str, group.seeds[:SEEDS_SHOWN]))
-            if group.count > SEEDS_SHOWN:
-                seeds += " ..."
             finding = one_line(describe(first.signature)) if first.is_failure else "no verdict was reached"
-            label = "seed" if group.count == 1 else "seeds"
-            lines.append(f"{first.valid} in {counted(group.count, 'run')}: {finding}; {label} {seeds}")
+            lines.append(f"{first.valid} in {counted(group.count, 'run')}: {finding}; {_runs_of(group)}")
             if first.valid == "unknown":
-                lines.append(f"    why seed {first.seed} is unknown: {one_line(first.reason)}")
+                run = f"the check {first.basic_check}" if first.basic_check else f"seed {first.seed}"
+                lines.append(f"    why {run} is unknown: {one_line(first.reason)}")
             if first.command:
-                lines.append(f"    to rerun this seed: {first.command}")
+                lines.append(f"    to rerun this {'check' if first.basic_check else 'seed'}: {first.command}")
             if group.run_dir is not None:
                 lines += [
                     f"    to {name} the stored run: {files.command(name, group.run_dir)}"
@@ -112,8 +113,9 @@ class SweepDisplay:
             "seeds": tally.seeds,
             "ops": tally.ops,
             "faults": tally.faults,
-            "invalid": tally.by_verdict["invalid"],
-            "unknown": tally.by_verdict["unknown"],
+            "invalid": tally.count("invalid"),
+            "unknown": tally.count("unknown"),
+            "basic_checks": tally.checklist.to_json(),
             "untested": tally.gaps(),
             "exercised": msgspec.to_builtins(tally.exercise),
             "reach": reach.to_json(tally.exercise),
@@ -166,10 +168,11 @@ class SweepDisplay:
     def _progress_line(self) -> str:
         tally = self.tally
         of_total = f" of {self._total}" if self._total is not None else ""
+        failed = tally.checklist.count("invalid")
         return (
             f"{tally.seeds}{of_total} seeds run ({self._per_minute():.0f} per minute), of which "
             f"{tally.by_verdict['invalid']} invalid, {tally.by_verdict['unknown']} unknown"
-        )
+        ) + (f"; {counted(failed, 'basic check')} failed" if failed else "")
 
     def _table(self) -> Rows:
         table = Table("verdict", "seeds", "finding", "first seeds", box=None, pad_edge=False)
@@ -179,7 +182,7 @@ class SweepDisplay:
                 first.valid,
                 str(group.count),
                 describe(first.signature) if first.is_failure else first.reason,
-                " ".join(map(str, group.seeds[:SEEDS_SHOWN])),
+                " ".join(map(str, [*group.basic_checks, *group.seeds][:SEEDS_SHOWN])),
             )
             table.add_row(
                 *(Text(cell, style="red" if first.valid == "invalid" else "yellow") for cell in row)
@@ -190,3 +193,13 @@ class SweepDisplay:
 
     def _print(self, line: str) -> None:
         self._console.print_plain(line)
+
+
+def _runs_of(group: Group) -> str:
+    """List the basic checks and the first seeds of a group."""
+    seeds = [*map(str, group.seeds[:SEEDS_SHOWN])] + ["..."] * (len(group.seeds) > SEEDS_SHOWN)
+    return "; ".join(
+        f"{noun}{'s' if len(names) > 1 else ''} {' '.join(names)}"
+        for noun, names in (("basic check", group.basic_checks), ("seed", seeds))
+        if names
+    )

@@ -47,7 +47,7 @@ class ClusterKind:
         return self.is_simulated or self.is_traced
 
 
-_PROGRAM_SETTINGS = ("binaries", "upgrade_to", "disk_backend")
+_PROGRAM_SETTINGS = ("binaries", "upgrade_to", "disk_backend", "bare_majorities")
 _RESOURCE_SETTINGS = ("node_cpus", "node_memory_mb")
 
 CLUSTER_KINDS = {
@@ -59,10 +59,19 @@ CLUSTER_KINDS = {
         ClusterKind("local", (*_PROGRAM_SETTINGS, *_RESOURCE_SETTINGS), programs="machine"),
         ClusterKind("docker", (*_PROGRAM_SETTINGS, *_RESOURCE_SETTINGS, "image"), programs="mounted"),
         ClusterKind("ssh", (*_PROGRAM_SETTINGS, "hosts"), programs="remote", needs_hosts=True),
-        ClusterKind("compose", ("hosts", "compose_file"), names_nodes=True),
+        ClusterKind("compose", ("hosts", "compose_file", "bare_majorities"), names_nodes=True),
         ClusterKind(
             "virtual",
-            ("binaries", "upgrade_to", "date", "cpu_model", "image", "compose_file", "hosts"),
+            (
+                "binaries",
+                "upgrade_to",
+                "date",
+                "cpu_model",
+                "image",
+                "compose_file",
+                "hosts",
+                "bare_majorities",
+            ),
             programs="machine",
             is_traced=True,
             is_parallel=True,

@@ -142,6 +142,8 @@ class Config(msgspec.Struct, metaclass=_ConfigMeta, frozen=True, dict=True, forb
         payload_bytes: clients send a string of up to this size in place of each value; 0 for the small integers.
         covered_sites: the sites that failpoints take last, as a sweep encodes them; see docs/failpoints.md.
         cpu_model: on `virtual`, the CPU that nodes see.
+        bare_majorities: on real servers, whether each node must serve in a bare majority after the final reads.
+        basic_checks: whether the sweep or nightly suite of a replicated system opens with them; see docs/sweeps.md.
     """
 
     cluster: str = "sim"
@@ -203,6 +205,8 @@ class Config(msgspec.Struct, metaclass=_ConfigMeta, frozen=True, dict=True, forb
     payload_bytes: int = 0
     covered_sites: str = ""
     cpu_model: str = "x86-64-v3"
+    bare_majorities: bool = False
+    basic_checks: bool = True
 
     def replace(self, **changes: Any) -> Self:
         """Return a copy with these settings changed. They count as set explicitly, as do the original's keywords.

@@ -361,6 +361,15 @@ GROUPS: Mapping[str, tuple[Setting, ...]] = {
             help="with --liveness: the time within which the majority must make progress",
         ),
         Setting(
+            "bare_majorities", "--bare-majorities",
+            help="after the final reads, require a write to succeed with each node in a bare majority",
+        ),
+        Setting(
+            "basic_checks", "--basic-checks",
+            help="open a sweep or nightly suite of replicated servers with short checks of textbook situations "
+            "(default: unless you name the faults)",
+        ),
+        Setting(
             "keep_going", "--keep-going",
             help="on real nodes, continue to the time limit after a violation is found (default: stop soon after it)",
         ),

@@ -425,6 +425,7 @@ def to_json(night: Night) -> dict[str, Any]:
                 "unclear": campaign.unclear,
                 "without_evidence": campaign.without_evidence,
                 "exercised": msgspec.to_builtins(campaign.tally.exercise),
+                "basic_checks": campaign.tally.checklist.to_json(),
                 "reach": reach.to_json(campaign.tally.exercise),
                 "server_versions": campaign.tally.server_versions,
             }

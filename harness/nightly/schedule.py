@@ -5,6 +5,7 @@ Most runs are short, so that many seeds fit into the budget.
 
 from __future__ import annotations
 
+import itertools
 import time
 from collections import Counter
 from collections.abc import Iterator, Sequence
@@ -15,7 +16,8 @@ from splitbrain.harness.config.seeds import Streams
 from splitbrain.harness.nightly.findings import SuiteCampaign
 from splitbrain.harness.nightly.settings import Suite
 from splitbrain.harness.plan import timing_of
-from splitbrain.harness.plan.profiles import variant_of
+from splitbrain.harness.plan.focus import FULL_RUN
+from splitbrain.harness.plan.profiles import focus_of
 from splitbrain.harness.reproduce.trials import SEED_MAX
 from splitbrain.harness.subjects.base import Task
 from splitbrain.harness.subjects.prepare import Prepared
@@ -31,8 +33,10 @@ def fresh_tasks(
 ) -> Iterator[Task]:
     """Yield tasks until the monotonic time `until_s`, each for the suite that has used the least of its time share.
 
-    Every suite gets at least one task, even after `until_s`, and at most `runs_max`.
+    The suites' basic checks come first. Every suite then gets at least one seed, even after `until_s`, and at most
+    `runs_max`.
     """
+    yield from _basic_checks(campaigns, seed, until_s)
     streams = {
         campaign.suite.name: Streams(seed).stream(campaign.suite.stream_name) for campaign in campaigns
     }
@@ -59,9 +63,24 @@ def fresh_tasks(
             and runs_started[suite.name] <= FIRST_SHORT_RUNS
             and suite.config.cluster_kind.is_traced
         ):
-            variant = variant_of(suite.config, run_seed)
-            run_seed += variant is not None and not variant.failpoint  # full and short runs alternate
+            # Full and short runs alternate.
+            run_seed += focus_of(suite.config, run_seed, suite.explicit) is FULL_RUN
         yield replace(task, seed=run_seed, covered_sites=campaign.tally.sites.covered())
+
+
+def _basic_checks(campaigns: Sequence[SuiteCampaign], seed: int, until_s: float) -> Iterator[Task]:
+    """Yield the checks of all suites in turn, for at most half of the time."""
+    deadline_s = (time.monotonic() + until_s) / 2
+    checks = []
+    for campaign in campaigns:
+        check_seed = int(Streams(seed).stream(f"{campaign.suite.stream_name}/basic").random() * SEED_MAX)
+        checks.append(
+            campaign.tally.checklist.open(replace(task_of(campaign.suite, is_long=True), seed=check_seed))
+        )
+    for tasks in itertools.zip_longest(*checks):
+        for campaign, task in zip(campaigns, tasks, strict=True):
+            if task is not None and not campaign.is_given_up and time.monotonic() < deadline_s:
+                yield task
 
 
 def task_of(suite: Suite, *, is_long: bool) -> Task:

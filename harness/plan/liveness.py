@@ -45,6 +45,7 @@ from splitbrain.nemesis.plan.schedule import FaultEvent
 OPS_NEEDED = 3  # the number of operations that each client of the core must complete
 OPS_PER_CLIENT_MAX = 200  # the maximum number of operations planned for each client
 RETRY_PAUSE_S = 0.05
+UNUSED_WRITES_MAX = 30
 # The faults outside the core: killed, paused, isolated, unable to receive, and unable to send.
 OUTSIDE_FAULTS = ("dead", "still", "cut off", "deaf", "mute")
 
@@ -184,6 +185,15 @@ def extended_plan(
     tail_s = 2 * (wanted + 1) / config.rate_hz  # gaps are at most twice their mean
     config = msgspec.structs.replace(config, time_limit_s=config.time_limit_s + tail_s)
     return workload.plan(config, workloads.settings_of(config), streams)
+
+
+def unused_writes(config: Config, workload: Workload, seed: int) -> tuple[PlannedOp, ...]:
+    """Return writes that would follow the load. Unlike repeated ones, they add no element that a store already has."""
+    if not config.rate_hz:
+        return ()
+    extended, _ = extended_plan(config, workload, Streams(seed))
+    tail = (PlannedOp(*op) for op in extended if op[0] >= config.time_limit_s * 1e6)
+    return tuple(op for op in tail if op.is_unconditional_write)[-UNUSED_WRITES_MAX:]
 
 
 def extra_final_ops(extended_final: Sequence[OpTuple], final: Sequence[OpTuple]) -> list[OpTuple]:

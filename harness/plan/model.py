@@ -43,9 +43,10 @@ from splitbrain.harness.sim.messages.disk import DiskParams
 from splitbrain.harness.systems.base import Service
 from splitbrain.harness.systems.node_roles import roles_of
 from splitbrain.harness.workloads.base import OpTuple
-from splitbrain.nemesis.plan.composition import parse
+from splitbrain.nemesis.plan.composition import names_in, parse
+from splitbrain.nemesis.plan.failovers import FAILOVER_MS_MIN
 from splitbrain.nemesis.plan.faults import FaultError
-from splitbrain.nemesis.plan.kinds import KINDS, FaultKind, supported_kinds
+from splitbrain.nemesis.plan.kinds import KINDS, FaultKind, kind, supported_kinds
 from splitbrain.nemesis.plan.schedule import FaultEvent, allowed_values_hint, check_plan
 from splitbrain.nemesis.plan.schedule import draw as draw_faults
 from splitbrain.nemesis.plan.targeting import Layout
@@ -80,6 +81,9 @@ class Plan(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unknown_field
             ports or external networks. It is set when splitbrain has chosen that cluster, and not the user.
         profile: for real servers, the name of the system's profile; empty up to release 0.5.0.
         cpu_model: the CPU that virtual nodes see. Up to release 0.5.0 it was empty, which means the real one.
+        follows_elections: whether a script of `nemesis.plan.failovers` runs on real servers. Leaders are then polled
+            promptly, virtual TCP does not back off, and outages are expected.
+        majority_writes: with `Config.bare_majorities`, unused writes with which the majorities are probed.
     """
 
     version: int
@@ -103,6 +107,8 @@ class Plan(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unknown_field
     is_detached: bool = False
     profile: str = ""
     cpu_model: str = ""
+    follows_elections: bool = False
+    majority_writes: tuple[PlannedOp, ...] = ()
 
 
 class _StoredSettings(msgspec.Struct):
@@ -165,7 +171,21 @@ def draw(config: Config, seed: int | None = None) -> Plan:
         is_application=profile.has_dependent_roles,
         profile="" if config.cluster_kind.is_simulated else profile.name,
         cpu_model=cpu_model_of(config),
+        follows_elections=_follows_elections(config),
+        majority_writes=liveness.unused_writes(config, workload, root_seed) if config.bare_majorities else (),
     )
+
+
+def _follows_elections(config: Config) -> bool:
+    if config.cluster_kind.is_simulated or timing_of(config) is None:
+        return False
+    catalogue = catalogue_of(config)
+    return any(kind(name, catalogue).draw_steps for name in names_in(config.faults))
+
+
+def turn_s(config: Config) -> float:
+    """Return the failover time to which the scripts of `nemesis.plan.failovers` are scaled."""
+    return max(config.failover_s or 0.0, FAILOVER_MS_MIN / 1000)
 
 
 def cpu_model_of(config: Config) -> str:
@@ -198,13 +218,17 @@ def _roles(config: Config, nodes: Sequence[str]) -> Mapping[str, str]:
     return roles_of(nodes, service.roles)
 
 
+def has_several_roles(config: Config, nodes: Sequence[str] = ()) -> bool:
+    """Return whether the nodes differ in their roles."""
+    return len(set(_roles(config, nodes or _node_names(config)).values())) > 1
+
+
 def profile_of(config: Config, nodes: Sequence[str] = ()) -> SystemProfile:
     """Return the profile by which a system is tested, with the reason."""
     if config.system.startswith(MAELSTROM):
         return MAELSTROM_NODES
     service = _service_of(config)
-    roles = set(_roles(config, nodes or _node_names(config)).values())
-    if service is not None and (service.declares_profile or len(roles) > 1):
+    if service is not None and (service.declares_profile or has_several_roles(config, nodes)):
         return service.profile
     return DATABASE.because("all nodes have the same role")
 
@@ -287,7 +311,7 @@ def encode(plan: Plan) -> bytes:
     fields = msgspec.to_builtins(msgspec.structs.replace(plan, config=concealed(plan.config)))
     parts = []
     for name, value in fields.items():
-        if name in ("faults", "ops", "final"):
+        if name in ("faults", "ops", "final", "majority_writes"):
             lines = ",\n".join("    " + json.dumps(item, ensure_ascii=False) for item in value)
             parts.append(f'  "{name}": [\n{lines}\n  ]' if value else f'  "{name}": []')
         else:

@@ -8,6 +8,9 @@ import msgspec
 
 from splitbrain.nemesis.plan.schedule import FaultEvent
 
+#: Writes whose success does not depend on the state, unlike a cas or the acquisition of a lock.
+UNCONDITIONAL = ("write", "add", "append", "enqueue", "send", "txn")
+
 
 class PlannedOp(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unknown_fields=True):
     """An operation that a worker performs at `at_us`, or as soon after that as the worker is idle.
@@ -28,6 +31,11 @@ class PlannedOp(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unknown_
     def is_read(self) -> bool:
         """Whether the operation only reads."""
         return self.f == "read" or (self.f == "txn" and all(step[0] == "r" for step in _steps(self.value)))
+
+    @property
+    def is_unconditional_write(self) -> bool:
+        """Whether the operation changes the state, and a healthy system accepts it in any state."""
+        return self.f in UNCONDITIONAL and not self.is_read
 
 
 def keys_of(f: str, key: Any, value: Any) -> set[str]:

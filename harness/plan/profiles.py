@@ -1,11 +1,11 @@
-"""Gives each seed of a sweep or nightly run on real servers its variant: a load, faults, payloads and options.
+"""Gives each seed of a sweep or nightly run on real servers its focus: a load, faults, payloads and options.
 
 At the default rate a real database finishes most operations before the next one starts, which hides bugs that need
-concurrent operations on one key. Each load provokes a different kind of conflict. The system's profile lists the
-variants (`harness.config.system_profiles`). Settings that the user gave, named in `explicit`, are never changed.
+concurrent operations on one key. Each load provokes a different kind of conflict. `harness.plan.focus` lists the
+kinds of run. Settings that the user gave, named in `explicit`, are never changed.
 
 >>> from splitbrain.harness.config import Config
->>> config = Config(cluster="local", workload="append")
+>>> config = Config(cluster="local", workload="append", nodes=1)
 >>> len({(one.keys, one.key_skew, one.ops_per_key) for one in (profiled(config, n, ()) for n in range(5))})
 5
 >>> {profiled(config, seed, ["rate_hz"]).rate_hz for seed in range(5)}
@@ -14,6 +14,7 @@ variants (`harness.config.system_profiles`). Settings that the user gave, named 
 
 from __future__ import annotations
 
+import dataclasses
 import itertools
 import math
 from collections.abc import Callable, Collection, Mapping, Sequence
@@ -25,7 +26,16 @@ from splitbrain.harness import workloads
 from splitbrain.harness.config import Config
 from splitbrain.harness.config.requirements import draws_failpoints
 from splitbrain.harness.config.seeds import Streams, pick
-from splitbrain.harness.config.system_profiles import ADAPTER_FAULT, DISK_ERROR, POWER_LOSS, Variant
+from splitbrain.harness.config.system_profiles import DISK_ERROR, POWER_LOSS
+from splitbrain.harness.plan import replication
+from splitbrain.harness.plan.focus import (
+    ADAPTER_FAULT,
+    FAILPOINT_ROUND,
+    FULL_RUN,
+    LEADER_ROUND,
+    TIMED_ROUND,
+    Focus,
+)
 from splitbrain.harness.plan.model import catalogue_of, profile_of, timing_of
 from splitbrain.harness.plan.operations import PlannedOp
 from splitbrain.harness.systems import payloads
@@ -69,7 +79,6 @@ VIRTUAL_RATE_HZ_MIN = 10.0
 SINGLE_NODE_OPERATIONS_MIN = 300  # without replication, operations are cheap beside restarts
 VIRTUAL_RUN_S_MIN = 12.0
 VIRTUAL_SLOTS = 2  # a run has time for this many episodes of a fault, the recovery, and normal service
-VIRTUAL_RECOVERY_S = 1.0
 #: Limits the product of a run's operations, nodes and largest payload. The nodes store about a fifth of it.
 DATA_BYTES_MAX = 256 << 20
 #: The kind of fault that tests each promise of `System.survives` on real time.
@@ -86,25 +95,46 @@ def profiled(
     if config.scenario is not None:
         return config
     profile, streams = profile_of(config), Streams(seed)
-    if (variant := variant_of(config, seed)) is None:
+    if not profile.fits_recovery_times:  # Maelstrom nodes
         return config
-    config = _with_options(config, seed)
-    if variant.disk_fault not in system_of(config).survives:
-        variant = variant._replace(disk_fault="")
-    if not variant.failpoint:
-        config = _with_faults(_with_load(config, variant, streams, explicit), variant, explicit, can_inject)
+    changes_leaders = replication.changes_leaders(config, explicit)
+    focus = focus_of(config, seed, explicit)
+    if focus.mixes:
+        return _with_options(replication.with_leader_changes(config, focus, seed, explicit), seed // 2)
+    config = _with_options(config, seed // 2 if changes_leaders else seed)
+    if changes_leaders:
+        config = replication.with_majority_check(config, focus, explicit)
+    if focus.disk_fault not in system_of(config).survives:
+        focus = dataclasses.replace(focus, disk_fault="")
+    if not focus.failpoint:
+        config = _with_faults(_with_load(config, focus, streams, explicit), focus, explicit, can_inject)
     elif draws_failpoints(config, explicit):
-        config = _with_failpoints(_with_light_load(config, variant, streams, explicit), variant, streams)
+        config = _with_failpoints(_with_light_load(config, focus, streams, explicit), focus, streams)
     elif not profile.has_dependent_roles:  # services need a full run to recover from the user's faults
-        config = _with_light_load(config, variant, streams, explicit)
-    return config if "payload_bytes" in explicit else _with_payloads(config, variant, seed)
+        config = _with_light_load(config, focus, streams, explicit)
+    return config if "payload_bytes" in explicit else _with_payloads(config, focus, seed)
 
 
-def variant_of(config: Config, seed: int) -> Variant | None:
-    """Return the variant of a seed; None if the system's profile has none."""
-    profile = profile_of(config)
-    variants = profile.virtual_variants if config.cluster_kind.is_traced else profile.real_variants
-    return variants[seed % len(variants)] if variants else None
+def focus_of(config: Config, seed: int, explicit: Collection[str]) -> Focus:
+    """Return the kind of run that a seed makes."""
+    profile, is_virtual = profile_of(config), config.cluster_kind.is_traced
+    half, is_odd = divmod(seed, 2)
+    if replication.changes_leaders(config, explicit):
+        if not is_odd:
+            usable = [focus for focus in LEADER_ROUND if focus.needs in config.faults]
+            return usable[half % len(usable)]
+        seed = half
+    elif profile.has_dependent_roles and is_virtual:
+        if not is_odd:  # services need long outages, and time to recover from them
+            return FULL_RUN
+        seed = half
+    cycle = FAILPOINT_ROUND if is_virtual else TIMED_ROUND
+    focus = cycle[seed % len(cycle)]
+    return dataclasses.replace(
+        focus,
+        faults=() if profile.has_dependent_roles else focus.faults,
+        load=focus.load if profile.varies_load else None,
+    )
 
 
 def _with_options(config: Config, seed: int) -> Config:
@@ -117,38 +147,38 @@ def _with_options(config: Config, seed: int) -> Config:
     return replace(config, system_options=drawn | config.system_options)
 
 
-def _with_payloads(config: Config, variant: Variant, seed: int) -> Config:
-    """Use the variant's payloads, as far as they fit the system's limit for one key and ours for a run."""
+def _with_payloads(config: Config, focus: Focus, seed: int) -> Config:
+    """Use the focus's payloads, as far as they fit the system's limit for one key and ours for a run."""
     key_bytes_max = system_of(config).payload_bytes_max
-    if not (variant.payload_bytes and key_bytes_max and config.workload in payloads.WORKLOADS):
+    if not (focus.payload_bytes and key_bytes_max and config.workload in payloads.WORKLOADS):
         return config
     planned, _ = workloads.by_name(config.workload).plan(config, workloads.settings_of(config), Streams(seed))
     operations = [(op.f, op.key, op.value) for op in itertools.starmap(PlannedOp, planned)]
     size = min(
-        variant.payload_bytes,
+        focus.payload_bytes,
         key_bytes_max // payloads.values_per_key(config.workload, operations),
         DATA_BYTES_MAX // max(1, len(operations) * config.nodes),
     )
     return replace(config, payload_bytes=size if size >= payloads.BYTES_MIN else 0)
 
 
-def _with_light_load(config: Config, variant: Variant, streams: Streams, explicit: Collection[str]) -> Config:
+def _with_light_load(config: Config, focus: Focus, streams: Streams, explicit: Collection[str]) -> Config:
     """Return a short run with little load, unless the workload or an upgrade needs the time."""
     if workloads.has_leases(config) or config.upgrade_to or config.require_effect or config.fault_length_s:
         return config
     timing = timing_of(config)
     length_s = max(VIRTUAL_RUN_S_MIN, math.ceil(VIRTUAL_SLOTS * timing.slot_ms / 1000) if timing else 0)
-    operations = max(variant.operations, SINGLE_NODE_OPERATIONS_MIN if config.nodes == 1 else 0)
+    operations = max(focus.operations, SINGLE_NODE_OPERATIONS_MIN if config.nodes == 1 else 0)
     drawn: dict[str, Any] = {
         "rate_hz": max(VIRTUAL_RATE_HZ_MIN, operations // float(length_s)),
         "time_limit_s": min(config.time_limit_s, length_s),
-        "recovery_s": VIRTUAL_RECOVERY_S,
+        "recovery_s": replication.RECOVERY_S,
     }
     if workloads.has_interchangeable_clients(config):
         drawn |= pick(streams.stream("search/load"), VIRTUAL_LOADS)
     if config.workload == "register":
         drawn["unique_values"] = True
-        if variant.inserts:
+        if focus.inserts:
             drawn |= INSERT_LOAD
             declared = system_of(config).workload_defaults.get("register", {})
             config = replace(
@@ -157,17 +187,17 @@ def _with_light_load(config: Config, variant: Variant, streams: Streams, explici
     return replace(config, **{name: value for name, value in drawn.items() if name not in explicit})
 
 
-def _with_failpoints(config: Config, variant: Variant, streams: Streams) -> Config:
+def _with_failpoints(config: Config, focus: Focus, streams: Streams) -> Config:
     """Replace the default faults with those of a short run."""
-    failpoint = f"failpoint-{variant.disk_fault}" if variant.disk_fault else variant.failpoint
+    failpoint = f"failpoint-{focus.disk_fault}" if focus.disk_fault else focus.failpoint
     if catalogue_of(config)[failpoint] is not kind(failpoint):  # the adapter has a fault of that name
         return config
-    others = [name for name in variant.faults if name in config.faults]
+    others = [name for name in focus.faults if name in config.faults]
     if (
         config.nodes == 1 and "kill" in others
     ):  # no node could fall behind, so a long outage only wastes the run
         others.remove("kill")
-    if ADAPTER_FAULT in variant.faults and (adapter_faults := _safe_adapter_faults(config)):
+    if ADAPTER_FAULT in focus.faults and (adapter_faults := _safe_adapter_faults(config)):
         others.append(pick(streams.stream("search/faults"), adapter_faults))
     return replace(config, faults=(failpoint, *others))
 
@@ -185,9 +215,9 @@ def _safe_adapter_faults(config: Config) -> list[str]:
 
 
 def _with_faults(
-    config: Config, variant: Variant, explicit: Collection[str], can_inject: Callable[[Config], bool]
+    config: Config, focus: Focus, explicit: Collection[str], can_inject: Callable[[Config], bool]
 ) -> Config:
-    """Add the variant's disk fault, or use its faults with an intensity that fills the time of the omitted kinds.
+    """Add the focus's disk fault, or use its faults with an intensity that fills the time of the omitted kinds.
 
     Kinds are omitted only if the system's restart time is known, since faults are then stretched to fit it. Other runs
     have time for every kind.
@@ -197,10 +227,10 @@ def _with_faults(
         or config.upgrade_to
         or not {"faults", "fault_interval_s", "fault_intensity"}.isdisjoint(explicit)
     )
-    if variant.disk_fault and not is_fixed:
-        extended = replace(config, faults=(*config.faults, TIMED_DISK_FAULTS[variant.disk_fault]))
+    if focus.disk_fault and not is_fixed:
+        extended = replace(config, faults=(*config.faults, TIMED_DISK_FAULTS[focus.disk_fault]))
         return extended if can_inject(extended) else config
-    mix = variant.faults or config.faults
+    mix = focus.faults or config.faults
     families = {name.partition("-")[0] for name in mix}  # "kill" for "kill-all"
     # The mix must omit some of the configured faults and add no others, and all of those must be built-in kinds.
     narrows_faults = families < set(config.faults) and set(config.faults) <= FAULTS.keys()
@@ -212,17 +242,17 @@ def _with_faults(
     return replace(config, faults=mix, fault_intensity=MIX_INTENSITY * disruptive_in_all / disruptive_in_mix)
 
 
-def _with_load(config: Config, variant: Variant, streams: Streams, explicit: Collection[str]) -> Config:
-    """Apply the variant's load, unless the workload's clients have state of their own."""
+def _with_load(config: Config, focus: Focus, streams: Streams, explicit: Collection[str]) -> Config:
+    """Apply the focus's load, unless the workload's clients have state of their own."""
     if (
-        variant.load is None
+        focus.load is None
         or not workloads.has_interchangeable_clients(config)
         or workloads.has_leases(config)
     ):
         return config
     options = workloads.by_name(config.workload).options
     loads = TRANSACTION_LOADS if "txn_length" in options else LOADS  # only transactions have that option
-    drawn = dict(list(loads.values())[variant.load])
+    drawn = dict(list(loads.values())[focus.load])
     if "rate_hz" in drawn:
         # Cap the profile's rate so that the history stays checkable, but never go below the configured rate.
         drawn["rate_hz"] = max(config.rate_hz, min(drawn["rate_hz"], OPERATIONS_MAX // config.time_limit_s))

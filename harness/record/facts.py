@@ -27,6 +27,8 @@ if TYPE_CHECKING:  # a scenario loads none of these
     from splitbrain.harness.record.replicas import Replicas
     from splitbrain.harness.systems.base import CommittedRequests
 
+BARE_MAJORITY = "bare-majority"  # the kind of the partitions that probe the recovery
+
 
 @dataclass(slots=True)
 class FaultRecord:
@@ -47,6 +49,7 @@ class FaultRecord:
         killed: the nodes that it killed.
         pinned: for a fault that was injected at a site, a planned event that would repeat only this injection.
         reached: the nodes that it targeted, or whose traffic it affected.
+        cut_off: the nodes that it separated from a running majority.
     """
 
     event: FaultEvent
@@ -64,6 +67,7 @@ class FaultRecord:
     text: str = ""
     pinned: FaultEvent | None = None
     reached: frozenset[str] = frozenset()
+    cut_off: tuple[str, ...] = ()
 
     @property
     def kind(self) -> str:
@@ -101,6 +105,8 @@ class Recovery:
         read_error: a description of the first final operation that never succeeded.
         is_healed: whether every injection and heal has worked.
         stacks: if the nodes did not recover, lines on where their threads are.
+        served_in_majority: the nodes that were part of a bare majority that accepted a write.
+        stuck_majority: a bare majority that accepted none; `write_error` has its last error.
     """
 
     timeout_s: float
@@ -111,6 +117,8 @@ class Recovery:
     read_error: str | None = None
     has_restart_policies: bool = False
     stacks: Sequence[str] = ()
+    served_in_majority: set[str] = field(default_factory=set)
+    stuck_majority: tuple[str, ...] = ()
 
     @property
     def is_stuck(self) -> bool:
@@ -172,6 +180,7 @@ class RunRecord:
         sites: each site that a node passed, with the number of faults injected there; empty without failpoints.
         site_faults, has_rewritten_files: see `nemesis.live.site_guide.SiteGuide`.
         profile: the profile of real servers.
+        follows_elections: see `Plan`.
         assumed_settle_s: how long the final reads waited, if the system cannot report that delayed effects are done.
     """
 
@@ -205,6 +214,7 @@ class RunRecord:
     has_rewritten_files: bool = False
     profile: SystemProfile | None = None
     log_times: dict[str, list[tuple[int, float]]] | None = None  # on real nodes; see `node_logs`
+    follows_elections: bool = False
 
     @property
     def facts(self) -> Facts:

@@ -9,6 +9,7 @@ from splitbrain.harness.plan import Plan
 from splitbrain.harness.plan.components import Components
 from splitbrain.harness.record.facts import RunRecord
 from splitbrain.harness.record.recorder import Recorder
+from splitbrain.harness.systems.base import Client, ClientOptions
 
 US_PER_S = 1_000_000
 
@@ -52,6 +53,20 @@ class RunContext:
     def time_is_up(self) -> bool:
         """Whether the load is over, so that none of its operations may start."""
         return self.is_stopped or self.cluster.now_ns() >= self.limit_ns
+
+    def unrecorded_client(self, purpose: str, attempt: int, nodes: tuple[str, ...] = ()) -> Client:
+        """Return a client whose operations stay out of the history; each attempt starts at another node."""
+        nodes = nodes or self.client_nodes
+        options = ClientOptions(
+            op_timeout_ms=self.plan.config.op_timeout_ms,
+            workload=self.components.contract,
+            settings=self.components.settings,
+            payload_bytes=self.plan.config.payload_bytes,
+        )
+        home = nodes[attempt % len(nodes)]
+        return self.components.system.client(
+            self.cluster.transport(), nodes, home, f"{purpose}{attempt}", options
+        )
 
     async def sleep_until(self, at_us: int) -> None:
         """Wait until that time on the cluster's clock; return at once if it has passed."""

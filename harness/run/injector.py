@@ -21,7 +21,7 @@ import asyncio
 import re
 from collections import Counter
 from collections.abc import Awaitable, Callable, Collection, Mapping, Sequence
-from typing import Any, Literal, Protocol
+from typing import Any, Literal, Protocol, TypeVar
 
 import msgspec
 
@@ -47,7 +47,7 @@ PROOF_WAIT_S_MAX, PROOF_POLL_S = 3.0, 0.01  # how long a heal may wait for the f
 AFTERMATH_MS = 1_000.0  # cluster events within this time after a heal still count as caused by the fault
 NS_PER_MS = 1_000_000
 
-
+T = TypeVar("T")
 SleepUntil = Callable[[int], Awaitable[None]]
 
 
@@ -96,6 +96,7 @@ class Injector:
         prover: collects the evidence of each fault; by default with probes.
         roles: the role of each node, such as "api" or "db", if the system is an application with several roles.
         covered_sites: see `Config.covered_sites`.
+        follows_elections: see `Plan`. Faults are then armed with the last known leader, without a poll for each.
 
     Attributes:
         nemesis: applies the faults to the cluster.
@@ -108,7 +109,7 @@ class Injector:
         leader_changes: how often another node became the leader; None while no leader was seen.
     """
 
-    def __init__(
+    def __init__(  # noqa: PLR0913 - options by keyword
         self,
         cluster: TimedTarget,
         recorder: Journal,
@@ -119,6 +120,7 @@ class Injector:
         prover: FaultProver | None = None,
         roles: Mapping[str, str] | None = None,
         covered_sites: str = "",
+        follows_elections: bool = False,
     ) -> None:
         self._is_paced = is_paced
         self._node_roles = roles or {}  # of an application; unrelated to `Roles`, which is about who leads
@@ -139,12 +141,15 @@ class Injector:
         self._reactor = Reactor(
             self._inject_triggered,
             self._heal_triggered,
-            cluster.leader,
+            self._last_leader if follows_elections else cluster.leader,
             self._now_ms,
             covered_sites,
             is_guided=any(event.when and event.when.guided for event in planned),
         )
         self.site_guide = self._reactor.guide
+
+    async def _last_leader(self) -> str | None:
+        return self._leader
 
     def listen(self) -> None:
         """Subscribe to the cluster's events; call it before the nodes start."""
@@ -244,14 +249,14 @@ class Injector:
         if record.requested_ms is not None:
             record.requested_ms = record.requested_ms[0], round(self._now_ms())
         if record.event.when is not None:
-            record.set_off = await self._reactor.disarm(record.event)  # how often it was triggered
+            record.set_off = await self._count_in_flight(self._reactor.disarm(record.event))
         else:
             await self._count_in_flight(self._heal(record))
 
-    async def _count_in_flight(self, step: Awaitable[None]) -> None:
+    async def _count_in_flight(self, step: Awaitable[T]) -> T:
         self.steps_in_flight += 1
         try:
-            await step
+            return await step
         finally:
             self.steps_in_flight -= 1
 
@@ -312,10 +317,10 @@ class Injector:
                 self._pending_proofs[event.id] = self._prover.begin(injected.impact)
                 record.killed = (*injected.impact.killed, *injected.impact.dies_at_end)
                 self._note_kills(injected.impact.killed)
+                nodes = self._cluster.nodes
+                record.cut_off = tuple(node for node in nodes if _is_cut_off(node, injected.impact, nodes))
                 # `hit_leader` means that a failover must follow. A fault at a site may be too short for one.
-                record.hit_leader = hit is None and _is_cut_off(
-                    self._leader, injected.impact, self._cluster.nodes
-                )
+                record.hit_leader = hit is None and self._leader in record.cut_off
             record.evidence = _evidence_in(
                 injected.details, is_transfer=bool(injected.impact and injected.impact.transfer_to)
             )
@@ -351,7 +356,7 @@ class Injector:
         return re.sub(r"\bn\d+\b", with_role, text)
 
     async def _inject_triggered(self, event: FaultEvent, node: str) -> None:
-        record = FaultRecord(event)
+        record = FaultRecord(event, leader=self._leader)
         self.faults.append(record)
         await self._inject(record, node)
 
@@ -403,14 +408,14 @@ class Injector:
         return self._cluster.now_ns() / NS_PER_MS
 
 
-def _is_cut_off(node: str | None, impact: Impact, nodes: Sequence[str]) -> bool:
+def _is_cut_off(node: str, impact: Impact, nodes: Sequence[str]) -> bool:
     """Whether a fault leaves a majority of the nodes running, but unable to hear from this one."""
     # A node that is killed for an upgrade (it is in `versions`) is down too briefly for a failover.
     down = {*impact.killed, *impact.paused}.difference(impact.versions)
     blocked = {dst for (src, dst), rule in impact.rules.links.items() if src == node and rule.blocked}
     others = [other for other in nodes if other != node and other not in down]
     unreached = others if node in down else [other for other in others if other in blocked]
-    return node is not None and 2 * len(unreached) > len(nodes)
+    return 2 * len(unreached) > len(nodes)
 
 
 def _details_of(hit: SiteHit) -> dict[str, Any]:

@@ -26,7 +26,6 @@ from splitbrain.harness.run.load import by_worker
 from splitbrain.harness.run.progress import waiting
 from splitbrain.harness.run.settling import Settling
 from splitbrain.harness.run.worker import Worker
-from splitbrain.harness.systems.base import Client, ClientOptions
 from splitbrain.nemesis.node_exits import unexcused
 from splitbrain.nemesis.plan.kinds import KINDS
 
@@ -105,6 +104,7 @@ class FinalPhase:
         self.lacks_reads = bool(run.plan.final)
         self._run = run
         self._announce = announce
+        self._repeated_writes = itertools.count()
         self._settling = Settling(run.plan, run.components)
         self._timeout_s: float = getattr(run.components.system.service, "ready_timeout_s", FINAL_TIMEOUT_S)
 
@@ -123,7 +123,10 @@ class FinalPhase:
         if may_need_restart and is_stuck and await cluster.restart_after_disk_errors():
             await self._await_service(workers, is_healed=is_healed)
         with waiting(self._announce, "the replicas to reach the same position"):
-            await cluster.compare_replicas()
+            if record.recovery is None:  # no real nodes; a user's cluster may not take the argument
+                await cluster.compare_replicas()
+            else:
+                await cluster.compare_replicas(self._repeat_write)
         recovery = record.recovery
         if recovery and recovery.is_stuck and not unexcused(cluster.exits()):
             recovery.stacks = cluster.describe_threads([*recovery.unready] or record.nodes)
@@ -175,7 +178,7 @@ class FinalPhase:
         settling, record, attempts = self._settling, self._run.record, itertools.count()
         with waiting(self._announce, "the system to settle", settling.bound_s):
             problem = await settling.wait(
-                self._final_ops(), lambda: self._unrecorded_client("trial", next(attempts))
+                self._final_ops(), lambda: self._run.unrecorded_client("trial", next(attempts))
             )
         if problem:
             record.problems.append(problem)
@@ -264,6 +267,11 @@ class FinalPhase:
             if failures >= NODE_FAILURES_MAX or now_ns() > deadline_ns:
                 return
 
+    async def _repeat_write(self) -> None:
+        writes = write_probe.writes_to_repeat(self._run.recorder.ops, self._run.cluster.now_ns())
+        attempt = next(self._repeated_writes)
+        await write_probe.probe(writes[-1:], lambda _: self._run.unrecorded_client("repeat", attempt), 0.0)
+
     async def _probe_writes(self, recovery: Recovery) -> None:
         """Check that a write succeeds again, unless the system is excused or already known not to have recovered."""
         run = self._run
@@ -273,20 +281,6 @@ class FinalPhase:
             return
         healed_ns = max((fault.stopped_ns or 0 for fault in run.record.faults), default=0)
         writes = write_probe.writes_to_repeat(run.recorder.ops, healed_ns)
-        connect = functools.partial(self._unrecorded_client, "probe")
+        connect = functools.partial(run.unrecorded_client, "probe")
         with waiting(self._announce, "a write to succeed", recovery.timeout_s):
             recovery.write_error = await write_probe.probe(writes, connect, recovery.timeout_s)
-
-    def _unrecorded_client(self, purpose: str, attempt: int) -> Client:
-        """Return a client whose operations stay out of the history; each attempt starts at another node."""
-        run, nodes = self._run, self._run.client_nodes
-        options = ClientOptions(
-            op_timeout_ms=run.plan.config.op_timeout_ms,
-            workload=run.components.contract,
-            settings=run.components.settings,
-            payload_bytes=run.plan.config.payload_bytes,
-        )
-        home = nodes[attempt % len(nodes)]
-        return run.components.system.client(
-            run.cluster.transport(), nodes, home, f"{purpose}{attempt}", options
-        )

@@ -5,7 +5,8 @@ The same coroutines run on the simulator's virtual time and on a real event loop
     1. The cluster is opened.
     2. The workers (`worker`) perform the load (`load`), while the injector (`injector`) injects and heals the faults.
     3. With `--liveness`, a healed majority must make progress (`recovery`).
-    4. All faults are healed, and the final reads are made (`recovery`).
+    4. All faults are healed, and the final reads are made (`recovery`). With `--bare-majorities`, each node must then
+       serve in a bare majority (`majorities`).
     5. The cluster is closed, and its observations are added to the `RunRecord`.
 
 Real servers are polled for violations during the load, and on real time so is the history.
@@ -42,6 +43,7 @@ from splitbrain.harness.run.context import RunContext
 from splitbrain.harness.run.generated_load import GeneratedLoad
 from splitbrain.harness.run.injector import Injector
 from splitbrain.harness.run.load import LoadSource, PlannedLoad
+from splitbrain.harness.run.majorities import probe_majorities
 from splitbrain.harness.run.progress import Announcer, Progress, waiting
 from splitbrain.harness.run.recovery import FinalPhase, check_liveness
 from splitbrain.harness.run.worker import Worker
@@ -99,9 +101,15 @@ def run(
         is_paced=not plan.config.cluster_kind.is_simulated,
         roles=layout_of(plan.config, plan.nodes).roles if plan.is_application else None,
         covered_sites=plan.config.covered_sites,
+        follows_elections=plan.follows_elections,
     )
     load = load_source(live)
-    record = RunRecord(faults=injector.faults, nodes=plan.nodes, is_test_driven=load.is_test)
+    record = RunRecord(
+        faults=injector.faults,
+        nodes=plan.nodes,
+        is_test_driven=load.is_test,
+        follows_elections=plan.follows_elections,
+    )
     # `adapted` gives a cluster class that was written for an older release the current interface.
     context = RunContext(plan, adapted(cluster), components, recorder, record)
     _Runner(context, injector, load, progress, poll_history).run()
@@ -300,6 +308,9 @@ class _Runner:
             await self._final_phase.perform_briefly(workers)
         elif not run.recorder.is_violated:
             await self._final_phase.perform(workers, is_healed=not self._injector.problems)
+            if self._plan.majority_writes and not self._has_failed():
+                with waiting(self._announce, "each node to serve in a bare majority"):
+                    await probe_majorities(run, self._injector)
 
     def _has_failed(self) -> bool:
         """Whether a failure is known before the whole history is checked."""

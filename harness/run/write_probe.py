@@ -7,14 +7,12 @@ from __future__ import annotations
 
 import asyncio
 import itertools
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 
 from splitbrain.checkers.history import History, Op, paired_places
 from splitbrain.harness.plan.operations import PlannedOp
 from splitbrain.harness.systems.base import Client
 
-#: Writes whose success does not depend on the state, unlike a cas or the acquisition of a lock.
-UNCONDITIONAL = ("write", "add", "append", "enqueue", "send", "txn")
 WRITES_MAX = 50
 # If the history ends with this many unsuccessful writes, an earlier success proves nothing.
 FAILURES_AT_END = 10
@@ -41,10 +39,12 @@ def writes_to_repeat(ops: Sequence[Op], healed_ns: int) -> list[Op]:
 
 
 def _is_write(op: Op) -> bool:
-    return op.f in UNCONDITIONAL and not PlannedOp(0, 0, op.f, op.key, op.value).is_read
+    return PlannedOp(0, 0, op.f, op.key, op.value).is_unconditional_write
 
 
-async def probe(writes: Sequence[Op], connect: Callable[[int], Client], timeout_s: float) -> str | None:
+async def probe(
+    writes: Iterable[Op | PlannedOp], connect: Callable[[int], Client], timeout_s: float
+) -> str | None:
     """Repeat the writes, each with a new client, until one succeeds. Return the last error if none does in time."""
     loop = asyncio.get_running_loop()
     deadline_s = loop.time() + timeout_s
@@ -56,7 +56,7 @@ async def probe(writes: Sequence[Op], connect: Callable[[int], Client], timeout_
             await client.close()
         if outcome.type == "ok":
             break
-        if loop.time() > deadline_s:
+        if loop.time() >= deadline_s:
             return outcome.error or outcome.type
         await asyncio.sleep(PAUSE_S)
     return None

@@ -141,6 +141,10 @@ class RealNodeShrinker(Shrinker[Plan, FailingRun]):
     def consider(self, candidate: Plan) -> bool:
         """Run a candidate, unless it has no operations at all; return whether it reproduced the failure."""
         candidate = self._with_needed_final_reads(candidate)
+        if not self.best_run.violation.inside:  # the probes of majorities follow the whole history
+            candidate = replace(
+                candidate, majority_writes=(), config=replace(candidate.config, bare_majorities=False)
+            )
         return bool(candidate.ops or candidate.final) and super().consider(self._reseeded(candidate))
 
     def _with_needed_final_reads(self, candidate: Plan) -> Plan:

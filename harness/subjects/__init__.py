@@ -50,4 +50,4 @@ def run_task(task: Task) -> Result:
     except Exception as error:  # noqa: BLE001 - an error in one seed must not end the campaign
         result = error_result(task, f"{type(error).__name__}: {error}")
     wall_s = round(time.monotonic() - started_s, 3)
-    return msgspec.structs.replace(result, wall_seconds=wall_s, suite=task.suite)
+    return msgspec.structs.replace(result, wall_seconds=wall_s).labelled(task)

@@ -53,6 +53,7 @@ class Task(msgspec.Struct, frozen=True):
         cpu_limit_s: CPU time after which a simulated run is interrupted.
         checks_determinism: a scenario that passes is run twice, and is unknown if the runs differ.
         covered_sites: for each kind of fault, the sites that earlier seeds have covered. Only a search uses it.
+        basic_check: the name of the basic check that this task runs, which is copied to the result.
     """
 
     prepared: Prepared
@@ -64,6 +65,7 @@ class Task(msgspec.Struct, frozen=True):
     cpu_limit_s: float | None = None
     checks_determinism: bool = False
     covered_sites: dict[str, tuple[str, ...]] = {}
+    basic_check: str = ""
 
     @property
     def config(self) -> Config:
@@ -100,6 +102,7 @@ class Result(msgspec.Struct, frozen=True):
         programs: for a failure on a virtual cluster, the digest of each image and program.
         events_sha256: for a failure on virtual time, the digest of the history without its header.
         environment: for such a failure, what its cluster has recorded of the machine.
+        basic_check: the name of the basic check, if the run is one. It then does not count as a seed.
     """
 
     seed: int
@@ -127,6 +130,11 @@ class Result(msgspec.Struct, frozen=True):
     programs: dict[str, str] = {}
     events_sha256: str = ""
     environment: dict[str, str] = {}
+    basic_check: str = ""
+
+    def labelled(self, task: Task) -> Result:
+        """Return the result with the suite and the basic check of its task."""
+        return msgspec.structs.replace(self, suite=task.suite, basic_check=task.basic_check)
 
     @property
     def signatures(self) -> tuple[str, ...]:
@@ -277,4 +285,4 @@ def error_result(task: Task, message: str) -> Result:
     """Return the result of a task that raised an exception, or whose worker died."""
     message = mask(message)
     crash_signature = Signature("crashed", normalize(message), short(task.config.system))
-    return Result(task.seed, "unknown", str(crash_signature), evidence=(message,), suite=task.suite)
+    return Result(task.seed, "unknown", str(crash_signature), evidence=(message,)).labelled(task)

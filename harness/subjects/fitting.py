@@ -137,6 +137,8 @@ def _with_applicable_faults(config: Config, explicit: Collection[str], log: Log)
         return config
     system = system_of(config)
     why_inapplicable = dict(system.inapplicable_faults)
+    if not system.persists_data:
+        why_inapplicable.setdefault("kill", "the adapter sets persists_data = False")
     # Leave out the faults whose names the adapter defines itself, and "stop" where "kill" cannot apply.
     omitted = {*(system.service.faults if system.service is not None else ())}
     if "kill" in why_inapplicable:

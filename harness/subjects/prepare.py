@@ -75,6 +75,21 @@ class Prepared(msgspec.Struct, frozen=True):
         """Return a copy in which the harness has changed these settings. Nothing is fitted again."""
         return replace(self, config=replace(self.config, **settings))
 
+    def basic_checks(self) -> dict[str, str]:
+        """Return the checks that open a campaign, each with "" or the reason why it cannot run."""
+        if self.variation != "search" or self.config.cluster_kind.is_simulated:
+            return {}
+        from splitbrain.harness.plan.basic_checks import applicable  # noqa: PLC0415 - see the module
+        from splitbrain.harness.subjects.variation import why_not_runnable  # noqa: PLC0415
+
+        return applicable(self.config, self.explicit, why_not_runnable)
+
+    def for_basic_check(self, name: str, seed: int) -> Prepared:
+        """Return the settings of one of those checks."""
+        from splitbrain.harness.plan.basic_checks import BASIC_CHECKS, configure  # noqa: PLC0415 - see the module
+
+        return Prepared(configure(BASIC_CHECKS[name], self.config, seed, self.explicit), self.explicit)
+
     def config_of(self, seed: int) -> Config:
         """Return the settings of a seed."""
         config = self.config if self.purpose == "draft" else for_campaign(self.config)

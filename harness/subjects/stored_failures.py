@@ -15,7 +15,6 @@ from contextvars import ContextVar
 from pathlib import Path
 
 import msgspec
-from msgspec.structs import replace
 
 from splitbrain.harness.subjects.base import DISAGREEMENT, Result, Task
 
@@ -25,7 +24,7 @@ _directory: ContextVar[Path | None] = ContextVar("stored_failures", default=None
 def note_stored(task: Task, result: Result) -> Result:
     """Leave a copy of the result for the parent if it is a stored failure, and return the result."""
     if (directory := _directory.get()) is not None and result.is_failure and result.run_dir is not None:
-        copy = replace(result, suite=task.suite)
+        copy = result.labelled(task)
         with contextlib.suppress(OSError):  # the result itself normally arrives
             directory.mkdir(mode=0o700, exist_ok=True)
             (directory / _file_name(copy)).write_bytes(msgspec.json.encode(copy))
@@ -61,7 +60,7 @@ class StoredFailures:
 
 
 def _file_name(result: Result) -> str:
-    return f"{result.suite.encode().hex()}-{result.seed}.json"
+    return f"{result.suite.encode().hex()}-{result.seed}{result.basic_check}.json"
 
 
 def _take(file: Path) -> Result | None:

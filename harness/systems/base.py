@@ -170,6 +170,7 @@ class Service(OldAttributeNames, ABC):
         membership: the requests that change the membership.
         faults: the faults that the system defines, by name.
         log_patterns: regular expressions for panics and failed assertions.
+        snapshot_patterns: as in `System`.
         assertions_file: the file to which an Antithesis SDK in the node writes, if the adapter sets that path.
         clock_exit_message: what a node logs when it exits because clocks disagree.
         ready_timeout_s, status_timeout_s: the time limits for a new cluster, and for a node to report its status.
@@ -198,6 +199,7 @@ class Service(OldAttributeNames, ABC):
     membership: MemberService | None = None
     faults: Mapping[str, FaultMethod] = {}
     log_patterns: tuple[str, ...] = ()
+    snapshot_patterns: tuple[str, ...] = ()
     clock_exit_message = assertions_file = ""
     ready_timeout_s, status_timeout_s = 30.0, 0.25
     roles: tuple[str, ...] = ()

@@ -214,10 +214,12 @@ class System(OldAttributeNames):
         option_values: for some of the adapter's options, the values from which each seed of a sweep draws one.
         survives: the disk faults that acknowledged writes survive, `"power-loss"` and `"disk-error"`. Sweeps inject
             those.
-        persists_data: whether the system comes back from a restart of all nodes with every acknowledged write. Set it
-            to False if the system keeps nothing on disk, or does not promise that.
+        persists_data: whether the nodes keep their data on disk. If not, the default faults and the basic checks kill
+            no node.
         serves_with_majority: whether any bare majority of the nodes can serve clients. Set it to False if the system
             needs more, such as all replicas, a replica of each shard, or particular roles.
+        snapshot_patterns: regular expressions for the line that a follower logs when it installs a snapshot. Without a
+            match, the basic check of a lagging follower is reported as not reached.
     """
 
     name: ClassVar[str] = ""
@@ -260,6 +262,7 @@ class System(OldAttributeNames):
     survives: Sequence[str] = ()
     persists_data: bool = True
     serves_with_majority: bool = True
+    snapshot_patterns: Sequence[str] = (r"(?i)(install|restor|receiv|applying).{0,24}snapshot",)
 
     # The names that `inapplicable_faults`, `bypasses_libc` and `status_timeout_s` had up to release 0.4.0.
     unfelt: Mapping[str, str]

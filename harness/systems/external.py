@@ -106,7 +106,8 @@ class ExternalService(Service):
         self.clock_exit_message = system.clock_exit_message
         self.assertions_file = system.environment.get(SDK_OUTPUT_VARIABLE, "")
         self.faults = faults_of(system)
-        self.log_patterns = _checked_patterns(system)
+        self.log_patterns = _checked_patterns(system, "log_patterns")
+        self.snapshot_patterns = _checked_patterns(system, "snapshot_patterns")
 
     def program_digests(self) -> str:
         """Return the names of the system's programs with digests of their contents, as a stand-in for a version."""
@@ -206,11 +207,11 @@ def _role_names(system: System, attribute: str) -> tuple[str, ...]:
     return tuple(names)
 
 
-def _checked_patterns(system: System) -> tuple[str, ...]:
-    patterns: Any = system.log_patterns
+def _checked_patterns(system: System, attribute: str) -> tuple[str, ...]:
+    patterns: Any = getattr(system, attribute)
     if not isinstance(patterns, list | tuple) or not all(isinstance(pattern, str) for pattern in patterns):
         raise ConfigError(
-            f"the system {system.name} has the log_patterns {patterns!r:.60}; give a list of strings"
+            f"the system {system.name} has the {attribute} {patterns!r:.60}; give a list of strings"
         )
     for pattern in patterns:
         try:
@@ -219,7 +220,7 @@ def _checked_patterns(system: System) -> tuple[str, ...]:
             problem = f"is not a regular expression ({error})"
         if problem:
             raise ConfigError(
-                f"the log pattern {pattern!r} of the system {system.name} {problem}; fix `log_patterns`"
+                f"the log pattern {pattern!r} of the system {system.name} {problem}; fix `{attribute}`"
             )
     return tuple(patterns)
 

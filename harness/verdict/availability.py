@@ -34,6 +34,7 @@ SHARE_OUT_MAX = 0.7  # the share of the time under load that one outage may take
 SHARE_OUT_IN_ALL_MAX = 0.8  # the share that all long outages together may take
 LONG_NS = 2_000_000_000  # an outage is long from here on; a shorter one may be just a slow operation
 OUTAGE_S_MIN = 5.0  # less outage than this is accepted, whatever its share
+ANSWERS_MIN = 5  # in a run that changes the leader throughout
 FAULTS_NAMED = 5  # in the message about an outage
 OTHER_READS = ("look", "watch", "poll", "assign")  # count as reads, beside those of `PlannedOp.is_read`
 KIND_OPERATIONS_MIN = (
@@ -64,15 +65,33 @@ class Availability(msgspec.Struct, frozen=True):
     by_kind: dict[str, Availability] | msgspec.UnsetType = msgspec.UNSET
 
 
+def is_read(op: Op) -> bool:
+    """Return whether an invocation changes nothing."""
+    # The `PlannedOp` is built only to classify the operation, so its first two fields are placeholders.
+    return op.f in OTHER_READS or PlannedOp(0, 0, op.f, op.key, op.value).is_read
+
+
+def explain_too_few_answers(spans: Sequence[Span], ops: Sequence[Op], end_ns: int) -> tuple[str, ...]:
+    """Judge a run in which outages are expected, by its writes under load; the final reads observe those."""
+    writes = reads_and_writes(spans, ops, end_ns).get("write")
+    judged = writes or [span for span in spans if span.invoked_ns < end_ns]
+    answered = sum(span.is_answered for span in judged)
+    if answered >= min(ANSWERS_MIN, len(judged) / 2):
+        return ()
+    return (
+        (
+            f"only {answered} of {len(judged)} {'writes' if writes else 'operations'} succeeded, so the run tested "
+            "too little; if a new leader needs more time before it serves, raise --failover"
+        ),
+    )
+
+
 def reads_and_writes(spans: Sequence[Span], ops: Sequence[Op], end_ns: int) -> dict[str, list[Span]]:
     """Split the load into `read` and `write`. An operation whose condition was not met is neither."""
     kinds: dict[str, list[Span]] = {"read": [], "write": []}
     for span in spans:
         if span.invoked_ns < end_ns and span.error != "mismatch":
-            op = ops[span.invoke_index]
-            # The `PlannedOp` is built only to classify the operation, so its first two fields are placeholders.
-            is_read = op.f in OTHER_READS or PlannedOp(0, 0, op.f, op.key, op.value).is_read
-            kinds["read" if is_read else "write"].append(span)
+            kinds["read" if is_read(ops[span.invoke_index]) else "write"].append(span)
     return {kind: kind_spans for kind, kind_spans in kinds.items() if len(kind_spans) >= KIND_OPERATIONS_MIN}
 
 

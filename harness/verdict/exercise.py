@@ -14,6 +14,7 @@ nightly run is judged as a whole.
 from __future__ import annotations
 
 from collections.abc import Sequence
+from itertools import islice
 
 import msgspec
 
@@ -52,6 +53,9 @@ class Exercise(msgspec.Struct, frozen=True, omit_defaults=True):
         site_faults: the faults of each kind at each site.
         profile: the profile of real servers, with the reason for it.
         gaps: what no run on real servers has tried, each with its remedy; see `harness.verdict.reach`.
+        situations: for a replicated system, how often each `harness.config.situations.Situation` arose.
+        armed, fired: by description, how many faults waited for an event, and how many of those were injected.
+        service_faults: the kinds of fault that affected each service or role.
     """
 
     failover_s: float | None = None
@@ -71,6 +75,10 @@ class Exercise(msgspec.Struct, frozen=True, omit_defaults=True):
     site_faults: SiteFaults = {}
     profile: str = ""
     gaps: dict[str, str] = {}
+    situations: dict[str, int] = {}
+    armed: dict[str, int] = {}
+    fired: dict[str, int] = {}
+    service_faults: dict[str, list[str]] = {}
 
     def __add__(self, other: Exercise) -> Exercise:
         changes = [count for count in (self.leader_changes, other.leader_changes) if count is not None]
@@ -86,19 +94,17 @@ class Exercise(msgspec.Struct, frozen=True, omit_defaults=True):
             leader_hits=self.leader_hits + other.leader_hits,
             excused_exits=self.excused_exits + other.excused_exits,
             has_unexpected_election=self.has_unexpected_election or other.has_unexpected_election,
-            sites={
-                site: self.sites.get(site, 0) + other.sites.get(site, 0)
-                for site in list(self.sites | other.sites)[:SITES_MAX]
+            sites=dict(islice(_summed(self.sites, other.sites).items(), SITES_MAX)),
+            services=_summed(self.services, other.services),
+            service_faults={
+                name: sorted({*self.service_faults.get(name, ()), *other.service_faults.get(name, ())})
+                for name in self.service_faults | other.service_faults
             },
-            services={
-                name: self.services.get(name, 0) + other.services.get(name, 0)
-                for name in self.services | other.services
-            },
+            situations=_summed(self.situations, other.situations),
+            armed=_summed(self.armed, other.armed),
+            fired=_summed(self.fired, other.fired),
             restarts=self.restarts + other.restarts,
-            answers={
-                node: self.answers.get(node, 0) + other.answers.get(node, 0)
-                for node in self.answers | other.answers
-            },
+            answers=_summed(self.answers, other.answers),
             concurrent_pairs=self.concurrent_pairs + other.concurrent_pairs,
             contending_pairs=self.contending_pairs + other.contending_pairs,
             load_s=self.load_s + other.load_s,
@@ -159,6 +165,10 @@ class Exercise(msgspec.Struct, frozen=True, omit_defaults=True):
         if unreached := [name for name, count in self.services.items() if not count]:
             parts.append(f"no fault reached {', '.join(unreached)}")
         return f"run statistics: {'; '.join(parts)}"
+
+
+def _summed(one: dict[str, int], other: dict[str, int]) -> dict[str, int]:
+    return {name: one.get(name, 0) + other.get(name, 0) for name in one | other}
 
 
 def of_checks(checks: Sequence[Check]) -> Exercise | None:

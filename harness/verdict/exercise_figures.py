@@ -3,11 +3,13 @@
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 
 from splitbrain.checkers import Op
 from splitbrain.harness.config import Config
+from splitbrain.harness.config.situations import Situation
 from splitbrain.harness.config.system_profiles import DISK_ERROR, POWER_LOSS
+from splitbrain.harness.plan import replication
 from splitbrain.harness.plan.operations import keys_of
 from splitbrain.harness.plan.profiles import TIMED_DISK_FAULTS
 from splitbrain.harness.record.facts import RunRecord
@@ -17,9 +19,11 @@ from splitbrain.harness.systems.tuning import system_of
 from splitbrain.harness.verdict import reach
 from splitbrain.harness.verdict.availability import Availability
 from splitbrain.harness.verdict.exercise import FIXED_PRIMARY_NOTE, Exercise
+from splitbrain.harness.verdict.situations import count_situations
 from splitbrain.nemesis.node_exits import count_excused
 from splitbrain.nemesis.plan import faults
 from splitbrain.nemesis.plan.kinds import kind
+from splitbrain.nemesis.plan.trigger import Trigger
 
 _MAIN_FAULTS: dict[str, tuple[type, ...]] = {
     "partition": (faults.Partition,),
@@ -39,6 +43,14 @@ def exercise_of(ops: Sequence[Op], config: Config, record: RunRecord, availabili
         op.node for op in ops if op.node is not None and (op.type == "ok" or op.error == "mismatch")
     )
     concurrent, contending = _pairs(ops, load_ns)
+    situations, gaps = (
+        {},
+        _untried_faults(config, record) | _other_gaps(config, record) if record.profile else {},
+    )
+    if record.profile and replication.is_replicated(config):
+        situations = count_situations(ops, record, config.op_timeout_ms)
+        gaps |= _replication_gaps(config, record, situations)
+    armed, fired = _armed_faults(record) if record.profile else ({}, {})
     return Exercise(
         # A user's test may end during any fault, so even a fault that is long enough need not cause a failover.
         failover_s=None if record.is_test_driven and config.failover_s else config.failover_s,
@@ -51,7 +63,11 @@ def exercise_of(ops: Sequence[Op], config: Config, record: RunRecord, availabili
         sites=record.sites,
         site_faults=record.site_faults,
         profile=f"{record.profile.name}, because {record.profile.reason}" if record.profile else "",
-        gaps=_untried_faults(config, record) | _other_gaps(config, record) if record.profile else {},
+        gaps=gaps,
+        situations=situations,
+        armed=armed,
+        fired=fired,
+        service_faults=_fault_kinds_by_service(record),
         services=_faults_by_service(record),
         restarts=sum(len(fault.killed) for fault in record.faults),
         answers=dict.fromkeys(record.facts.client_nodes or record.nodes, 0) | answers,
@@ -96,6 +112,69 @@ def _other_gaps(config: Config, record: RunRecord) -> dict[str, str]:
             "list low thresholds in the adapter's `option_values`, or raise --payload-bytes"
         )
     return gaps
+
+
+def _replication_gaps(config: Config, record: RunRecord, situations: Mapping[str, int]) -> dict[str, str]:
+    system, gaps = system_of(config), {}
+    assert system.service is not None, "a replicated system runs on real nodes"
+    has_failover = not replication.why_no_failover(config) and not record.facts.is_leaderless
+    if not system.service.tells_digests:
+        gaps[reach.DIGESTS] = "`digests` in the adapter would find a node that diverges or stays behind"
+    if not system.service.has_leader:
+        gaps[reach.LEADS] = "if the system has one, define `leads` in the adapter"
+    elif has_failover and all(term is None for term in record.facts.first_leaders.values()):
+        gaps[reach.TERMS] = "return the term from `leads`, to find two leaders of one term"
+    can_restart = system.persists_data and "kill" not in system.inapplicable_faults
+    for situation, applies, remedy in (
+        (Situation.DEPOSED_LEADER, has_failover, "--fault succession"),
+        (Situation.FULL_RESTART, can_restart, "--fault kill-all"),
+        (
+            Situation.BARE_MAJORITIES,
+            has_failover and replication.serves_with_majority(config),
+            "--bare-majorities",
+        ),
+    ):
+        if applies and not situations[situation]:
+            gaps[situation.value] = f"sweep with the default faults, or give {remedy}"
+    if config.bare_majorities and not situations[Situation.BARE_MAJORITIES]:
+        gaps[Situation.BARE_MAJORITIES.value] = (
+            "that needs three undamaged nodes, a single leader, and unconditional writes that succeed"
+        )
+    return gaps
+
+
+def _armed_faults(record: RunRecord) -> tuple[dict[str, int], dict[str, int]]:
+    """Count the reactive faults that were armed, and those that were injected, by description."""
+    # Each injection has the id of its planned fault, followed by a dot and a number.
+    injected = {fault.event.id.rpartition(".")[0] for fault in record.faults if fault.started_ns is not None}
+    armed = {
+        fault.event.id: _describe_armed(fault.event.fault, fault.event.when)
+        for fault in record.faults
+        if fault.event.when is not None and fault.requested_ms is not None
+    }
+    return dict(Counter(armed.values())), dict(
+        Counter(text for name, text in armed.items() if name in injected)
+    )
+
+
+def _describe_armed(fault: faults.Fault, when: Trigger) -> str:
+    name = faults.name_of(fault) + (" of all nodes" if getattr(fault, "aim", "") == "all" else "")
+    if when.on != "site":
+        return f"{name} on the event `{when.on}`"
+    call = {("file",): "file change", ("sync",): "sync"}.get(when.effects, "system call")  # type: ignore[arg-type]
+    return f"{name} at a {'rare ' if when.rare else ''}{call}{' of a restart' if when.recovering else ''}"
+
+
+def _fault_kinds_by_service(record: RunRecord) -> dict[str, list[str]]:
+    services = record.facts.services or record.facts.roles
+    reached = {
+        (services.get(node), faults.name_of(fault.event.fault))
+        for fault in record.faults
+        for node in fault.reached
+    }
+    return {
+        name: sorted(fault for service, fault in reached if service == name) for name in services.values()
+    }
 
 
 def _faults_by_service(record: RunRecord) -> dict[str, int]:

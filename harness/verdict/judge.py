@@ -49,7 +49,7 @@ from splitbrain.harness.errors import Valid
 from splitbrain.harness.plan import liveness
 from splitbrain.harness.plan.components import Components, resolve
 from splitbrain.harness.plan.liveness import LivenessRecord
-from splitbrain.harness.record.facts import EarlyStop, RunRecord
+from splitbrain.harness.record.facts import BARE_MAJORITY, EarlyStop, RunRecord
 from splitbrain.harness.record.recorder import Recorder
 from splitbrain.harness.verdict import availability, effect, exercise
 from splitbrain.harness.verdict.checks import Check, merged
@@ -306,6 +306,8 @@ def check_availability(
             )
         figures = msgspec.structs.replace(figures, by_kind=by_kind)
         notes = availability.unstarted_load(sum(span.invoked_ns < load_ns for span in spans), record.skipped)
+    if record.follows_elections:
+        lines = availability.explain_too_few_answers(spans, ops, load_ns)
     return Check(
         "availability", "unknown" if lines else "valid", (*lines, *notes), msgspec.to_builtins(figures)
     )
@@ -339,7 +341,7 @@ def check_effect(spans: Sequence[Span], config: Config, record: RunRecord) -> Ch
 
 def _kinds_in_record(record: RunRecord) -> list[str]:
     """Return the kinds of the run's faults, for a hand-written plan whose configuration names none."""
-    return list(dict.fromkeys(fault.kind for fault in record.faults))
+    return list(dict.fromkeys(fault.kind for fault in record.faults if fault.kind != BARE_MAJORITY))
 
 
 def _check_liveness_of(config: Config, record: RunRecord) -> tuple[Check, ...]:

@@ -5,15 +5,23 @@ from __future__ import annotations
 from typing import Any
 
 from splitbrain.checkers.verdict.words import counted
+from splitbrain.harness.config.situations import Situation
 from splitbrain.harness.verdict.exercise import Exercise
 from splitbrain.nemesis.sites import KILL, POWER_LOSS, can_inject
 
 #: The keys of `Exercise.gaps` that are no kind of fault.
 FAILPOINTS, PAYLOADS, REWRITES = "failpoints", "payloads", "rewritten-files"
+DIGESTS, LEADS, TERMS = "digests", "leads", "terms"
 _DESCRIPTIONS = {
     FAILPOINTS: "no node was crashed between two system calls",
     PAYLOADS: "all values were small integers",
     REWRITES: "no file was truncated, renamed or removed under load, as in a checkpoint or compaction",
+    Situation.DEPOSED_LEADER: "no leader was replaced while it was alive",
+    Situation.FULL_RESTART: "the nodes were never all restarted at once",
+    Situation.BARE_MAJORITIES: "not every node had to serve in a bare majority after the faults",
+    DIGESTS: "replicas were not compared",
+    LEADS: "no fault was aimed at a leader",
+    TERMS: "election safety was not checked",
 }
 
 
@@ -28,6 +36,9 @@ def to_json(figures: Exercise | None) -> dict[str, Any] | None:
         "sites_crashed": sum(KILL in counts or POWER_LOSS in counts for counts in sites.values()),
         # Without sites, nothing is known about the files.
         "gaps": {name: remedy for name, remedy in figures.gaps.items() if sites or name != REWRITES},
+        "situations": figures.situations,
+        "never_fired": {name: count for name, count in figures.armed.items() if not figures.fired.get(name)},
+        "service_faults": figures.service_faults,
     }
 
 
@@ -40,6 +51,20 @@ def lines(figures: Exercise | None) -> list[str]:
     if seen:
         remedy = "; a sweep with more --seeds aims at the others" if crashed < seen else ""
         text.append(f"reach: nodes were crashed at {crashed} of {counted(seen, 'site')}{remedy}")
+    if counts := reach["situations"]:
+        text.append(
+            f"replication: {counted(counts[Situation.DEPOSED_LEADER], 'live leader')} deposed, "
+            f"{counted(counts[Situation.FULL_RESTART], 'restart')} of all nodes, "
+            f"{counted(counts[Situation.LAGGING_FOLLOWER], 'lagging follower')} "
+            f"({counts[Situation.SNAPSHOT_TRANSFER]} logged a snapshot), "
+            f"each node in a bare majority in {counted(counts[Situation.BARE_MAJORITIES], 'run')}"
+        )
+    if unfired := [f"{name} ({counted(count, 'time')})" for name, count in reach["never_fired"].items()]:
+        text.append(f"armed, but never fired: {', '.join(unfired)}")
+    if services := [
+        f"{name} ({', '.join(kinds) or 'none'})" for name, kinds in reach["service_faults"].items()
+    ]:
+        text.append(f"faults by service: {', '.join(services)}")
     if faults := [f"{name} ({remedy})" for name, remedy in gaps.items() if name not in _DESCRIPTIONS]:
         text.append(f"faults not tried: {', '.join(faults)}")
     return text + [f"not reached: {gap}; {gaps[name]}" for name, gap in _DESCRIPTIONS.items() if name in gaps]

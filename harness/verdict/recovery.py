@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from splitbrain.harness.record.facts import RunRecord
+from splitbrain.harness.record.facts import Recovery, RunRecord
 from splitbrain.harness.verdict.checks import Check
 
 CHECK = "recovery"
@@ -25,6 +25,8 @@ def check_recovery(record: RunRecord) -> tuple[Check, ...]:
         anomaly, lines = "node not ready", [f"{deadline_text}: {why}" for why in unready.values()]
     elif recovery.read_error is not None:
         anomaly, lines = "reads fail", [f"after all faults were healed, the {recovery.read_error}"]
+    elif recovery.stuck_majority:
+        anomaly, lines = "majority cannot serve", _stuck_majority_lines(recovery)
     elif recovery.write_error is not None:
         anomaly, lines = (
             "writes fail",
@@ -39,3 +41,16 @@ def check_recovery(record: RunRecord) -> tuple[Check, ...]:
             CHECK, "invalid", (*lines, *recovery.stacks, REMEDY), {"anomaly": anomaly, "nodes": [*unready]}
         ),
     )
+
+
+def _stuck_majority_lines(recovery: Recovery) -> list[str]:
+    """The first node of the majority was the leader, and any that has served in another one has recovered."""
+    nodes = recovery.stuck_majority
+    suspects = [node for node in nodes[1:] if node not in recovery.served_in_majority]
+    return [
+        (
+            f"{' or '.join(suspects)} did not recover: after all faults were healed, the majority "
+            f"{', '.join(sorted(nodes))} accepted no write without the other nodes (last error: {recovery.write_error})"
+        ),
+        "if the system needs more than a majority, set serves_with_majority = False in its adapter",
+    ]

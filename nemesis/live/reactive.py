@@ -7,7 +7,8 @@ Two kinds of event appear here. A `ClusterEvent` is something that happened in t
    matches, and fires at most `times` times. Each injection is a `FaultEvent` of its own, named after the planned one:
    `kill-in-snapshot-2.1`.
 2. A triggered fault lasts for its trigger's `hold_ms`, but is healed at the latest when the armed period ends. With
-   `until_next`, the next matching cluster event heals it, or cancels it if it is still waiting for its delay.
+   `until_next`, the next matching cluster event heals it after `linger_ms`, or cancels it if it is still waiting for
+   its delay.
 3. The simulator delivers events instantly and deterministically, so a seed always triggers the same faults at the same
    times. Real clusters report events slightly late.
 4. A trigger can also wait for a *visit* of a *site*: a thread that is about to make a certain call (`nemesis.sites`).
@@ -70,6 +71,7 @@ class _Armed:
     injection_count: int = 0  # times triggered
     next_event: asyncio.Future[None] | None = None  # with `until_next`, completed by the next matching event
     tasks: list[asyncio.Task[None]] = field(default_factory=list)
+    injecting: set[int] = field(default_factory=set)  # the numbers of the injections that are in flight
 
 
 class Reactor:
@@ -125,8 +127,10 @@ class Reactor:
         armed = self._armed.pop(event.id, None)
         if armed is None:
             return 0
-        for task in armed.tasks:
-            task.cancel()
+        # An injection must complete: half a power loss, for example, would leave a node's syncs blocked for good.
+        for number, task in enumerate(armed.tasks, 1):
+            if number not in armed.injecting:
+                task.cancel()
         await asyncio.gather(*armed.tasks, return_exceptions=True)
         return armed.injection_count
 
@@ -234,15 +238,20 @@ class Reactor:
             stop_ms=max(0, start_ms) + max(1, int(when.hold_ms)),
             when=None,
         )
-        # Heal on every path, also if the fault is disarmed in the middle of the injection.
         try:
+            armed.injecting.add(number)
             await self._inject(event, node)
+            armed.injecting.remove(number)
+            if armed.event.id not in self._armed:
+                return
             if event.id in self.hits and not isinstance(event.fault, Hold):
                 self.hits[event.id].release.cancel()  # the thread may continue (rule 4)
             if next_event is None:
                 await asyncio.sleep(when.hold_ms / 1000)
             else:
                 await asyncio.wait([next_event], timeout=when.hold_ms / 1000)
+                if next_event.done() and when.linger_ms:
+                    await asyncio.sleep(when.linger_ms / 1000)
         finally:
             await asyncio.shield(self._heal(event))
 

@@ -30,7 +30,7 @@ from typing import Literal, NamedTuple
 from splitbrain.nemesis.abilities import CRASH_POINTS
 from splitbrain.nemesis.draws import chance, integer, log_uniform, pick, uniform
 from splitbrain.nemesis.old_order import init_accepts_old_order
-from splitbrain.nemesis.plan import failpoints, succession
+from splitbrain.nemesis.plan import basic_faults, failovers, failpoints, succession
 from splitbrain.nemesis.plan.fault_base import FaultError
 from splitbrain.nemesis.plan.faults import Topology
 from splitbrain.nemesis.plan.trigger import Trigger
@@ -190,6 +190,8 @@ class FaultKind:
         draw_windows: for a kind that is armed throughout the run: divides the run into windows of the given length,
             and yields the faults of each (see `nemesis.plan.failpoints`).
         targets: the only nodes that its faults may hit; empty for all. See `nemesis.plan.targeting`.
+        draw_steps: if the system's failover time is known, draws all faults of a run, in place of episodes (see
+            `nemesis.plan.failovers`).
     """
 
     name: str
@@ -211,6 +213,7 @@ class FaultKind:
     draw_windows: Callable[[Nodes, Random, float], Iterator[failpoints.Window]] | None = None
     targets: tuple[str, ...] = ()
     allows_restart: bool = False
+    draw_steps: failovers.DrawSteps | None = None
 
     @property
     def base_name(self) -> str:
@@ -295,11 +298,17 @@ def _draw_membership_trigger(random: Random) -> Trigger:
     return draw(random)
 
 
-def _succession(name: str, summary: str, script: succession.DrawScript, category: Category) -> FaultKind:
+def _succession(
+    name: str,
+    summary: str,
+    script: succession.DrawScript,
+    category: Category,
+    steps: failovers.DrawSteps | None = None,
+) -> FaultKind:
     """Return a reactive kind of leader churn, whose script hits one newly elected leader after another."""
     return FaultKind(
         name, summary, succession.faults_of(script), nodes_min=3, category=category, is_lasting=True,
-        draw_script=script, draw_trigger=_triggers("leader", (1, 1), (150, 700)),
+        draw_script=script, draw_trigger=_triggers("leader", (1, 1), (150, 700)), draw_steps=steps,
     )  # fmt: skip
 
 
@@ -580,13 +589,14 @@ _REACTIVE: tuple[FaultKind, ...] = (
 
 _SUCCESSIONS: tuple[FaultKind, ...] = (
     _succession(
-        "succession", "each new leader is cut off until the next one is elected", succession.cuts, "network"
+        "succession", "each new leader is cut off until the next one is elected", succession.cuts, "network",
+        failovers.cuts,
     ),
     _succession(
         "succession-restart", (
             "each new leader is cut off; in most cases, all other nodes are restarted too"
         ),
-        succession.restarts, "process",
+        succession.restarts, "process", failovers.restarts,
     ),
     _succession(
         "succession-unsynced", (
@@ -598,7 +608,7 @@ _SUCCESSIONS: tuple[FaultKind, ...] = (
     _succession(
         "succession-unnoticed",
         "each new leader is paused, or isolated by a one-way partition, while the next is elected",
-        succession.unnoticed, "network",
+        succession.unnoticed, "network", failovers.unnoticed,
     ),
 )  # fmt: skip
 
@@ -666,6 +676,29 @@ _SERVER_KINDS = (
     ),
     FaultKind("late-response", "what a node sends, also to clients, takes 1 to 8 s", draw_late_responses),
 )  # fmt: skip
+#: The faults of a sweep's basic checks.
+_BASIC_KINDS = (
+    FaultKind(
+        "basic-isolated-leader", "the leader stays cut off while its successor commits writes",
+        draw_partitions(("leader-in-minority",)), nodes_min=3, draw_steps=basic_faults.isolated_leader,
+    ),
+    FaultKind(
+        "basic-pending-writes", "the leader is cut off, and returns as soon as it has a successor",
+        draw_partitions(("leader-in-minority",)), nodes_min=3, draw_steps=basic_faults.pending_writes,
+    ),
+    FaultKind(
+        "basic-restart", "all nodes are killed once, and restarted",
+        draw_kills(("all",)), category="process", draw_steps=basic_faults.restart,
+    ),
+    FaultKind(
+        "basic-lagging-follower", "followers are cut off for half of the run, and later the leader is",
+        draw_partitions(("leader-in-majority",)), nodes_min=3, draw_steps=basic_faults.lagging_follower,
+    ),
+    FaultKind(
+        "basic-lost-response", "the leader's responses to clients are dropped, and then it is cut off",
+        draw_lost_responses, nodes_min=3, draw_steps=basic_faults.lost_response,
+    ),
+)  # fmt: skip
 KINDS: Mapping[str, FaultKind] = {
     **FAULTS,
     **UPGRADES,
@@ -677,6 +710,7 @@ KINDS: Mapping[str, FaultKind] = {
             _POWER_LOSS_FAILPOINT,
             _DISK_ERROR_FAILPOINT,
             *_SERVER_KINDS,
+            *_BASIC_KINDS,
         )
     ),
 }

@@ -21,7 +21,8 @@ Schedulers
 
     `_TimedDrawer` uses multiples of a system's measured failover time (`Timing`). A kind's first episode hits the
     leader if it can, and the first episodes of the kinds follow one another. Later ones drift, and some overlap. The
-    first power loss hits all nodes, since a replica that stays up hides what the others lose.
+    first power loss hits all nodes, since a replica that stays up hides what the others lose. A kind with
+    `draw_steps` has no episodes: its script covers the whole run.
 
     `_ApplicationDrawer` is for an *application*: services with different roles, such as an API and its database.
 
@@ -45,6 +46,7 @@ import msgspec
 
 from splitbrain.nemesis.draws import deck, integer, log_uniform, uniform
 from splitbrain.nemesis.plan.composition import Combination, Composition, kinds_in, parse
+from splitbrain.nemesis.plan.failovers import FAILOVER_MS_MIN, Step
 from splitbrain.nemesis.plan.failpoints import Window
 from splitbrain.nemesis.plan.fault_base import Aim
 from splitbrain.nemesis.plan.faults import (
@@ -485,17 +487,20 @@ class _Drawer:
                     else self._faults_with_triggers(fault_kind, episode, random, length_ms)
                 )
                 for fault, when in simultaneous:
-                    self._event_counts[fault_kind.name] += 1
-                    yield FaultEvent(
-                        id=f"{fault_kind.name}-{self._event_counts[fault_kind.name]}",
-                        start_ms=int(from_ms),
-                        stop_ms=stop_ms,
-                        fault=fault,
-                        when=when,
-                        kind=fault_kind.name,
-                        targets=fault_kind.targets,
-                    )
+                    yield self._event(fault_kind, Step(from_ms, stop_ms, fault, when))
                 now_ms = max(to_ms, float(stop_ms))  # whole milliseconds must not overlap either
+
+    def _event(self, fault_kind: FaultKind, step: Step) -> FaultEvent:
+        self._event_counts[fault_kind.name] += 1
+        return FaultEvent(
+            id=f"{fault_kind.name}-{self._event_counts[fault_kind.name]}",
+            start_ms=int(step.start_ms),
+            stop_ms=max(int(step.stop_ms), int(step.start_ms) + 1),
+            fault=step.fault,
+            when=step.when,
+            kind=fault_kind.name,
+            targets=fault_kind.targets,
+        )
 
     def _faults_with_triggers(
         self, fault_kind: FaultKind, episode: _Episode, random: Random, length_ms: float
@@ -527,6 +532,17 @@ class _TimedDrawer(_Drawer):
         self._window_ms = WINDOW_RESTARTS * max(timing.failover_ms, timing.restart_ms)
         #: The kinds that can make the system unavailable. Their first episodes are staggered in this order.
         self._disruptive_kinds = [fault_kind.name for fault_kind in kinds if is_disruptive(fault_kind)]
+
+    def events(self, composition: Composition, start_ms: float, end_ms: float) -> Iterator[FaultEvent]:
+        fault_kind = self._kinds[composition] if isinstance(composition, str) else None
+        if fault_kind is None or fault_kind.draw_steps is None:
+            yield from super().events(composition, start_ms, end_ms)
+            return
+        random, failover_ms = self._random(fault_kind.name), max(self._timing.failover_ms, FAILOVER_MS_MIN)
+        for from_ms, to_ms, fault, when in fault_kind.draw_steps(
+            self._nodes, random, end_ms - start_ms, failover_ms
+        ):
+            yield self._event(fault_kind, Step(start_ms + from_ms, start_ms + to_ms, fault, when))
 
     def _drawn_episodes(self, fault_kind: FaultKind, span_ms: float) -> _Episodes:
         """Yield endless episodes of one kind. For each, choose the faults and their times, and then the gap."""

@@ -44,7 +44,15 @@ WHOLE_ROLE_PROBABILITY = 0.5  # that a fault hits all nodes of a role rather tha
 #: A third of the partitions are one-way ("mute"): the nodes still receive, but cannot send.
 _HEARINGS: tuple[Hearing, ...] = ("none", "none", "mute")
 #: The fields of `FaultKind` that are functions which draw faults for a list of nodes.
-_DRAW_FIELDS = ("draw", "draw_flap", "draw_first", "draw_restarts", "draw_script", "draw_windows")
+_DRAW_FIELDS = (
+    "draw",
+    "draw_flap",
+    "draw_first",
+    "draw_restarts",
+    "draw_script",
+    "draw_windows",
+    "draw_steps",
+)
 
 
 @dataclasses.dataclass(frozen=True, slots=True)

@@ -23,6 +23,7 @@ class Trigger(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=T
         times: the maximum number of injections while the fault is armed.
         skip: the number of matching events to ignore first.
         until_next: whether the next matching event ends the fault, if it occurs before `hold_ms` has elapsed.
+        linger_ms: with `until_next`, how long the fault stays active after that event.
 
     The other fields apply only to `on="site"`. A site is a call in the program, such as the rename of a certain file,
     and the event is a thread's *visit* of the site (`nemesis.sites`). The thread is suspended there during `delay_ms`,
@@ -51,10 +52,14 @@ class Trigger(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=T
     rare: bool = False
     seed: int = 0
     guided: bool = False
+    linger_ms: float = 0.0
 
     def __post_init__(self) -> None:
         require_above_zero("trigger", "hold_ms", self.hold_ms)
         require_not_negative("trigger", "delay_ms", self.delay_ms)
+        require_not_negative("trigger", "linger_ms", self.linger_ms)
+        if self.linger_ms and not self.until_next:
+            raise FaultError(f"trigger: linger_ms is {self.linger_ms:g}, but until_next is not set; set it")
         if self.rate_hz:
             require_above_zero("trigger", "rate_hz", self.rate_hz)
         if self.on != "site" and (

@@ -15,6 +15,7 @@ import asyncio
 import bisect
 import contextlib
 import itertools
+import re
 from collections import deque
 from collections.abc import Awaitable, Callable, Iterator, Mapping
 from pathlib import Path
@@ -23,7 +24,7 @@ from typing import Any, NamedTuple
 from splitbrain.harness.clusters.node_events import NodeEvents
 from splitbrain.harness.clusters.real.node import RealNode
 from splitbrain.harness.clusters.real.run_loop import RunLoop
-from splitbrain.harness.record.node_events import ENDS_LEADERSHIP, EVENTS_MAX, NodeEvent, merge
+from splitbrain.harness.record.node_events import ENDS_LEADERSHIP, EVENTS_MAX, RESTORED, NodeEvent, merge
 from splitbrain.harness.record.node_logs import LogTimes
 from splitbrain.harness.systems.base import (
     Service,
@@ -50,11 +51,16 @@ class EventStream:
 
     Attributes:
         role_changes: the latest events that begin, confirm or end a leadership, with the time when they were seen.
+        has_output: for each node, an event that is set when its log grows.
     """
 
     def __init__(self, service: Service, nodes: Mapping[str, RealNode], loop: RunLoop) -> None:
         self.listeners: list[Listener] = []
         self.role_changes: deque[NodeEvent] = deque(maxlen=ROLE_CHANGES_MAX)
+        self.has_output = {name: asyncio.Event() for name in nodes}
+        self._snapshot_patterns = [
+            re.compile(text, re.MULTILINE) for text in service.snapshot_patterns if len(nodes) > 1
+        ]
         self._service, self._nodes, self._loop = service, nodes, loop
         # These turn the events that a node logs into the `ClusterEvent`s that listeners get.
         self._translators = {name: NodeEvents(name, loop.now_ns) for name in nodes}
@@ -112,6 +118,9 @@ class EventStream:
         size, _, line_count = growth[-1]
         if len(growth) < EVENTS_MAX and (data := _read_from(self._nodes[node].log, size)):
             growth.append(_LogSample(size + len(data), self._loop.now_ns(), line_count + data.count(b"\n")))
+            self.has_output[node].set()
+            if any(pattern.search(data.decode(errors="replace")) for pattern in self._snapshot_patterns):
+                self.record(node, RESTORED)
 
     def time_of(self, node: str, offset: int) -> float:
         """Return when this byte offset of a node's log was first seen, in seconds of the run."""

@@ -73,6 +73,11 @@ class ClaimRecorder:
         """Whether the last two responses claimed the same leadership."""
         return self._claim is not None and self._streak > 1
 
+    @property
+    def is_new(self) -> bool:
+        """Whether the last response was the first to claim its leadership."""
+        return self._claim is not None and self._streak == 1
+
     def take(self, term: int | None) -> None:
         """Record a response: a leader's term, True for the leader of a system without terms, or None for a follower."""
         name = self._node.name

@@ -25,6 +25,7 @@ from splitbrain.harness.clusters.real.access import NodeAccess
 from splitbrain.harness.clusters.real.events import EventStream
 from splitbrain.harness.clusters.real.log_follower import LogFollower, LoggedService
 from splitbrain.harness.clusters.real.machines import Machines
+from splitbrain.harness.clusters.real.poll_timer import PollTimer
 from splitbrain.harness.clusters.real.readiness import Readiness
 from splitbrain.harness.clusters.real.replicas import ReplicaWatch, Write
 from splitbrain.harness.clusters.real.run_loop import cancel
@@ -33,6 +34,7 @@ from splitbrain.harness.clusters.real.versions import Versions
 from splitbrain.harness.clusters.real.waits import Wait
 from splitbrain.harness.config.credentials.masking import mask
 from splitbrain.harness.errors import SetupError
+from splitbrain.harness.plan.model import turn_s
 from splitbrain.harness.systems.base import (
     Call,
     CommittedRequests,
@@ -76,6 +78,7 @@ class Monitor:
         self._confirmed_leaders: set[str] = set()  # the nodes that led in their last two polls
         self._published_leader: str | None = None  # the leader that listeners were last told about
         self._is_sharded = False  # the healthy cluster had several leaders, and followers
+        self._poll_timer = PollTimer(events.has_output, turn_s(machines.plan.config))
         self._log_follower: LogFollower | None = None
         self._tasks: dict[str, asyncio.Task[None]] = {}
         self._latest_statuses: dict[str, Any] = {}  # the last result of `statuses`
@@ -194,7 +197,8 @@ class Monitor:
         """Poll one node by itself, so that a silent node does not delay the events of the others."""
         node = self._nodes[name]
         recorder = leaders.ClaimRecorder(node, self._events)
-        interval_s = self.readiness.leader_poll_s
+        interval_s, plan = self.readiness.leader_poll_s, self._machines.plan
+        follows_elections = plan.follows_elections and any(event.when for event in plan.faults)
         while True:
             status = await self._status(name)
             self._loop_statuses[name] = status if node.is_up else None
@@ -202,11 +206,17 @@ class Monitor:
                 term = self._service.leader_term(status)
                 # Record the claim as an event. In a leaderless cluster, a claim without a term means nothing.
                 recorder.take(None if term is True and self.claims.is_leaderless else term)
-                self._publish_leader()
+                if not follows_elections:
+                    self._publish_leader()
+                elif recorder.is_new:  # each election counts, also if the same node wins again
+                    self._publish(name)
             if recorder.is_confirmed and self._loop_statuses[name] is not None:
                 self._confirmed_leaders.add(name)
             else:
                 self._confirmed_leaders.discard(name)
+            if follows_elections and self._now_ns() < 1e9 * plan.config.time_limit_s:
+                await self._poll_timer.wait(name, is_new_leader=status is not None and recorder.is_new)
+                continue
             # Costly polls are frequent only during an election, where a brief leadership would be missed.
             is_stable = self._confirmed_leaders or self.claims.is_leaderless
             await asyncio.sleep(max(interval_s, self._machines.poll_s_min if is_stable else 0))
@@ -219,10 +229,13 @@ class Monitor:
             # Only a new claim is a change of leader. A node that led already is the leader of another shard.
             leader = min(self._loop_claims.nodes() - previous_claimants, default=None)
         if leader is not None and leader != self._published_leader:
-            if self._published_leader is not None:
-                self._events.publish(self._published_leader, "follower", {})
-            self._events.publish(leader, "leader", {})
-            self._published_leader = leader
+            self._publish(leader)
+
+    def _publish(self, leader: str) -> None:
+        if self._published_leader is not None:
+            self._events.publish(self._published_leader, "follower", {})
+        self._events.publish(leader, "leader", {})
+        self._published_leader = leader
 
     async def _write_samples(self) -> None:
         file = self._machines.directory / "nodes" / "status.jsonl"

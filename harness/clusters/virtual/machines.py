@@ -51,6 +51,7 @@ from splitbrain.harness.config.dates import start_of
 from splitbrain.harness.config.paths import project_of
 from splitbrain.harness.config.seeds import Streams, pick
 from splitbrain.harness.plan import Plan
+from splitbrain.harness.plan.model import turn_s
 from splitbrain.harness.sim.kernel.clock import EPOCH_S, SimClock
 from splitbrain.harness.sim.kernel.loop import SimLoop
 from splitbrain.harness.sim.kernel.network import SimNetwork
@@ -67,6 +68,7 @@ from splitbrain.nemesis.target import Damage, DiskRule, LinkProbe, ProcessState
 
 #: Each node draws its GOMAXPROCS from these. With 1, Go makes a quarter fewer system calls; 2 gives more interleavings.
 GO_PROCESSORS = ("1", "1", "1", "2")
+RETRIES_PER_FAILOVER = 20
 
 
 class VirtualMachines(Machines):
@@ -96,6 +98,8 @@ class VirtualMachines(Machines):
         self.traffic = Traffic(self.loop)
         # As on other real clusters, only a fault loses packets.
         self.links = SimNetwork(self.loop, Streams(plan.seed), replace(plan.network, loss=0.0, duplicate=0.0))
+        if plan.follows_elections:  # with backoff, a deposed leader would miss the turn that it returns for
+            self.links.prompt_retry_us = round(1e6 * turn_s(plan.config) / RETRIES_PER_FAILOVER)
         self.links.observer = functools.partial(udp.record, self.traffic, is_lost=True)
         self.hosts: dict[str, Host] = {}
         self._addresses = {

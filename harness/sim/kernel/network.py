@@ -138,6 +138,7 @@ class SimNetwork:
         wire: sees every message when it is sent and when it arrives.
         may_reset: whether any link resets connections.
         control: the links that a test has cut or holds.
+        prompt_retry_us: if not 0, TCP retries on a blocked link at this interval, without backoff.
     """
 
     def __init__(self, loop: SimLoop, streams: Streams, params: NetworkParams) -> None:
@@ -147,6 +148,7 @@ class SimNetwork:
         self._rules = HEALTHY
         self._blocked: set[tuple[str, str]] = set()
         self.may_reset = False
+        self.prompt_retry_us = 0
         # Whether a subclass overrides `_delay_us`, which the fast path of `send` would bypass.
         self._adds_delays = type(self)._delay_us is not SimNetwork._delay_us  # noqa: SLF001
         self._receivers: dict[str, Callable[[str, Any], None]] = {}

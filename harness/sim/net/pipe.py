@@ -242,10 +242,11 @@ class Pipe:
             shown = "the end of a connection" if item is EOF else repr(bytes(item[:SHOWN_BYTES]))
             self._world.emit("network", f"holds up {self._src} -> {self.dst}: {shown}")
         deadline_us = self._stalled_since_us + self._sender.timeout_us
-        if now_us + self._retry_us >= deadline_us:
+        retry_us = self._world.network.prompt_retry_us or self._retry_us
+        if now_us + retry_us >= deadline_us:
             self._give_up_at(max(now_us, deadline_us))
             return
-        self._wait_until(now_us + self._retry_us)
+        self._wait_until(now_us + retry_us)
         self._retry_us = min(self._retry_us * 2, self._retry_us_max)
 
     def _give_up_at(self, at_us: int) -> None:

@@ -38,7 +38,6 @@ class Galera(MariaDB):
 
     packages = ("mariadb-server", "galera-4", "rsync", "lsof")
     survives = ()  # after all nodes lose power, an operator must bootstrap the cluster
-    persists_data = False  # the same can be necessary after all nodes are killed
     serves_with_majority = False  # a quorum is a majority of the last primary component, not of all nodes
     node_count = 0  # any number
     isolation = "repeatable read"

@@ -53,10 +53,6 @@ class MongoDB(System):
     writes = "majority"
     election_timeout_ms = 1000
 
-    @property
-    def persists_data(self) -> bool:  # type: ignore[override]
-        return self.writes == "majority"  # other write concerns do not wait for the journal
-
     def files(self, _node: Node) -> dict[str, str]:
         return {"rs/.keep": ""}  # creates the data directory, which `mongod` needs to exist
 

@@ -27,7 +27,6 @@ class Redis(System):
 
     port = 6379
     takes_payloads = True
-    persists_data = False  # replication is asynchronous, and a replica that lacks writes may be promoted
     log_patterns = (*PANICS, r"=== ASSERTION FAILED", r"crashed by signal", r"Guru Meditation")
     packages = ("redis-server",)
     server = "redis-server"

@@ -112,7 +112,10 @@ class Connection:
     def _on_syn(self, target: Interface, attempt: int) -> None:
         internet = self._internet
         if blocked(internet, self.host, target.name) or drops(internet, target.name, self.host):
-            self._repeat_syn(target, attempt)
+            if retry_us := internet.network.prompt_retry_us:
+                self._loop.post(retry_us, self._send_syn, target, attempt)
+            else:
+                self._repeat_syn(target, attempt)
         else:
             self._loop.post(
                 transit_us(internet, target.name, self.host), self._on_syn_response, target, attempt

@@ -267,7 +267,7 @@ class Sender:
         if left_us <= 0:
             self._owner.fail(errno.ETIMEDOUT)
         else:
-            interval_us = min(2 * interval_us, RETRANSMIT_US_MAX)
+            interval_us = self._internet.network.prompt_retry_us or min(2 * interval_us, RETRANSMIT_US_MAX)
             self._stall_timer = self._loop.schedule(
                 min(interval_us, left_us), self._probe, since_us, interval_us
             )

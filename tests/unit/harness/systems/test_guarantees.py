@@ -25,7 +25,8 @@ def test_a_guarantee_may_depend_on_an_option(name):
     assert not getattr(driver.with_options({"is_safe": False}), name)
 
 
-def test_a_subclass_of_a_built_in_adapter_inherits_a_waiver(name):
+def test_a_subclass_of_a_built_in_adapter_inherits_a_waiver(name, monkeypatch):
+    monkeypatch.setattr(RedisCluster, name, False)
     assert not getattr(driver_of(RedisCluster), name)
 
 

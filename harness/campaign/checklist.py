@@ -1,0 +1,92 @@
+"""The outcomes of a campaign's basic checks (`harness.plan.basic_checks`)."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from typing import Any, Literal, NamedTuple
+
+from msgspec.structs import replace
+
+from splitbrain.harness.config.situations import NOT_REACHED
+from splitbrain.harness.errors import Valid
+from splitbrain.harness.subjects.base import Result, Task
+from splitbrain.harness.verdict.signature import describe
+
+Status = Literal["passed", "failed", "unknown", "not reached", "skipped", "not run"]
+
+
+class Entry(NamedTuple):
+    """The outcome of one check, with the reason unless it has passed."""
+
+    name: str
+    title: str
+    rule: str
+    status: Status
+    reason: str = ""
+    run_dir: str | None = None
+
+    def text(self) -> str:
+        status = "FAILED" if self.status == "failed" else self.status
+        rule = f". The rule under test: {self.rule}" if self.status == "failed" else ""
+        return f"[{status}] {self.title}{self.reason and ': '}{self.reason}{rule}"
+
+
+class Checklist:
+    """The basic checks of one campaign.
+
+    Attributes:
+        results: by the name of the check.
+    """
+
+    def __init__(self) -> None:
+        self.results: dict[str, Result] = {}
+        self._why_skipped: dict[str, str] = {}
+
+    def open(self, template: Task) -> list[Task]:
+        """Decide which checks apply to a campaign, and return a task for each that has no result yet."""
+        prepared = template.prepared
+        self._why_skipped = prepared.basic_checks()
+        return [
+            replace(template, prepared=prepared.for_basic_check(name, template.seed), basic_check=name)
+            for name, why in self._why_skipped.items()
+            if not why and name not in self.results
+        ]
+
+    def count(self, verdict: Valid) -> int:
+        """Return how many checks have this verdict. One that only tested too little has none."""
+        return sum(result.valid == verdict and not result.is_thin for result in self.results.values())
+
+    def entry(self, name: str) -> Entry:
+        """Return the outcome of a check."""
+        from splitbrain.harness.plan.basic_checks import BASIC_CHECKS  # noqa: PLC0415 - a scenario needs no plans
+
+        check, result = BASIC_CHECKS[name], self.results.get(name)
+        about = (name, check.title, check.rule)
+        if result is None:
+            why = self._why_skipped.get(name, "")
+            return Entry(*about, "skipped" if why else "not run", why)
+        if result.broken:  # a failure that the user accepts has no signature
+            return Entry(
+                *about,
+                "failed",
+                describe(result.signature) if result.signature else "accepted",
+                result.run_dir,
+            )
+        if result.valid != "valid":
+            return Entry(
+                *about, "not reached" if result.is_thin else "unknown", result.reason, result.run_dir
+            )
+        arisen = result.exercise.situations if result.exercise else {}
+        missing = next((situation for situation in check.situations if not arisen.get(situation)), None)
+        return (
+            Entry(*about, "passed") if missing is None else Entry(*about, "not reached", NOT_REACHED[missing])
+        )
+
+    def lines(self) -> Iterator[str]:
+        """Yield the checklist for a summary; nothing if the campaign has no checks."""
+        if entries := [*map(self.entry, self._why_skipped)]:
+            yield f"basic checks: {sum(entry.status == 'passed' for entry in entries)} of {len(entries)} passed"
+            yield from (entry.text() for entry in entries)
+
+    def to_json(self) -> list[dict[str, Any]]:
+        return [self.entry(name)._asdict() for name in self._why_skipped]

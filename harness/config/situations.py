@@ -1,0 +1,38 @@
+"""The situations in which replication is put to the test."""
+
+from __future__ import annotations
+
+from enum import StrEnum
+
+NO_FAULTS_CHECK = (
+    "no-faults"  # the basic check that needs no recovery times, and runs before they are measured
+)
+
+
+class Situation(StrEnum):
+    """A situation, by the name under which results count it; see `harness.verdict.situations`."""
+
+    DEPOSED_LEADER = "live-leaders-deposed"
+    BOTH_SIDES = "clients-on-both-sides"
+    PENDING_WRITES = "pending-writes"
+    FULL_RESTART = "restarts-of-all-nodes"
+    LAGGING_FOLLOWER = "lagging-followers"
+    FOLLOWER_NEEDED = "lagging-followers-needed"
+    SNAPSHOT_TRANSFER = "snapshot-transfers"
+    LOST_RESPONSE = "lost-responses"
+    BARE_MAJORITIES = "bare-majority-checks"
+
+
+#: What to say if a situation that a basic check needs did not arise.
+NOT_REACHED = {
+    Situation.BOTH_SIDES: "no request reached the cut-off leader after its successor had acknowledged a write",
+    Situation.PENDING_WRITES: "no leader was replaced, and reconnected, while it had an unacknowledged write",
+    Situation.FULL_RESTART: "no write was acknowledged before the restart, or nothing was answered after it",
+    Situation.LAGGING_FOLLOWER: "too few writes were acknowledged while followers were cut off",
+    Situation.FOLLOWER_NEEDED: "a follower lagged, but no later write depended on it",
+    Situation.SNAPSHOT_TRANSFER: (
+        "a follower lagged and was then needed, but it logged no snapshot; list a low threshold in the adapter's "
+        "`option_values`, or set its `snapshot_patterns`"
+    ),
+    Situation.LOST_RESPONSE: "no response to a write was dropped before a change of leader",
+}

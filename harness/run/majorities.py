@@ -1,0 +1,78 @@
+"""Checks that every node has recovered, by making it part of a bare majority that must accept a write.
+
+A cluster with a follower that never catches up still serves, but has lost its tolerance of a failure. Each majority
+includes the leader, so no election is needed. Its writes follow the final reads, and are not recorded.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import functools
+import itertools
+from collections.abc import Iterator
+
+from splitbrain.harness.plan.operations import PlannedOp
+from splitbrain.harness.record.facts import BARE_MAJORITY, FaultRecord
+from splitbrain.harness.run import write_probe
+from splitbrain.harness.run.context import RunContext
+from splitbrain.harness.run.injector import Injector
+from splitbrain.nemesis.plan.faults import Partition
+from splitbrain.nemesis.plan.grudges import majority
+from splitbrain.nemesis.plan.schedule import FaultEvent
+from splitbrain.nemesis.target import PrimariesTarget
+
+#: The shares of the recovery timeout for a first attempt, a pause without faults, and a second attempt. In the pause,
+#: a system that has demoted a failed node can make it a voter again.
+FIRST_SHARE, PAUSE_SHARE, SECOND_SHARE = 0.1, 0.5, 0.4
+
+
+async def probe_majorities(run: RunContext, injector: Injector) -> None:
+    """Probe majorities until each node has been in one, and note the outcome in the run's `Recovery`."""
+    recovery, nodes = run.record.recovery, run.plan.nodes
+    # A kind of write that has never succeeded would prove nothing.
+    usable = [op for op in run.plan.majority_writes if run.recorder.outcomes[op.f, "ok"]]
+    if recovery is None or recovery.damaged or not recovery.is_healed or not usable:
+        return
+    if isinstance(run.cluster, PrimariesTarget) and len(await run.cluster.primaries()) > 1:
+        return  # with shards, a majority of all nodes may lack some of the data
+    writes, served = itertools.cycle(usable), recovery.served_in_majority
+    while len(served) < len(nodes) and majority(len(nodes)) < len(nodes):
+        leader = await run.cluster.leader()
+        preferred = sorted(nodes, key=lambda node: (node != leader, node in served))
+        members = tuple(preferred[: majority(len(nodes))])
+        error = await _probe(run, injector, members, writes, FIRST_SHARE * recovery.timeout_s)
+        if error is not None:
+            await asyncio.sleep(PAUSE_SHARE * recovery.timeout_s)
+            error = await _probe(run, injector, members, writes, SECOND_SHARE * recovery.timeout_s)
+        if injector.problems:  # the partition may not have been in place
+            return
+        if error is not None:
+            recovery.stuck_majority, recovery.write_error = members, error
+            return
+        served.update(members)
+
+
+async def _probe(
+    run: RunContext,
+    injector: Injector,
+    members: tuple[str, ...],
+    writes: Iterator[PlannedOp],
+    timeout_s: float,
+) -> str | None:
+    """Cut off the other nodes until a write succeeds. Return the last error if none does in time."""
+    now_ms = run.cluster.now_ns() // 1_000_000
+    others = tuple(node for node in run.plan.nodes if node not in members)
+    event = FaultEvent(
+        id=f"{BARE_MAJORITY}-{1 + sum(fault.kind == BARE_MAJORITY for fault in injector.faults)}",
+        start_ms=now_ms,
+        stop_ms=now_ms + 1 + round(1000 * timeout_s),
+        fault=Partition(topology="halves", nodes=others),
+        kind=BARE_MAJORITY,
+    )
+    injector.faults.append(record := FaultRecord(event))
+    await injector.start(record)
+    client_nodes = tuple(node for node in members if node in run.client_nodes)
+    connect = functools.partial(run.unrecorded_client, f"{event.id}-", nodes=client_nodes)
+    error = await write_probe.probe(writes, connect, timeout_s)
+    await injector.stop(record)
+    return error

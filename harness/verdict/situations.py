@@ -1,0 +1,184 @@
+"""Counts the situations of replication that arose in a run, from what its clients and nodes were seen to do."""
+
+from __future__ import annotations
+
+from bisect import bisect_left
+from collections import Counter
+from collections.abc import Iterator, Sequence
+from itertools import pairwise
+from typing import NamedTuple
+
+from splitbrain.checkers import History, Op
+from splitbrain.checkers.history import paired_places
+from splitbrain.harness.config.situations import Situation
+from splitbrain.harness.record.facts import FaultRecord, RunRecord
+from splitbrain.harness.record.node_events import RESTORED, leaderships
+from splitbrain.harness.verdict.availability import is_read
+from splitbrain.harness.verdict.effect import NEVER_NS
+from splitbrain.nemesis.plan.faults import Loss, Partition
+from splitbrain.nemesis.target import CLIENTS
+
+LAG_MIN = 20  # a follower lags if it has missed this many acknowledged writes
+_ENDS_PROCESS = ("killed", "exited", "crashed", "started")
+
+
+class _Request(NamedTuple):
+    start_ns: int
+    end_ns: int
+    node: str | None
+    is_write: bool
+    outcome: str
+
+    @property
+    def is_acknowledged_write(self) -> bool:
+        return self.is_write and self.outcome == "ok"
+
+
+def count_situations(ops: Sequence[Op], record: RunRecord, op_timeout_ms: int) -> dict[str, int]:
+    """Return how often each situation arose."""
+    counts = Counter(_Run(ops, record, op_timeout_ms).situations())
+    return {situation.value: counts[situation] for situation in Situation}
+
+
+class _Run:
+    """The requests, faults and leaders of a run."""
+
+    def __init__(self, ops: Sequence[Op], record: RunRecord, op_timeout_ms: int) -> None:
+        self._record, self._timeout_ns = record, op_timeout_ms * 1_000_000
+        requests = (
+            _Request(
+                ops[start].time_ns,
+                ops[end].time_ns,
+                ops[end].node,
+                not is_read(ops[start]),
+                "mismatch" if ops[end].error == "mismatch" else ops[end].type,
+            )
+            for start, end in paired_places(History(ops))
+            if end is not None
+        )
+        self._requests = sorted(requests, key=lambda request: request.start_ns)
+        self._faults = [fault for fault in record.faults if fault.started_ns is not None]
+        self._leaders = [] if record.facts.is_leaderless else leaderships(record.events)
+        self._process_events = [event for event in record.events if event.event in (*_ENDS_PROCESS, RESTORED)]
+
+    def situations(self) -> Iterator[Situation]:
+        nodes, recovery = set(self._record.nodes), self._record.recovery
+        for old, new in pairwise(self._leaders):
+            is_change = old.node != new.node and new.start_s > 0 and not self._is_first_shard_leader(new.node)
+            if is_change and not self._has_died(old.node, old.start_s, new.start_s):
+                yield Situation.DEPOSED_LEADER
+        for fault in self._faults:
+            if nodes <= set(fault.killed):
+                yield from self._of_full_restart(fault)
+            elif isinstance(fault.event.fault, Loss) and CLIENTS in fault.event.fault.peers:
+                yield from self._of_lost_responses(fault)
+            elif fault.hit_leader and isinstance(fault.event.fault, Partition):
+                yield from self._of_isolated_leader(fault)
+            yield from self._of_lagging_nodes(fault)
+        if recovery is not None and recovery.served_in_majority == nodes:
+            yield Situation.BARE_MAJORITIES
+
+    def _is_first_shard_leader(self, node: str) -> bool:
+        """With shards, the first leaders are recorded one after another, although none has replaced another."""
+        first_leaders = self._record.facts.first_leaders
+        return len(first_leaders) > 1 and node in first_leaders
+
+    def _has_died(self, node: str, from_s: float, to_s: float) -> bool:
+        return any(
+            event.node == node and event.event != RESTORED and from_s < event.at_s <= to_s
+            for event in self._process_events
+        ) or any(node in fault.killed and from_s < _period(fault)[0] / 1e9 <= to_s for fault in self._faults)
+
+    def _between(self, from_ns: int, to_ns: int) -> list[_Request]:
+        """Return the requests that began in a period."""
+        first, last = (
+            bisect_left(self._requests, at_ns, key=lambda request: request.start_ns)
+            for at_ns in (from_ns, to_ns)
+        )
+        return self._requests[first:last]
+
+    def _writes_of_majority(self, fault: FaultRecord) -> list[_Request]:
+        """Return the writes that began and were acknowledged during a fault, by nodes that it had not cut off."""
+        start_ns, stop_ns = _period(fault)
+        return [
+            request
+            for request in self._between(start_ns, stop_ns)
+            if request.is_acknowledged_write
+            and request.end_ns <= stop_ns
+            and request.node not in fault.cut_off
+        ]
+
+    def _election_during(self, fault: FaultRecord) -> int | None:
+        """Return when a node became the leader during a fault."""
+        start_ns, stop_ns = _period(fault)
+        times_ns = (
+            round(period.start_s * 1e9) for period in self._leaders if period.node not in fault.cut_off
+        )
+        return next((at_ns for at_ns in times_ns if start_ns < at_ns <= stop_ns), None)
+
+    def _of_full_restart(self, fault: FaultRecord) -> Iterator[Situation]:
+        start_ns, stop_ns = _period(fault)
+        has_data = any(request.is_acknowledged_write for request in self._between(0, start_ns))
+        if has_data and any(request.outcome == "ok" for request in self._between(stop_ns, NEVER_NS)):
+            yield Situation.FULL_RESTART
+
+    def _of_isolated_leader(self, fault: FaultRecord) -> Iterator[Situation]:
+        start_ns, stop_ns = _period(fault)
+        at_leader = [request for request in self._between(start_ns, stop_ns) if request.node == fault.leader]
+        overtaken_ns = min((write.end_ns for write in self._writes_of_majority(fault)), default=NEVER_NS)
+        if any(request.start_ns > overtaken_ns for request in at_leader):
+            yield Situation.BOTH_SIDES
+        # A write whose client gave up before the leader returned could not have been acknowledged wrongly.
+        if self._election_during(fault) is not None and any(
+            request.is_write
+            and (request.end_ns > stop_ns or request.outcome != "fail")
+            and request.start_ns + self._timeout_ns > stop_ns
+            for request in at_leader
+        ):
+            yield Situation.PENDING_WRITES
+
+    def _of_lost_responses(self, fault: FaultRecord) -> Iterator[Situation]:
+        """Look for a write that the leader had ample time to commit, and that got no response in that time."""
+        # On real time, all clients of the leader may be waiting before the injection is confirmed.
+        start_ns, elected_ns = fault.event.start_ms * 1_000_000, self._election_during(fault)
+        if elected_ns is None or fault.evidence.verdict != "proved":
+            return
+        cuts_ns = (_period(other)[0] for other in self._faults if other.hit_leader)
+        cut_ns = min((at_ns for at_ns in cuts_ns if at_ns > start_ns), default=elected_ns)
+        if any(
+            request.is_write and request.outcome != "fail" and request.end_ns > cut_ns
+            for request in self._between(start_ns, cut_ns - (cut_ns - start_ns) // 4)
+        ):
+            yield Situation.LOST_RESPONSE
+
+    def _of_lagging_nodes(self, fault: FaultRecord) -> Iterator[Situation]:
+        if not fault.cut_off or len(self._writes_of_majority(fault)) < LAG_MIN:
+            return
+        start_ns, stop_ns = _period(fault)
+        for node in fault.cut_off:
+            yield Situation.LAGGING_FOLLOWER
+            if self._was_needed(node, stop_ns):
+                yield Situation.FOLLOWER_NEEDED
+            # After a restart, a node restores its own snapshot.
+            if any(
+                (event.node, event.event) == (node, RESTORED)
+                and event.at_s > start_ns / 1e9
+                and not self._has_died(node, start_ns / 1e9, event.at_s)
+                for event in self._process_events
+            ):
+                yield Situation.SNAPSHOT_TRANSFER
+
+    def _was_needed(self, node: str, after_ns: int) -> bool:
+        """Whether the node was later part of a bare majority that acknowledged a write."""
+        recovery, largest_minority = self._record.recovery, (len(self._record.nodes) - 1) // 2
+        return (recovery is not None and node in recovery.served_in_majority) or any(
+            _period(fault)[0] >= after_ns
+            and len(fault.cut_off) == largest_minority
+            and node not in fault.cut_off
+            and self._writes_of_majority(fault)
+            for fault in self._faults
+        )
+
+
+def _period(fault: FaultRecord) -> tuple[int, int]:
+    return fault.started_ns or 0, NEVER_NS if fault.stopped_ns is None else fault.stopped_ns

@@ -1,0 +1,105 @@
+"""What a sweep plans for replicated servers: basic checks, and runs with changes of leader."""
+
+import itertools
+import shlex
+
+import pytest
+
+from splitbrain.harness import cli
+from splitbrain.harness.commands import run
+from splitbrain.harness.plan import basic_checks
+from splitbrain.harness.subjects import settings
+from splitbrain.harness.subjects.prepare import prepare
+from splitbrain.nemesis.plan.faults import Kill, Partition
+
+LEADS = "def leads(self, node): ..."
+ALL = set(basic_checks.BASIC_CHECKS)
+
+
+@pytest.fixture
+def sweep_of(tmp_path):
+    numbers = itertools.count()
+
+    def sweep_of(*lines, **options):
+        file = tmp_path / f"db{next(numbers)}.py"
+        members = ("failover_s, restart_s, limit = 1.0, 1.0, 0", *lines)
+        file.write_text("from splitbrain import System\nclass Db(System):\n  " + "\n  ".join(members))
+        resolved = settings.load(None, {"system": f"{file}:Db", "cluster": "virtual"} | options)
+        return prepare(resolved, "campaign", variation="search")
+
+    return sweep_of
+
+
+def runnable_checks(sweep):
+    reasons = basic_checks.applicable(sweep.config, sweep.explicit, lambda _config: "")
+    return {name for name, why in reasons.items() if not why}
+
+
+def changes_leaders(config):
+    return any(name.startswith("succession") for name in config.faults)
+
+
+@pytest.mark.parametrize(
+    ("lines", "options", "checks", "leader_runs"),
+    [
+        ([LEADS], {}, ALL, 7),
+        ([LEADS], {"cluster": "docker"}, ALL, 7),
+        ([LEADS], {"basic_checks": False}, set(), 7),
+        ([LEADS], {"faults": ["kill"]}, set(), 0),
+        ([LEADS], {"nodes": 1}, set(), 0),
+        ([LEADS], {"spared": ["n1"]}, {"no-faults"}, 0),
+        ([LEADS, "failover_s = 0"], {}, {"no-faults", "restart"}, 0),
+        ([LEADS, "persists_data = False"], {}, ALL - {"restart"}, 7),
+        ([], {}, {"no-faults", "restart"}, 0),
+        (["roles = ('api', 'db')"], {}, set(), 0),
+    ],
+)
+def test_declarations_and_settings_decide_what_runs(sweep_of, lines, options, checks, leader_runs):
+    sweep = sweep_of(*lines, **options)
+    assert runnable_checks(sweep) == checks
+    assert sum(changes_leaders(sweep.config_of(seed)) for seed in range(14)) == leader_runs
+
+
+def test_a_system_without_a_disk_is_never_killed(sweep_of):
+    sweep = sweep_of(LEADS, "persists_data = False")
+    assert not any(isinstance(event.fault, Kill) for seed in range(14) for event in sweep.plan(seed).faults)
+
+
+@pytest.mark.parametrize(
+    ("line", "is_checked"),
+    [("", True), ("serves_with_majority = False", False), ("roles = 'a', 'a', 'b'", False)],
+)
+def test_majorities_are_probed_with_new_writes_if_any_must_serve(sweep_of, line, is_checked):
+    plan = sweep_of(LEADS, line, workload="set").plan(0)
+    assert bool(plan.majority_writes) == is_checked
+    assert not {op.value for op in plan.majority_writes} & {op.value for op in plan.ops}
+
+
+def test_a_run_scales_with_the_failover_and_most_leaders_can_commit(sweep_of):
+    quick, slow = (sweep_of(LEADS, failover_s=seconds).plan(0) for seconds in (1, 4))
+    assert (slow.config.time_limit_s, len(slow.ops)) == (4 * quick.config.time_limit_s, len(quick.ops))
+    plans = map(sweep_of(LEADS).plan, range(0, 14, 2))
+    cuts = [event.when for plan in plans for event in plan.faults if isinstance(event.fault, Partition)]
+    delays_ms = [when.delay_ms for when in cuts if when.until_next]
+    assert min(delays_ms) == 0
+    assert sum(delay_ms >= 500 for delay_ms in delays_ms) > len(delays_ms) / 2
+
+
+def test_a_check_keeps_the_settings_of_the_user_and_lowers_the_thresholds(sweep_of):
+    sweep = sweep_of(LEADS, "option_values = {'limit': [0, 30, 5]}", nodes=5, rate_hz=7, time_limit_s=600)
+    config = sweep.for_basic_check("lagging-follower", 0).config
+    assert (config.nodes, config.rate_hz, config.time_limit_s, config.system_options) == (
+        5,
+        7,
+        10,
+        {"limit": 5},
+    )
+
+
+@pytest.mark.parametrize("options", [{}, {"system": "raft"}])
+def test_the_printed_command_draws_the_same_plan(sweep_of, options):
+    sweep = sweep_of(LEADS, **options)
+    for plan in (sweep.plan(0), sweep.plan(6), *(sweep.for_basic_check(name, 3).plan(3) for name in ALL)):
+        words = shlex.split(settings.rerun_command(plan.config, plan.seed))[1:]
+        again, *_ = run.plan_of(cli.parser(["run"]).parse_args(words))
+        assert again == plan

@@ -1,0 +1,112 @@
+"""A situation counts only if clients and nodes were seen in it."""
+
+import pytest
+
+from splitbrain.checkers import Op
+from splitbrain.harness.campaign.tally import Tally
+from splitbrain.harness.config.situations import Situation
+from splitbrain.harness.record.facts import FaultRecord, Recovery, RunRecord
+from splitbrain.harness.record.node_events import NodeEvent
+from splitbrain.harness.subjects.base import Result
+from splitbrain.harness.verdict import availability, effect, reach
+from splitbrain.harness.verdict.exercise import Exercise
+from splitbrain.harness.verdict.situations import count_situations
+from splitbrain.nemesis.plan.faults import Kill, Partition
+from splitbrain.nemesis.plan.schedule import FaultEvent
+
+NODES = ("n1", "n2", "n3")
+ELECTIONS = [NodeEvent(0, "n1", "leader"), NodeEvent(2, "n2", "leader")]
+
+
+def history(*requests):
+    """Each request is (start in seconds, node, f, outcome), and takes 0.1 s."""
+    events = []
+    for process, (at_s, node, f, outcome) in enumerate(requests):
+        events += [(at_s, process, "invoke", f, None), (at_s + 0.1, process, outcome, f, node)]
+    return [
+        Op(index, int(at_s * 1e9), process, type_, f, node=node)
+        for index, (at_s, process, type_, f, node) in enumerate(sorted(events))
+    ]
+
+
+def from_1_to_5_s(fault, **fields):
+    event = FaultEvent(id="f", start_ms=1000, stop_ms=5000, fault=fault)
+    return FaultRecord(event, started_ns=10**9, stopped_ns=5 * 10**9, leader="n1", **fields)
+
+
+def cut_off(node):
+    return from_1_to_5_s(Partition(topology="one", nodes=(node,)), cut_off=(node,), hit_leader=node == "n1")
+
+
+def arisen(fault, requests, events=(), recovery=None):
+    record = RunRecord([fault], nodes=NODES, events=events, recovery=recovery)
+    return {name for name, count in count_situations(history(*requests), record, 1000).items() if count}
+
+
+@pytest.mark.parametrize(
+    ("requests", "situations"),
+    [
+        ([(3, "n2", "write", "ok"), (4, "n1", "read", "fail")], {Situation.BOTH_SIDES}),
+        ([(4, "n2", "write", "ok"), (3, "n1", "read", "fail")], set()),
+        ([(3, "n2", "write", "info"), (4, "n1", "read", "fail")], set()),
+        ([(4.95, "n1", "write", "info")], {Situation.PENDING_WRITES}),
+        ([(2, "n1", "write", "info")], set()),
+        ([(4.5, "n1", "write", "fail")], set()),
+    ],
+)
+def test_an_isolated_leader_needs_clients_at_the_right_times(requests, situations):
+    assert arisen(cut_off("n1"), requests, ELECTIONS) == {Situation.DEPOSED_LEADER, *situations}
+
+
+def test_a_killed_leader_is_not_deposed_alive_and_a_restart_needs_data():
+    kill = from_1_to_5_s(Kill(aim="all", nodes=NODES), killed=NODES)
+    write, read = (0, "n1", "write", "ok"), (6, "n2", "read", "ok")
+    assert arisen(kill, [write, read], ELECTIONS) == {Situation.FULL_RESTART}
+    assert arisen(kill, [read], ELECTIONS) == arisen(kill, [write], ELECTIONS) == set()
+
+
+def test_a_follower_lags_is_needed_and_gets_a_snapshot():
+    writes = [(2 + number / 10, "n1", "write", "ok") for number in range(20)]
+    snapshot, restart = NodeEvent(6, "n3", "restored"), NodeEvent(5.5, "n3", "started")
+    assert arisen(cut_off("n3"), writes[1:], [snapshot]) == set()
+    assert arisen(cut_off("n3"), writes, [restart, snapshot]) == {Situation.LAGGING_FOLLOWER}
+    assert arisen(cut_off("n3"), writes, [snapshot], Recovery(1, {}, served_in_majority={"n1", "n3"})) == {
+        Situation.LAGGING_FOLLOWER,
+        Situation.FOLLOWER_NEEDED,
+        Situation.SNAPSHOT_TRANSFER,
+    }
+
+
+@pytest.mark.parametrize(("successes", "is_enough"), [(4, False), (5, True)])
+def test_a_run_with_expected_outages_needs_successful_writes(successes, is_enough):
+    writes = [(at_s, "n1", "write", "ok" if at_s < successes else "info") for at_s in range(40)]
+    ops = history(*writes, *[(at_s + 0.5, "n1", "read", "ok") for at_s in range(40)])
+    assert bool(availability.explain_too_few_answers(effect.spans_of(ops), ops, 10**11)) != is_enough
+
+
+@pytest.mark.parametrize(
+    ("fields", "status", "verdict"),
+    [
+        ({"valid": "valid", "exercise": Exercise(situations={Situation.FULL_RESTART: 1})}, "passed", "valid"),
+        ({"valid": "valid", "exercise": Exercise()}, "not reached", "valid"),
+        ({"valid": "unknown", "signature": "s", "checks": {"stats": "unknown"}}, "not reached", "valid"),
+        ({"valid": "unknown", "signature": "s", "checks": {"harness": "unknown"}}, "unknown", "unknown"),
+        ({"valid": "invalid", "signature": "s", "broken": ("linearizable",)}, "failed", "invalid"),
+    ],
+)
+def test_a_basic_check_counts_for_the_verdict_but_not_as_a_seed(fields, status, verdict):
+    tally = Tally()
+    tally.add(Result(0, basic_check="restart", **fields))
+    tally.add(Result(0, "valid"))
+    assert (tally.checklist.entry("restart").status, tally.valid, tally.seeds) == (status, verdict, 1)
+
+
+def test_the_reach_lists_a_fault_only_if_it_fired_in_no_run():
+    one = Exercise(profile="p", armed={"kill": 2, "pause": 1}, service_faults={"api": ["kill"], "db": []})
+    other = Exercise(
+        profile="p", armed={"kill": 1, "pause": 1}, fired={"pause": 1}, service_faults={"api": ["stop"]}
+    )
+    assert reach.lines(one + other)[1:] == [
+        "armed, but never fired: kill (3 times)",
+        "faults by service: api (kill, stop), db (none)",
+    ]

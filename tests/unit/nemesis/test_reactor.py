@@ -1,0 +1,52 @@
+"""When a reactive fault is injected and healed, on virtual time."""
+
+import asyncio
+
+import pytest
+
+from splitbrain.harness.sim.kernel import loop as sim_loop
+from splitbrain.nemesis.live.reactive import Reactor
+from splitbrain.nemesis.plan.faults import FaultError, Kill
+from splitbrain.nemesis.plan.schedule import FaultEvent
+from splitbrain.nemesis.plan.trigger import Trigger
+from splitbrain.nemesis.target import ClusterEvent
+
+
+def steps_of(when, *, injection_s=0.0, election_s=0.0, disarm_s):
+    """Arm a fault while n1 leads; return when its injection was complete, and when it was healed."""
+    loop, steps = sim_loop.SimLoop(), []
+
+    async def inject(_event, _node):
+        await asyncio.sleep(injection_s)
+        steps.append(("injected", round(loop.now_us / 1e6)))
+
+    async def heal(_event):
+        steps.append(("healed", round(loop.now_us / 1e6)))
+
+    async def main():
+        reactor = Reactor(inject, heal, lambda: asyncio.sleep(0, "n1"), lambda: loop.now_us / 1000)
+        event = FaultEvent(id="f", start_ms=0, stop_ms=1, fault=Kill(aim="trigger", nodes=("n1",)), when=when)
+        await reactor.arm(event)
+        if election_s:
+            loop.call_later(election_s, reactor.on_event, ClusterEvent("leader", "n2", 0.0, {}))
+        await asyncio.sleep(disarm_s)
+        await reactor.disarm(event)
+
+    sim_loop.run(main(), loop)
+    return steps
+
+
+def test_an_injection_in_flight_completes_before_the_fault_is_disarmed():
+    steps = steps_of(Trigger(on="leader", hold_ms=9000), injection_s=2, disarm_s=1)
+    assert steps == [("injected", 2), ("healed", 2)]
+
+
+@pytest.mark.parametrize(("election_s", "healed_s"), [(1, 3), (0, 5)])
+def test_a_fault_lingers_only_after_the_next_election(election_s, healed_s):
+    when = Trigger(on="leader", hold_ms=5000, until_next=True, linger_ms=2000)
+    assert steps_of(when, election_s=election_s, disarm_s=20) == [("injected", 0), ("healed", healed_s)]
+
+
+def test_lingering_needs_an_event_to_follow():
+    with pytest.raises(FaultError, match="until_next is not set"):
+        Trigger(on="leader", hold_ms=1, linger_ms=1)
