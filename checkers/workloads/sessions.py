@@ -10,8 +10,8 @@ returns the list. So a read shows which writes it has seen, and in which order.
 
 An element that was never appended, or whose append failed, violates every guarantee (unexpected).
 
-Each guarantee is checked separately, and `guarantees` selects those that count. An indeterminate operation ends its
-session, whose earlier appends are still checked.
+Each guarantee is checked separately, and `guarantees` selects those that count. An indeterminate append follows the
+earlier operations of its session, but need not precede the later ones.
 """
 
 from __future__ import annotations

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import heapq
 import os
 import threading
 import weakref
@@ -139,7 +140,7 @@ class Recorder:
             key: the object that it acts on.
             value: its argument; `[old, new]` for a cas.
             definite: further definite exceptions, for this operation.
-            client: a name for the session, if that is not the current thread or task.
+            client: a name for the session and lock owner, which then outlasts errors, threads and tasks.
             node: the node that gets the request, for the report.
             final: whether this is a read after the system had time to converge.
 
@@ -161,8 +162,10 @@ class Recorder:
         finally:
             completion = pending._completion(invocation, needs_result=needs_result)  # noqa: SLF001 - not for users
             self._append(completion, invocation.process)
-            if completion.type != "info":
-                idle_processes.append(invocation.process)
+            # An `info` operation precedes nothing, not even in its process. A thread or task may have reconnected
+            # after it, so only a name says that the session goes on.
+            if completion.type != "info" or client is not None:
+                heapq.heappush(idle_processes, invocation.process)
 
     def _append(self, event: Op, process: int | str | None) -> Op:
         """Write an event. A new process is numbered by the index of its first event, which no other writer can have."""
@@ -210,7 +213,7 @@ class _Clients:
         return _Clients, ()
 
     def idle_processes(self, client: Hashable) -> list[int | str]:
-        """Return the list for a named client, or else for the current task or thread."""
+        """Return the heap for a named client, or else for the current task or thread."""
         if client is None:
             by_pid = self._unnamed.setdefault(_current_task() or threading.current_thread(), {})
         else:
@@ -226,8 +229,9 @@ def _current_task() -> asyncio.Task[Any] | None:
 
 
 def _take(processes: list[int | str]) -> int | str | None:
+    """Take the oldest process, so that a client whose operations overlapped returns to its first one."""
     try:
-        return processes.pop()
+        return heapq.heappop(processes)
     except IndexError:
         return None
 

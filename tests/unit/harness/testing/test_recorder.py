@@ -8,6 +8,7 @@ import subprocess
 import sys
 import threading
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import suppress
 from decimal import Decimal
 from pathlib import Path
 
@@ -105,9 +106,44 @@ def test_each_task_is_one_process_unless_the_client_is_named(recorder):
         for name in (None, None, "a", "a"):
             await asyncio.create_task(client(name))
         await asyncio.gather(client("a"), client("a"))
+        await client("a")
 
     asyncio.run(main())
-    assert processes(recorder) == [0, 2, 4, 4, 4, 9]
+    assert processes(recorder) == [0, 2, 4, 4, 4, 9, 4]
+
+
+TIMEOUT = object()
+
+
+@pytest.mark.parametrize(
+    ("check", "steps", "valid"),
+    [
+        (
+            "owned-mutex",
+            [("acquire", None, None), ("acquire", None, TIMEOUT), ("release", None, None)],
+            "valid",
+        ),
+        ("owned-mutex", [("acquire", None, TIMEOUT), ("release", None, None)], "valid"),
+        ("session", [("append", 1, 1), ("read", None, TIMEOUT), ("read", None, [])], "invalid"),
+        ("session", [("append", 1, TIMEOUT), ("append", 2, 2), ("read", None, [2, 1])], "valid"),
+        *(
+            (check, steps, valid)
+            for check in ("kv", "sequential", "causal")
+            for steps, valid in [
+                ([("write", 1, 1), ("write", 2, 2), ("write", 3, TIMEOUT), ("read", None, 1)], "invalid"),
+                ([("write", 1, TIMEOUT), ("write", 2, 2), ("read", None, 2), ("read", None, 1)], "valid"),
+            ]
+        ),
+    ],
+)
+def test_a_named_client_outlasts_a_timeout_whose_operation_stays_concurrent(path, check, steps, valid):
+    recorder = Recorder(path, check) if check in {"kv", "owned-mutex"} else Recorder(path, checkers=check)
+    for f, value, result in steps:
+        with suppress(TimeoutError), recorder.operation(f, key="x", value=value, client="alice") as operation:
+            if result is TIMEOUT:
+                raise TimeoutError
+            operation.result = result
+    assert recorder.check().valid == splitbrain.check(path, strict=True).valid == valid
 
 
 KILLED_WORKERS = """
