@@ -14,7 +14,10 @@ from pathlib import Path
 
 import pytest
 
+from splitbrain.harness.campaign.site_coverage import SiteCoverage
 from splitbrain.harness.nightly import recheck
+from splitbrain.harness.nightly import settings as nightly_settings
+from splitbrain.harness.reproduce import corpus
 
 RELEASED = Path(__file__).parents[1] / "released"
 PROGRAMS = RELEASED / "5c7fc1b/programs"
@@ -217,6 +220,8 @@ def test_runs_of_15cecb8b_keep_their_verdicts(cli, stored, pattern, code):
         ("2334bb2f", "store/*redis*", 1),
         ("c5868a3f", "store/*raft*", 0),
         ("c5868a3f", "store/*Small*", 1),
+        ("3b43b6ff", "store/*raft*", 0),
+        ("3b43b6ff", "store/*Small*", 1),
     ],
 )
 def test_stored_runs_keep_their_verdicts(cli, stored, release, pattern, code):
@@ -238,7 +243,22 @@ def test_the_virtual_failure_of_2334bb2f_is_found_again(cli, stored):
 
 @pytest.mark.integration
 @pytest.mark.usefixtures("host_tracer")
-def test_the_failpoint_failure_of_c5868a3f_is_found_again(cli, stored):
-    place = stored("c5868a3f/project")
+@pytest.mark.parametrize("release", ["c5868a3f", "3b43b6ff"])
+def test_a_saved_failpoint_failure_is_found_again(cli, stored, release):
+    place = stored(f"{release}/project")
     done = cli("replay", *(place / "failures").iterdir(), "--json", cwd=place)
     assert (done.returncode, done.json["reproduced"]) == (1, 1)
+
+
+def test_the_recorded_histories_sites_and_accepted_failure_of_3b43b6ff_open_whole(cli, stored):
+    place = stored("3b43b6ff/project")
+    for name, code in ("recorded-valid.jsonl", 0), ("recorded-invalid.jsonl", 1):
+        assert cli("check", name, "--strict", cwd=place).returncode == code
+    sites, file = SiteCoverage(), place / "nightly/nights/sites/small.json"
+    sites.load(file)
+    sites.save(place / "again.json")
+    assert json.loads((place / "again.json").read_text()) == json.loads(file.read_text())
+    (saved,) = corpus.read_all(place / "failures")
+    assert nightly_settings.read(place / "splitbrain.toml").reason_to_accept(
+        saved.name, saved.failure.signature
+    )
