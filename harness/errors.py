@@ -9,17 +9,19 @@ from __future__ import annotations
 from collections.abc import Iterable
 from typing import Literal
 
+from splitbrain.checkers.validity import Valid as Valid  # noqa: PLC0414 - re-exported
+from splitbrain.checkers.validity import Validity
+
 EXIT_VALID = 0
 EXIT_INVALID = 1
 EXIT_UNKNOWN = 2
 EXIT_BAD_INPUT = 254
 EXIT_INTERNAL = 255
 
-Valid = Literal["valid", "invalid", "unknown"]  # a verdict
 EXIT_CODES: dict[Valid, int] = {"valid": EXIT_VALID, "invalid": EXIT_INVALID, "unknown": EXIT_UNKNOWN}
 #: How a verdict is written in JSON.
 JSON_VALID: dict[Valid, bool | Literal["unknown"]] = {"valid": True, "invalid": False, "unknown": "unknown"}
-VALID_OF_JSON: dict[bool | str, Valid] = {shown: valid for valid, shown in JSON_VALID.items()}
+VALID_OF_JSON: dict[bool | str, Validity] = {shown: Validity(valid) for valid, shown in JSON_VALID.items()}
 #: How a message names the type that an option needs.
 TYPE_NAMES: dict[type, str] = {bool: "true or false", int: "a whole number", float: "a number", str: "a word"}
 

@@ -41,6 +41,7 @@ if TYPE_CHECKING:
     from splitbrain.checkers.linear import Budget
     from splitbrain.checkers.models import Model
     from splitbrain.checkers.models.effects import AnyOf, Effect, Inconsistent
+    from splitbrain.checkers.validity import Validity
     from splitbrain.checkers.verdict import Verdict
     from splitbrain.harness.config import Config
     from splitbrain.harness.errors import ConfigError, SetupError, SplitbrainError
@@ -89,6 +90,7 @@ __all__ = [
     "SplitbrainError",
     "System",
     "Test",
+    "Validity",
     "Verdict",
     "Workload",
     "__version__",
@@ -142,6 +144,7 @@ _PLACES = {
     "System": "harness.systems.contract",
     "Embedded": "harness.systems.embedded.adapter",
     "Test": "harness.scenario",
+    "Validity": "checkers.validity",
     "Verdict": "checkers.verdict",
     "Workload": "harness.workloads.own",
     "always": "harness.sim.properties",

@@ -16,14 +16,15 @@ from splitbrain.checkers.formats.stored_test import StoredTest
 from splitbrain.checkers.formats.stores import is_stored_run, place_of
 from splitbrain.checkers.formats.unpack import PACKED
 from splitbrain.checkers.plugins.own_code import short
-from splitbrain.checkers.verdict import Validity, Verdict
+from splitbrain.checkers.validity import Valid
+from splitbrain.checkers.verdict import Verdict
 from splitbrain.checkers.verdict.words import BEFORE
 
 if TYPE_CHECKING:
     from splitbrain.checkers.formats.unpack import Place
 
 _HISTORY, _RESULTS = "history.jsonl", "results.json"
-_VALIDITIES: dict[Any, Validity] = {True: "valid", False: "invalid"}
+_VALIDITIES: dict[Any, Valid] = {True: "valid", False: "invalid"}
 _LINES = 20  # the number of lines that are quoted from a stored check
 
 

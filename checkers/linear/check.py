@@ -57,7 +57,8 @@ from splitbrain.checkers.models.validation import (
     check_purity,
     remarks_of,
 )
-from splitbrain.checkers.verdict import Validity, Verdict
+from splitbrain.checkers.validity import Valid
+from splitbrain.checkers.verdict import Verdict
 from splitbrain.checkers.verdict.words import counted
 
 if TYPE_CHECKING:
@@ -158,9 +159,7 @@ class Check:
             self.undecided = {key: _NOT_SEARCHED for key in self.keys if key not in self.failing}
         check_purity(self.model)
         explanation = self._explain_within_budget(patience_s) if self.explain and self.failing else None
-        valid: Validity = (
-            "invalid" if self.failing else "unknown" if self.undecided or self.overrun else "valid"
-        )
+        valid: Valid = "invalid" if self.failing else "unknown" if self.undecided or self.overrun else "valid"
         return Verdict(
             valid=valid,
             model=self.model.name,

@@ -15,6 +15,7 @@ from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import asdict, dataclass, field, replace
 from typing import TYPE_CHECKING, Any, Literal
 
+from splitbrain.checkers.validity import Judged, Valid, Validity
 from splitbrain.checkers.verdict.drawing import Figure
 from splitbrain.checkers.verdict.text import one_line
 from splitbrain.checkers.verdict.unchecked import Unchecked
@@ -23,13 +24,12 @@ from splitbrain.checkers.verdict.words import counted, definitions, notation
 if TYPE_CHECKING:
     import networkx as nx
 
-Validity = Literal["valid", "invalid", "unknown"]
 #: What the graph checker decides a second time: nothing, the keys that were found invalid, or every key.
 ConfirmationScope = Literal["none", "counterexample", "all"]
 
 #: From best to worst.
-VALIDITIES: tuple[Validity, ...] = ("valid", "unknown", "invalid")
-_VALIDITY_IN_JSON: dict[Validity, bool | str] = {"valid": True, "unknown": "unknown", "invalid": False}
+VALIDITIES: tuple[Valid, ...] = ("valid", "unknown", "invalid")
+_VALIDITY_IN_JSON: dict[Valid, bool | str] = {"valid": True, "unknown": "unknown", "invalid": False}
 _KEYS_SHOWN = 8  # in the list of failing or undecided keys
 _ANOMALIES_SHOWN = 3  # in the headline
 
@@ -81,8 +81,8 @@ class Confirmation:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Verdict:
-    """The result of one checker, or the merged results of several.
+class Verdict(Judged):
+    """The result of one checker, or the merged results of several. It is true only if it is valid.
 
     Attributes:
         valid: ``valid``, ``invalid`` or ``unknown``.
@@ -114,7 +114,7 @@ class Verdict:
         unchecked: counts of the results, arguments and errors that the check left out (docs/models.md).
     """
 
-    valid: Validity
+    valid: Valid
     checker: str = "linearizable"
     model: str = ""
     algorithm: str = ""
@@ -139,6 +139,12 @@ class Verdict:
     proof: tuple[int, ...] = field(default=(), repr=False, compare=False)
     reason: str = field(default="", repr=False, compare=False)
     unchecked: tuple[Unchecked, ...] = ()
+
+    def __post_init__(self) -> None:
+        object.__setattr__(self, "valid", Validity(self.valid))
+
+    def _reasons(self) -> list[str]:
+        return self.lines()
 
     def with_unchecked(self, unchecked: Sequence[Unchecked]) -> Verdict:
         """Return a copy with these counts, and with a note on each."""
@@ -296,7 +302,7 @@ class Verdict:
         return lines
 
 
-def worst(validities: Iterable[Validity]) -> Validity:
+def worst(validities: Iterable[Valid]) -> Valid:
     """Return the worst of the validities, or ``valid`` if there are none.
 
     >>> worst(["valid", "unknown", "invalid", "valid"])

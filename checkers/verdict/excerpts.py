@@ -51,7 +51,11 @@ def excerpt_of(history: History, keys: Collection[str], verdict: Verdict | None)
     """
     places = places_with_keys(history, keys)  # None stands for all events
     event_count = len(history if places is None else places)
-    excerpt = _around_counterexample(history, verdict) if verdict and event_count > WHOLE_EVENTS else None
+    excerpt = (
+        _around_counterexample(history, verdict)
+        if verdict is not None and event_count > WHOLE_EVENTS
+        else None
+    )
     if excerpt is not None:
         return excerpt
     if event_count > EVENTS_MAX:

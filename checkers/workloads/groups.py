@@ -51,7 +51,8 @@ def check_multi_register(
     }
     not_valid = [(key, verdict) for key, verdict in verdicts.items() if verdict.valid != "valid"]
     # A verdict that the independent second checker contradicted reveals a bug in splitbrain, and takes precedence.
-    if disputed := next((verdict for verdict in verdicts.values() if verdict.has_disagreement), None):
+    disputed = next((verdict for verdict in verdicts.values() if verdict.has_disagreement), None)
+    if disputed is not None:
         return replace(disputed, checker=NAME)
     validity = worst(verdict.valid for verdict in verdicts.values())
     # Report the first group that has the worst validity; if all are valid, a blank verdict.

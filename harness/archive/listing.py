@@ -188,7 +188,7 @@ def _read_row(run_dir: Path) -> Row:
     deciding = (check for check in results.checks.values() if check.valid == results.valid and signature)
     explaining_check = next((check for check in deciding if check.lines), None)
     return Row(
-        name=run_dir.name, state=verdict, started=started, size=size, seed=results.seed, system=results.system,
+        name=run_dir.name, state=verdict.value, started=started, size=size, seed=results.seed, system=results.system,
         workload=results.workload, cluster=results.cluster, bug=results.bug, ops=results.ops, faults=results.faults,
         sim_seconds=results.sim_seconds, wall_seconds=results.wall_seconds, signature=signature,
         why=explaining_check.lines[0][:WHY_CHARS_MAX] if explaining_check is not None else "",

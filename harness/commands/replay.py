@@ -175,7 +175,7 @@ def _run(
         prints_this_try = replay.plan.config.repeatability != "exact" or replay.tries % TRIES_PER_LINE == 0
         if prints_this_try and not is_only_try:
             finding = describe(result.signature) if result.is_failure else result.signature
-            outcome = ", ".join(filter(None, (result.valid, one_line(finding))))
+            outcome = ", ".join(filter(None, (str(result.valid), one_line(finding))))
             console.print_plain(f"try {replay.tries} of {replay.tries_max}: {outcome}")
     return replay.shown
 

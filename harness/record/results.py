@@ -18,7 +18,8 @@ from msgspec import UNSET, UnsetType
 from splitbrain.checkers.formats.unpack import read_document, stored
 from splitbrain.checkers.history import History, HistoryError
 from splitbrain.checkers.interpret.files import read_history
-from splitbrain.harness.errors import VALID_OF_JSON, ConfigError, Valid
+from splitbrain.checkers.validity import Judged, Validity
+from splitbrain.harness.errors import VALID_OF_JSON, ConfigError
 from splitbrain.harness.record import files, links
 from splitbrain.harness.record.cluster_facts import Facts
 from splitbrain.harness.record.failure import Failure
@@ -34,8 +35,8 @@ SUMMARY_FIELDS = (
 )  # fmt: skip
 
 
-class CheckResult(msgspec.Struct, frozen=True, kw_only=True):
-    """The result of one check of a run.
+class CheckResult(msgspec.Struct, Judged, frozen=True, kw_only=True):
+    """The result of one check of a run. It is true only if it is valid.
 
     Attributes:
         name: the name of the check, such as `linearizable`, `stats` or `harness`; docs/verdicts.md lists them.
@@ -46,9 +47,12 @@ class CheckResult(msgspec.Struct, frozen=True, kw_only=True):
     """
 
     name: str
-    valid: Valid
+    valid: Validity
     lines: tuple[str, ...] = ()
     code: str = ""
+
+    def _reasons(self) -> list[str]:
+        return [f"the check {self.name} is {self.valid}", *self.lines]
 
 
 class FaultResult(msgspec.Struct, frozen=True, kw_only=True):
@@ -109,7 +113,7 @@ class StoredCheck(msgspec.Struct, frozen=True):
         self.violations()  # fail now if a finding is malformed
 
     @property
-    def verdict(self) -> Valid:
+    def verdict(self) -> Validity:
         """The field `valid` as a word."""
         return VALID_OF_JSON[self.valid]
 
@@ -170,7 +174,7 @@ class Results(msgspec.Struct, kw_only=True, dict=True):
     rerun_command: str | UnsetType = UNSET
 
     @property
-    def verdict(self) -> Valid:
+    def verdict(self) -> Validity:
         """The field `valid` as a word."""
         return VALID_OF_JSON[self.valid]
 
@@ -219,8 +223,8 @@ def find_results(run_dir: Path) -> Results | None:
     return None
 
 
-class Run(msgspec.Struct, frozen=True, kw_only=True):
-    """The result of a finished run.
+class Run(msgspec.Struct, Judged, frozen=True, kw_only=True):
+    """The result of a finished run. It is true only if it is valid.
 
     Attributes:
         valid: `valid`, `invalid` or `unknown`: the worst result of its checks.
@@ -236,7 +240,7 @@ class Run(msgspec.Struct, frozen=True, kw_only=True):
         signature: the failure signature; empty for a valid run, and for a run stored by an earlier release.
     """
 
-    valid: Valid
+    valid: Validity
     seed: int
     directory: Path
     ops: int
@@ -254,6 +258,10 @@ class Run(msgspec.Struct, frozen=True, kw_only=True):
     bug: str | None = None
     interrupted: bool = False
     signature: str = ""
+
+    def _reasons(self) -> list[str]:
+        reasons = (line for check in self.checks if not check for line in check._reasons())  # noqa: SLF001
+        return [f"the run {self.directory} is {self.valid}", *reasons]
 
     @property
     def history(self) -> History:

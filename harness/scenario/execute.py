@@ -24,6 +24,7 @@ from dataclasses import dataclass, field, replace
 from typing import TYPE_CHECKING, Any
 
 from splitbrain.checkers.history import Op
+from splitbrain.checkers.validity import Judged, Validity
 from splitbrain.harness.config.seeds import Reseed
 from splitbrain.harness.errors import ConfigError, InternalError, Interrupted, SplitbrainError, Valid
 from splitbrain.harness.process.interrupts import interruptible
@@ -72,8 +73,8 @@ STRICTER_MODELS = {"register": "etcd-register", "cas-register": "etcd-register"}
 
 
 @dataclass(frozen=True, slots=True)
-class ScenarioResult:
-    """The verdict, history and injected faults of one seed.
+class ScenarioResult(Judged):
+    """The verdict, history and injected faults of one seed. It is true only if it is valid.
 
     Attributes:
         valid: the verdict: "valid", "invalid" or "unknown".
@@ -116,6 +117,12 @@ class ScenarioResult:
     orders: int = 1
     crashed_at_us: int | None = field(default=None, repr=False, compare=False)
     record: RunRecord = field(default_factory=RunRecord, repr=False, compare=False)
+
+    def __post_init__(self) -> None:
+        object.__setattr__(self, "valid", Validity(self.valid))
+
+    def _reasons(self) -> list[str]:
+        return [f"seed {self.seed} is {self.valid}", *self.lines]
 
     def with_checks(self, checks: Sequence[Check]) -> ScenarioResult:
         """Return a copy whose verdict and lines are derived from these checks."""

@@ -11,6 +11,7 @@ from dataclasses import dataclass, field, replace
 
 from splitbrain.checkers import Op
 from splitbrain.checkers.plugins.user_checker import is_malfunction, is_own
+from splitbrain.checkers.validity import Judged, Validity
 from splitbrain.harness import clusters
 from splitbrain.harness.clusters.base import Cluster
 from splitbrain.harness.clusters.sim.messages import SimCluster
@@ -39,8 +40,8 @@ __all__ = ["Attempt", "MemoryRecorder", "Violation", "attempt", "find_violations
 
 
 @dataclass(frozen=True, slots=True)
-class Attempt:
-    """The outcome of a plan.
+class Attempt(Judged):
+    """The outcome of a plan. It is true only if the plan ran without a violation.
 
     Attributes:
         ops: the history.
@@ -55,6 +56,17 @@ class Attempt:
     record: RunRecord | None = field(default=None, repr=False)
     error: str | None = None
     deaths: tuple[str, ...] = ()
+
+    @property
+    def valid(self) -> Validity:
+        """`invalid` with violations, `unknown` if the plan did not run, and otherwise `valid`."""
+        if self.violations:
+            return Validity.INVALID
+        return Validity.UNKNOWN if self.record is None or self.record.problems else Validity.VALID
+
+    def _reasons(self) -> list[str]:
+        problems = self.record.problems if self.record is not None else [self.error or "the plan did not run"]
+        return [*(f"{failure.what}: {failure.anomaly}" for failure in self.violations), *problems]
 
     def with_only(self, target: Failure) -> Attempt | None:
         """Return this attempt with only the violations of the target's kind, or None if there is none."""

@@ -20,6 +20,7 @@ import time
 
 import msgspec
 
+from splitbrain.checkers.validity import Validity
 from splitbrain.harness.config import Config
 from splitbrain.harness.errors import DisagreementError
 from splitbrain.harness.subjects.base import DISAGREEMENT, Result, Subject, Task, error_result
@@ -46,7 +47,9 @@ def run_task(task: Task) -> Result:
     try:
         result = subject_of(task.config).run(task)
     except DisagreementError as error:
-        result = Result(task.seed, "unknown", DISAGREEMENT, evidence=(str(error),), run_dir=error.run_dir)
+        result = Result(
+            task.seed, Validity.UNKNOWN, DISAGREEMENT, evidence=(str(error),), run_dir=error.run_dir
+        )
     except Exception as error:  # noqa: BLE001 - an error in one seed must not end the campaign
         result = error_result(task, f"{type(error).__name__}: {error}")
     wall_s = round(time.monotonic() - started_s, 3)

@@ -15,10 +15,10 @@ from typing import TYPE_CHECKING, Any, NamedTuple, Protocol
 
 import msgspec
 
+from splitbrain.checkers.validity import Validity
 from splitbrain.harness.config import Config
 from splitbrain.harness.config.credentials.masking import mask
 from splitbrain.harness.config.own_code import short
-from splitbrain.harness.errors import Valid
 from splitbrain.harness.record.failure import CRASH, Failure
 from splitbrain.harness.subjects.prepare import Prepared
 from splitbrain.harness.verdict.checks import Check, merged
@@ -106,7 +106,7 @@ class Result(msgspec.Struct, frozen=True):
     """
 
     seed: int
-    valid: Valid
+    valid: Validity
     signature: str = ""
     evidence: tuple[str, ...] = ()
     run_dir: str | None = None
@@ -120,7 +120,7 @@ class Result(msgspec.Struct, frozen=True):
     suite: str = ""
     effects: dict[str, str] = {}
     broken: tuple[str, ...] = ()
-    checks: dict[str, Valid] = {}
+    checks: dict[str, Validity] = {}
     answered: int = 0
     properties: dict[str, bool] = {}
     other_signatures: tuple[str, ...] = ()
@@ -259,7 +259,7 @@ def result_of(seed: int, checks: Sequence[Check], system: str) -> Result:
         evidence=tuple(line for check in failing for line in check.lines[: EVIDENCE_LINES[check.valid]]),
         broken=(*(short(check.name) for check in checks if check.valid == "invalid"), *crash),
         other_signatures=tuple(signature([check], system) for check in failing[1:] if check.shows_bug),
-        checks={short(check.name): check.valid for check in checks},
+        checks={short(check.name): Validity(check.valid) for check in checks},
     )
 
 
@@ -285,4 +285,4 @@ def error_result(task: Task, message: str) -> Result:
     """Return the result of a task that raised an exception, or whose worker died."""
     message = mask(message)
     crash_signature = Signature("crashed", normalize(message), short(task.config.system))
-    return Result(task.seed, "unknown", str(crash_signature), evidence=(message,)).labelled(task)
+    return Result(task.seed, Validity.UNKNOWN, str(crash_signature), evidence=(message,)).labelled(task)

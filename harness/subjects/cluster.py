@@ -203,7 +203,7 @@ def _run_simulated(plan: Plan, task: Task) -> Result:
     run = run_in_memory(plan, prepare=prepare, cpu_limit_s=task.cpu_limit_s, online=online_check(plan))
     checks, ops, record = run.checks(), run.recorder.ops, run.record
     result = with_digest(_result_of(plan, checks), ops)
-    if disputed := next((check for check in checks if check.is_disagreement), None):
+    if (disputed := next((check for check in checks if check.is_disagreement), None)) is not None:
         # Two checkers contradict each other, which is our own bug. Storing the run normally raises this error too, and
         # names the run directory; the `raise` below is for when the run could not be stored.
         _, problems = _store_failure(plan, result.valid)

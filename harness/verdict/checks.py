@@ -6,7 +6,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass, field
 from typing import Any, Protocol
 
-from splitbrain.harness.errors import Valid
+from splitbrain.checkers.validity import Judged, Valid, Validity
 from splitbrain.harness.record.failure import Failure
 
 
@@ -21,7 +21,7 @@ class Finding(Protocol):
 
 
 @dataclass(frozen=True, slots=True)
-class Check:
+class Check(Judged):
     """One check's verdict, with its reasons as lines for people.
 
     Attributes:
@@ -41,6 +41,12 @@ class Check:
     hints: tuple[str, ...] = ()
     unchecked: tuple[str, ...] = ()
 
+    def __post_init__(self) -> None:
+        object.__setattr__(self, "valid", Validity(self.valid))
+
+    def _reasons(self) -> list[str]:
+        return [f"the check {self.name} is {self.valid}", *self.lines]
+
     @classmethod
     def of(cls, name: str, valid: Valid, findings: Sequence[Finding], **details: Any) -> Check:
         """Create a check whose lines are those of its findings."""
@@ -58,9 +64,9 @@ class Check:
         return bool(self.details.get("confirmation", {}).get("is_disagreement"))
 
 
-def merged(checks: Sequence[Check]) -> Valid:
+def merged(checks: Sequence[Check]) -> Validity:
     """Return the worst verdict of the checks: invalid, else unknown, else valid."""
-    for worst in ("invalid", "unknown"):
+    for worst in (Validity.INVALID, Validity.UNKNOWN):
         if any(check.valid == worst for check in checks):
             return worst
-    return "valid"
+    return Validity.VALID
