@@ -28,6 +28,9 @@ OVERTIME_S = 1.0
 
 #: The guard fires this much after a limit, so that a search can stop first and give its more detailed message.
 _MARGIN_S, _MARGIN_BYTES = 0.2, 8 << 20
+#: Python needs memory to handle a `MemoryError`, and may loop forever without any. So the guard keeps a reserve.
+_RESERVE_BYTES = 24 << 20
+_SIZE, _RESIDENT = 0, 1  # columns of /proc/self/statm
 _POLL_S = 0.01  # the CPU time between two polls of the guard
 #: The two CPU timers of a process, as names in `signal`: the signal that each sends, and the timer itself.
 _TIMERS = (("SIGPROF", "ITIMER_PROF"), ("SIGVTALRM", "ITIMER_VIRTUAL"))
@@ -128,10 +131,13 @@ def guarded(budget: Budget, events: int | None, patience_s: float = 0.0) -> Iter
     if isinstance(bytes_max, _DefaultBytes):
         bytes_max = sys.maxsize if events is None else bytes_max + BYTES_PER_EVENT * events
     resident_max = (budget.started_bytes or _resident_bytes()) + bytes_max + _MARGIN_BYTES
+    address_space_max = _usable_address_space()
 
     def poll(_frame: FrameType | None) -> None:
         if now_s() > deadline_s:
             raise OverBudget(f"ran out of its budget of {budget.seconds:g} s: raise it with --seconds")
+        if address_space_max and _statm_bytes(_SIZE) > address_space_max:
+            raise OverBudget(OUT_OF_MEMORY)
         if _resident_bytes() > resident_max:
             raise OverBudget(f"ran out of its budget of {bytes_max >> 20} MiB: raise it with --mib")
 
@@ -191,14 +197,30 @@ def _resident_bytes() -> int:
     """Return the memory of this process; without Linux's /proc, its peak so far."""
     if _set_timer is None:  # Windows, where no timer polls the memory
         return 0
+    if resident := _statm_bytes(_RESIDENT):
+        return resident
+    import resource  # noqa: PLC0415 - Windows has none
+
+    return resource.getrusage(resource.RUSAGE_SELF).ru_maxrss * (1 if sys.platform == "darwin" else 1024)
+
+
+def _usable_address_space() -> int:
+    """Return `ulimit -v` without the reserve; 0 if there is no limit."""
+    if _set_timer is None:
+        return 0
+    import resource  # noqa: PLC0415 - Windows has none
+
+    limit, _ = resource.getrlimit(resource.RLIMIT_AS)
+    return 0 if limit == resource.RLIM_INFINITY else limit - _RESERVE_BYTES
+
+
+def _statm_bytes(column: int) -> int:
+    """Return a size of this process; 0 without Linux's /proc."""
     try:
         descriptor = _open("/proc/self/statm", os.O_RDONLY)
     except OSError:
-        import resource  # noqa: PLC0415 - Windows has none
-
-        return resource.getrusage(resource.RUSAGE_SELF).ru_maxrss * (1 if sys.platform == "darwin" else 1024)
+        return 0
     try:
-        resident_pages = int(_read(descriptor, 128).split()[1])
-        return resident_pages * os.sysconf("SC_PAGE_SIZE")
+        return int(_read(descriptor, 128).split()[column]) * os.sysconf("SC_PAGE_SIZE")
     finally:
         _close(descriptor)

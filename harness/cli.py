@@ -143,7 +143,16 @@ def _group_help(group: str) -> str:
 
 
 def main(argv: Sequence[str] | None = None) -> int:
-    """Run a command and return its exit code."""
+    """Run a command and return its exit code. No error may escape, since Python would exit as for a violation."""
+    try:
+        return _run_command(argv)
+    except MemoryError:  # while an error was being reported
+        return EXIT_UNKNOWN
+    except OSError:  # the same, with a closed or full standard error
+        return EXIT_INTERNAL
+
+
+def _run_command(argv: Sequence[str] | None) -> int:
     arguments = sys.argv[1:] if argv is None else list(argv)
     begin_command()
     for stream in (sys.stdout, sys.stderr):
@@ -160,7 +169,7 @@ def main(argv: Sequence[str] | None = None) -> int:
             if getattr(args, "run_dir", None) == LATEST and not LATEST.exists():
                 args.run_dir = Path("store") / LATEST
             with escaped_output():  # control characters in the output cannot reach the terminal
-                code: int = args.main(args)
+                code = _call_main(args)
     except SplitbrainError as error:
         return _report_error(str(error), error.exit_code)
     except KeyboardInterrupt:
@@ -173,6 +182,20 @@ def main(argv: Sequence[str] | None = None) -> int:
         return EXIT_INTERNAL
     except Exception as error:  # noqa: BLE001 - our own bug: print the traceback
         return _on_unexpected(error, as_json="--json" in arguments)
+    return code
+
+
+def _call_main(args: argparse.Namespace) -> int:
+    """Convert what user code may raise beyond `Exception`, such as `SystemExit` or the panic of a Rust extension."""
+    try:
+        code: int = args.main(args)
+    except (Exception, KeyboardInterrupt):
+        raise
+    except BaseException as error:
+        frame = traceback.extract_tb(error.__traceback__)[-1]
+        raise SplitbrainError(
+            f"{error!r} in line {frame.lineno} of {frame.filename} ended the command without a verdict; fix that code"
+        ) from error
     return code
 
 

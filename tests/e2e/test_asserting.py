@@ -31,9 +31,9 @@ def test_a_scenario_and_its_checks(read, expected):
         sim.model = "kv"
         if read is not None:
             with sim.operation("write", value=1) as operation:
-                operation.done("ok")
+                operation.done()
             with sim.operation("read") as operation:
-                operation.done("ok", read)
+                operation.done(read)
 
     ran = splitbrain.run_scenario(scenario, seed=1)
     assert_agrees(ran, expected)
