@@ -172,6 +172,8 @@ def _scenario_values(config: Config, scenario: ScenarioConfig) -> dict[str, Any]
         "faults": config.faults,
         # Without faults, False needs no flag.
         "require_effect": config.require_effect if has_faults else (config.require_effect or None),
+        "strict": config.strict or None,
+        "fields": config.fields,
         "crash_model": config.crash_model if config.crash_model != SETTINGS["crash_model"].default else None,
         **{name: getattr(scenario, name) for name in names},
     }

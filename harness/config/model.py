@@ -144,6 +144,8 @@ class Config(msgspec.Struct, metaclass=_ConfigMeta, frozen=True, dict=True, forb
         cpu_model: on `virtual`, the CPU that nodes see.
         bare_majorities: on real servers, whether each node must serve in a bare majority after the final reads.
         basic_checks: whether the sweep or nightly suite of a replicated system opens with them; see docs/sweeps.md.
+        strict: whether the verdict is unknown if the checks ignore anything that was recorded.
+        fields: what errors and results mean, as in `splitbrain check --field`: `absent=`, `mismatch=` or `ignore=`.
     """
 
     cluster: str = "sim"
@@ -207,6 +209,8 @@ class Config(msgspec.Struct, metaclass=_ConfigMeta, frozen=True, dict=True, forb
     cpu_model: str = "x86-64-v3"
     bare_majorities: bool = False
     basic_checks: bool = True
+    strict: bool = False
+    fields: tuple[str, ...] = ()
 
     def replace(self, **changes: Any) -> Self:
         """Return a copy with these settings changed. They count as set explicitly, as do the original's keywords.

@@ -352,6 +352,14 @@ GROUPS: Mapping[str, tuple[Setting, ...]] = {
             "FILE.py:CLASS; repeatable",
         ),
         Setting(
+            "strict", "--strict", scope="both",
+            help="the verdict is unknown if the checks ignore a recorded result, or an undeclared programming error",
+        ),
+        Setting(
+            "fields", "--field", "ROLE=TEXT", scope="both",
+            help="declare what an error or a result means, as for `check`: absent=, mismatch= or ignore=; repeatable",
+        ),
+        Setting(
             "liveness", "--liveness",
             help="check liveness at the end of the run: heal a majority of the nodes, leave the others faulty, and "
             "require the cluster to serve requests",

@@ -9,6 +9,7 @@ from splitbrain.checkers.judge.catalogue import CheckerCall
 from splitbrain.checkers.models import Model, model_by_name
 from splitbrain.harness import workloads
 from splitbrain.harness.config import Config
+from splitbrain.harness.config.declarations import declared_mapping
 from splitbrain.harness.errors import ConfigError, unknown_name
 from splitbrain.harness.systems import payloads
 from splitbrain.harness.systems.base import Driver
@@ -65,6 +66,8 @@ def resolve(config: Config) -> Components:
             f"covered sites is {config.covered_sites!r:.40}; copy the whole code from the sweep, or remove it",
             setting="covered_sites",
         )
+    if config.fields:
+        declared_mapping(config.fields)
     checkers = requested
     contract = workloads.contract_of(config.workload)
     # If reads report a revision ("store" or "key" says whose), run the revisions checker with that option.

@@ -45,6 +45,7 @@ class Recorder:
         now_ns: Callable[[], int],
         checkers: Sequence[CheckerCall] = (),
         online: Online | None = None,
+        fields: Sequence[str] = (),
     ) -> None:
         self.ops: list[Op] = []
         self.outcomes: Counter[tuple[str, str]] = Counter()
@@ -56,7 +57,7 @@ class Recorder:
             self._file = path.open("wb", buffering=0)
         except OSError as error:
             raise SetupError(f"history {path}: {error.strerror}; give a store that can be written") from None
-        self._write(encode_header(model or None, checkers=checkers))
+        self._write(encode_header(model or None, checkers=checkers, fields=fields))
 
     def record(
         self,

@@ -58,6 +58,7 @@ class Sim:
         world: the hosts and the network.
         arg: the value of `--arg`, or None.
         model: the name of the model that recorded operations are checked against; None checks only the test itself.
+        strict, fields: the settings of those names, for that check.
         ops: the history so far.
         claims: the results of the assertions `always` and `sometimes`.
         capture: the router for the printed and logged output of the processes.
@@ -69,6 +70,8 @@ class Sim:
         self.world = world
         self.arg = arg
         self.model: str | None = None
+        self.strict = False
+        self.fields: Sequence[str] = ()
         self.ops: list[Op] = []
         self.claims = Assertions(world)
         self.capture = Capture(world, None)
@@ -273,6 +276,9 @@ class Sim:
             error = type(raised).__name__
         except asyncio.IncompleteReadError as raised:
             error = type(raised).__name__
+        except Exception as raised:  # the test may catch it, and a strict check must still see it
+            error = type(raised).__name__
+            raise
         finally:
             if operation.outcome is None:
                 self._record(process, "info", f, key=key, value=value, error=error or "unknown")

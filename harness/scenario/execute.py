@@ -25,6 +25,7 @@ from typing import TYPE_CHECKING, Any
 
 from splitbrain.checkers.history import Op
 from splitbrain.checkers.validity import Judged, Validity
+from splitbrain.harness.config.declarations import with_declared_meanings
 from splitbrain.harness.config.seeds import Reseed
 from splitbrain.harness.errors import ConfigError, InternalError, Interrupted, SplitbrainError, Valid
 from splitbrain.harness.process.interrupts import interruptible
@@ -63,6 +64,7 @@ from splitbrain.nemesis.plan.schedule import kind_of
 if TYPE_CHECKING:
     from splitbrain.checkers.models import Model
 
+NO_MODEL = "no model has checked the recorded operations; set sim.model, see docs/models.md"
 LINES_MAX = 30  # of a result's reasons, and of its notes
 TEST_LIMIT_FACTOR = 20.0  # a test counts as stuck after this many times the period of its faults
 ATTEMPTS_MAX = 20  # runs of one seed; each isolates more of the global state that hosts would share
@@ -141,7 +143,7 @@ def run(  # noqa: PLR0913 - a released signature
     scenario: Scenario, seed: int, *, kinds: Sequence[str] = (), limit_s: float | None = None,
     arg: str | None = None, events: FaultPlan | None = None, watcher: ScenarioObserver | None = None,
     lateness: DelaySchedule | None = None, require_effect: bool = True, require_each: bool = False,
-    crash_model: str = "strict", reseed: Reseed | None = None,
+    crash_model: str = "strict", reseed: Reseed | None = None, strict: bool = False, fields: Sequence[str] = (),
 ) -> ScenarioResult:  # fmt: skip
     """Run and check one seed of a scenario.
 
@@ -159,6 +161,8 @@ def run(  # noqa: PLR0913 - a released signature
             due.
         crash_model: `strict` or `ordered`, as in `--crash-model`.
         reseed: a time from which the run draws other random numbers.
+        strict: whether the verdict is unknown if the model ignores anything that was recorded.
+        fields: what errors and results mean, as in `--field`.
 
     Raises:
         NotSimulated: a program used a feature that the simulator does not support.
@@ -185,7 +189,9 @@ def run(  # noqa: PLR0913 - a released signature
         faults = ScenarioFaults(
             world, functools.partial(choose_faults, world), watcher.emit if watcher is not None else None
         )
-        result = _run_isolated(scenario, Sim(world, arg), faults, timeout_s, watcher)
+        sim = Sim(world, arg)
+        sim.strict, sim.fields = strict, fields
+        result = _run_isolated(scenario, sim, faults, timeout_s, watcher)
         if result is not None:
             return (
                 _with_faults(result, kinds, require_effect=require_effect, require_each=require_each)
@@ -338,9 +344,12 @@ def _run(
         from splitbrain.harness.verdict.linearizable import check_model  # noqa: PLC0415 - most tests have no model
 
         model = _model_of(sim.model)
+        sim.ops = list(with_declared_meanings(sim.ops, sim.fields))
         if sim.ops:
-            checks.append(check_model(sim.ops, model, of_user=True))
+            checks.append(check_model(sim.ops, model, of_user=True, strict=sim.strict, fields=sim.fields))
         checks.append(check_recorded(sim.ops))
+    elif sim.strict and sim.ops:
+        checks.append(Check("linearizable", "unknown", (NO_MODEL,)))
     return ScenarioResult(
         seed=world.streams.seed,
         valid="unknown",  # `with_checks` below sets this and `lines`
@@ -461,7 +470,7 @@ def _notes(world: World) -> tuple[str, ...]:
 def _model_warnings(sim: Sim) -> Iterator[str]:
     """Yield warnings about operations that the model leaves unchecked, which a user may not expect."""
     if sim.model is None and sim.ops:
-        yield "no model has checked the recorded operations; set sim.model, see docs/models.md"
+        yield NO_MODEL
     stricter = STRICTER_MODELS.get(sim.model or "")
     empty_reads = (
         sum(op.type == "ok" and op.f == "read" and op.value is None for op in sim.ops) if stricter else 0

@@ -71,6 +71,8 @@ class ScenarioRunner:
             watcher=watcher,
             lateness=delays,
             reseed=reseed,
+            strict=self.config.strict,
+            fields=self.config.fields,
             crash_model=self.config.crash_model,
             require_effect=bool(self.config.require_effect),
             require_each=bool(self.config.require_effect),

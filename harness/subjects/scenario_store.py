@@ -77,7 +77,12 @@ def write(config: Config, failure: ExplainedRun, run_dir: Path) -> Execution:
         store.save(run_dir, files.STORY, failure.text())
         if faults := finished_run.events:
             store.save(run_dir, files.FAULTS, schedule.encode(faults))
-        recorder = Recorder(run_dir / files.HISTORY, model=finished_run.model or "", now_ns=_unused_clock)
+        recorder = Recorder(
+            run_dir / files.HISTORY,
+            model=finished_run.model or "",
+            now_ns=_unused_clock,
+            fields=config.fields,
+        )
         try:
             for op in finished_run.ops:
                 recorder.append(op)

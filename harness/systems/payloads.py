@@ -18,6 +18,8 @@ from collections import Counter
 from collections.abc import Callable, Iterable, Mapping
 from typing import Any
 
+from splitbrain.harness.systems import damaged_values
+
 BYTES_MIN = 32
 #: The workloads that replace the value of a key, and those that collect many values under it.
 _REPLACING = ("register", "causal", "wr", "multi-register")
@@ -57,6 +59,8 @@ class Payloads:
     def _number_in(self, payload: Any) -> int | str:
         if isinstance(payload, bytes | bytearray | memoryview):
             payload = bytes(payload).decode("latin-1")
+        if isinstance(payload, str) and payload.startswith(damaged_values.PREFIX):
+            return payload
         if not isinstance(payload, str) or (match := _NUMBER.match(payload)) is None:
             return f"a damaged payload: {payload!r:.40}"
         expected = self._payload_of(int(match[1]))

@@ -74,6 +74,7 @@ from splitbrain.harness.systems.contract import (
     operation_of,
 )
 from splitbrain.harness.systems.custom_faults import faults_of
+from splitbrain.harness.systems.damaged_values import damaged_result, is_payload, undecodable_text
 from splitbrain.harness.systems.embedded.connection import HostConnection
 from splitbrain.harness.systems.endless_loops import EndlessLoop, interrupt_if_looping
 from splitbrain.harness.systems.loading import load_adapter
@@ -251,7 +252,7 @@ class Client:
                 if operation.method == IS_SETTLED and not isinstance(self._system, ProgramAdapter)
                 else (prefixed_key,)
             )
-            returned = await call(self.threads, self._bound(operation.method), *key_arguments, *arguments)
+            returned = await self._call(operation, *key_arguments, *arguments)
         except Mismatch:
             return {"type": "fail", "error": "mismatch"}
         except Exception as error:  # noqa: BLE001 - classified by the table in `contract`
@@ -273,6 +274,27 @@ class Client:
             # The history has no prefixes, so take each key from the invocation's step `[f, key, argument]`.
             recorded = [[f, step[1], result] for step, (f, _, result) in zip(value, recorded, strict=True)]
         return {"type": "ok", "value": recorded}
+
+    async def _call(self, operation: Operation, *arguments: Any) -> Any:
+        """Call the operation's method. If it cannot parse a payload that it has read, return a damaged value."""
+        method = self._bound(operation.method)
+        try:
+            return await call(self.threads, method, *arguments)
+        except Exception as error:
+            text = undecodable_text(error) if operation.reads else None
+            if (
+                text is None
+                or not is_payload(text)
+                or (result := damaged_result(operation.method, text)) is None
+            ):
+                raise
+        # A node that dies in the middle of a response truncates a payload too. But it cannot answer a second time.
+        try:
+            await call(self.threads, method, *arguments)
+        except Exception as error:
+            if undecodable_text(error) != text:
+                raise
+        return result
 
     def _bound(self, method: str) -> Callable[..., Any]:
         """Return a method of the adapter, bound to the connection. An embedded store's methods run in its node."""

@@ -48,6 +48,7 @@ if TYPE_CHECKING:
 
 SEEDS = 100  # the default number of seeds
 SEARCH_S = 60.0  # the CPU time that a schedule search may take
+COMMON_SETTINGS = ("strict", "fields", "require_effect")  # of tests with and without a `system`
 
 AsyncTest = Callable[..., Coroutine[Any, Any, Any]]
 
@@ -116,10 +117,10 @@ def simulate(
             The test fails if it is too long for the search to finish.
         system: a class or a name, as in `splitbrain run --system`. The test then adds no nodes, and sends requests to a
             cluster of this system with `sim.ask(f, key, value)`; see docs/own-system.md.
-        settings: `Config` fields for a test with a `system`, such as ``cluster="docker"`` or ``nodes=5``.
+        settings: `Config` fields for a test with a `system`, such as ``cluster="docker"`` or ``nodes=5``. Any
+            test takes `strict`, `fields` and `require_effect`.
     """
-    # `require_effect` is the only `Config` field that a test without a `system` may set here.
-    if system is None and (unknown := [name for name in settings if name != "require_effect"]):
+    if system is None and (unknown := [name for name in settings if name not in COMMON_SETTINGS]):
         raise ConfigError(
             f"splitbrain.simulate: {', '.join(unknown)}: only a test with a `system` has such settings"
         )

@@ -151,25 +151,36 @@ def check_workload(
     ops: Sequence[Op], components: Components, *, confirm: ConfirmationScope = "none"
 ) -> tuple[Check, ...]:
     """Check the history against the workload's model and checkers."""
-    checks = []
+    checks, strict, fields = [], components.config.strict, components.config.fields
     if components.model is not None:
         load_end_ns = int(components.config.time_limit_s * 1e9)
-        checks.append(check_model(ops, components.model, confirm=confirm, load_end_ns=load_end_ns))
+        checks.append(
+            check_model(
+                ops, components.model, confirm=confirm, load_end_ns=load_end_ns, strict=strict, fields=fields
+            )
+        )
     for call in components.checkers:
         is_requested = call.name in components.requested  # by the workload or the user
         if not is_requested and all(op.revision is None for op in ops):
             continue  # the unrequested check `revisions` has nothing to examine
-        check = check_with(ops, call, confirm=confirm)
+        check = check_with(ops, call, confirm=confirm, strict=strict and is_requested, fields=fields)
         # An unrequested check is explained only if it has a problem, and no earlier check found a violation.
         is_shown = is_requested or (check.valid != "valid" and merged(checks) != "invalid")
         checks.append(check if is_shown else replace(check, lines=()))
     return tuple(checks)
 
 
-def check_with(ops: Sequence[Op], call: CheckerCall, *, confirm: ConfirmationScope = "none") -> Check:
+def check_with(
+    ops: Sequence[Op],
+    call: CheckerCall,
+    *,
+    confirm: ConfirmationScope = "none",
+    strict: bool = False,
+    fields: Sequence[str] = (),
+) -> Check:
     """Check the history with one checker, built in or user-defined."""
     try:
-        verdict, _ = judge_run(ops, call, confirm=confirm)
+        verdict, _ = judge_run(ops, call, confirm=confirm, strict=strict, fields=fields)
     except Exception as error:  # noqa: BLE001 - any exception in a checker makes the verdict unknown
         return crashed(call.name, error)
     if is_own(call.name):

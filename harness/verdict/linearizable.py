@@ -17,6 +17,7 @@ import msgspec
 
 from splitbrain.checkers import Budget, History, HistoryError, Model, Op, Verdict
 from splitbrain.checkers.history import AmbiguousHistoryError, CheckerCall, paired_places
+from splitbrain.checkers.interpret.in_memory import with_declarations
 from splitbrain.checkers.judge.decision import judge
 from splitbrain.checkers.judge.judgement import NOTHING_ANSWERED
 from splitbrain.checkers.judge.targets import Detail
@@ -30,6 +31,7 @@ from splitbrain.checkers.linear.anomalies import (
 from splitbrain.checkers.linear.commit_log import LoggedRequest
 from splitbrain.checkers.verdict import ConfirmationScope
 from splitbrain.checkers.verdict.drawing import abridged
+from splitbrain.harness.config.declarations import declared_mapping
 from splitbrain.harness.record.failure import Failure
 from splitbrain.harness.verdict.checks import Check
 from splitbrain.harness.verdict.signature import anomaly_of
@@ -60,16 +62,27 @@ def judge_run(
     detail: Detail = "counterexample",
     confirm: ConfirmationScope = "none",
     log: Sequence[LoggedRequest] | None = None,
+    strict: bool = False,
+    fields: Sequence[str] = (),
 ) -> tuple[Verdict, History | None]:
     """Return the verdict, and the history as the model saw it. An ambiguous history is ``unknown``, and gives None.
 
     Raises:
         HistoryError: the history is malformed, or does not fit the model.
     """
-    history = History.of(ops)
+    history = with_declarations(History.of(ops), declared_mapping(fields))
     model, calls = (None, [target]) if isinstance(target, CheckerCall) else (target, [])
     try:
-        judged = judge(history, model, checkers=calls, budget=budget, detail=detail, confirm=confirm, log=log)
+        judged = judge(
+            history,
+            model,
+            checkers=calls,
+            budget=budget,
+            detail=detail,
+            confirm=confirm,
+            log=log,
+            strict=strict,
+        )
     except AmbiguousHistoryError as error:
         count = sum(op.type == "invoke" and type(op.process) is int for op in ops)
         checker, name = (target.name, "") if calls else ("linearizable", target.name)
@@ -84,6 +97,8 @@ def check_model(
     of_user: bool = False,
     confirm: ConfirmationScope = "counterexample",
     load_end_ns: int | None = None,
+    strict: bool = False,
+    fields: Sequence[str] = (),
 ) -> Check:
     """Check that the history is linearizable, and name the anomaly if it is not; see `find_anomalies`.
 
@@ -91,7 +106,7 @@ def check_model(
         HistoryError: the history does not fit the model, and `of_user` says that a user's test recorded it.
     """
     try:
-        verdict, history = judge_run(ops, model, confirm=confirm)
+        verdict, history = judge_run(ops, model, confirm=confirm, strict=strict, fields=fields)
     except HistoryError as error:
         if of_user:
             raise

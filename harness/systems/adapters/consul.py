@@ -12,6 +12,7 @@ from splitbrain.harness.systems.adapters.guarded import OneKey
 from splitbrain.harness.systems.adapters.http import NOT_FOUND, BadStatus, Http, OverHttp
 from splitbrain.harness.systems.adapters.leases import Leases
 from splitbrain.harness.systems.contract import Node, Refused, System
+from splitbrain.harness.systems.damaged_values import decode_value
 
 TTL_MS_MIN = 10_000
 SETTINGS = {
@@ -76,7 +77,9 @@ class Consul(OverHttp, Leases, OneKey, System):
         # None for a 404 with an empty body, which is how Consul reports an absent key.
         entries = consul.find(f"/v1/kv/{key}?{self.reads}", absent=b"")
         return (
-            (json.loads(b64decode(entries[0]["Value"])), entries[0]["ModifyIndex"]) if entries else (None, 0)
+            (decode_value(b64decode(entries[0]["Value"] or "")), entries[0]["ModifyIndex"])
+            if entries
+            else (None, 0)
         )
 
     def put_at(self, consul: Http, key: str, value: Any, version: int) -> bool:

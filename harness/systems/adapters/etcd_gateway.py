@@ -12,6 +12,7 @@ from typing import Any
 from splitbrain.harness.systems.adapters.http import BadStatus, Http
 from splitbrain.harness.systems.adapters.leases import Leases
 from splitbrain.harness.systems.contract import Aborted, Refused, client_state
+from splitbrain.harness.systems.damaged_values import decode_value
 
 KEYS_MAX = 1_000
 LOCKED_WRITE_TIMEOUT_S = 30.0
@@ -26,7 +27,9 @@ def value_and_revision(response: Any) -> tuple[Any, int]:
     """Return the value and the modification revision in the response to a read of one key; None and 0 if absent."""
     if "kvs" not in response:
         return None, 0
-    return json.loads(b64decode(response["kvs"][0]["value"])), int(response["kvs"][0]["mod_revision"])
+    return decode_value(b64decode(response["kvs"][0].get("value", ""))), int(
+        response["kvs"][0]["mod_revision"]
+    )
 
 
 def put(key: str, value: Any, lease: str = "0") -> dict[str, Any]:
@@ -149,7 +152,7 @@ class Coordination(Leases):
             ):
                 for kv in (event["kv"] for event in response["result"].get("events", ())):
                     key = json.loads(b64decode(kv["key"])).removeprefix(own or "")
-                    events.append([int(kv["mod_revision"]), key, json.loads(b64decode(kv["value"]))])
+                    events.append([int(kv["mod_revision"]), key, decode_value(b64decode(kv["value"]))])
                 if events and events[-1][0] >= last_change_revision:
                     break
             else:  # a member that is killed may end the stream as if it were complete

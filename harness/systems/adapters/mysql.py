@@ -12,6 +12,7 @@ from pymysql.constants import CLIENT, ER
 
 from splitbrain.harness.systems.adapters.transactions import Transactions
 from splitbrain.harness.systems.contract import PANICS, Aborted, Node, System
+from splitbrain.harness.systems.damaged_values import decode_value
 
 #: To be completed with an expression for the new value, in which `v` is the stored value and `values(v)` the given one.
 UPSERT = "insert into kv.kv values (%s, %s) on duplicate key update v = "
@@ -110,7 +111,7 @@ class MySQL(Transactions, System):
 
     def read(self, db: Any, key: str) -> Any:
         row = execute(db, "select v from kv.kv where k = %s", [key]).fetchone()
-        return json.loads(row[0]) if row else None
+        return decode_value(row[0]) if row else None
 
     def write(self, db: Any, key: str, value: Any) -> None:
         execute(db, UPSERT + "values(v)", [key, json.dumps(value)])

@@ -14,6 +14,7 @@ from nats.js.kv import KeyValue
 
 from splitbrain.harness.systems.adapters.http import Http
 from splitbrain.harness.systems.contract import Node, Refused, System, client_state
+from splitbrain.harness.systems.damaged_values import decode_value
 
 ROUTE_PORT, MONITORING_PORT = 6222, 8222
 BUCKET, STREAM = "kv", "log"
@@ -209,7 +210,7 @@ async def _entry(db: Connection, key: str) -> tuple[Any, int]:
         if getattr(error.__context__, "err_code", None) not in (None, NO_MESSAGE):
             raise
         return None, 0
-    return json.loads(entry.value or "null"), entry.revision or 0
+    return decode_value(entry.value or "null"), entry.revision or 0
 
 
 async def _messages(db: Connection, key: str, sequence: int, limit: int) -> list[list[Any]]:
@@ -222,6 +223,6 @@ async def _messages(db: Connection, key: str, sequence: int, limit: int) -> list
             if error.err_code != NO_MESSAGE:
                 raise
             break
-        messages.append([message.seq, json.loads(message.data or "null")])
+        messages.append([message.seq, decode_value(message.data or "null")])
         sequence = (message.seq or sequence) + 1
     return messages

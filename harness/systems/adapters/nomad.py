@@ -10,6 +10,7 @@ from typing import Any
 from splitbrain.harness.systems.adapters.guarded import OneKey
 from splitbrain.harness.systems.adapters.http import CONFLICT, BadStatus, Http, OverHttp
 from splitbrain.harness.systems.contract import Node, Refused, System
+from splitbrain.harness.systems.damaged_values import decode_value
 
 #: Servers only. No update check, no cloud fingerprinting, and no search for a Consul agent.
 SETTINGS = """\
@@ -113,4 +114,4 @@ def _variable(path: str, value: Any) -> dict[str, Any]:
 def _value_and_index(variable: Any) -> tuple[Any, int]:
     if not (variable and variable.get("Items")):
         return None, 0
-    return json.loads(variable["Items"]["v"]), variable["ModifyIndex"]
+    return decode_value(variable["Items"]["v"]), variable["ModifyIndex"]

@@ -10,6 +10,7 @@ from typing import Any
 import pika
 
 from splitbrain.harness.systems.contract import Node, Refused, System, time_left_s
+from splitbrain.harness.systems.damaged_values import decode_value
 
 SERVER = "/usr/lib/rabbitmq/bin/rabbitmq-server"  # the one on the PATH switches to another user
 SETTINGS = """\
@@ -100,7 +101,7 @@ def _take(channel: Any, key: str, limit: int) -> list[Any]:
             method, _, body = channel.basic_get(key)
             if method is None:
                 break
-            elements.append(json.loads(body))
+            elements.append(decode_value(body))
             last_tag = method.delivery_tag
     except pika.exceptions.AMQPError as error:
         raise Refused(f"nothing was acknowledged: {error!r}") from error

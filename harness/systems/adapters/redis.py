@@ -9,6 +9,7 @@ import redis
 
 from splitbrain.harness.systems.adapters.polling import PollConnections
 from splitbrain.harness.systems.contract import PANICS, Node, Refused, System
+from splitbrain.harness.systems.damaged_values import decode_value
 
 SENTINEL_PORT = 26379
 #: A Lua script: if the key has the value ARGV[1], set it to ARGV[2] and return 1; otherwise return 0.
@@ -80,10 +81,10 @@ class Redis(System):
 
     def elements(self, db: redis.Redis, key: str) -> list[Any]:
         stored: Any = db.lrange(key, 0, -1)
-        return [json.loads(element) for element in stored]
+        return [decode_value(element) for element in stored]
 
     def read(self, db: redis.Redis, key: str) -> Any:
-        return json.loads(db.get(key) or "null")
+        return decode_value(db.get(key))
 
     def write(self, db: redis.Redis, key: str, value: Any) -> None:
         db.set(key, json.dumps(value))

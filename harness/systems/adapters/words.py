@@ -17,6 +17,7 @@ import socket
 from typing import Any
 
 from splitbrain.harness.systems.contract import Node, Refused
+from splitbrain.harness.systems.damaged_values import decode_value
 
 
 class LineConnection:
@@ -24,13 +25,14 @@ class LineConnection:
 
     def __init__(self, address: str, port: int, timeout_s: float) -> None:
         self._socket = socket.create_connection((address, port), timeout_s)
-        self._responses = self._socket.makefile(encoding="utf-8")
+        self._responses = self._socket.makefile(encoding="utf-8", errors="replace")
 
     def ask(self, *words: str) -> list[str]:
         """Send a request, and return the words of the response; raise `Refused` or `OSError` for a failure."""
         self._socket.sendall(" ".join(words).encode() + b"\n")
-        # If the server has closed the connection, there are no words, and the outcome is unknown.
-        status, *rest = self._responses.readline().split() or ["unknown", "no answer"]
+        # If the server has closed the connection, the line is incomplete, and the outcome is unknown.
+        complete, _, _ = self._responses.readline().rpartition("\n")
+        status, *rest = complete.split() or ["unknown", "no answer"]
         if status == "refused":
             raise Refused(" ".join(rest))
         if status == "unknown":
@@ -58,7 +60,7 @@ class Registers:
         return LineConnection(node.address, self.port, timeout_s)
 
     def read(self, db: LineConnection, key: str) -> Any:
-        return json.loads(db.ask("read", key)[1])  # the VALUE of "ok VALUE"
+        return decode_value(db.ask("read", key)[1])  # the VALUE of "ok VALUE"
 
     def write(self, db: LineConnection, key: str, value: Any) -> None:
         db.ask("write", key, _compact_json(value))

@@ -13,6 +13,7 @@ from kazoo.exceptions import BadVersionError, NodeExistsError, NoNodeError
 from splitbrain.harness.systems.adapters.guarded import OneKey
 from splitbrain.harness.systems.adapters.leases import Leases
 from splitbrain.harness.systems.contract import Node
+from splitbrain.harness.systems.damaged_values import decode_value
 
 #: A session's timeout is this multiple of the lease's TTL. Followers report their clients' activity to the leader only
 #: periodically, so the leader may count the timeout from a time before the last renewal.
@@ -67,7 +68,7 @@ class Znodes(Leases, OneKey):
             value, stat = zk.get(key)
         except NoNodeError:
             return None, None
-        return json.loads(value), stat.version
+        return decode_value(value), stat.version
 
     def put_at(self, zk: KazooClient, key: str, value: Any, version: int | None) -> bool:
         """Write the value if the key still has this version, and return whether it did."""

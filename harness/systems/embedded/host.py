@@ -18,6 +18,7 @@ from pathlib import Path
 from typing import Any, NoReturn
 
 from splitbrain.harness.systems.contract import Aborted, Refused
+from splitbrain.harness.systems.damaged_values import damaged_result, undecodable_text
 from splitbrain.harness.systems.embedded.adapter import CANNOT_OPEN, FATAL_ERROR, Embedded
 from splitbrain.harness.systems.embedded.connection import StoreError, encode
 from splitbrain.harness.systems.loading import load_adapter
@@ -52,6 +53,10 @@ class _Session:
                 self._db = self._system.session(self._store)
             return encode(["ok", getattr(self._system, method)(self._db, *arguments)])
         except BaseException as error:  # noqa: BLE001 - a panic of a Rust library is no `Exception`
+            # No message lies between the library and the adapter, so only the stored value can be at fault.
+            text = undecodable_text(error) if self._db is not _UNOPENED else None
+            if text is not None and (result := damaged_result(method, text)) is not None:
+                return encode(["ok", result])
             if not isinstance(error, Exception) or self._is_fatal(error):
                 _exit_with(FATAL_ERROR, error)
             kind = self._kind_of(error)
