@@ -34,6 +34,7 @@ if TYPE_CHECKING:
     from splitbrain.checkers.models import MODELS, Model, model_by_name
     from splitbrain.checkers.models.effects import Effect, Inconsistent
     from splitbrain.checkers.verdict import Verdict, drawing, merge
+    from splitbrain.checkers.verdict.strength import WeakPassWarning
     from splitbrain.checkers.workloads.stats import check_stats
 
 __all__ = [
@@ -48,6 +49,7 @@ __all__ = [
     "Op",
     "Operation",
     "Verdict",
+    "WeakPassWarning",
     "check_linearizable",
     "check_stats",
     "default_model",
@@ -78,6 +80,7 @@ _PLACES = {
     "Op": "checkers.history",
     "Operation": "checkers.history",
     "Verdict": "checkers.verdict",
+    "WeakPassWarning": "checkers.verdict.strength",
     "check_linearizable": "checkers.linear",
     "check_stats": "checkers.workloads.stats",
     "default_model": "checkers.judge.choice",

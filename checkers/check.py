@@ -13,6 +13,7 @@ from __future__ import annotations
 
 import copy
 import json
+import warnings
 from collections.abc import Callable, Iterable, Sequence
 from pathlib import Path
 from typing import Any
@@ -34,6 +35,7 @@ from splitbrain.checkers.models.validation import terms_of
 from splitbrain.checkers.plugins.own_code import absolute
 from splitbrain.checkers.plugins.user_checker import given_checker, is_own
 from splitbrain.checkers.verdict import Verdict
+from splitbrain.checkers.verdict.strength import WeakPassWarning
 
 RIVAL_LINES_MAX = advice.RIVAL_LINES_MAX  # its released name
 
@@ -53,6 +55,8 @@ def check(  # noqa: PLR0913 - all but two are keyword-only
 ) -> Verdict:
     """Check whether a correct system could have produced the history, and return the verdict.
 
+    A pass that could not have failed issues a `WeakPassWarning`.
+
     Args:
         history: a path, a list of paths that form one history, an open file, a `History`, or events in memory: `Op`
             objects, or dicts as in a JSON file.
@@ -65,8 +69,8 @@ def check(  # noqa: PLR0913 - all but two are keyword-only
         fields: the roles of the history's custom fields, each as ``ROLE=FIELD`` (docs/other-formats.md).
         allow_code: whether to run Python code that the history's header names. The user's own runs do not need it.
         order: for files and dicts, the source of the event order: ``index``, ``time``, ``lines`` or ``auto``.
-        strict: whether to raise `HistoryError` instead of passing a history that has unchecked results, failed reads
-            that may mean a lost key, or any other assumption.
+        strict: whether to raise `HistoryError` instead of passing a history that has unchecked data, programming or
+            decoding errors, failed reads that may mean a lost key, or any other assumption.
         convert: a function from each record to its operations, or its name as ``FILE.py:FUNCTION`` (docs/convert.md).
 
     Raises:
@@ -94,9 +98,11 @@ def check(  # noqa: PLR0913 - all but two are keyword-only
             )
         read = copy.copy(read)
         read.initial = initial
-    return judge(read, model, checkers=calls, budget=budget, allow_code=allow_code, strict=strict).verdict(
-        read
-    )
+    judged = judge(read, model, checkers=calls, budget=budget, allow_code=allow_code, strict=strict)
+    verdict = judged.verdict(read)
+    for warning in verdict.warnings if verdict.valid == "valid" else ():
+        warnings.warn(warning, WeakPassWarning, stacklevel=2)
+    return verdict
 
 
 def read_within(budget: Budget, read: Callable[[], History]) -> History | Verdict:

@@ -24,7 +24,7 @@ from splitbrain.checkers.history import (
 from splitbrain.checkers.history.assumptions import Alternative, Assumption, notes_on, option_of
 from splitbrain.checkers.history.synonyms import empty_as_absent
 from splitbrain.checkers.history.values import show
-from splitbrain.checkers.interpret.fields.errors import UncheckedReads
+from splitbrain.checkers.interpret.fields.errors import ErrorCounts
 from splitbrain.checkers.interpret.in_memory import interpreted
 from splitbrain.checkers.interpret.keyed_values import KEYED, WHOLE_VALUES
 from splitbrain.checkers.judge.advice import advice_on
@@ -34,7 +34,15 @@ from splitbrain.checkers.judge.choice import (
 from splitbrain.checkers.judge.judgement import Judgement, limited_by_evidence
 from splitbrain.checkers.judge.selection import SECONDARY_CHECKERS, resolve_name, select
 from splitbrain.checkers.judge.stored_verdict import compared_with_test
-from splitbrain.checkers.judge.targets import SEQUENTIAL, Detail, Request, by_target, is_user_code
+from splitbrain.checkers.judge.strength import with_strength
+from splitbrain.checkers.judge.targets import (
+    SEQUENTIAL,
+    Detail,
+    Request,
+    by_target,
+    ignored_revisions,
+    is_user_code,
+)
 from splitbrain.checkers.judge.trials import Trial, require_certainty, settle
 from splitbrain.checkers.models import Model, Register
 from splitbrain.checkers.models.validation import UserModel, as_recorded, validate_model
@@ -73,7 +81,14 @@ def judge(  # noqa: PLR0913 - all but two are keyword-only
     """
     model = loaded(model)
     request = Request(
-        model, tuple(checkers), (budget or Budget()).started(), algorithm, detail, confirm, log=log
+        model,
+        tuple(checkers),
+        (budget or Budget()).started(),
+        algorithm,
+        detail,
+        confirm,
+        log=log,
+        is_strict=strict,
     )
     if detail == "verdict":
         request = request.brief()
@@ -95,8 +110,13 @@ def judge(  # noqa: PLR0913 - all but two are keyword-only
             request = replace(request, recorded=recorded)
             history = recorded if are_user_code and all(are_user_code) else interpreted(recorded)
         judged = replace(_under_every_reading(history, request), is_requested=is_requested)
+    is_pass = _validity(judged, history) == "valid"
+    if strict and is_pass and (revisions := ignored_revisions(history, judged, calls, request)):
+        judged = replace(judged, unchecked={**judged.unchecked, revisions: None})
     judged = _with_unchecked(judged, history)
-    if strict and _validity(judged, history) == "valid":
+    if is_pass and detail != "verdict":
+        judged = with_strength(judged, history)
+    if strict and is_pass:
         require_certainty(history, judged.verdicts[0].unchecked, judged.trials)
     return _with_anomaly_names(judged, request.budget) if detail == "all" else judged
 
@@ -157,10 +177,12 @@ def _settled(
 
 
 def _with_unchecked(judged: Judgement, history: History) -> Judgement:
-    """Put the counts of unchecked data beside the first verdict."""
+    """Put the counts of unchecked data and of errors beside the first verdict."""
     first, *others = judged.verdicts
-    unchecked = (*judged.unchecked, *UncheckedReads.of(history).parts(first.model))
-    return replace(judged, verdicts=[first.with_unchecked(unchecked), *others])
+    errors = ErrorCounts.of(history)
+    unchecked = (*judged.unchecked, *errors.parts(first.model))
+    judged = replace(judged, verdicts=[first.with_unchecked(unchecked), *others])
+    return judged if first.valid == "invalid" else judged.noting(errors.notes())
 
 
 def _validity(judged: Judgement, history: History) -> str:
@@ -236,13 +258,14 @@ def _decide_one(history: History, choice: Choice, request: Request) -> Judgement
 
 
 def _noting_convention(
-    judged: Judgement, assumption: Assumption, choice: Choice, outcome: str = ""
+    judged: Judgement, assumption: Assumption, choice: Choice, outcome: str | None = None
 ) -> Judgement:
     """Record that a convention was inferred. `outcome` is the verdict of the choice without it, if that was tried."""
     alternative = Alternative(target=choice.target)
     assumption = msgspec.structs.replace(assumption, alternatives=(alternative,))
     return replace(
-        judged, trials=(*judged.trials, Trial(assumption, {alternative.option: outcome} if outcome else {}))
+        judged,
+        trials=(*judged.trials, Trial(assumption, {} if outcome is None else {alternative.option: outcome})),
     )
 
 

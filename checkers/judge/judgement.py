@@ -23,7 +23,7 @@ from splitbrain.checkers.verdict.unchecked import Unchecked
 
 NOTHING_ANSWERED = "no operation succeeded: there is nothing to check"
 #: The names of the operations whose results reveal the state.
-_OBSERVERS = READS | {
+OBSERVERS = READS | {
     "final-read",
     "read-init",
     "contains",
@@ -157,13 +157,13 @@ def _failed_read(history: History) -> str:
         reads = (
             [step[0].lstrip(":")[0] == "r" for step in op.value]
             if is_transaction(op.value)
-            else [op.f in _OBSERVERS]
+            else [op.f in OBSERVERS]
         )
         if any(reads) and type(op.process) is int:
             if op.type == "ok":
                 return ""
             if all(reads):
-                attempted_read = op.f if op.f in _OBSERVERS else "transaction with a read"
+                attempted_read = op.f if op.f in OBSERVERS else "transaction with a read"
     return attempted_read
 
 

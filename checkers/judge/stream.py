@@ -34,7 +34,7 @@ from splitbrain.checkers.interpret.fields import NO_MAPPING
 from splitbrain.checkers.interpret.fields.errors import (
     REASONS,
     SENTINELS,
-    UncheckedReads,
+    ErrorCounts,
     may_be_answer,
     returns_null_word,
     with_stated_meanings,
@@ -43,11 +43,15 @@ from splitbrain.checkers.interpret.fields.vocabulary import is_acknowledgment
 from splitbrain.checkers.interpret.files import is_cut, split_header
 from splitbrain.checkers.interpret.stream import LineReader
 from splitbrain.checkers.judge.judgement import NOTHING_ANSWERED, no_read_succeeded
+from splitbrain.checkers.judge.leniency import NULLS, REVISIONS, unchecked_nulls
+from splitbrain.checkers.judge.strength import NO_READ_COULD_FAIL, LateReads
 from splitbrain.checkers.judge.trials import Trial, require_certainty
 from splitbrain.checkers.judge.usage import unchecked_results
 from splitbrain.checkers.linear.online import Online
 from splitbrain.checkers.models import Register, model_by_name
+from splitbrain.checkers.models.registers import LENIENT_MODELS
 from splitbrain.checkers.verdict import Verdict
+from splitbrain.checkers.verdict.strength import ReadCounts
 
 #: If more lines than this have the time 0 at the start, the history is taken to have no times.
 _HELD_MAX = 1_000
@@ -92,7 +96,7 @@ def check_stream(
     role = next((mapped.role for mapped in mapping.sources if mapped.role not in _ROLES), None)
     if role is not None:
         raise HistoryError(f"--field {role} needs the whole history: remove --online")
-    stream = _Stream(source, model, initial, LineReader(source, mapping))
+    stream = _Stream(source, model, initial, LineReader(source, mapping), is_strict=strict)
     for number, line in enumerate(lines, 1):
         try:
             stream.take(number, line)
@@ -133,6 +137,9 @@ class _Stream:
         result_counts: by name, the writes that returned a value.
         first_results: by name, the first write whose result is no acknowledgment.
         assumptions: by topic, the first guess that cannot change the verdict.
+        reads: the successful reads, by whether they saw a write.
+        has_tested_read: whether some read could have failed.
+        first_null, null_count: the reads of null that a lenient model excuses.
     """
 
     source: str
@@ -154,8 +161,14 @@ class _Stream:
     revision_floors: dict[int | str, int] = field(default_factory=dict)
     result_counts: Counter[str] = field(default_factory=Counter)
     first_results: dict[str, Op] = field(default_factory=dict)
-    failed_reads: UncheckedReads = field(default_factory=UncheckedReads)
+    errors: ErrorCounts = field(default_factory=ErrorCounts)
     assumptions: dict[str, Assumption] = field(default_factory=dict)
+    is_strict: bool = False
+    late_reads: LateReads = field(default_factory=LateReads)
+    reads: Counter[bool] = field(default_factory=Counter)
+    has_tested_read: bool = False
+    first_null: Op | None = None
+    null_count: int = 0
 
     @property
     def has_stopped(self) -> bool:
@@ -184,6 +197,7 @@ class _Stream:
             if self.model is None and self.initial is None and op.value == "" and op.f in {"get", "put"}:
                 op = msgspec.structs.replace(op, value=None)  # as the model string-kv has it
             self._note_unwritten_read(op, number)
+            self._count_read(op)
         if self.check is not None:
             # Earlier lines had times, and this one has none.
             if has_time < self.check.timed:
@@ -232,7 +246,13 @@ class _Stream:
         key = freeze(op.key)
         self.revisions[key] = max(self.revisions.get(key, 0), op.revision)
         has_fallen = op.revision != 0 and op.revision < floor  # an absent key may have the revision 0
-        if self.checks_revisions or (has_fallen and self.model is None):
+        if self.is_strict and not self.checks_revisions and REVISIONS not in self.reader.mapping.ignored:
+            self.doubts.setdefault(
+                "valid",
+                f"{self.source}: line {number} has a revision, which --strict must check: check the history without "
+                f"--online, or give --field ignore={REVISIONS}",
+            )
+        elif self.checks_revisions or (has_fallen and self.model is None):
             self.doubts.setdefault(
                 "valid",
                 f"{self.source}: line {number} has a revision, which could change the verdict: check the history "
@@ -253,6 +273,27 @@ class _Stream:
                     "may be several logs: check the history without --online, or give --order lines if they are one"
                 )
 
+    def _count_read(self, op: Op) -> None:
+        """Count the reads that saw a write, and those of null that the model excuses."""
+        is_lenient = self.model in LENIENT_MODELS
+        needs_order = is_lenient or not self.has_tested_read
+        is_late = needs_order and bool(self.late_reads.add(op, learns_from_reads=self.initial is None))
+        if op.type != "ok" or op.f not in READS:
+            return
+        saw_write = op.value is not None and (self.initial is None or not same(op.value, self.initial))
+        self.reads[saw_write] += 1
+        if op.value is not None or not is_lenient:
+            self.has_tested_read = self.has_tested_read or saw_write or is_late
+        elif (is_late or self.initial is not None) and NULLS not in self.reader.mapping.ignored:
+            self.first_null = self.first_null or op
+            self.null_count += 1
+
+    def _with_strength(self, verdict: Verdict) -> Verdict:
+        if verdict.valid != "valid" or not self.reads:
+            return verdict
+        warnings = (NO_READ_COULD_FAIL,) if self.has_writes and not self.has_tested_read else ()
+        return replace(verdict, reads=ReadCounts(self.reads.total(), self.reads[True]), warnings=warnings)
+
     def _note_kind(self, op: Op, number: int) -> None:
         """Note whether there are writes. Without a named model, an operation that registers lack raises a doubt."""
         self.has_writes = self.has_writes or op.f in WRITES
@@ -264,9 +305,9 @@ class _Stream:
 
     def _count_unchecked(self, op: Op) -> None:
         ignored = self.reader.mapping.ignored
-        if op.error is not None and REASONS not in ignored:
-            self.failed_reads.add(op)
-            if not self.has_header and may_be_answer(op, needs_hint=False):
+        if op.error is not None:
+            self.errors.add(op, ignored)
+            if REASONS not in ignored and not self.has_header and may_be_answer(op, needs_hint=False):
                 error = Assumption(f"the error {show(op.error, 60)}", remedy=f"--field ignore={REASONS}")
                 self.assumptions.setdefault(REASONS, error)
         if op.type == "ok" and op.f in WRITES and op.value is not None and "results" not in ignored:
@@ -365,8 +406,14 @@ class _Stream:
             unchecked_results(verdict.model, op, self.result_counts[f])
             for f, op in sorted(self.first_results.items())
         ]
-        verdict = replace(verdict, notes=notes_on(self.reader.assumptions(is_in_order=True)))
-        verdict = verdict.with_unchecked((*results, *self.failed_reads.parts(verdict.model)))
+        if self.first_null is not None and verdict.valid == "valid":
+            results.append(unchecked_nulls(verdict.model, self.first_null, self.null_count))
+        verdict = replace(
+            self._with_strength(verdict), notes=notes_on(self.reader.assumptions(is_in_order=True))
+        )
+        verdict = verdict.with_unchecked((*results, *self.errors.parts(verdict.model)))
+        if verdict.valid != "invalid":
+            verdict = replace(verdict, notes=(*verdict.notes, *self.errors.notes()))
         # A pass counts only if some operation succeeded and, if there are reads, some read did.
         if verdict.valid == "valid" and check.answers and self.read_types and "ok" not in self.read_types:
             return replace(verdict, valid="unknown", cause=no_read_succeeded("read"))

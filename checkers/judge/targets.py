@@ -4,9 +4,11 @@ from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, replace
+from functools import partial
 from typing import TYPE_CHECKING, Literal
 
 from splitbrain.checkers.budget import OUT_OF_MEMORY, Budget
+from splitbrain.checkers.etcd import schema as etcd
 from splitbrain.checkers.history import (
     READS,
     CheckerCall,
@@ -15,9 +17,18 @@ from splitbrain.checkers.history import (
     HistoryError,
     refusal,
 )
+from splitbrain.checkers.history.assumptions import option_of
 from splitbrain.checkers.history.synonyms import in_terms_of
 from splitbrain.checkers.history.values import freeze, show
 from splitbrain.checkers.judge.judgement import Judgement
+from splitbrain.checkers.judge.leniency import (
+    REVISIONS,
+    as_rejections,
+    doubtful_flags,
+    excused_parts,
+    flag_message,
+    unchecked_revisions,
+)
 from splitbrain.checkers.judge.results import with_plain_results, with_unwrapped_results
 from splitbrain.checkers.judge.trials import Trial
 from splitbrain.checkers.judge.usage import (
@@ -27,9 +38,10 @@ from splitbrain.checkers.judge.usage import (
     unchecked_parts,
 )
 from splitbrain.checkers.linear import check_linearizable
-from splitbrain.checkers.models import Model, model_by_name, uses_of
+from splitbrain.checkers.models import Model, details_of, model_by_name, uses_of
 from splitbrain.checkers.models.effects import Use
-from splitbrain.checkers.models.registers import REPORTING_KV
+from splitbrain.checkers.models.registers import REPORTING_KV, Register, ReportingKv, StringKv
+from splitbrain.checkers.models.revisions import REVISION_MODELS, RevisionKv
 from splitbrain.checkers.models.validation import UserModel, terms_of
 from splitbrain.checkers.plugins.user_checker import CheckerObject, is_own
 from splitbrain.checkers.verdict import ConfirmationScope, Verdict
@@ -41,6 +53,7 @@ if TYPE_CHECKING:
 
 #: The one checker that can be combined with a model.
 SEQUENTIAL = "sequential"
+_CHECKERS_OF_REVISIONS = frozenset({REVISIONS, "watch", etcd.CHECKER})
 #: How much is worked out beyond the verdict: nothing, a counterexample, or also names of anomalies and advice.
 Detail = Literal["verdict", "counterexample", "all"]
 
@@ -54,6 +67,7 @@ class Request:
         is_named: whether the target was named, rather than inferred from the operations.
         log: the committed requests, which settle indeterminate operations.
         recorded: the events of a run before they were interpreted, for user code.
+        is_strict: whether a pass must also hold for the data that its model excuses.
     """
 
     model: str | Model | None
@@ -67,6 +81,7 @@ class Request:
     is_named: bool = False
     log: Sequence[LoggedRequest] | None = None
     recorded: History | None = None
+    is_strict: bool = False
 
     def brief(self) -> Request:
         """Return the request for a trial, of which only the verdict counts."""
@@ -103,6 +118,7 @@ def by_target(history: History, target: str | Model | CheckerCall, request: Requ
             fs.add("cas")  # its result may say that it failed
         history = with_unwrapped_results(history, fs)
         plain = with_plain_results(history, model.name, is_named=request.is_named)
+    model = _with_first_revision(plain, model, request)
     verdict = _by_model(plain, model, request)
     if verdict.valid == "invalid" and is_built_in:
         _expect_comparable_reads(plain)
@@ -114,7 +130,73 @@ def by_target(history: History, target: str | Model | CheckerCall, request: Requ
         uses = {**uses, **dict.fromkeys(acknowledged, Use.ARGUMENT)}
         trials = tuple(Trial(assumption, {}) for assumption in assumptions_on_nulls(history, acknowledged))
     unchecked = _unchecked(history, model.name, uses, request)
+    if is_built_in and not any(
+        unchecked.values()
+    ):  # otherwise the judge tries a model that checks the results
+        _expect_clear_flags(history, model, uses, verdict, request)
+    if verdict.valid == "valid":
+        passes = partial(_passes, plain, request=request) if request.is_strict else None
+        unchecked |= dict.fromkeys(excused_parts(plain, model, passes))
     return Judgement([verdict], model, history=plain, unchecked=unchecked, trials=trials)
+
+
+def _passes(history: History, model: Model, request: Request) -> bool:
+    return _by_model(history, model, request.brief()).valid == "valid"
+
+
+def _with_first_revision(history: History, model: Model, request: Request) -> Model:
+    """Give `RevisionKv` the initial revisions that fit the history, or else those that the search took furthest."""
+    if not isinstance(model, RevisionKv):
+        return model
+    candidates = model.candidates(history.operations)
+    if len(candidates) == 1:
+        return candidates[0]
+    verdicts = {}
+    for candidate in candidates:
+        verdicts[candidate] = _by_model(history, candidate, request.brief())
+        if verdicts[candidate].valid != "invalid":
+            return candidate
+    return max(candidates, key=lambda candidate: verdicts[candidate].configurations)
+
+
+def _expect_clear_flags(
+    history: History, model: Model, uses: Mapping[str, Use], verdict: Verdict, request: Request
+) -> None:
+    """Reject a violation, or a strict pass, that rests on taking a result of null or 0 for a success.
+
+    Raises:
+        AmbiguousHistoryError: the verdict differs if those operations were rejected.
+    """
+    is_pass = verdict.valid == "valid"
+    if verdict.valid == "unknown" or (is_pass and not request.is_strict):
+        return
+    if flags := doubtful_flags(history, uses, needs_contrast=is_pass):
+        rejected = with_plain_results(as_rejections(history, flags), model.name, is_named=request.is_named)
+        other = _by_model(rejected, model, request.brief())
+        if (other.valid == "valid") != is_pass:
+            raise refusal(history, flag_message(flags[0], verdict.valid, other.valid))
+
+
+def ignored_revisions(
+    history: History, judged: Judgement, calls: Sequence[CheckerCall], request: Request
+) -> Unchecked | None:
+    """Check the revisions that a pass has left out, and describe them unless they pass too."""
+    model = judged.model
+    are_checked = (
+        (model is not None and "revision" in details_of(model))
+        or any(call.name in _CHECKERS_OF_REVISIONS or is_user_code(call) for call in calls)
+        or any(
+            one.model in REVISION_MODELS or one.checker in _CHECKERS_OF_REVISIONS for one in judged.verdicts
+        )
+    )
+    if are_checked or REVISIONS in history.ignored or not history.has_revisions():
+        return None
+    history = judged.history or history
+    target: str | CheckerCall = CheckerCall(REVISIONS)
+    if isinstance(model, Register | ReportingKv | StringKv) and "append" not in history.client_fs():
+        target = "revision-register"
+    verdict = by_target(history, target, replace(request.brief(), is_named=True)).verdicts[0]
+    return None if verdict.valid == "valid" else unchecked_revisions(history, option_of(target))
 
 
 def _unchecked(

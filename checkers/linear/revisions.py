@@ -187,7 +187,7 @@ class _Check:
             elif revision is None:
                 self._add_loose(operation, changes=changes)
             elif revision < (1 if changes else 0):
-                raise _UndecidedError  # revision 0 is the initial value, so no change can create it
+                raise _UndecidedError  # the slot of revision 0 is taken by the initial value
             elif not changes:
                 self.reads.setdefault(revision, []).append(operation)
             else:
@@ -195,6 +195,12 @@ class _Check:
                 if other is not operation:
                     why = f"{self.text(other)} and {self.text(operation)} both created revision {revision}"
                     raise _Clash(why, other, operation)
+        if (
+            model.start is None
+            and self.infos
+            and any(self.code(op) != ("read", None) for op in self.reads.get(0, ()))
+        ):
+            self.is_exact = False  # an indeterminate write may have created revision 0
         self.spare.update({value: len(infos) for value, infos in self.infos.items()})
 
     def _add_loose(self, operation: Operation, *, changes: bool) -> None:

@@ -30,6 +30,13 @@ def _unknown_f(model: str, operation: Operation, known: str) -> str:
 _MISFIT = Inconsistent("is not an operation of this model")
 
 
+#: The models in which a read of null matches any value, each with the model in which it means an absent key.
+LENIENT_MODELS = {
+    "register": "etcd-register",
+    "cas-register": "etcd-register",
+    "multi-register": "strict-multi-register",
+}
+
 _READS_AND_WRITES = {**dict.fromkeys(READS, Use.RESULT), **dict.fromkeys(WRITES, Use.ARGUMENT)}
 
 

@@ -12,8 +12,8 @@ described in `checkers.models.protocol`.
 from __future__ import annotations
 
 import operator
-from collections.abc import Callable, Hashable, Mapping
-from dataclasses import dataclass
+from collections.abc import Callable, Hashable, Mapping, Sequence
+from dataclasses import dataclass, replace
 from typing import Any, cast
 
 from splitbrain.checkers.history import READS, WRITES, Operation
@@ -123,7 +123,8 @@ def _after_change(
     state: RegisterState, value: Hashable, reported: int | None
 ) -> RegisterState | Inconsistent:
     """Return the state after a change to this value, at this revision if it is known."""
-    _, revision, hidden = state
+    # The first change of an absent key may have the revision 0.
+    _, revision, hidden = (None, -1, 0) if state == (None, 0, 0) else state
     if reported is None:
         return value, revision, hidden + 1
     if reported > revision + hidden:
@@ -166,13 +167,17 @@ class RevisionKv:
     its key, or for ``txn`` of the store. The history must contain every operation that changes the store.
 
     Attributes:
-        start: the initial values by key, which have revision 0.
+        start: the initial values by key.
+        start_revision: the revision of the store before the history; see `candidates`.
+        key_revisions: the revisions of the initial values by key, where they are not 0.
     """
 
     start: Map = Map()  # noqa: RUF009  (immutable)
     name: str = "revision-kv"
     uses_mismatch: bool = True
     uses_revisions: bool = True
+    start_revision: int = 0
+    key_revisions: Map = Map()  # noqa: RUF009  (immutable)
 
     @property
     def uses(self) -> Mapping[str, Use]:
@@ -181,7 +186,36 @@ class RevisionKv:
 
     def initial(self) -> State:
         """Return the store's revision and its records by key."""
-        return 0, Map((key, (value, 0, 0, 1)) for key, value in self.start)
+        known = dict(self.key_revisions)
+        records = ((key, (value, known.get(key, 0), known.get(key, 0), 1)) for key, value in self.start)
+        return self.start_revision, Map(records)
+
+    def candidates(self, operations: Sequence[Operation]) -> list[RevisionKv]:
+        """Return this model with each choice of initial revisions that the operations leave possible.
+
+        Leaving them open in the state would let a read change it, and the search relies on pure reads.
+        """
+        reports = sorted((op for op in operations if op.revision is not None), key=_revision)
+        values, first_reports = dict(self.start), {op.key: op for op in reversed(reports)}
+        of_initial_values = {
+            key: _revision(op)
+            for key, op in first_reports.items()
+            if key in values and (op.status == "mismatch" or (op.f in READS and op.result == values[key]))
+        }
+        # An update of unknown revision may have made any of those revisions, and then all higher ones too.
+        models = []
+        for limit in sorted({0, *of_initial_values.values()}, reverse=True):
+            known = {key: revision for key, revision in of_initial_values.items() if revision <= limit}
+            later = (op for op in reports if _surely_changes(op) or op.revision != known.get(op.key, 0))
+            first = next(later, None)
+            models += [
+                replace(self, start_revision=revision, key_revisions=Map(known.items()))
+                for revision in ([limit] if first is None else _revisions_before(first, operations))
+                if revision >= (limit if known else -1)
+            ]
+        if any(op.revision == 0 and op.f in READS and op.result != values.get(op.key) for op in reports):
+            models.append(replace(self, start_revision=-1))  # such an update may have made revision 0
+        return list(dict.fromkeys(models)) or [self]
 
     def effect(self, operation: Operation) -> Effect:
         """See `Effect`."""
@@ -209,6 +243,26 @@ class RevisionKv:
             if operation.revision != expected_revision:
                 rejection = f"returned revision {operation.revision} while the current revision was {expected_revision}"
         return store.state() if rejection is None else Inconsistent(rejection)
+
+
+def _revision(operation: Operation) -> int:
+    return operation.revision or 0
+
+
+def _surely_changes(operation: Operation) -> bool:
+    return operation.status == "ok" and (operation.f in WRITES or operation.f == "cas")
+
+
+def _revisions_before(first: Operation, operations: Sequence[Operation]) -> list[int]:
+    """Return the revisions at which a store may have started, given the operation with its lowest new revision."""
+    hidden = sum(
+        op.revision is None and op.f not in READS and op.status != "mismatch" and op.call < (first.ret or 0)
+        for op in operations
+    )
+    highest = _revision(first) if first.f == "txn" else _revision(first) - 1  # a txn may change nothing
+    lowest = max(_revision(first) - 1 - hidden, -1)
+    # New stores start at 0 or 1, so those are tried first.
+    return sorted(range(highest, lowest - 1, -1), key=lambda revision: revision not in {0, 1})
 
 
 class _Store:

@@ -17,6 +17,7 @@ from typing import TYPE_CHECKING, Any, Literal
 
 from splitbrain.checkers.validity import Judged, Valid, Validity
 from splitbrain.checkers.verdict.drawing import Figure
+from splitbrain.checkers.verdict.strength import ReadCounts
 from splitbrain.checkers.verdict.text import one_line
 from splitbrain.checkers.verdict.unchecked import Unchecked
 from splitbrain.checkers.verdict.words import counted, definitions, notation
@@ -112,6 +113,8 @@ class Verdict(Judged):
             its invocation or completion. If it is empty, the operations of the `figure` are the proof.
         reason: what is wrong with the operations of the proof, in one line. If it is empty, `Figure.summary` applies.
         unchecked: counts of the results, arguments and errors that the check left out (docs/models.md).
+        reads: for ``valid``, how many reads saw a recorded write; None if there are none, or that is not known.
+        warnings: for ``valid``, the reasons why a broken system would have passed too.
     """
 
     valid: Valid
@@ -139,6 +142,8 @@ class Verdict(Judged):
     proof: tuple[int, ...] = field(default=(), repr=False, compare=False)
     reason: str = field(default="", repr=False, compare=False)
     unchecked: tuple[Unchecked, ...] = ()
+    reads: ReadCounts | None = None
+    warnings: tuple[str, ...] = ()
 
     def __post_init__(self) -> None:
         object.__setattr__(self, "valid", Validity(self.valid))
@@ -185,13 +190,22 @@ class Verdict(Judged):
                 fields[name] = getattr(self, name)
         if self.anomalies:
             fields["anomalies"] = dict(self.anomalies)
-        for name in ("failing_keys", "unknown_keys", "violated", "also_violated", "evidence", "at", "notes"):
+        for name in (
+            "failing_keys",
+            "unknown_keys",
+            "violated",
+            "also_violated",
+            "evidence",
+            "at",
+            "notes",
+            "warnings",
+        ):
             if getattr(self, name):
                 fields[name] = list(getattr(self, name))
         if self.unchecked:
             fields["unchecked"] = [asdict(part) | {"options": list(part.options)} for part in self.unchecked]
-        if self.confirmation:
-            fields["confirmation"] = asdict(self.confirmation)
+        records = {"reads": self.reads, "confirmation": self.confirmation}
+        fields |= {name: asdict(record) for name, record in records.items() if record}
         if self.parts:
             fields["parts"] = [part.to_json() for part in self.parts]
         return fields
@@ -298,6 +312,9 @@ class Verdict(Judged):
         lines += [f"  {line}" for line in (*self.evidence, *notation(self.evidence))]
         if self.confirmation and not self.confirmation.is_disagreement:
             lines.append(f"  {self.confirmation.line()}")
+        if self.reads:
+            lines.append(f"  {self.reads.line()}")
+        lines += [f"  warning: {warning}" for warning in self.warnings]
         lines += [f"  note: {note}" for note in self.notes]
         return lines
 
@@ -328,5 +345,7 @@ def merge(verdicts: Iterable[Verdict]) -> Verdict:
         operations=max(part.operations for part in parts),
         parts=parts,
         unchecked=tuple(item for part in parts for item in part.unchecked),
+        reads=next((part.reads for part in parts if part.reads), None),
+        warnings=tuple(dict.fromkeys(warning for part in parts for warning in part.warnings)),
         figure=next((part.figure for part in parts if part.figure is not None), None),
     )

@@ -14,6 +14,7 @@ class Unchecked:
 
     Attributes:
         part: its name in ``--field ignore=``. ``reasons`` are the errors of reads that may mean a lost key.
+            ``errors`` are programming and decoding errors, which ``ignore=reasons`` covers too.
         f: the name of the operations.
         count: how many of them have that part.
         example: one such value, as text.
@@ -21,7 +22,7 @@ class Unchecked:
         options: the command-line options that check the part, as alternatives; empty if none does.
     """
 
-    part: Literal["results", "arguments", "reasons"]
+    part: Literal["results", "arguments", "reasons", "errors", "nulls", "revisions"]
     f: str
     count: int
     example: str
@@ -30,8 +31,15 @@ class Unchecked:
 
     def note(self) -> str:
         """Describe what was left out, and how to check or dismiss it."""
-        noun = "error" if self.part == "reasons" else self.part.removesuffix("s")
-        risk = ", which may mean a lost key" if self.part == "reasons" else ""
+        if self.part == "errors":
+            declare = "".join(f"give {option} if that is its meaning, " for option in self.options)
+            return (
+                f"the check ignored {counted(self.count, 'programming or decoding error')} of {self.f} (such as "
+                f"{self.example} at index {self.index}), which may hide a lost or damaged value; fix the client, "
+                f"{declare}or declare it irrelevant with --field ignore=reasons"
+            )
+        noun = {"reasons": "error", "nulls": "result"}.get(self.part, self.part.removesuffix("s"))
+        risk = ", which may mean a lost key" if self.part in {"reasons", "nulls"} else ""
         remedy = " or ".join(self.options) or "your own model"
         return (
             f"the check ignored {counted(self.count, noun)} of {self.f} (such as {self.example} at index "

@@ -44,7 +44,7 @@ MEANINGS = ("ok", "fail", "info", "mismatch", "absent")
 RESERVED = "@@"
 
 #: The names that a header may give after ``ignore=``.
-DECLARABLE = ("results", "arguments", "reasons", "sentinels", "nulls", "shorthands")
+DECLARABLE = ("results", "arguments", "reasons", "sentinels", "nulls", "revisions", "shorthands")
 
 _ANY_WORD = "*"
 _ROLE_WITH_UNIT = re.compile("(?:call|return|duration)_[mun]?s")

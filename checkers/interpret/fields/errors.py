@@ -9,12 +9,15 @@ from __future__ import annotations
 
 import re
 from collections import Counter
-from collections.abc import Collection, Hashable, Iterator, Sequence
+from collections.abc import Collection, Hashable, Iterable, Iterator, Sequence
 from fnmatch import fnmatchcase
 from functools import lru_cache
+from typing import Literal
 
 from msgspec.structs import replace
 
+from splitbrain.checkers.compiled.arrays import count_of, first_of_each
+from splitbrain.checkers.compiled.events import ENCODED
 from splitbrain.checkers.history import READS, WRITES, History, Op, is_mismatch
 from splitbrain.checkers.history.assumptions import (
     INVALID,
@@ -30,9 +33,12 @@ from splitbrain.checkers.history.synonyms import REMOVALS, SPELLINGS, TAKES
 from splitbrain.checkers.history.values import FALSE, show
 from splitbrain.checkers.interpret.fields import FieldMapping
 from splitbrain.checkers.interpret.fields.field_table import LOOKUPS
+from splitbrain.checkers.interpret.fields.program_errors import RECORDER_ERROR, is_program_error
 from splitbrain.checkers.interpret.fields.vocabulary import hints_at, outcome_of, rules_out
 from splitbrain.checkers.interpret.records import VALUE_STORING
+from splitbrain.checkers.models.registers import LENIENT_MODELS
 from splitbrain.checkers.verdict.unchecked import Unchecked
+from splitbrain.checkers.verdict.words import counted
 
 #: The names of these assumptions in ``--field ignore=``.
 REASONS, SENTINELS = "reasons", "sentinels"
@@ -48,8 +54,10 @@ _NULL_WORDS = frozenset(
 )
 #: A quoted key in an error, as in ``KeyError: 'timeout'``.
 _QUOTED = re.compile(r"""(?<!\w)b?('[^']*'|"[^"]*")""")
-#: The models in which a read of null matches any value.
-_LENIENT_MODELS = frozenset({"register", "cas-register"})
+#: The most texts of drivers' errors that are counted separately.
+_TEXTS_MAX = 1_000
+#: Up to this many labels, a compiled pass for each is faster than `event_counts`.
+_FEW_LABELS = 100
 
 
 def _has_error(op: Op) -> bool:
@@ -90,47 +98,106 @@ def may_be_answer(op: Op, *, needs_hint: bool = True) -> bool:
     return not rules_out(meaning, error) and (not needs_hint or hints_at(meaning, error))
 
 
-class UncheckedReads:
-    """Counts the failed reads whose error may mean a lost key, in bounded memory."""
+class ErrorCounts:
+    """Counts the errors of operations, in bounded memory.
+
+    Those that may mean a lost key are unchecked data, and so are programming and decoding errors. The others are the
+    errors of a driver, and get only a note.
+    """
 
     def __init__(self) -> None:
-        self._counts: Counter[str] = Counter()
-        self._examples: dict[str, Op] = {}
+        self._examples: dict[tuple[Literal["reasons", "errors"], str], Op] = {}  # by part and operation
+        self._counts: Counter[tuple[str, str]] = Counter()
         self._patterns: set[str] = set()
+        self._driver_texts: Counter[str] = Counter()
+        self._driver_count = 0
 
     @classmethod
-    def of(cls, history: History) -> UncheckedReads:
+    def of(cls, history: History) -> ErrorCounts:
         """Count those of a history."""
-        reads = cls()
-        if REASONS not in history.ignored and any(
-            op.f in LOOKUPS and _has_error(op) for op in history.samples
-        ):
-            for op, count in event_counts(history):
-                reads.add(op, count)
-        return reads
+        errors = cls()
+        for op, count in _failures(history):
+            errors.add(op, history.ignored, count)
+        return errors
 
-    def add(self, op: Op, count: int = 1) -> None:
-        """Count an event if it is such a read."""
-        if op.f in LOOKUPS and _has_error(op) and (pattern := _pattern_of_absence(str(op.error))):
-            self._counts[op.f] += count
-            self._examples.setdefault(op.f, op)
+    def add(self, op: Op, ignored: Collection[str], count: int = 1) -> None:
+        """Count an event if it has an error. `ignored` are the names after ``--field ignore=``."""
+        if not _has_error(op) or op.error == "mismatch":
+            return
+        error = str(op.error)
+        if REASONS in ignored:
+            self._add_harmless(error, count)
+        elif (
+            op.f in LOOKUPS and not error.startswith(RECORDER_ERROR) and (text := _pattern_of_absence(error))
+        ):
+            self._add_unchecked("reasons", op, count)
             if len(self._patterns) < _LISTED_MAX:
-                self._patterns.add(pattern)
+                self._patterns.add(text)
+        elif is_program_error(error, is_definite=op.type == "fail"):
+            self._add_unchecked("errors", op, count)
+        else:
+            self._add_harmless(error, count)
+
+    def _add_harmless(self, error: str, count: int) -> None:
+        self._driver_count += count
+        if error in self._driver_texts or len(self._driver_texts) < _TEXTS_MAX:
+            self._driver_texts[error] += count
+
+    def _add_unchecked(self, part: Literal["reasons", "errors"], op: Op, count: int) -> None:
+        self._counts[part, op.f] += count
+        self._examples.setdefault((part, op.f), op)
 
     def parts(self, model: str) -> Iterator[Unchecked]:
-        """Yield the counts, with the options that check those reads in place of this model."""
-        option = field_options([f"absent={pattern}" for pattern in sorted(self._patterns)])
-        if model in _LENIENT_MODELS:
-            option += " --model etcd-register"
-        for f, op in sorted(self._examples.items()):
-            yield Unchecked(
-                part="reasons",
-                f=f,
-                count=self._counts[f],
-                example=show(op.error, 60),
-                index=op.index,
-                options=(option,),
+        """Yield the counts of unchecked errors, with the options that check them in place of this model."""
+        for (part, f), op in sorted(self._examples.items()):
+            is_absence = part == "reasons"
+            fields = (
+                [f"absent={text}" for text in sorted(self._patterns)] if is_absence else _declarations(op)
             )
+            other_model = f" --model {LENIENT_MODELS[model]}" if model in LENIENT_MODELS else ""
+            yield Unchecked(
+                part=part,
+                f=f,
+                count=self._counts[part, f],
+                example=show(op.error, 60 if is_absence else 160),
+                index=op.index,
+                options=(field_options(fields) + other_model,) if fields else (),
+            )
+
+    def notes(self) -> tuple[str, ...]:
+        """Return a note on the errors of drivers, if there are any."""
+        if not self._driver_count:
+            return ()
+        text, count = min(self._driver_texts.items(), key=lambda item: (-item[1], item[0]))
+        operations = counted(self._driver_count, "operation")
+        return (
+            f"{operations} ended with an error; the commonest is {show(text, 80)} ({counted(count, 'time')})",
+        )
+
+
+def _failures(history: History) -> Iterable[tuple[Op, int]]:
+    """Return the events with an error, each with the number of events that it stands for."""
+    lines = history.lines
+    if not isinstance(lines, Events):
+        return ((op, 1) for op in lines if op.error is not None)
+    if not any(map(_has_error, history.samples)):
+        return ()
+    labels = lines.table.label.column()
+    positions = [at for at in first_of_each(labels) if not labels[at] & ENCODED]
+    if len(positions) > _FEW_LABELS:
+        return event_counts(history)
+    scanned = [(lines[at], count_of(labels, labels[at])) for at in positions if _has_error(lines[at])]
+    return [*scanned, *((op, 1) for op in lines.encoded.values())]
+
+
+def _declarations(op: Op) -> list[str]:
+    """Return the value of ``--field`` that would make errors of this type an answer, if the operation has one."""
+    kind = str(op.error).partition(":")[0]
+    return [
+        f"{meaning}={kind}*"
+        for meaning, (fs, _) in _MEANINGS.items()
+        if op.f in fs and kind != RECORDER_ERROR
+    ]
 
 
 @lru_cache(1 << 10)

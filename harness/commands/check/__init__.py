@@ -52,8 +52,8 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
     add(
         "--strict",
         action="store_true",
-        help="exit with 254 instead of passing a history that has unchecked results, failed reads that may mean a "
-        "lost key, or any other assumption; use it in CI",
+        help="exit with 254 instead of passing a history that has unchecked data, programming or decoding errors, "
+        "failed reads that may mean a lost key, or any other assumption; use it in CI",
     )
     add_reading_options(parser)
     add(

@@ -1,0 +1,80 @@
+"""Tells programming and decoding errors from the errors of a driver, by the wording of common runtimes.
+
+A timeout says nothing about the data. A ``TypeError`` or a ``JSONDecodeError`` is often the only trace of a lost or
+damaged value, so a strict check must not drop its operation. An unfamiliar text counts as the error of a driver.
+"""
+
+from __future__ import annotations
+
+import re
+from functools import lru_cache
+
+#: The start of an error that a recorder raised itself.
+RECORDER_ERROR = "RecorderError"
+
+#: Names of exceptions, anywhere in the text, since a future or a worker process wraps them.
+_TYPES = (
+    # Python, JavaScript and Ruby
+    r"\b(?:Recorder|Type|Attribute|Name|UnboundLocal|Index|Key|Lookup|ZeroDivision|Overflow|Arithmetic|FloatingPoint|"
+    r"Recursion|NotImplemented|Import|ModuleNotFound|Syntax|Reference|Range|NoMethod|Argument|Unicode\w*|Scanner|"
+    r"FrozenInstance|Statistics|LZMA|YAML|Validation)Error\b|"
+    r"\b(?:Stop(?:Async)?Iteration|InvalidOperation|DivisionByZero|Bad(?:Gzip|Zip)File|ExtraData|InvalidBSON)\b|"
+    r"\b(?:struct|zlib|binascii)\.[eE]rror\b|"
+    # The JVM and .NET
+    r"(?:NullPointer|NullReference|ClassCast|InvalidCast|OutOfBounds|(?:Index|Argument)OutOfRange|NoSuchElement|"
+    r"Arithmetic|DivideByZero|ArrayStore|NegativeArraySize|ConcurrentModification|UnsupportedOperation|EmptyStack|"
+    r"Buffer(?:Under|Over)flow|ClassNotFound|InvalidClass|InputMismatch|MismatchedInput|UnrecognizedProperty|"
+    r"InvalidProtocolBuffer|CharacterCoding|UnmappableCharacter|Serialization|SyntaxError|Arity|Zip)Exception\b|"
+    r"\b(?:StackOverflow|NoClassDefFound|NoSuchMethod|NoSuchField|AbstractMethod|Match)Error\b|"
+    # Assertions, and the decoders of any library
+    r"(?:Assertion(?:Failed)?|Decod(?:e|er|ing)|Deseriali[sz](?:e|ation)|Unmarshal(?:Type)?|Unpack(?:Value)?|"
+    r"[pP]ickling|Pars(?:e|er|ing)|Format|Malformed[A-Za-z]{0,20}|Checksum|Corrupt(?:ed|ion)?|"
+    r"(?:Json|JSON)(?:Syntax|Mapping|Processing|Reader|EOF)?)(?:Error|Exception)\b"
+)
+#: Messages that identify the error without a type, in lower case.
+_MESSAGES = (
+    # Go and Rust
+    r"(?:^|: )panic\b|panicked at|runtime error: |nil pointer dereference|interface conversion: |"
+    r"index out of (?:range|bounds)|strconv\.|invalid character |unexpected end of json|\b(?:json|gob|proto|yaml):\s|"
+    r"encoding/hex: |illegal base\d\d|sql: scan error|parsing time |while parsing|invalid digit found|"
+    r"\b(?:gzip|zlib): invalid|"
+    # Python
+    r"invalid literal for|could not convert string|values to unpack|unpack(?:_from)? requires|ran out of input|"
+    r"incorrect padding|invalid base64|while decompressing|non-hexadecimal|badly formed|invalid isoformat|"
+    r"does not match format|malformed node|marshal data|end-of-stream marker|unpack failed|not in list|"
+    r"changed size during iteration|raised stopiteration|'nonetype' object|: line \d+ column \d+ \(char |"
+    # SQL, and any decoder
+    r"syntax error|no such column|invalid (?:utf-?8|json)|(?:bad|invalid|wrong) checksum|checksum mismatch|"
+    r"(?:cannot|can't|could not|failed to|unable to) (?:decode|parse|unmarshal|deseriali[sz]e)|"
+    r"(?:decod(?:e|ing)|parse|unmarshal)[ _-](?:error|failed)|"
+    r"(?:corrupt(?:ed)?|damaged|truncated|malformed) (?:value|payload|data|record|input|json)"
+)
+#: Exceptions that drivers and applications also raise on purpose.
+_GENERAL_TYPES = r"\b(?:ValueError|ProgrammingError|IllegalArgumentException)\b"
+_OUTAGE = r"leader|quorum|time[d ]*out|deadline|closed|connect|unavailable|file descriptor|read.?only"
+#: The failure of a connection may quote any exception as its cause. JavaScript's `fetch` reports it as a TypeError.
+_TRANSPORT = (
+    r"[\w.]*(?:Timeout|Connect|Socket|ChunkedEncoding|NotLeader)\w*(?::|$)|"
+    r"TypeError: (?:fetch failed|Failed to fetch|terminated|NetworkError)"
+)
+
+
+@lru_cache(1 << 10)
+def is_program_error(error: str, *, is_definite: bool = False) -> bool:
+    """Whether an error is a programming or decoding error, or a recorder's own.
+
+    With `is_definite`, the client knew that the operation had failed. An exception as general as ``ValueError`` is then
+    an expected rejection, unless its message is that of a decoder.
+
+    >>> is_program_error("panic: assignment to entry in nil map"), is_program_error("RuntimeError: not leader")
+    (True, False)
+    """
+    if re.fullmatch(r"[a-z:_-]*", error) and not re.search("panic|decod|pars|marshal", error):
+        return False  # a token such as "timeout" is not worth compiling the patterns
+    if re.match(_TRANSPORT, error):
+        return False
+    if re.search(_TYPES, error) or re.search(_MESSAGES, error.lower()):
+        return True
+    return (
+        not is_definite and bool(re.search(_GENERAL_TYPES, error)) and not re.search(_OUTAGE, error.lower())
+    )
