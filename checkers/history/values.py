@@ -2,7 +2,7 @@
 
 Rules
     1. Two JSON values have equal canonical forms iff they are equal. In Python ``1 == True``, but a register that was
-       given ``true`` and returns ``1`` is broken. So booleans become `TRUE` and `FALSE`, which equal only themselves.
+       given ``true`` and returns ``1`` is broken. So booleans become `TRUE` and `FALSE`, which equal no number.
        Numbers compare by value: ``1`` equals ``1.0``. A number that no float represents is a `Decimal` (see `number`).
     2. Lists become tuples, objects become `Map`, and sets become `Set`. Strings, numbers and None are unchanged. Sets
        and keywords (``:name``) occur only in EDN, the Clojure notation in which Jepsen writes its histories.
@@ -33,13 +33,19 @@ KEY_CHARS = 40
 
 
 class Bool(enum.Enum):
-    """A JSON boolean. It has the usual truth value, but never equals a number."""
+    """A JSON boolean. It equals Python's boolean of the same truth value, but never a number."""
 
     FALSE = 0
     TRUE = 1
 
     def __bool__(self) -> bool:
-        return self is Bool.TRUE
+        return self is TRUE
+
+    def __eq__(self, other: object) -> bool:
+        return other is (self is TRUE) if type(other) is bool else self is other or NotImplemented
+
+    def __hash__(self) -> int:
+        return self._value_
 
     def __repr__(self) -> str:
         return self.name

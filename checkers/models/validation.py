@@ -222,9 +222,11 @@ class UserModel:
     """
 
     def __init__(self, model: Model) -> None:
+        from splitbrain.checkers.models.booleans import BooleanAdapter  # noqa: PLC0415  (rule 4)
         from splitbrain.checkers.models.hidden_state import Sample  # noqa: PLC0415  (rule 4)
 
         self._model = model
+        self._adapter = BooleanAdapter(model.step)
         self.name = str(model.name)
         self.remarks: dict[str, str] = {}
         self.details_read: tuple[str, ...] = ()
@@ -296,7 +298,7 @@ class UserModel:
 
     def unvalidated_step(self, state: State, _plain: Operation, watched: Operation) -> State:
         """Call the model's step, in a frame in which `interrupting_hung_calls` finds the plain operation."""
-        return self._model.step(state, watched)
+        return self._adapter.step(state, watched)
 
     def _result_of(self, operation: Operation) -> Any:
         self._fs_with_read_results.add(operation.f)
@@ -401,7 +403,7 @@ class UserModel:
                     operation = msgspec.structs.replace(operation, status="mismatch")
                 elif self._ignores_result(state, operation):
                     return state
-            after = self._model.step(state, self._recording_class(*msgspec.structs.astuple(operation)))
+            after = self._adapter.step(state, self._recording_class(*msgspec.structs.astuple(operation)))
         except (Exception, SystemExit) as error:
             at = _StepText(state, operation)
             raise ModelError(
@@ -476,7 +478,7 @@ class UserModel:
         if after == state or probes >= _PROBES_MAX or self.is_nondeterministic:
             return
         earlier_steps = [(before, op) for before, op, _ in self._sample.steps[:_PROBES_MAX]]
-        if is_rejection(self._model, state, operation, after, earlier_steps):
+        if is_rejection(self._adapter, state, operation, after, earlier_steps):
             raise ModelError(
                 f"step() of the model {self.name} returned {_repr(after)} {_StepText(state, operation)}, "
                 "and does so for any wrong result: return "
@@ -504,7 +506,7 @@ class UserModel:
 
         if self._snapshot is None:
             return
-        dependent_step = find_impure_step(self._model, self._snapshot, self._sample)
+        dependent_step = find_impure_step(self._adapter, self._snapshot, self._sample)
         self._sample = Sample()
         if dependent_step is None:
             return
