@@ -62,13 +62,16 @@ def pytest_configure(config: Any) -> None:
 @pytest.fixture  # type: ignore[untyped-decorator, unused-ignore]
 def splitbrain_recorder(request: Any, tmp_path_factory: Any) -> Iterator[Callable[..., Recorder]]:
     """Make recorders, as in `splitbrain_recorder("kv")`. The test fails unless their histories are valid."""
-    from splitbrain.harness.testing.recorder_fixture import Recorders  # noqa: PLC0415 - see rule 1
+    from splitbrain.harness.testing.recorder_fixture import PathClaims, Recorders  # noqa: PLC0415 - see rule 1
 
-    recorders = Recorders(tmp_path_factory.mktemp("splitbrain"))
+    recorders = Recorders(
+        tmp_path_factory.mktemp("splitbrain"), PathClaims(request.config, tmp_path_factory.getbasetemp())
+    )
     request.config.pluginmanager.register(recorders)
     yield recorders.create
     request.config.pluginmanager.unregister(recorders)
     recorders.check()  # other fixtures may have recorded more in their teardown
+    recorders.release_paths()
 
 
 @pytest.hookimpl(tryfirst=True)  # type: ignore[untyped-decorator, unused-ignore]

@@ -9,7 +9,6 @@ import os
 import threading
 import weakref
 from collections.abc import Hashable, Iterator, Sequence
-from decimal import Decimal
 from pathlib import Path
 from typing import Any
 
@@ -23,6 +22,7 @@ from splitbrain.checkers.interpret.files import parse_history
 from splitbrain.checkers.judge.decision import loaded
 from splitbrain.harness.config.credentials.detection import embedded_secrets
 from splitbrain.harness.config.credentials.masking import mask_bytes
+from splitbrain.harness.testing.recorded_values import as_json
 from splitbrain.harness.testing.shared_history import SharedHistory
 
 ERROR_CHARS = 200
@@ -59,7 +59,7 @@ class PendingOperation:
             outcome, error = self._failure
             return replace(completion, type=outcome, error=_short_and_masked(str(error)))
         if self.result is not msgspec.UNSET:
-            return replace(completion, value=_as_json(self.result))
+            return replace(completion, value=as_json(self.result))
         if needs_result:
             raise HistoryError(
                 f"the operation {invocation.f!r} has no result; in `with recorder.operation(...) as op`, "
@@ -110,7 +110,7 @@ class Recorder:
         self._definite = _as_tuple(definite)
         header = encode_header(
             model if isinstance(model, str) else None,
-            _as_json(initial),
+            as_json(initial),
             [call_of(checker) for checker in self._checkers if isinstance(checker, str)],
             fields=[fields] if isinstance(fields, str) else fields,
         )
@@ -149,7 +149,7 @@ class Recorder:
         """
         definite = (*self._definite, *_as_tuple(definite))
         needs_result = f in READS or is_transaction(value)
-        request = Op(0, 0, 0, "invoke", f, _as_json(key), _as_json(value), node=node, final=final)
+        request = Op(0, 0, 0, "invoke", f, as_json(key), as_json(value), node=node, final=final)
         idle_processes = self._clients.idle_processes(client)
         invocation = self._append(request, _take(idle_processes))
         pending = PendingOperation()
@@ -246,33 +246,3 @@ def _as_tuple(definite: Exceptions) -> tuple[type[BaseException], ...]:
 def _short_and_masked(error: str) -> str:
     masked = mask_bytes(error.encode(errors="backslashreplace"), embedded_secrets(error))
     return masked.decode(errors="replace")[:ERROR_CHARS]
-
-
-def _as_json(value: Any) -> msgspec.Raw | None:
-    """Encode a value now, since the caller may change it later."""
-    if value is None:
-        return None
-    try:
-        return msgspec.Raw(_encoder.encode(_plain(value)))
-    except (TypeError, ValueError, RecursionError) as error:
-        raise HistoryError(
-            f"{value!r:.60} cannot be recorded ({error}); convert it to numbers, strings, lists or dicts"
-        ) from None
-
-
-_encoder = msgspec.json.Encoder(decimal_format="number")
-
-
-def _plain(value: Any) -> Any:
-    """Turn bytes into text, as many drivers return them for a string, and reject NaN, which would become null."""
-    if isinstance(value, bytes | bytearray | memoryview):
-        return bytes(value).decode(errors="backslashreplace")
-    if isinstance(value, dict):
-        return {str(_plain(key)): _plain(item) for key, item in value.items()}
-    if isinstance(value, set | frozenset):
-        return sorted(map(_plain, value), key=repr)
-    if isinstance(value, list | tuple):
-        return list(map(_plain, value))
-    if isinstance(value, float | Decimal) and not Decimal(value).is_finite():
-        raise ValueError("JSON has only finite numbers")
-    return value

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import hashlib
+from itertools import count
 from pathlib import Path
 from typing import Any
 
@@ -12,10 +14,52 @@ from splitbrain.harness.process.workflow_commands import disarmed
 from splitbrain.harness.testing.recorder import Recorder
 
 
+class PathClaims:
+    """Keeps tests from replacing each other's histories, by marker files that xdist's workers share."""
+
+    def __init__(self, config: Any, base_temp: Path) -> None:
+        worker = getattr(config, "workerinput", None)
+        self._markers = (
+            base_temp.parent / f"histories-{worker['testrunuid']}" if worker else base_temp / "histories"
+        )
+
+    def claim(self, path: Path) -> Path:
+        """Return `path`, or a numbered one beside it if a test has claimed and not released it."""
+        self._markers.mkdir(exist_ok=True)
+        if self._reserve(path):
+            return path
+        numbered = (path.with_suffix(f".test-{number}{path.suffix or '.jsonl'}") for number in count(1))
+        spare = next(filter(self._reserve, numbered))
+        try:
+            self._marker(path, "released").unlink()
+        except FileNotFoundError:
+            return spare
+        # Move the earlier history instead, since this test may give `path` to another program.
+        if path.exists():
+            path.replace(spare)
+        return path
+
+    def release(self, path: Path) -> None:
+        """Let a later test move this history aside and take its path."""
+        self._marker(path, "released").touch()
+
+    def _reserve(self, path: Path) -> bool:
+        try:
+            self._marker(path, "reserved").touch(exist_ok=False)
+        except FileExistsError:
+            return False
+        return True
+
+    def _marker(self, path: Path, state: str) -> Path:
+        return self._markers / f"{hashlib.sha256(bytes(path)).hexdigest()}.{state}"
+
+
 class Recorders:
     """A plugin for the duration of one test, so that a violation is a failure and not an error in its teardown."""
 
-    def __init__(self, directory: Path) -> None:
+    def __init__(self, directory: Path, claims: PathClaims) -> None:
+        self._claims = claims
+        self._claimed: dict[Path, Path] = {}  # by the path that the test asked for
         self._directory = directory
         self._checked_bytes: dict[Recorder, int] = {}
 
@@ -23,8 +67,10 @@ class Recorders:
         self, model: str | Model | None = None, *, path: str | Path | None = None, **options: Any
     ) -> Recorder:
         """Return a new recorder; the options are those of `Recorder`."""
-        default_path = self._directory / f"history-{len(self._checked_bytes) + 1}.jsonl"
-        recorder = Recorder(path or default_path, model, **options)
+        wanted = Path(path or self._directory / f"history-{len(self._checked_bytes) + 1}.jsonl").resolve()
+        if path and not options.get("append"):
+            self._claimed[wanted] = self._claims.claim(wanted)
+        recorder = Recorder(self._claimed.get(wanted, wanted), model, **options)
         self._checked_bytes[recorder] = 0
         return recorder
 
@@ -41,6 +87,11 @@ class Recorders:
         if reports:
             pytest.fail(disarmed("\n\n".join(reports)), pytrace=False)
 
+    def release_paths(self) -> None:
+        """Release the paths of a test that passed. A failed test keeps its own, which its report names."""
+        for path in {recorder.path for recorder in self._checked_bytes}.intersection(self._claimed.values()):
+            self._claims.release(path)
+
     @pytest.hookimpl(trylast=True)  # type: ignore[untyped-decorator, unused-ignore]
     def pytest_runtest_call(self) -> None:
         """Check the histories after the test function has returned."""
@@ -50,4 +101,6 @@ class Recorders:
         """Check nothing more once the test has failed or was skipped."""
         is_subtest = hasattr(report, "context")
         if not report.passed and not is_subtest:
+            if report.skipped:
+                self.release_paths()
             self._checked_bytes.clear()

@@ -1,6 +1,7 @@
 """`splitbrain.Recorder` and its pytest fixture."""
 
 import asyncio
+import enum
 import fcntl
 import pickle
 import re
@@ -9,14 +10,19 @@ import sys
 import threading
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
+from dataclasses import make_dataclass
 from decimal import Decimal
 from pathlib import Path
+from types import MappingProxyType, SimpleNamespace
 
+import attrs
+import msgspec
 import pytest
 
 import splitbrain
 from splitbrain import HistoryError, Recorder
 from splitbrain.harness.testing import shared_history
+from splitbrain.harness.testing.recorder_fixture import PathClaims, Recorders
 
 GUIDE = (Path(__file__).parents[4] / "docs/recording.md").read_text()
 
@@ -223,10 +229,30 @@ def test_values_of_drivers_equal_their_json(recorder, written, result):
     assert recorder.check().valid == "valid"
 
 
-@pytest.mark.parametrize("result", [object(), float("nan")])
+@pytest.mark.parametrize("result", [object(), float("nan"), {1: "a", "1": "b"}])
 def test_a_value_without_json_is_an_error(recorder, result):
     with pytest.raises(HistoryError, match="cannot be recorded"):
         read(recorder, result)
+
+
+@pytest.mark.parametrize(
+    "container",
+    [
+        make_dataclass("Row", ["_cell"]),
+        attrs.make_class("Row", ["_cell"]),
+        msgspec.defstruct("Row", ["cell"], frozen=True),
+        lambda cell: MappingProxyType({"cell": cell}),
+        lambda cell: enum.Enum("Choice", {"ONLY": cell}).ONLY,
+    ],
+)
+def test_values_are_normalized_inside_containers(recorder, container):
+    write(recorder, container([{0, 8}, "a", {1.5, 2}]))
+    read(recorder, container([{8, 0}, b"a", {Decimal("1.50"), 2}]))
+    assert recorder.check().valid == "valid"
+    read(recorder, container("other"))
+    assert recorder.check().valid == "invalid"
+    with pytest.raises(HistoryError, match="finite"):
+        read(recorder, container(float("nan")))
 
 
 def test_a_read_without_a_result_is_an_error(recorder):
@@ -262,6 +288,21 @@ def test_a_checker_can_replace_the_model(path, seen, valid):
         with recorder.operation("txn", value=[request]) as operation:
             operation.result = [response]
     assert recorder.check().valid == splitbrain.check(path).valid == valid
+
+
+def test_tests_that_name_one_path_keep_their_histories(tmp_path, path):
+    def start_test(worker, value):
+        config = SimpleNamespace(workerinput={"testrunuid": "run"})
+        recorders = Recorders(tmp_path, PathClaims(config, tmp_path / worker))
+        recorder = recorders.create("kv", path=path)
+        write(recorders.create("kv", path=path, append=True), value)
+        return recorders, recorder.path
+
+    (first, first_path), (_, second_path) = start_test("gw0", 1), start_test("gw1", 2)
+    first.release_paths()
+    assert start_test("gw0", 3)[1] == first_path == path != second_path
+    histories = map(splitbrain.read_history, tmp_path.glob("*.jsonl"))
+    assert sorted([op.argument for op in history.operations] for history in histories) == [[1], [2], [3]]
 
 
 MORE_TESTS = """
