@@ -117,12 +117,13 @@ def _members(value: Any) -> Collection[Any]:
 
 def _has_boolean(value: Any) -> bool:
     pending = [value]  # no recursion, since a state may be a long linked list
-    for container in pending:
-        if type(container) is Bool:
+    for member in pending:
+        kind = type(member)
+        if kind in _SCALARS:
+            continue
+        if kind is Bool:
             return True
-        members = _members(container)
-        if not _SCALARS.issuperset(map(type, members)):
-            pending += [member for member in members if type(member) not in _SCALARS]
+        pending += member if kind is tuple else _members(member)
     return False
 
 

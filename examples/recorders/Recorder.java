@@ -2,19 +2,25 @@ import java.io.Closeable;
 import java.io.FileOutputStream;
 import java.io.IOError;
 import java.io.IOException;
+import java.math.BigDecimal;
 import java.nio.charset.StandardCharsets;
+import java.util.ArrayList;
+import java.util.Comparator;
 import java.util.LinkedHashMap;
 import java.util.List;
 import java.util.Map;
-import java.util.StringJoiner;
+import java.util.Set;
+import java.util.UUID;
 import java.util.concurrent.Callable;
 import java.util.function.Predicate;
+import java.util.regex.Pattern;
 
 /**
  * A recorder of histories for {@code splitbrain check}. Copy this file into your project; it needs Java 17.
  *
  * <p>Threads may share it, and each is one client. Each event is written at once, so a killed process leaves a usable
- * file. Values are null, strings, numbers, booleans, and collections or maps of those.
+ * file. Values are null, strings, numbers, booleans, and collections or maps of those. Any other value is recorded as a
+ * RecorderError, which fails a strict check, and throws an IOError.
  */
 public final class Recorder implements Closeable {
     /** A request without a result. */
@@ -26,6 +32,15 @@ public final class Recorder implements Closeable {
     public static final class Mismatch extends Exception {
         private static final long serialVersionUID = 1;
     }
+
+    /** A value that is already encoded. */
+    private record Json(String text) {}
+
+    /** The classes that may be programming or decoding errors. */
+    private static final Pattern PROGRAM_ERROR = Pattern.compile(
+            "^java\\.(lang|util|util\\.zip|nio|nio\\.charset)\\.(?!Runtime)\\w+(Exception|Error)$"
+                    + "|Json|JSON|Pars|Decod|Format|[sS]erializ|Unmarshal|Malformed|Corrupt|Checksum|ProtocolBuffer");
+    private static final int CAUSES_MAX = 50; // causes may form a cycle
 
     private final FileOutputStream file;
     private final Predicate<Throwable> isDefinite;
@@ -48,6 +63,13 @@ public final class Recorder implements Closeable {
 
     /** Records an operation that has a result. After an exception that is not definite, its outcome is unknown. */
     public <T> T call(String f, Object key, Object value, Callable<T> request) throws Exception {
+        try {
+            key = new Json(json(key));
+            value = new Json(json(value));
+        } catch (RuntimeException | StackOverflowError error) {
+            record("invoke", f, null, value == null ? null : List.of(), null); // a write needs a value
+            throw recordOwnError("fail", f, null, error);
+        }
         record("invoke", f, key, value, null);
         T result;
         try {
@@ -56,10 +78,14 @@ public final class Recorder implements Closeable {
             record("fail", f, key, value, "mismatch");
             throw mismatch;
         } catch (Throwable error) {
-            record(isDefinite.test(error) ? "fail" : "info", f, key, value, error.toString());
+            record(isDefinite.test(error) ? "fail" : "info", f, key, value, describe(error));
             throw error;
         }
-        record("ok", f, key, result, null);
+        try {
+            record("ok", f, key, new Json(json(result)), null);
+        } catch (RuntimeException | StackOverflowError error) {
+            throw recordOwnError("info", f, key, error);
+        }
         return result;
     }
 
@@ -76,6 +102,27 @@ public final class Recorder implements Closeable {
         file.close();
     }
 
+    private IOError recordOwnError(String type, String f, Object key, Throwable error) {
+        String reason = error instanceof IllegalArgumentException ? error.getMessage() : error.toString();
+        record(type, f, key, null, "RecorderError: " + reason);
+        return new IOError(error);
+    }
+
+    /** Returns "Type: message", followed by any programming or decoding error that this one extends or wraps. */
+    private static String describe(Throwable error) {
+        String message = error.getLocalizedMessage();
+        String text = error.getClass().getName() + (message == null ? "" : ": " + message);
+        Throwable cause = error;
+        for (int depth = 0; cause != null && depth < CAUSES_MAX; depth++, cause = cause.getCause()) {
+            for (Class<?> type = cause.getClass(); type != null; type = type.getSuperclass()) {
+                if (PROGRAM_ERROR.matcher(type.getName()).find() && !text.contains(type.getName())) {
+                    text += " (from " + type.getName() + ")";
+                }
+            }
+        }
+        return text;
+    }
+
     private synchronized void record(String type, String f, Object key, Object value, String error) {
         if (process.get() == null) {
             process.set(index);
@@ -89,7 +136,7 @@ public final class Recorder implements Closeable {
         event.put("f", f);
         event.put("key", key);
         event.put("value", value);
-        event.put("error", error);
+        event.put("error", error == null ? null : new Json(quote(error)));
         write(event);
         index++;
         if (type.equals("info")) {
@@ -105,27 +152,69 @@ public final class Recorder implements Closeable {
         }
     }
 
+    /** Encodes a value, or rejects it if another value could get the same text, since a stale read would then pass. */
     private static String json(Object value) {
-        if (value == null || value instanceof Number || value instanceof Boolean) {
+        if (value instanceof Json encoded) {
+            return encoded.text();
+        }
+        if (value == null || value instanceof Boolean || isFiniteNumber(value)) {
             return String.valueOf(value);
         }
         if (value instanceof Map<?, ?> map) {
-            var members = new StringJoiner(",", "{", "}");
-            map.forEach((name, member) -> members.add(json(String.valueOf(name)) + ":" + json(member)));
-            return members.toString();
+            var members = new LinkedHashMap<String, String>();
+            map.forEach((key, member) -> {
+                String name = json(nameOf(key));
+                if (members.put(name, name + ":" + json(member)) != null) {
+                    throw unrecordable("a map with two keys " + name);
+                }
+            });
+            return "{" + String.join(",", members.values()) + "}";
         }
         if (value instanceof Iterable<?> collection) {
-            var elements = new StringJoiner(",", "[", "]");
+            var elements = new ArrayList<String>();
             collection.forEach(element -> elements.add(json(element)));
-            return elements.toString();
+            if (value instanceof Set<?> set) { // equal sets may iterate in different orders
+                boolean isNumeric = set.stream().allMatch(Recorder::isFiniteNumber);
+                elements.sort(isNumeric ? Comparator.comparing(BigDecimal::new) : Comparator.naturalOrder());
+            }
+            return "[" + String.join(",", elements) + "]";
         }
         if (value instanceof String text) {
-            var quoted = new StringBuilder("\"");
-            for (char c : text.toCharArray()) {
-                quoted.append(c < ' ' || c == '"' || c == '\\' ? String.format("\\u%04x", (int) c) : c);
+            if (!StandardCharsets.UTF_8.newEncoder().canEncode(text)) {
+                throw unrecordable("a string with a lone surrogate");
             }
-            return quoted.append('"').toString();
+            return quote(text);
         }
-        throw new IllegalArgumentException(value.getClass() + " cannot be recorded; convert it to a string or a list");
+        throw unrecordable(value instanceof Number ? value + " of " + value.getClass() : value.getClass().toString());
+    }
+
+    /** Only the JDK's numbers are known to print all their digits. */
+    private static boolean isFiniteNumber(Object value) {
+        return value instanceof Number
+                && value.getClass().getName().startsWith("java.")
+                && !Set.of("NaN", "Infinity", "-Infinity").contains(value.toString());
+    }
+
+    private static String nameOf(Object key) {
+        if (key instanceof Enum<?> constant) {
+            return constant.name();
+        }
+        boolean isText = key instanceof String || key instanceof Character || key instanceof UUID;
+        if (isText || key instanceof Boolean || isFiniteNumber(key)) {
+            return key.toString();
+        }
+        throw unrecordable("the map key " + key);
+    }
+
+    private static String quote(String text) {
+        var quoted = new StringBuilder("\"");
+        for (char c : text.toCharArray()) {
+            quoted.append(c < ' ' || c == '"' || c == '\\' ? String.format("\\u%04x", (int) c) : c);
+        }
+        return quoted.append('"').toString();
+    }
+
+    private static IllegalArgumentException unrecordable(String what) {
+        return new IllegalArgumentException(what + " cannot be recorded; convert it to a well-formed string or a list");
     }
 }

@@ -33,10 +33,13 @@ func main() {
 			defer clients.Done()
 			for round := 0; round < 200; round++ {
 				value := fmt.Sprintf("%d-%d", number, round)
-				client.Update("write", key, value, func() error {
+				err := client.Update("write", key, value, func() error {
 					_, err := redis(os.Args[1], "SET "+key+" "+value)
 					return err
 				})
+				if err != nil {
+					client = recorder.Client() // a session of Redis does not outlast a reconnection
+				}
 				client.Call("read", key, nil, func() (any, error) { return redis(os.Args[2], "GET "+key) })
 			}
 		}(recorder.Client(), number)

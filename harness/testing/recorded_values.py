@@ -15,6 +15,7 @@ import msgspec
 
 from splitbrain.checkers import HistoryError
 from splitbrain.checkers.history.values import number
+from splitbrain.harness.testing.recorded_errors import short_and_masked
 
 _encoder = msgspec.json.Encoder(decimal_format="number")
 _decoder = msgspec.json.Decoder(float_hook=number)
@@ -27,8 +28,9 @@ def as_json(value: Any) -> msgspec.Raw | None:
     try:
         return msgspec.Raw(_encoder.encode(_plain(value)))
     except (TypeError, ValueError, RecursionError) as error:
+        shown = short_and_masked(repr(value))  # the message goes into the history
         raise HistoryError(
-            f"{value!r:.60} cannot be recorded ({error}); convert it to numbers, strings, lists or dicts"
+            f"{shown:.60} cannot be recorded ({error}); convert it to numbers, strings, lists or dicts"
         ) from None
 
 

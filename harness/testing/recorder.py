@@ -6,6 +6,7 @@ import asyncio
 import contextlib
 import heapq
 import os
+import sys
 import threading
 import weakref
 from collections.abc import Hashable, Iterator, Sequence
@@ -15,17 +16,15 @@ from typing import Any
 import msgspec
 from msgspec.structs import replace
 
-from splitbrain.checkers import Budget, History, HistoryError, Model, Op, Verdict, encode_header
+from splitbrain.checkers import Budget, History, HistoryError, Model, Op, Verdict, encode_header, encode_op
 from splitbrain.checkers.check import call_of, check
 from splitbrain.checkers.history import READS, OpType, is_transaction
+from splitbrain.checkers.interpret.fields.program_errors import RECORDER_ERROR
 from splitbrain.checkers.interpret.files import parse_history
 from splitbrain.checkers.judge.decision import loaded
-from splitbrain.harness.config.credentials.detection import embedded_secrets
-from splitbrain.harness.config.credentials.masking import mask_bytes
+from splitbrain.harness.testing.recorded_errors import exception_text, short_and_masked, with_origin
 from splitbrain.harness.testing.recorded_values import as_json
 from splitbrain.harness.testing.shared_history import SharedHistory
-
-ERROR_CHARS = 200
 
 Exceptions = type[BaseException] | tuple[type[BaseException], ...]
 
@@ -43,7 +42,7 @@ class PendingOperation:
     def __init__(self) -> None:
         self.result: Any = msgspec.UNSET
         self.revision: int | None = None
-        self._failure: tuple[OpType, str] | None = None
+        self._failure: tuple[OpType, str | BaseException] | None = None
 
     def fail(self, error: str) -> None:
         """Record that the operation can never take effect. Give `"mismatch"` if a cas found another value."""
@@ -53,11 +52,14 @@ class PendingOperation:
         """Record that the outcome is unknown, for a client that reports a timeout without an exception."""
         self._failure = ("info", error)
 
-    def _completion(self, invocation: Op, *, needs_result: bool) -> Op:
+    def _completion(self, invocation: Op, fields: Sequence[str], *, needs_result: bool) -> Op:
         completion = replace(invocation, type="ok", revision=self.revision)
         if self._failure is not None:
             outcome, error = self._failure
-            return replace(completion, type=outcome, error=_short_and_masked(str(error)))
+            text = short_and_masked(str(error))
+            if isinstance(error, BaseException):
+                text = with_origin(text, error, fields, is_definite=outcome == "fail")
+            return replace(completion, type=outcome, error=text)
         if self.result is not msgspec.UNSET:
             return replace(completion, value=as_json(self.result))
         if needs_result:
@@ -108,11 +110,12 @@ class Recorder:
         self._model = model
         self._checkers = checkers if isinstance(checkers, list | tuple) else [checkers]
         self._definite = _as_tuple(definite)
+        self._fields = [fields] if isinstance(fields, str) else list(fields)
         header = encode_header(
             model if isinstance(model, str) else None,
             as_json(initial),
             [call_of(checker) for checker in self._checkers if isinstance(checker, str)],
-            fields=[fields] if isinstance(fields, str) else fields,
+            fields=self._fields,
         )
         self._file = SharedHistory(Path(path), header, append=append)
         self._clients = _Clients()
@@ -145,27 +148,48 @@ class Recorder:
             final: whether this is a read after the system had time to converge.
 
         Raises:
-            HistoryError: the file cannot be written, a value has no JSON form, or a read has no result.
+            HistoryError: the file cannot be written, a value has no JSON form, or a read has no result. The last two
+                are also recorded, so the check fails even if the exception is lost.
         """
-        definite = (*self._definite, *_as_tuple(definite))
         needs_result = f in READS or is_transaction(value)
-        request = Op(0, 0, 0, "invoke", f, as_json(key), as_json(value), node=node, final=final)
-        idle_processes = self._clients.idle_processes(client)
+        try:
+            definite = (*self._definite, *_as_tuple(definite))
+            request = Op(0, 0, 0, "invoke", f, as_json(key), as_json(value), node=node, final=final)
+            encode_op(request)  # may reject `f` or `node`
+            idle_processes = self._clients.idle_processes(client)
+        except (TypeError, ValueError) as error:
+            placeholder = None if value is None else ()  # readers need a value, and a list for a transaction
+            unsent = self._append(Op(0, 0, 0, "invoke", short_and_masked(str(f)), value=placeholder), None)
+            self._append(_own_failure(unsent, "fail", error), unsent.process)
+            raise
         invocation = self._append(request, _take(idle_processes))
         pending = PendingOperation()
+        handled = sys.exception()
         try:
             yield pending
         except BaseException as error:
-            report = pending.fail if isinstance(error, definite) else pending.info
-            report(f"{type(error).__name__}: {error}".removesuffix(": "))
+            is_definite = isinstance(error, definite)
+            report = pending.fail if is_definite else pending.info
+            report(
+                with_origin(
+                    exception_text(error), error, self._fields, is_definite=is_definite, handled=handled
+                )
+            )
             raise
         finally:
-            completion = pending._completion(invocation, needs_result=needs_result)  # noqa: SLF001 - not for users
+            own_error = None
+            try:
+                completion = pending._completion(invocation, self._fields, needs_result=needs_result)  # noqa: SLF001 - not for users
+                encode_op(completion)  # may reject the revision
+            except Exception as error:  # noqa: BLE001 - raised again once it is recorded
+                completion, own_error = _own_failure(invocation, "info", error), error
             self._append(completion, invocation.process)
             # An `info` operation precedes nothing, not even in its process. A thread or task may have reconnected
             # after it, so only a name says that the session goes on.
             if completion.type != "info" or client is not None:
                 heapq.heappush(idle_processes, invocation.process)
+            if own_error is not None:
+                raise own_error
 
     def _append(self, event: Op, process: int | str | None) -> Op:
         """Write an event. A new process is numbered by the index of its first event, which no other writer can have."""
@@ -221,6 +245,10 @@ class _Clients:
         return by_pid.setdefault(os.getpid(), [])
 
 
+def _own_failure(invocation: Op, outcome: OpType, error: Exception) -> Op:
+    return replace(invocation, type=outcome, error=short_and_masked(f"{RECORDER_ERROR}: {error}"))
+
+
 def _current_task() -> asyncio.Task[Any] | None:
     try:
         return asyncio.current_task()
@@ -241,8 +269,3 @@ def _as_tuple(definite: Exceptions) -> tuple[type[BaseException], ...]:
     if not all(isinstance(one, type) and issubclass(one, BaseException) for one in classes):
         raise TypeError(f"definite is {definite!r}; give an exception class, or a tuple of them")
     return classes
-
-
-def _short_and_masked(error: str) -> str:
-    masked = mask_bytes(error.encode(errors="backslashreplace"), embedded_secrets(error))
-    return masked.decode(errors="replace")[:ERROR_CHARS]

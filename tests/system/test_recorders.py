@@ -97,3 +97,25 @@ def test_an_undeclared_error_is_indeterminate_and_retires_the_process(record, po
     writes = [operation for operation in history.operations if operation.f == "write"]
     assert {write.status for write in writes} == {"info"}
     assert len({write.process for write in writes}) == 800
+
+
+@pytest.mark.parametrize("language", ["go", "java"])
+def test_values_and_errors_keep_their_meaning(language, tmp_path):
+    cases = Path(__file__).with_name("recorder_cases")
+    if language == "go":
+        sources = [shutil.copy(source, tmp_path) for source in (EXAMPLES / "recorder.go", cases / "cases.go")]
+        subprocess.run([installed("go"), "run", *sources], cwd=tmp_path, check=True)
+    else:
+        subprocess.run(
+            [installed("javac"), "-d", tmp_path, EXAMPLES / "Recorder.java", cases / "Cases.java"], check=True
+        )
+        subprocess.run([installed("java"), "-cp", tmp_path, "Cases"], cwd=tmp_path, check=True)
+    paths = sorted(tmp_path.glob("*.jsonl"))
+    assert len(paths) > 10
+    for path in paths:
+        history = splitbrain.read_history(path)
+        try:
+            outcome = splitbrain.check(history, strict=True).valid
+        except splitbrain.HistoryError:
+            outcome = "refused"
+        assert path.name.startswith(outcome), history.lines[-1]

@@ -5,6 +5,7 @@ import enum
 import fcntl
 import pickle
 import re
+import struct
 import subprocess
 import sys
 import threading
@@ -260,6 +261,74 @@ def test_a_read_without_a_result_is_an_error(recorder):
         pass
 
 
+@pytest.mark.parametrize(
+    ("f", "options", "response"),
+    [
+        ("read", {}, {}),
+        ("read", {}, {"result": object()}),
+        ("read", {}, {"result": 1, "revision": object()}),
+        ("read", {"key": object()}, {}),
+        ("cas", {"value": [1, "\ud800"]}, {}),
+        ("write", {"node": object()}, {}),
+        ("write", {"definite": "KeyError"}, {}),
+    ],
+)
+def test_a_suppressed_error_of_the_recorder_fails_the_check(recorder, f, options, response):
+    write(recorder, 1)
+    read(recorder, 1)
+    with suppress(HistoryError, TypeError), recorder.operation(f, **options) as operation:
+        for name, value in response.items():
+            setattr(operation, name, value)
+    assert recorder.history().lines[-1].error.startswith("RecorderError: ")
+    with pytest.raises(HistoryError, match="RecorderError"):
+        recorder.check()
+
+
+class RowError(TypeError):
+    pass
+
+
+def wrapping(error, cause, link="__cause__"):
+    setattr(error, link, cause)
+    return error
+
+
+@pytest.mark.parametrize(
+    ("error", "fields", "outcome"),
+    [
+        (RowError("x" * 300), [], "refused"),
+        (struct.error("bad"), [], "refused"),
+        (wrapping(RuntimeError("failed"), RowError()), [], "refused"),
+        (wrapping(RuntimeError("failed"), UnicodeError(), "__context__"), [], "refused"),
+        (ExceptionGroup("tasks", [TimeoutError(), IndexError()]), [], "refused"),
+        (wrapping(RuntimeError("busy"), IndexError(), "__context__"), [], "valid"),
+        (wrapping(BrokenPipeError(), AttributeError()), [], "valid"),
+        (RowError("x"), ["absent=RowError*"], "invalid"),
+        (RowError("x"), ["absent=RowError: x"], "invalid"),
+    ],
+)
+def test_a_subclass_or_wrapper_does_not_hide_a_programming_error(path, error, fields, outcome):
+    recorder = Recorder(path, "kv", fields=fields)
+    write(recorder, 1)
+    read(recorder, 1)
+    with pytest.raises(type(error)), recorder.operation("read", key="x"):
+        raise error
+    if outcome == "refused":
+        with pytest.raises(HistoryError, match=type(error).__name__):
+            recorder.check()
+    else:
+        assert recorder.check().valid == outcome
+
+
+def test_an_exception_from_before_the_operation_is_not_its_origin(recorder):
+    try:
+        int("no number")
+    except ValueError:
+        with suppress(RuntimeError), recorder.operation("write", value=1):
+            raise RuntimeError("busy") from None
+    assert recorder.history().lines[-1].error == "RuntimeError: busy"
+
+
 def test_credentials_in_an_error_are_masked(recorder, path):
     with recorder.operation("write", value=1) as operation:
         operation.info("redis://app:hunter2hunter2@db is down")
@@ -311,6 +380,11 @@ import pytest
 def test_nothing_recorded(splitbrain_recorder):
     splitbrain_recorder("kv")
 
+def test_weak(splitbrain_recorder):
+    recorder = splitbrain_recorder("kv")
+    with recorder.operation("write", key=1, value=1), recorder.operation("read", key="1") as read:
+        read.result = None
+
 def test_skipped(splitbrain_recorder):
     splitbrain_recorder("kv")
     pytest.skip()
@@ -341,4 +415,5 @@ def test_the_fixture_passes_the_example_of_the_guide_and_fails_a_broken_one(tmp_
         "ERROR test_good.py::test_late",
     ]
     assert "stale read" in output
+    assert "test_good.py::test_weak" in output.partition("warnings summary")[2]
     assert "linearizable" in Path(re.search(r"^page: (.*)", output, re.MULTILINE)[1]).read_text()
