@@ -43,6 +43,7 @@ if TYPE_CHECKING:
     from splitbrain.checkers.models.effects import AnyOf, Effect, Inconsistent
     from splitbrain.checkers.validity import Validity
     from splitbrain.checkers.verdict import Verdict
+    from splitbrain.checkers.verdict.strength import WeakPassWarning
     from splitbrain.harness.config import Config
     from splitbrain.harness.errors import ConfigError, SetupError, SplitbrainError
     from splitbrain.harness.plan import Plan
@@ -92,6 +93,7 @@ __all__ = [
     "Test",
     "Validity",
     "Verdict",
+    "WeakPassWarning",
     "Workload",
     "__version__",
     "always",
@@ -146,6 +148,7 @@ _PLACES = {
     "Test": "harness.scenario",
     "Validity": "checkers.validity",
     "Verdict": "checkers.verdict",
+    "WeakPassWarning": "checkers.verdict.strength",
     "Workload": "harness.workloads.own",
     "always": "harness.sim.properties",
     "buggify": "harness.sim.properties",

@@ -76,6 +76,7 @@ class Tally:
         properties: for each `splitbrain.sometimes`, whether it held in some seed.
         groups: the seeds that were not valid, by signature.
         checklist: the basic checks, which count towards the verdict and the reach, but not as seeds.
+        warnings: the warnings of a weak pass that all valid seeds have.
     """
 
     required_faults: tuple[str, ...] = ()
@@ -101,6 +102,7 @@ class Tally:
     properties: dict[str, bool] = field(default_factory=dict)
     groups: dict[str, Group] = field(default_factory=dict)
     checklist: Checklist = field(default_factory=Checklist)
+    warnings: tuple[str, ...] = ()
 
     @classmethod
     def of(cls, config: Config, stated: Collection[str]) -> Tally:
@@ -136,6 +138,9 @@ class Tally:
         return replace(result, features=new, new_features=len(new))
 
     def _count_seed(self, result: Result) -> None:
+        if result.valid == "valid":
+            shared = self.warnings if self.by_verdict["valid"] else result.warnings
+            self.warnings = tuple(warning for warning in shared if warning in result.warnings)
         self.seeds += 1
         self.by_verdict[result.valid] += 1
         self.thin += result.is_thin
@@ -215,7 +220,7 @@ class Tally:
         """Return lines on what was tested: the basic checks, the server's versions, and what the runs exercised."""
         versions = f"server version: {', '.join(self.server_versions)}" if self.server_versions else ""
         lines = (*self.checklist.lines(), versions, self.exercise.summary(), *reach.lines(self.exercise))
-        return [line for line in lines if line]
+        return [line for line in lines if line] + [f"warning: {warning}" for warning in self.warnings]
 
     @property
     def valid(self) -> Valid:

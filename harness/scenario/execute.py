@@ -53,7 +53,7 @@ from splitbrain.harness.sim.isolation.usage import Tripwire
 from splitbrain.harness.sim.kernel.delay_bounding import DelaySchedule
 from splitbrain.harness.sim.kernel.unsupported import NotSimulated
 from splitbrain.harness.sim.world import World
-from splitbrain.harness.verdict.checks import Check, merged
+from splitbrain.harness.verdict.checks import Check, merged, weak_passes
 from splitbrain.harness.verdict.effect import without_effect
 from splitbrain.harness.verdict.run_checks import check_faults, check_harness, check_properties
 from splitbrain.nemesis.node_exits import NodeExit
@@ -361,6 +361,7 @@ def _run(
             *_notes(world),
             *_model_warnings(sim),
             *(note for check in checks for note in check.unchecked),
+            *weak_passes(checks),
             *hints,
         ),
         trace=world.loop.trace_sha256,

@@ -21,7 +21,7 @@ from splitbrain.harness.config.credentials.masking import mask
 from splitbrain.harness.config.own_code import short
 from splitbrain.harness.record.failure import CRASH, Failure
 from splitbrain.harness.subjects.prepare import Prepared
-from splitbrain.harness.verdict.checks import Check, merged
+from splitbrain.harness.verdict.checks import Check, merged, weak_passes
 from splitbrain.harness.verdict.exercise import Exercise
 from splitbrain.harness.verdict.signature import Signature, by_relevance, normalize, signature
 
@@ -103,6 +103,7 @@ class Result(msgspec.Struct, frozen=True):
         events_sha256: for a failure on virtual time, the digest of the history without its header.
         environment: for such a failure, what its cluster has recorded of the machine.
         basic_check: the name of the basic check, if the run is one. It then does not count as a seed.
+        warnings: for a pass, why it is weak.
     """
 
     seed: int
@@ -131,6 +132,7 @@ class Result(msgspec.Struct, frozen=True):
     events_sha256: str = ""
     environment: dict[str, str] = {}
     basic_check: str = ""
+    warnings: tuple[str, ...] = ()
 
     def labelled(self, task: Task) -> Result:
         """Return the result with the suite and the basic check of its task."""
@@ -248,7 +250,7 @@ def result_of(seed: int, checks: Sequence[Check], system: str) -> Result:
     """Reduce the checks of a run to a result; the caller adds the counts and durations."""
     verdict = merged(checks)
     if verdict == "valid":
-        return Result(seed, verdict)
+        return Result(seed, verdict, warnings=weak_passes(checks))
     failing = by_relevance(checks)
     has_crash = any(check.name == "harness" and check.shows_bug for check in checks)
     crash = [CRASH] if has_crash else []

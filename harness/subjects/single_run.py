@@ -11,6 +11,7 @@ from typing import Any
 
 from msgspec.structs import replace
 
+from splitbrain.checkers.verdict.strength import WeakPassWarning
 from splitbrain.harness import plan as plans
 from splitbrain.harness.config import Config
 from splitbrain.harness.config.requirements import for_single_run
@@ -25,6 +26,7 @@ from splitbrain.harness.subjects import subject_of
 from splitbrain.harness.subjects.cluster import ClusterSubject
 from splitbrain.harness.subjects.default_keywords import with_workable_keywords
 from splitbrain.harness.subjects.prepare import prepare
+from splitbrain.harness.verdict.checks import weak_passes
 
 
 def draw_plan(config: Config, seed: int | None = None) -> Plan:
@@ -69,4 +71,7 @@ def run(test: Config | Plan, *, store_in: str | Path | None = None, generator: A
     plan = validate_plan(test)
     run_dir = store.create(Path(store_in if store_in is not None else plan.config.store), plan)
     subject = subject_of(plan.config) if generator is None else ClusterSubject(generator)
-    return run_of(subject.execute(plan, run_dir, QuietProgress()).results, run_dir)
+    execution = subject.execute(plan, run_dir, QuietProgress())
+    for warning in weak_passes(execution.checks) if execution.results.valid is True else ():
+        warnings.warn(warning, WeakPassWarning, stacklevel=2)
+    return run_of(execution.results, run_dir)

@@ -27,6 +27,7 @@ from typing import TYPE_CHECKING, Any, overload
 
 from msgspec.structs import replace
 
+from splitbrain.checkers.verdict.strength import WeakPassWarning
 from splitbrain.harness.campaign.loop import Campaign, Work
 from splitbrain.harness.config import overlay
 from splitbrain.harness.errors import ConfigError, Interrupted, SetupError, SplitbrainError
@@ -247,6 +248,8 @@ def _run_campaign(prepared: Prepared, seeds: int, work: Work) -> Campaign:
     )
     for _ in campaign.run(seeds_to_run, work=work):
         test_session.on_progress(campaign.tally.seeds, len(seeds_to_run))
+    for warning in campaign.tally.warnings if campaign.tally.valid == "valid" else ():
+        warnings.warn(warning, WeakPassWarning, stacklevel=1)
     return campaign
 
 

@@ -64,6 +64,11 @@ class Check(Judged):
         return bool(self.details.get("confirmation", {}).get("is_disagreement"))
 
 
+def weak_passes(checks: Sequence[Check]) -> tuple[str, ...]:
+    """Return the warnings of the checks that a broken system would have passed too."""
+    return tuple(dict.fromkeys(warning for check in checks for warning in check.details.get("warnings", ())))
+
+
 def merged(checks: Sequence[Check]) -> Validity:
     """Return the worst verdict of the checks: invalid, else unknown, else valid."""
     for worst in (Validity.INVALID, Validity.UNKNOWN):
