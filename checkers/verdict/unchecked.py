@@ -7,6 +7,9 @@ from typing import Literal
 
 from splitbrain.checkers.verdict.words import counted
 
+#: The type of the errors that a recorder writes when it cannot record an operation.
+RECORDER_ERROR = "RecorderError"
+
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Unchecked:
@@ -31,6 +34,11 @@ class Unchecked:
 
     def note(self) -> str:
         """Describe what was left out, and how to check or dismiss it."""
+        if self.part == "errors" and RECORDER_ERROR in self.example:
+            return (
+                f"the check ignored {counted(self.count, 'programming or decoding error')} of {self.f} (such as "
+                f"{self.example} at index {self.index}); correct the call to the recorder"
+            )
         if self.part == "errors":
             declare = "".join(f"give {option} if that is its meaning, " for option in self.options)
             return (

@@ -19,9 +19,9 @@ from msgspec.structs import replace
 from splitbrain.checkers import Budget, History, HistoryError, Model, Op, Verdict, encode_header, encode_op
 from splitbrain.checkers.check import call_of, check
 from splitbrain.checkers.history import READS, OpType, is_transaction
-from splitbrain.checkers.interpret.fields.program_errors import RECORDER_ERROR
 from splitbrain.checkers.interpret.files import parse_history
 from splitbrain.checkers.judge.decision import loaded
+from splitbrain.checkers.verdict.unchecked import RECORDER_ERROR
 from splitbrain.harness.testing.recorded_errors import exception_text, short_and_masked, with_origin
 from splitbrain.harness.testing.recorded_values import as_json
 from splitbrain.harness.testing.shared_history import SharedHistory

@@ -33,11 +33,11 @@ from splitbrain.checkers.history.synonyms import REMOVALS, SPELLINGS, TAKES
 from splitbrain.checkers.history.values import FALSE, show
 from splitbrain.checkers.interpret.fields import FieldMapping
 from splitbrain.checkers.interpret.fields.field_table import LOOKUPS
-from splitbrain.checkers.interpret.fields.program_errors import RECORDER_ERROR, is_program_error
+from splitbrain.checkers.interpret.fields.program_errors import is_program_error
 from splitbrain.checkers.interpret.fields.vocabulary import hints_at, outcome_of, rules_out
 from splitbrain.checkers.interpret.records import VALUE_STORING
 from splitbrain.checkers.models.registers import LENIENT_MODELS
-from splitbrain.checkers.verdict.unchecked import Unchecked
+from splitbrain.checkers.verdict.unchecked import RECORDER_ERROR, Unchecked
 from splitbrain.checkers.verdict.words import counted
 
 #: The names of these assumptions in ``--field ignore=``.
@@ -84,6 +84,8 @@ def with_stated_meanings(lines: Sequence[Op], mapping: FieldMapping) -> Sequence
 
 def _matches(error: str, pattern: str, meaning: str) -> bool:
     """Whether an error matches the TEXT of ``--field absent=`` or ``mismatch=``, which may have wildcards."""
+    if error.startswith(RECORDER_ERROR):  # not an answer of the system
+        return False
     if pattern == _ALL:
         return not rules_out(meaning, error)
     return error == pattern or fnmatchcase(error.lower(), pattern.lower())
@@ -125,7 +127,7 @@ class ErrorCounts:
         if not _has_error(op) or op.error == "mismatch":
             return
         error = str(op.error)
-        if REASONS in ignored:
+        if REASONS in ignored and not error.startswith(RECORDER_ERROR):
             self._add_harmless(error, count)
         elif (
             op.f in LOOKUPS and not error.startswith(RECORDER_ERROR) and (text := _pattern_of_absence(error))

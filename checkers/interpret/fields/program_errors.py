@@ -9,9 +9,6 @@ from __future__ import annotations
 import re
 from functools import lru_cache
 
-#: The start of an error that a recorder raised itself.
-RECORDER_ERROR = "RecorderError"
-
 #: Names of exceptions, anywhere in the text, since a future or a worker process wraps them.
 _TYPES = (
     # Python, JavaScript and Ruby

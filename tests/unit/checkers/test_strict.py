@@ -53,7 +53,6 @@ both_judges = pytest.mark.parametrize("judge", [check, online])
         "ValueError: invalid literal for int() with base 10: b''",
         "EOFError: Ran out of input",
         "error: unpack requires a buffer of 8 bytes",
-        "RecorderError: the operation 'read' has no result",
         "ExecutionException: java.lang.NullPointerException",
         "NumberFormatException: For input string: x",
         "panic: assignment to entry in nil map",
@@ -67,6 +66,14 @@ def test_programming_errors_must_be_declared(judge, error):
         assert outcome(operations, judge=judge) == "refused"
         assert outcome(operations, judge=judge, fields=["ignore=reasons"]) == "valid"
         assert judge(file_of(operations, "kv")).unchecked[0].count == 1
+
+
+@both_judges
+@pytest.mark.parametrize("field", ["ignore=reasons", "absent=*", "absent=Recorder*"])
+def test_no_declaration_dismisses_an_error_of_the_recorder(judge, field):
+    operations = [op("read", type="fail", error="RecorderError: no result"), *STORED]
+    assert outcome(operations, judge=judge, fields=[field]) == "refused"
+    assert "ignore=" not in " ".join(judge(file_of(operations, "kv")).notes)
 
 
 @both_judges
