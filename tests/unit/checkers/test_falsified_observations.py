@@ -12,7 +12,7 @@ from splitbrain import HistoryError, check
 from splitbrain.checkers.linear.oracle import is_linearizable
 from splitbrain.checkers.models import MODELS, misfit, model_by_name
 from splitbrain.checkers.models.registers import LENIENT_MODELS
-from splitbrain.harness.testing.recorder_fixture import Recorders
+from splitbrain.harness.testing.recorder_fixture import PathClaims, Recorders
 
 UNSET, UNDECODABLE = object(), object()
 
@@ -79,7 +79,7 @@ def test_a_false_observation_never_passes(name, seed, tmp_path, cli, monkeypatch
     if name == "semaphore":  # it accepts any release
         variants["stale"] = stale[1:]
     for kind, variant in variants.items():
-        fixture = Recorders(tmp_path)
+        fixture = Recorders(tmp_path, PathClaims(None, tmp_path))
         recorder = fixture.create(name, path=tmp_path / f"{kind}.jsonl")
         record(
             recorder, [step for steps in (*rounds[:chosen], variant, *rounds[chosen + 1 :]) for step in steps]

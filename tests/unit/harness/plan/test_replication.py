@@ -1,4 +1,4 @@
-"""What a sweep plans for replicated servers: basic checks, and runs with changes of leader."""
+"""The plans of a sweep of replicated servers: basic checks, and runs with changes of leader."""
 
 import itertools
 import shlex
