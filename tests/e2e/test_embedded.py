@@ -83,7 +83,7 @@ def test_only_the_disk_errors_of_a_default_sweep_may_need_a_restart(cli, tmp_pat
     event = {"id": "a", "start_ms": 2000, "stop_ms": 2900, "fault": fault, "kind": kind}
     (tmp_path / "faults.json").write_text(json.dumps([event]))
     done = cli("run", *STORE, *SHORT, "--fault-plan", "faults.json", "--seed", 1, cwd=tmp_path)
-    assert (done.returncode, "read-only after a disk error" in done.stdout) == (code, bool(code)), done
+    assert (done.returncode, "last error: Refused: read-only" in done.stdout) == (code, bool(code)), done
 
 
 COPIES_THEN_EXITS = """
