@@ -17,6 +17,8 @@ from splitbrain.harness.commands.nightly import locked
 from splitbrain.harness.config.paths import from_here
 from splitbrain.harness.errors import EXIT_CODES, EXIT_INTERNAL, ConfigError
 from splitbrain.harness.nightly import night, reports, settings
+from splitbrain.harness.nightly.findings import FAILING, Night
+from splitbrain.harness.record.files import REPORT, command
 from splitbrain.harness.reproduce import corpus
 
 
@@ -42,17 +44,30 @@ def main(args: argparse.Namespace) -> int:
     with locked(config.artifacts):
         config = replace(config, suites=suites, accepted={})  # a failure that is tolerated is not fixed
         result = night.confirm(config, {saved.name for saved in selected}, jobs, console.print_plain)
-    lines = [f"{finding.name}: {finding.status}" for finding in result.findings]
+    lines = []
+    for finding in result.findings:
+        lines += [f"{finding.name}: {finding.status}", *(f"  {line}" for line in finding.coverage)]
     lines += (f"a failing run is in {finding.run_dir}" for finding in result.findings if finding.run_dir)
-    advice = f"commit {from_here(config.failures)}, so that the next nightly run has this result"
-    lines += [
-        *result.problems,
-        f"{result.valid.upper()}  {advice if selected else 'no saved failure is open'}",
-    ]
+    lines += [*result.problems, f"{result.valid.upper()}  {_next_step(result, config)}"]
     console.print_plain(*map(one_line, lines))
     if args.json:
         sys.stdout.write(json.dumps(reports.to_json(result)) + "\n")
     return EXIT_INTERNAL if result.has_disagreement else EXIT_CODES[result.valid]
+
+
+def _next_step(result: Night, config: settings.Settings) -> str:
+    for finding in (finding for finding in result.findings if finding.state in FAILING):
+        if finding.run_dir is not None:
+            return f"read {from_here(finding.run_dir) / REPORT}, fix that failure, and confirm again"
+        if finding.saved is not None:
+            return f"`{command('replay', from_here(finding.saved.directory))}` shows the failure"
+    if result.problems or any(finding.uncovered for finding in result.findings if finding.state != "fixed"):
+        return "correct what is reported above, and confirm again"
+    if not result.findings:
+        return "no saved failure is open"
+    if result.valid != "valid":
+        return "confirm again to run the remaining trials"
+    return f"commit {from_here(config.failures)}, so that the next nightly run has this result"
 
 
 def _select(folders: Sequence[Path], config: settings.Settings) -> list[corpus.Saved]:

@@ -13,6 +13,7 @@ import shutil
 import sys
 from collections.abc import Callable, Iterator
 from pathlib import Path
+from typing import Any
 
 from rich.markup import escape
 
@@ -30,7 +31,7 @@ from splitbrain.harness.errors import EXIT_CODES, EXIT_INTERNAL, JSON_VALID, Con
 from splitbrain.harness.plan import Plan
 from splitbrain.harness.record import moments, version
 from splitbrain.harness.reproduce.original import Original
-from splitbrain.harness.reproduce.replay import Replay
+from splitbrain.harness.reproduce.replay import TRIES_AFTER_EXACT, Replay, forms_of
 from splitbrain.harness.run.execute import Execution
 from splitbrain.harness.subjects import subject_of
 from splitbrain.harness.subjects.base import Subject
@@ -82,7 +83,7 @@ def main(args: argparse.Namespace) -> int:
     """Replay and compare; the exit code is the verdict's, or 255 for nondeterminism within one version."""
     source: Path = unpack.stored(args.run_dir)  # the path itself, or its compressed version
     _check_arguments(source, args)
-    replay = Replay(
+    replays, notes = forms_of(
         source,
         args.tries,
         args.cluster,
@@ -90,12 +91,40 @@ def main(args: argparse.Namespace) -> int:
         debugged_node=args.debug,
         **flags.options_of(args, ["system_options", "image"]),
     )
+    console = Console(stderr=args.json)
+    results = []
+    for replay in replays:
+        if replays[0].reproduced:
+            replay.tries_max = TRIES_AFTER_EXACT
+        results.append(_replay(replay, source, args, console))
+        if replay.shown.results.interrupted:
+            break
+    if replays[0].saved is not None and replays[0].saved.exact is not None and args.until is None:
+        for replay in replays[: len(results)]:
+            form = "real" if replay.plan.config.repeatability == "statistical" else "exact"
+            notes.append(f"the {form} form, on {replay.plan.config.cluster}: {replay.conclusion}")
+    for note in notes:
+        console.print_plain(one_line(f"replay: {note}"))
+    # The first form that shows the failure decides, and otherwise the worst verdict.
+    code, summary = max(
+        results, key=lambda pair: (pair[1]["reproduced"] > 0, pair[1]["valid"] is False, pair[0])
+    )
+    if args.json:
+        fields = ("cluster", "valid", "outcome", "tries", "reproduced", "run_dir")
+        forms = [{name: values[name] for name in fields} for _, values in results]
+        sys.stdout.write(json.dumps(summary | {"forms": forms}) + "\n")
+    return code
+
+
+def _replay(
+    replay: Replay, source: Path, args: argparse.Namespace, console: Console
+) -> tuple[int, dict[str, Any]]:
+    """Run and report one form; return its exit code and its JSON."""
     # `saved` is the failure to look for, or None; `is_run` says that the source is a run directory.
     plan, saved, is_run = replay.plan, replay.saved, replay.is_run
     original = Original(source, replay, has_new_options=bool(args.system_options))
     recorded_version = version.of_run(source) if is_run else None
     default_store = from_here(source.resolve().parent) if is_run else Path(plan.config.store)
-    console = Console(stderr=args.json)
     console.print(
         f"[bold]seed {plan.seed}[/]: replaying {escape(one_line(str(source)))}",
         highlight=False,
@@ -112,7 +141,7 @@ def main(args: argparse.Namespace) -> int:
     identical = original.is_identical
     outcome = replay.outcome(is_identical=bool(identical))
     print_summary(execution, console, is_verbose=args.verbose, is_replay=True)
-    for line in (*original.notes, *_notes_on_stop(execution)):
+    for line in (*original.notes, *replay.notes, *_notes_on_stop(execution)):
         console.print_plain(f"replay: {one_message(line)}")
     is_same_version = recorded_version == version.current()
     if is_run and not is_same_version:
@@ -123,17 +152,15 @@ def main(args: argparse.Namespace) -> int:
         if saved is not None and replay.reproduced:
             console.print_plain(f"replay: {outcome}")
         console.print_plain(f"replay: {replay.conclusion}")
-    if args.json:
-        summary = execution.results.summary()
-        summary |= {"identical": identical, "same_version": is_same_version if is_run else None}
-        summary |= {"valid": JSON_VALID[replay.valid], "tries": replay.tries, "reproduced": replay.reproduced}
-        summary["outcome"] = outcome if saved else None
-        sys.stdout.write(json.dumps(summary) + "\n")
+    summary = execution.results.summary()
+    summary |= {"identical": identical, "same_version": is_same_version if is_run else None}
+    summary |= {"valid": JSON_VALID[replay.valid], "tries": replay.tries, "reproduced": replay.reproduced}
+    summary |= {"outcome": outcome if saved else None, "cluster": plan.config.cluster}
     # A different history is our own bug only if nothing changed. A scenario is the user's code, which may have.
     is_unchanged = is_same_version and not plan.config.scenario and not args.system_options
     if identical is False and plan.config.repeatability == "exact" and is_unchanged:
-        return EXIT_INTERNAL
-    return EXIT_CODES[replay.valid]
+        return EXIT_INTERNAL, summary
+    return EXIT_CODES[replay.valid], summary
 
 
 def _check_arguments(source: Path, args: argparse.Namespace) -> None:
@@ -174,7 +201,7 @@ def _run(
         is_only_try = replay.tries_max <= 1 or (replay.tries == 1 and replay.reproduced)
         prints_this_try = replay.plan.config.repeatability != "exact" or replay.tries % TRIES_PER_LINE == 0
         if prints_this_try and not is_only_try:
-            finding = describe(result.signature) if result.is_failure else result.signature
+            finding = describe(result.signature) if result.is_failure else result.reason
             outcome = ", ".join(filter(None, (str(result.valid), one_line(finding))))
             console.print_plain(f"try {replay.tries} of {replay.tries_max}: {outcome}")
     return replay.shown

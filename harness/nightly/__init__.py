@@ -5,7 +5,8 @@ these phases:
 
     1. Saved failures are rechecked against today's system (`recheck`, and `harness.reproduce`).
     2. Each suite runs fresh (newly drawn) seeds for its share of the time (`schedule`).
-    3. Failing runs with the same signature form one finding. A new finding is saved at once, then shrunk.
+    3. Failing runs with the same signature form one finding. A new finding is saved at once, then shrunk. One of
+       a real cluster is first tried on virtual time, where it would replay exactly.
     4. Trials (reruns with varied timing) measure how often each failure reproduces. That rate decides how many
        passing trials are needed later to call the failure fixed.
 

@@ -11,6 +11,7 @@ and those that a killed process leaves behind must not say "valid".
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from dataclasses import dataclass, field
 from typing import Literal
 
@@ -21,6 +22,7 @@ from splitbrain.harness.errors import Valid
 from splitbrain.harness.nightly.settings import Suite
 from splitbrain.harness.reproduce.corpus import Saved
 from splitbrain.harness.reproduce.evidence import CONFIDENCE, Evidence
+from splitbrain.harness.reproduce.trials import Kind
 from splitbrain.harness.subjects.base import Result, reason_in
 
 PROBLEMS_MAX = 100
@@ -50,6 +52,10 @@ class Finding:
         is_crash: the failure is a node's crash, so its verdict is unknown rather than invalid.
         server_version: as the last recheck reported it.
         real_cluster: for a failure of the virtual cluster, whether a real one agrees, or why that is not known.
+        exact_form: for a failure of a real cluster, whether it recurs on virtual time, or why that is not known.
+        kinds, quotas: the kinds of trial that must pass, and how many of each.
+        uncovered: the kinds of trial that were given up, each with the reason.
+        notes: what has changed since it was measured.
     """
 
     suite: str
@@ -68,6 +74,11 @@ class Finding:
     is_crash: bool = False
     server_version: str | None = None
     real_cluster: str = ""
+    exact_form: str = ""
+    kinds: Sequence[Kind] = ()
+    quotas: dict[str, int] = field(default_factory=dict)
+    uncovered: dict[str, str] = field(default_factory=dict)
+    notes: list[str] = field(default_factory=list)
 
     @property
     def valid(self) -> Valid:
@@ -81,12 +92,37 @@ class Finding:
         """The counts of its trials, over all nightly runs."""
         return self.saved.failure.evidence if self.saved is not None else Evidence()
 
+    def passed(self, kind: Kind) -> int:
+        """Return how many trials of a kind have passed on the current code."""
+        return self.saved.failure.of_kind(kind.name).clean if self.saved is not None else 0
+
+    def missing(self, kind: Kind) -> int:
+        """Return how many more trials of a kind must pass."""
+        is_fixed = self.saved is not None and self.saved.failure.state == "fixed"
+        return 0 if is_fixed else max(0, self.quotas[kind.name] - self.passed(kind))
+
     @property
     def needed(self) -> int:
         """How many clean trials in a row are needed to call it fixed."""
-        return self.evidence.needed(
-            is_deterministic=self.saved is None or self.saved.plan.config.repeatability == "exact"
-        )
+        return self.evidence.clean + sum(map(self.missing, self.kinds))
+
+    @property
+    def coverage(self) -> list[str]:
+        """The notes, and for a failure that did not show, what its passing trials have covered and what not."""
+        if self.state not in ("not-reproduced", "fixed"):
+            return self.notes
+        counts: dict[str, list[str]] = {}
+        for kind in self.kinds:
+            title = (
+                f"{'new seeds of the suite' if kind.group == 'suite' else 'trials'} on {kind.config.cluster}"
+            )
+            quota = f" of {self.quotas[kind.name]}" if self.missing(kind) else ""
+            counts.setdefault(title, []).append(f"{kind.name} ({self.passed(kind)}{quota})")
+        return [
+            *self.notes,
+            *(f"passed {title}: {', '.join(parts)}" for title, parts in counts.items()),
+            *(f"not covered: {name} ({why})" for name, why in self.uncovered.items()),
+        ]
 
     @property
     def versions(self) -> str:
@@ -115,7 +151,7 @@ class Finding:
             "fixed": f"fixed (0 of {evidence.clean} trials failed, {CONFIDENCE:.0%} confidence)",
             "passes": "stays fixed",
         }[self.state]
-        text += f"; {self.real_cluster}" if self.real_cluster else ""
+        text = "; ".join(filter(None, (text, self.real_cluster, self.exact_form)))
         return text if self.accepted is None else f"{text}; accepted: {self.accepted}"
 
 

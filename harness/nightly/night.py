@@ -34,21 +34,26 @@ from msgspec.structs import replace
 
 import splitbrain
 from splitbrain.checkers.verdict.words import counted
+from splitbrain.harness import plan as plans
 from splitbrain.harness.campaign import pool
 from splitbrain.harness.campaign.loop import run_tasks
 from splitbrain.harness.clusters.real.host import scratch
-from splitbrain.harness.config import Config, Resolved
+from splitbrain.harness.config import Resolved
 from splitbrain.harness.errors import SetupError, SplitbrainError
-from splitbrain.harness.nightly import real_cluster, schedule
+from splitbrain.harness.nightly import real_cluster, schedule, suite_trials, tested_code
 from splitbrain.harness.nightly.findings import FAILING, Finding, Night, SuiteCampaign
 from splitbrain.harness.nightly.recheck import Recheck
 from splitbrain.harness.nightly.reports import sites_file
 from splitbrain.harness.nightly.settings import Settings, Suite
 from splitbrain.harness.plan import Plan
-from splitbrain.harness.record import store
+from splitbrain.harness.record import files, store
+from splitbrain.harness.record.failure import Failure
+from splitbrain.harness.record.results import find_results
 from splitbrain.harness.record.version import checkout_commit
-from splitbrain.harness.reproduce import corpus, trials
-from splitbrain.harness.reproduce.corpus import FailureRecord
+from splitbrain.harness.report.timeline import excerpt
+from splitbrain.harness.reproduce import corpus, exact_form, trials
+from splitbrain.harness.reproduce.corpus import FailureRecord, Saved
+from splitbrain.harness.reproduce.trials import Kind
 from splitbrain.harness.subjects import subject_of
 from splitbrain.harness.subjects.base import DISAGREEMENT, Result, StoredRun, Task
 from splitbrain.harness.subjects.prepare import prepare
@@ -63,13 +68,17 @@ SHRINKING_SHARE, MEASURING_SHARE = 0.4, 0.7
 SHRINK_S_MAX = 60.0  # for one failure
 #: The first `SHRUNK_LATE_MAX` failures get `SHRINK_S_MIN` even after the budget, so that the report has timelines.
 SHRINK_S_MIN, SHRUNK_LATE_MAX = 10.0, 3
+REAL_SHRINK_TRIES = 2  # for each candidate on real time
+#: On real time a good plan can pass by chance, so another replaces it only after so many passes.
+REAL_MISSES_MAX = 3
 RUNS_KEPT = 3  # run directories of one finding
 NEW_MAX = 100  # new findings in one nightly run
 SAVE_EVERY_S = 10.0
 #: Progress is logged every so many seconds, or after each such fraction of the budget if that is longer.
 PROGRESS_EVERY_S, PROGRESS_SHARE = 10.0, 0.1
 
-Owner = TypeVar("Owner")  # what a task is run for: a `Recheck` or a `SuiteCampaign`
+Owner = TypeVar("Owner")  # what a task is run for: a `Trial`, a `Recheck` or a `SuiteCampaign`
+Trial = tuple[Sequence[Recheck], Kind]  # the failures for which a run counts, and its kind
 Log = Callable[[str], None]
 Save = Callable[[Night], None]
 
@@ -124,11 +133,12 @@ class _NightRunner:
         self._suites = {suite.name: suite for suite in settings.suites}
         self._rechecks: list[Recheck] = []
         self._recheck_runs = 0
-        self._unexamined: list[
-            Recheck
-        ] = []  # failures that have shown, and are yet to be shrunk and measured
+        self._unexamined: list[Recheck] = []  # they have shown, and are yet to be shrunk and measured
+        self._suite_trials: dict[
+            str, tuple[list[Kind], str]
+        ] = {}  # each suite's kinds, and the digest of its code
         self._shrunk_count = 0
-        self._is_confirming = False
+        self._confirmation = ""  # in `confirm`, the stem of the files that it writes
         self._started_s = time.monotonic()
         self._saved_s = self._logged_s = 0.0
 
@@ -142,14 +152,24 @@ class _NightRunner:
         self._run_fresh_seeds(self._time_at(FRESH_END))
         self._explain()
         failing = [recheck for recheck in self._rechecks if recheck.finding.state in FAILING]
+        for recheck, campaign in itertools.product(failing, self._night.campaigns):
+            if recheck.finding.suite == campaign.suite.name:
+                tally = campaign.tally
+                recheck.record_seeds(
+                    tally.seeds - tally.thin + len(tally.checklist.results), tally.wall_seconds
+                )
         self._run_trials(failing, self._time_at(1.0))
         self._try_on_real_cluster()
         self._conclude()
 
     def confirm(self, names: Collection[str]) -> None:
-        self._is_confirming = True
+        self._confirmation = f"{files.CONFIRMATION}{dt.datetime.now(dt.UTC):%Y%m%dT%H%M%S-%f}"
+        self._fit_suites()
+        self._night.campaigns = []
         rechecks = [recheck for recheck in self._load_corpus() if recheck.saved.name in names]
-        self._night.campaigns, self._night.findings = [], [recheck.finding for recheck in rechecks]
+        self._night.findings = [recheck.finding for recheck in rechecks]
+        if rechecks:
+            self._log(self._estimate())
         self._recheck_saved(rechecks, self._time_at(1.0))
         self._conclude()
 
@@ -189,7 +209,12 @@ class _NightRunner:
             elif (suite := self._suites.get(saved.failure.suite)) is not None:
                 failure = saved.failure
                 finding = Finding(
-                    suite.name, saved.name, failure.signature, "unclear", failure.since, saved=saved
+                    suite.name,
+                    saved.name,
+                    failure.signature,
+                    "unclear",
+                    failure.since,
+                    saved=saved._replace(confirmation=self._confirmation),
                 )
                 recheck = self._track(finding)
                 if suite.rechecks(saved.name):
@@ -205,106 +230,158 @@ class _NightRunner:
         """Adapt a saved failure's plans to its suite's current settings, and register a `Recheck` for it."""
         suite, saved = self._suites[finding.suite], finding.saved
         assert saved is not None, "only saved failures are rechecked"
-        original = saved.original and suite.applied_to(saved.original)
-        finding.saved = saved._replace(plan=suite.applied_to(saved.plan), original=original)
+        finding.saved = saved.with_plans(suite.applied_to)._replace(exact=None)
+        if saved.exact is not None:
+            try:
+                exact = _exact_suite(suite).applied_to(saved.exact)
+                subject_of(exact.config).validate(exact)
+                finding.saved = finding.saved._replace(exact=exact)
+            except SplitbrainError as error:
+                finding.uncovered[trials.EXACT] = str(error)
         finding.accepted = self._settings.reason_to_accept(finding.name, finding.signature)
-        self._rechecks.append(Recheck(finding, schedule.task_of(suite, is_long=False)))
+        if suite.name not in self._suite_trials:
+            code = tested_code.digest(self._settings, suite, finding.saved.plan)
+            self._suite_trials[suite.name] = suite_trials.kinds_of(suite), code
+        self._rechecks.append(Recheck(finding, *self._suite_trials[suite.name]))
         return self._rechecks[-1]
 
     def _recheck_saved(self, rechecks: Sequence[Recheck], until_s: float) -> None:
         self._run_saved_plans(rechecks)
+        for recheck in rechecks:
+            for note in recheck.finding.notes:
+                self._log(f"saved failure {recheck.saved.name}: {note}")
         self._run_trials(rechecks, until_s)
         for recheck in rechecks:
-            if not self._is_confirming:
+            if not self._confirmation:
                 self._log(f"saved failure {recheck.saved.name}: {recheck.finding.status}")
-            # The saved failure did not show, but one of its runs failed in another way: that is a finding of its own.
-            if recheck.other_failure is not None and recheck.finding.state not in FAILING:
-                self._add_failure(recheck.finding.suite, *recheck.other_failure)
-
-    def _wants_trial(self, recheck: Recheck) -> bool:
-        """A rate is measured only after shrinking, which changes it."""
-        return recheck.wants_trial and recheck not in self._unexamined
+        # A saved failure did not show, but one of its runs failed in another way: that is a finding of its own.
+        shown = {
+            (finding.suite, finding.signature) for finding in self._night.findings if finding.state in FAILING
+        }
+        others = {
+            (recheck.finding.suite, signature): run
+            for recheck in rechecks
+            if recheck.finding.state not in FAILING
+            for signature, run in recheck.other_failures.items()
+        }
+        for (suite, signature), run in others.items():
+            if (suite, signature) not in shown:
+                self._add_failure(suite, *run)
 
     def _run_saved_plans(self, rechecks: Sequence[Recheck]) -> None:
-        """Run the best reproduction of each failure, then the original of those that did not fail."""
-        # `exact_tasks` lists the best reproduction, then the plan that first failed if that is a different one.
-        for plan_index in (0, 1):
-            waiting = [recheck for recheck in rechecks if recheck.finding.state not in FAILING]
-            for group in _split_by_parallelism(waiting):
-                jobs = [
-                    (recheck, task)
-                    for recheck in group
-                    for task in trials.exact_tasks(recheck.saved)[plan_index : plan_index + 1]
-                ]
-                if plan_index == 0:
-                    self._log(f"rechecking {counted(len(group), 'saved failure')}")
-                self._recheck(jobs, group, is_trial=False)
+        """Run the plans of each failure as they are, the cheapest first, until one fails."""
+        if rechecks:
+            self._log(f"rechecking {counted(len(rechecks), 'saved failure')}")
+        queues = [[(recheck, kind, kind.plan) for kind in recheck.kinds if kind.plan] for recheck in rechecks]
+        for turn, is_parallel in itertools.product(itertools.zip_longest(*queues), (True, False)):
+            jobs = [
+                (((recheck,), kind), trials.task_of(plan))
+                for recheck, kind, plan in filter(None, turn)
+                if kind.is_parallel is is_parallel and recheck.finding.state not in FAILING
+            ]
+            if jobs:
+                self._recheck(jobs, is_parallel=is_parallel, is_trial=False)
 
     def _run_trials(self, rechecks: Sequence[Recheck], until_s: float) -> None:
-        """Run trials until `until_s`, each for the failure that wants one and has had the least time.
-
-        The parallel group and the real-time group (`_split_by_parallelism`) split the time evenly.
-        """
-        groups = _split_by_parallelism(rechecks)
-        for position, group in enumerate(groups):
+        """Run trials until `until_s`. Those that can run in parallel come first, but leave half of the time."""
+        for is_parallel, share in ((True, 0.5), (False, 1.0), (True, 1.0)):
             now_s = time.monotonic()
-            ends_s = now_s + (until_s - now_s) / (len(groups) - position)
-
-            def jobs(
-                group: Sequence[Recheck] = group, ends_s: float = ends_s
-            ) -> Iterator[tuple[Recheck, Task]]:
-                while waiting := list(filter(self._wants_trial, group)):
-                    if time.monotonic() >= ends_s:
-                        return
-                    recheck = min(waiting, key=lambda candidate: candidate.finding.seconds)
-                    yield recheck, recheck.next_trial()
-
+            ends_s = now_s + share * (until_s - now_s)
             # The last results of a batch may call for more trials.
-            while time.monotonic() < ends_s and any(map(self._wants_trial, group)):
-                self._recheck(jobs(), group, is_trial=True)
-                if self._night.has_disagreement:
-                    return
+            while not self._night.has_disagreement:
+                jobs = self._trials(rechecks, ends_s, is_parallel=is_parallel)
+                if (first := next(jobs, None)) is None:
+                    break
+                self._recheck(itertools.chain([first], jobs), is_parallel=is_parallel, is_trial=True)
 
-    def _recheck(
-        self, jobs: Iterable[tuple[Recheck, Task]], group: Sequence[Recheck], *, is_trial: bool
-    ) -> None:
-        """Run tasks for the saved failures in `group`, record the results, and keep or delete each run's directory."""
-        for recheck, task, result in self._run_jobs(
-            jobs, is_parallel=_is_parallel(group[0].saved.plan.config)
-        ):
+    def _trials(
+        self, rechecks: Sequence[Recheck], until_s: float, *, is_parallel: bool
+    ) -> Iterator[tuple[Trial, Task]]:
+        """Yield trials, each for the failure that wants one and has had the least time.
+
+        A new seed of a suite counts for all its failures. A rate is measured only after shrinking, which changes it.
+        """
+        while time.monotonic() < until_s:
+            wanted = {
+                recheck: kind
+                for recheck in rechecks
+                if recheck not in self._unexamined and (kind := recheck.next_kind(is_parallel=is_parallel))
+            }
+            if not wanted:
+                return
+            recheck = min(wanted, key=lambda candidate: candidate.finding.seconds)
+            kind = wanted.pop(recheck)
+            others = [
+                other
+                for other in wanted
+                if kind.group == "suite" and other.finding.suite == recheck.finding.suite
+            ]
+            for other in others:
+                other.expect(kind)
+            yield ((recheck, *others), kind), recheck.next_trial(kind)
+
+    def _recheck(self, jobs: Iterable[tuple[Trial, Task]], *, is_parallel: bool, is_trial: bool) -> None:
+        """Run tasks for saved failures, record the results, and keep or delete each run's directory."""
+        for (rechecks, kind), task, result in self._run_jobs(jobs, is_parallel=is_parallel):
             self._recheck_runs += 1
-            was_failing = recheck.finding.state in FAILING
-            shows_failure = recheck.add(task, result, is_trial=is_trial)
-            if not shows_failure:
-                # A run that failed in another way may become a separate finding, which needs its directory.
-                is_other_failure = recheck.other_failure is not None and recheck.other_failure[1] is result
-                if result.run_dir is not None and not is_other_failure:
-                    store.discard(Path(result.run_dir))
-            elif was_failing:
+            is_needed = False
+            for recheck in rechecks:
+                was_failing = recheck.finding.state in FAILING
+                if not recheck.add(kind, task, result, is_trial=is_trial):
+                    # A run that failed in another way may become a separate finding, which needs its directory.
+                    is_needed |= recheck.other_failures.get(result.signature) == (task, result)
+                    continue
+                is_needed = True
+                if not was_failing:
+                    recheck.finding.notes.append(
+                        f"it recurred on {kind.config.cluster}, in a run of this kind: {kind.name}"
+                    )
+                    self._on_reproduction(recheck, task, result)
+                    continue
                 if not is_trial:
                     recheck.record_original(result)
                 self._keep_run(recheck.finding, result)
-            else:
-                self._on_reproduction(recheck, task, result)
+            if result.run_dir is not None and not is_needed:
+                store.discard(Path(result.run_dir))
 
     def _on_reproduction(self, recheck: Recheck, task: Task, result: Result) -> None:
         """Handle a saved failure's first sighting in this nightly run: keep the run, and save its plan if it is new."""
-        finding = recheck.finding
+        finding, saved = recheck.finding, recheck.saved
         finding.accepted = finding.accepted or self._settings.reason_to_accept(
             finding.name, finding.signature
         )
-        if finding not in self._night.findings:  # another shard rechecks it
+        # Another shard may recheck it. `confirm` reports an open failure only if it was asked to.
+        if finding not in self._night.findings and (finding.state == "back" or not self._confirmation):
             self._night.findings.append(finding)
-        is_new_plan = task.plan != trials.task_of(recheck.saved.plan).plan
-        # Also save a missing story, except in the simulator, where only shrinking writes one.
-        if is_new_plan or not (recheck.saved.story or task.config.repeatability == "exact"):
-            with self._writing():
-                finding.saved = corpus.update(
-                    recheck.saved, *_reproduction(self._suites[finding.suite], task, result)
-                )
-        self._queue_for_examination(recheck, result, is_unshrunk=is_new_plan or not recheck.saved.story)
+        finding.story = _story(result)
+        known = {
+            kind.name for kind in recheck.kinds if kind.plan and task.plan == trials.task_of(kind.plan).plan
+        }
+        is_exact_form = trials.is_parallel(task.config) and not trials.is_parallel(saved.plan.config)
+        if self._confirmation:
+            is_better = not known and not is_exact_form
+        elif is_exact_form:
+            is_better = not known
+        else:
+            has_missed = trials.is_parallel(task.config) or recheck.misses >= REAL_MISSES_MAX
+            is_better = not saved.story or (trials.BEST not in known and has_missed)
+        if is_better:
+            recheck.update_record(needs_shrinking=True)
+            self._save_plan(recheck, _reproduction(task, result), finding.story, is_exact_form=is_exact_form)
+        recheck.record_original(result)
+        self._unexamined.append(recheck)
         self._keep_run(finding, result)
         self._checkpoint(at_once=True)
+
+    def _save_plan(self, recheck: Recheck, plan: Plan, story: str, *, is_exact_form: bool) -> None:
+        suite = self._suites[recheck.finding.suite]
+        with self._writing():
+            if is_exact_form:
+                recheck.replace_plans(
+                    corpus.update_exact(recheck.saved, _exact_suite(suite).applied_to(plan), story)
+                )
+            else:
+                recheck.replace_plans(corpus.update(recheck.saved, suite.applied_to(plan), story))
 
     def _conclude(self) -> None:
         """Mark failures as fixed, except those that share a suite or a signature with a new finding.
@@ -330,7 +407,7 @@ class _NightRunner:
             group = {
                 campaign.suite.name: campaign
                 for campaign in campaigns
-                if _is_parallel(campaign.suite.config) is is_parallel
+                if trials.is_parallel(campaign.suite.config) is is_parallel
             }
             if not group:
                 continue
@@ -353,6 +430,8 @@ class _NightRunner:
             batch = itertools.chain([first], until_failure())
             for campaign, task, result in self._run_jobs(batch, is_parallel=is_parallel):
                 finding = self._add_failure(campaign.suite.name, task, result) if result.is_failure else None
+                for recheck in self._rechecks:
+                    recheck.seeds_failed += recheck.finding is finding
                 if finding is not None and campaign.first_failure_s is None:
                     campaign.first_failure_s = time.monotonic() - self._started_s
                 is_accepted = finding is not None and finding.accepted is not None
@@ -403,14 +482,15 @@ class _NightRunner:
         failure = FailureRecord(
             suite=suite, signature=result.signature, since=night.day, found_by=splitbrain.__version__,
             commit=night.commit, server_version=result.server_version, version=corpus.VERSION,
-            programs=result.programs,
+            programs=result.programs, needs_shrinking=True,
         )  # fmt: skip
+        finding.story = _story(result)
         with self._writing():
-            finding.saved = corpus.save(
-                self._settings.failures, failure, *_reproduction(self._suites[suite], task, result)
-            )
+            plan = self._suites[suite].applied_to(_reproduction(task, result))
+            finding.saved = corpus.save(self._settings.failures, failure, plan, finding.story)
             finding.name = finding.saved.name
-            self._queue_for_examination(self._track(finding), result, is_unshrunk=True)
+            self._unexamined.append(self._track(finding))
+            self._unexamined[-1].record_original(result)
         night.findings.append(finding)
         self._log(f"new failure: {describe(finding.signature)}; saved as {finding.name}")
         self._checkpoint(at_once=True)
@@ -447,53 +527,105 @@ class _NightRunner:
 
     # -- shrinking and explaining ---------------------------------------------------------------------------------
 
-    def _queue_for_examination(self, recheck: Recheck, result: Result, *, is_unshrunk: bool) -> None:
-        recheck.record_original(result)
-        if is_unshrunk and recheck.saved.plan.config.cluster_kind.has_virtual_time:
-            recheck.set_needs_shrinking(is_needed=True)
-        self._unexamined.append(recheck)
-
     def _examine(self) -> None:
         """Shrink and measure the failures that have just shown. Without a rate, a fix would need many more trials."""
         rechecks, self._unexamined = self._unexamined, []
-        unshrunk = [recheck for recheck in rechecks if recheck.failure.needs_shrinking]
-        until_s = self._time_after(SHRINKING_SHARE)
-        for position, recheck in enumerate(unshrunk):
-            left_s = (until_s - time.monotonic()) / (len(unshrunk) - position)
-            left_s = max(left_s, SHRINK_S_MIN) if self._shrunk_count < SHRUNK_LATE_MAX else left_s
-            if left_s > 0:
-                self._shrunk_count += 1
-                self._shrink(recheck, min(left_s, SHRINK_S_MAX))
+        for recheck in rechecks:
+            recheck.finding.exact_form = recheck.failure.exact_form
+        waiting = [
+            recheck
+            for recheck in rechecks
+            if recheck.failure.needs_shrinking or _lacks_exact_tries(recheck.saved)
+        ]
+        for position, recheck in enumerate(waiting):
+            least_s = SHRINK_S_MIN if self._shrunk_count < SHRUNK_LATE_MAX else 0.0
+            self._shrunk_count += 1
+            allowance = partial(self._allowance, len(waiting) - position)
+            if _lacks_exact_tries(recheck.saved):
+                self._find_exact_form(recheck, allowance(least_s))
+            if recheck.failure.needs_shrinking:
+                is_done = recheck.saved.exact is None or self._shrink(
+                    recheck, allowance(least_s), is_exact_form=True
+                )
+                is_done &= self._shrink(recheck, allowance(0.0 if recheck.saved.exact else least_s))
+                recheck.update_record(needs_shrinking=not is_done)
         self._run_trials(rechecks, self._time_after(MEASURING_SHARE))
 
-    def _shrink(self, recheck: Recheck, seconds: float) -> None:
+    def _allowance(self, failures_left: int, least_s: float) -> float:
+        """Return the seconds for one step of an examination."""
+        share_s = (self._time_after(SHRINKING_SHARE) - time.monotonic()) / failures_left
+        return min(max(share_s, least_s), SHRINK_S_MAX)
+
+    def _find_exact_form(self, recheck: Recheck, seconds: float) -> None:
+        """Try a real cluster's failure on virtual time. Without a conclusion, the next nightly run tries again."""
         saved, finding = recheck.saved, recheck.finding
+        failure = _stored_failure(finding.run_dir)
+        try:
+            config = exact_form.config_of(saved.plan.config)
+            tasks = exact_form.tries(saved, config, failure and failure.key, self._night.seed)
+            subject_of(config).validate((first := next(tasks)).draw())
+        except SplitbrainError as error:
+            finding.exact_form = f"not tried on virtual time: {error}"
+            return
+        until_s, results = time.monotonic() + seconds, []
+        jobs = itertools.takewhile(
+            lambda _: recheck.saved.exact is None and time.monotonic() < until_s,
+            ((recheck, task) for task in itertools.chain([first], tasks)),
+        )
+        for _, task, result in self._run_jobs(jobs, is_parallel=True):
+            results.append(result)
+            if recheck.saved.exact is None and saved.failure.signature_in(result) == result.signature:
+                recheck.update_record(needs_shrinking=True)
+                self._save_plan(recheck, task.draw(), "", is_exact_form=True)
+                recheck.record_original(result)
+        finding.exact_form, is_final = exact_form.conclusion(recheck.saved, config.cluster, results)
+        recheck.update_record(exact_form=finding.exact_form if is_final else "")
+        self._log(f"saved failure {finding.name}: {finding.exact_form}")
+
+    def _shrink(self, recheck: Recheck, seconds: float, *, is_exact_form: bool = False) -> bool:
+        """Shrink the best plan or the exact form; return whether later nightly runs can leave it as it is."""
+        saved, finding = recheck.saved, recheck.finding
+        plan = saved.exact if saved.exact is not None and is_exact_form else saved.plan
+        if seconds <= 0:
+            return False
         with scratch.temporary("shrink") as directory:
-            # The stored run of a virtual failure saves running its plan once more.
-            stored = None
-            if finding.run_dir and saved.plan.config.cluster_kind.is_traced:
-                stored = StoredRun(Path(finding.run_dir), Path(directory), 1, lambda _step: None)
-            reduction = subject_of(saved.plan.config).shrink(saved.plan, seconds, stored)
+            start, stored = self._start_of_shrinking(recheck, plan, Path(directory))
+            reduction = subject_of(plan.config).shrink(start, seconds, stored)
         if reduction is not None and reduction.is_interrupted and not reduction.search.cases:
             raise KeyboardInterrupt
         if reduction is None or (stored and not reduction.search.cases):
-            recheck.set_needs_shrinking(is_needed=seconds < SHRINK_S_MAX)
-            return
-        finding.story = reduction.story
-        with self._writing():
-            finding.saved = corpus.update(saved, reduction.plan, reduction.story)
+            return seconds >= SHRINK_S_MAX
+        finding.story = finding.story if is_exact_form else reduction.story
+        self._save_plan(recheck, reduction.plan, reduction.story, is_exact_form=is_exact_form)
         self._log(
-            f"saved failure {finding.name}: shrunk from {_size_text(saved.plan)} to {_size_text(reduction.plan)}"
+            f"saved failure {finding.name}: shrunk from {_size_text(plan)} to {_size_text(reduction.plan)} on "
+            f"{plan.config.cluster}"
         )
         if reduction.is_interrupted:
             raise KeyboardInterrupt
-        recheck.set_needs_shrinking(is_needed=seconds < SHRINK_S_MAX and not reduction.search.is_complete)
         self._checkpoint(at_once=True)
-        if (
-            saved.plan.config.repeatability == "checked"
-        ):  # record its events; `_explain` does so in the simulator
-            task = replace(trials.task_of(recheck.saved.plan), keep=False)
-            self._recheck([(recheck, task)], [recheck], is_trial=False)
+        if is_exact_form or plan.config.repeatability == "checked":
+            # Record its events, as `_explain` does for a simulated suite.
+            kind = recheck.kinds[0]
+            task = replace(trials.task_of(kind.plan or plan), keep=False)
+            self._recheck([(((recheck,), kind), task)], is_parallel=True, is_trial=False)
+        return seconds >= SHRINK_S_MAX or reduction.search.is_complete or not trials.is_parallel(plan.config)
+
+    def _start_of_shrinking(
+        self, recheck: Recheck, plan: Plan, directory: Path
+    ) -> tuple[Plan, StoredRun | None]:
+        """Return the plan to shrink and, for real servers, a run of it. A stored one saves running it once more."""
+        kind, run_dir = plan.config.cluster_kind, recheck.finding.run_dir
+        if kind.is_simulated or plan is recheck.saved.exact:
+            return plan, None
+        if kind.is_traced:
+            return plan, StoredRun(Path(run_dir), directory, 1, lambda _step: None) if run_dir else None
+        stored = StoredRun(recheck.saved.directory, directory, REAL_SHRINK_TRIES, lambda _step: None)
+        if run_dir and not trials.is_parallel(
+            (ran := plans.read(Path(run_dir, files.PLAN), allow_code=True)).config
+        ):
+            return self._suites[recheck.finding.suite].applied_to(ran), stored._replace(run_dir=Path(run_dir))
+        return plan, stored
 
     def _explain(self) -> None:
         """Give each deterministic failure a run directory and a timeline, from today's code."""
@@ -540,8 +672,8 @@ class _NightRunner:
         if self._night.has_disagreement:
             return
         # A queued run of real servers would start long after it was chosen.
-        is_quick = is_parallel and not any(
-            suite.config.cluster_kind.is_traced for suite in self._suites.values()
+        is_quick = is_parallel and all(
+            exact_form.runs_in_simulator(suite.config) for suite in self._suites.values()
         )
         workers = pool.local_workers(self._jobs if is_parallel else 1, queued=int(is_quick))
         with contextlib.closing(run_tasks(tasks(), workers, idle=self._checkpoint)) as results:
@@ -568,10 +700,9 @@ class _NightRunner:
             self._saved_s = night.seconds
             self._write_evidence()
             self._save(night)
-        if self._is_confirming and night.seconds - self._logged_s >= PROGRESS_EVERY_S:
+        if self._confirmation and night.seconds - self._logged_s >= PROGRESS_EVERY_S:
             self._logged_s = night.seconds
-            for finding in (finding for finding in night.findings if finding.state not in FAILING):
-                self._log(f"{finding.name}: {finding.evidence.clean} of {finding.needed} trials have passed")
+            self._log(self._estimate())
         elif night.seconds - self._logged_s >= max(
             PROGRESS_EVERY_S, self._settings.budget_s * PROGRESS_SHARE
         ):
@@ -582,10 +713,32 @@ class _NightRunner:
             )
             self._log(f"{rechecks}{counted(runs, 'new seed')} tested in {night.seconds:.0f} s")
 
-    def _write_evidence(self) -> None:
-        """Save each failure's record (`failure.json`) that has changed since it was last written."""
+    def _estimate(self) -> str:
+        """Say how many trials `confirm` has yet to run, and for how long. Failures share their suite's seeds."""
+        left: dict[tuple[str, str], tuple[int, float]] = {}
         for recheck in self._rechecks:
-            if recheck.failure != recheck.written:
+            finding = recheck.finding
+            for kind in (
+                finding.kinds if finding in self._night.findings and finding.state not in FAILING else ()
+            ):
+                key = finding.suite if kind.group == "suite" else finding.name, kind.name
+                seconds = recheck.seconds_left(kind) / (self._jobs if kind.is_parallel else 1)
+                left[key] = max(left.get(key, (0, 0.0)), (finding.missing(kind), seconds))
+        count, seconds = (
+            sum(count for count, _ in left.values()),
+            sum(seconds for _, seconds in left.values()),
+        )
+        duration = f"{max(seconds, 1):.0f} s" if seconds < 100 else f"{seconds / 60:.0f} min"
+        is_over = time.monotonic() + seconds > self._time_at(1.0)
+        remark = "; that exceeds --budget, and the next `confirm` of this code continues" if is_over else ""
+        return f"{counted(count, 'more trial')} must pass, which will take about {duration}{remark}"
+
+    def _write_evidence(self) -> None:
+        """Save the record of each failure that was rechecked or seen, if it has changed since it was last written."""
+        for recheck in self._rechecks:
+            if recheck.failure != recheck.written and (
+                recheck.finding.count or recheck.finding in self._night.findings
+            ):
                 with self._writing():
                     recheck.written = corpus.mark(recheck.saved, recheck.failure).failure
 
@@ -598,30 +751,36 @@ class _NightRunner:
             self._night.add_problem(str(error))
 
 
-def _is_parallel(config: Config) -> bool:
-    """Whether runs can share the machine: they are on simulated time, so CPU load does not affect them."""
-    return config.repeatability != "statistical"
+def _exact_suite(suite: Suite) -> Suite:
+    """Return a suite as the exact forms of its failures run it, or raise `ConfigError`."""
+    return replace(suite, config=exact_form.config_of(suite.config))
 
 
-def _split_by_parallelism(rechecks: Sequence[Recheck]) -> list[list[Recheck]]:
-    """Split failures into those that can run in parallel and those on real time; omit an empty group."""
-    groups = (
-        [recheck for recheck in rechecks if _is_parallel(recheck.saved.plan.config) is is_parallel]
-        for is_parallel in (True, False)
+def _lacks_exact_tries(saved: Saved) -> bool:
+    return not (saved.plan.config.cluster_kind.has_virtual_time or saved.exact or saved.failure.exact_form)
+
+
+def _reproduction(task: Task, result: Result) -> Plan:
+    """Return the plan to save for a failing run."""
+    return trials.reproduction_of(task.draw(), Path(result.run_dir)) if result.run_dir else task.draw()
+
+
+def _stored_failure(run_dir: str | None) -> Failure | None:
+    results = find_results(Path(run_dir)) if run_dir else None
+    return results.failure if results else None
+
+
+def _story(result: Result) -> str:
+    """Return the timeline and the checks' output of a stored run. A simulated run gets its story when it is shrunk."""
+    if result.run_dir is None:
+        return ""
+    failure = _stored_failure(result.run_dir)
+    timeline = (
+        ["From cause to symptom:", *excerpt.read(Path(result.run_dir), failure).lines(), ""]
+        if failure
+        else []
     )
-    return [group for group in groups if group]
-
-
-def _reproduction(suite: Suite, task: Task, result: Result) -> tuple[Plan, str]:
-    """Return the plan and the story to save for a failing run.
-
-    In the simulator the story is empty until shrinking makes a timeline. Elsewhere it is the checks' output.
-    """
-    plan = suite.applied_to(task.draw())
-    if result.run_dir is not None:
-        plan = trials.reproduction_of(plan, Path(result.run_dir))
-    story = "" if plan.config.cluster_kind.is_simulated else "".join(f"{line}\n" for line in result.evidence)
-    return plan, story
+    return "".join(f"{line}\n" for line in (*timeline, *result.evidence))
 
 
 def _size_text(plan: Plan) -> str:

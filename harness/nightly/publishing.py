@@ -9,7 +9,7 @@ conflict. A waiting folder is dropped once the tested branch has changed that fo
 or the user edited or removed the folder. Neither the branch nor the index of the checkout is touched.
 
 If two jobs changed the same folder, the job that saw the failure wins over the job whose runs missed it, whichever
-publishes last.
+publishes last. The files that `splitbrain confirm` has added meanwhile always stay.
 """
 
 from __future__ import annotations
@@ -27,7 +27,7 @@ import msgspec
 
 from splitbrain.checkers.verdict.text import one_line
 from splitbrain.harness.errors import ConfigError, SetupError
-from splitbrain.harness.record.files import FAILURE
+from splitbrain.harness.record.files import CONFIRMATION, FAILURE
 from splitbrain.harness.reproduce.corpus import STILL_FAILS, FailureRecord
 
 REMOTE = "origin"
@@ -132,6 +132,12 @@ class Repository:
                 if _is_overruled(*(self._failure_in(tree, folder, start) for tree in (start, ours, theirs)))
             }
             tree = self._overlay(theirs, ours, changed - overruled)
+            confirmations = [
+                file
+                for file in self._changed_files(start, theirs)
+                if Path(file).name.startswith(CONFIRMATION)
+            ]
+            tree = self._overlay(tree, theirs, confirmations)
             commit = self._git("commit-tree", tree, "-p", branch_tip, "-m", SUBJECT)
             # Push. With `lease`, a push to the side branch fails if another job has moved it since our fetch.
             lease = f"--force-with-lease=refs/heads/{self.side_branch}:{side.commit}"
@@ -171,13 +177,15 @@ class Repository:
         fork = self._git("log", "-1", "--first-parent", "--format=%P", f"--grep=^{SUBJECT}$", commit) or base
         return _SideBranch(commit, self._changed_folders(fork, commit) - self._changed_folders(fork, base))
 
+    def _changed_files(self, old: str, new: str) -> list[str]:
+        return self._git("diff-tree", "-r", "--name-only", "-z", old, new, "--", self._corpus_path).split(
+            "\0"
+        )[:-1]
+
     def _changed_folders(self, old: str, new: str) -> frozenset[str]:
         """Return the folders of the failures in which two trees differ."""
-        names = self._git("diff-tree", "-r", "--name-only", "-z", old, new, "--", self._corpus_path).split(
-            "\0"
-        )
         depth = len(Path(self._corpus_path).parts) + 1
-        return frozenset("/".join(name.split("/")[:depth]) for name in names if name)
+        return frozenset("/".join(name.split("/")[:depth]) for name in self._changed_files(old, new))
 
     def _failure_in(self, tree: str, folder: str, start: str) -> FailureRecord | None:
         """Return a failure's record in a tree; None if it is missing or damaged there.

@@ -1,7 +1,7 @@
 """The recheck of one saved failure during a nightly run: which run comes next, and what the results mean.
 
 The failure's saved plans run first. Then come trials, which are reruns with varied timing (`harness.reproduce`),
-until the failure shows or enough trials are clean, meaning that the check that had failed passes. Once the failure has
+until the failure shows or enough of each kind (`quotas`) are clean: the check that had failed passes. Once it has
 shown, further trials measure its rate. Whether it is fixed is decided only at the end of the nightly run, because a
 newly drawn seed may still show it.
 
@@ -14,16 +14,17 @@ sighting.
 from __future__ import annotations
 
 import datetime as dt
+from collections import Counter
 from collections.abc import Sequence
 
 from msgspec.structs import replace
 
-from splitbrain.harness.nightly import real_cluster
+from splitbrain.harness.nightly import quotas, real_cluster
 from splitbrain.harness.nightly.findings import FAILING, Finding
-from splitbrain.harness.reproduce import trials
+from splitbrain.harness.reproduce import failpoints, trials
 from splitbrain.harness.reproduce.corpus import VERSION, FailureRecord, Saved
 from splitbrain.harness.reproduce.evidence import Evidence
-from splitbrain.harness.reproduce.trials import Outcome
+from splitbrain.harness.reproduce.trials import Kind, Outcome
 from splitbrain.harness.subjects.base import Result, Task
 from splitbrain.harness.subjects.environment import environment_of
 
@@ -32,32 +33,52 @@ from splitbrain.harness.subjects.environment import environment_of
 MEASURED_TIMES = {True: 10, False: 5}
 #: ...and for at most this many seconds in each nightly run.
 MEASURE_S = {True: 10.0, False: 300.0}
-#: Trials stop for this nightly run after this many in a row that neither show the failure nor are clean.
-USELESS_MAX = {True: 40, False: 5}
+# The keys of these are `Config.repeatability`.
+#: A kind of trial is given up after this many in a row that neither show the failure nor are clean.
+USELESS_MAX = {"exact": 40, "checked": 10, "statistical": 4}
+#: Until a kind of trial has been timed: the seconds for a run's start and end, and for each second of its plan.
+GUESSED_SECONDS = {"exact": (0.1, 0.03), "checked": (1.5, 0.3), "statistical": (5.0, 1.0)}
 
 
 class Recheck:
     """One nightly run's work on one failure. It updates the finding in memory; `night` writes that to the corpus.
 
     Args:
-        fresh: the template of the suite's tasks, for trials with a newly drawn plan.
+        suite_kinds: the kinds of trial that run new seeds of its suite.
+        code: the digest of the code under test. Trials that passed on other code no longer count.
 
     Attributes:
         finding: the failure's state so far.
-        other_failure: the first run that failed with another signature. It becomes a separate finding, unless the
-            rechecked failure still fails too.
-        written: `failure.json` as it is on disk.
+        other_failures: the first run for each other signature. It becomes a separate finding, unless the rechecked
+            failure still fails too.
+        written: the record as it is on disk.
+        misses: how often `plan.json` has passed in this nightly run.
+        seeds_failed: how many of the suite's fresh seeds have shown it.
     """
 
-    def __init__(self, finding: Finding, fresh: Task) -> None:
+    def __init__(self, finding: Finding, suite_kinds: Sequence[Kind], code: str) -> None:
         self.finding = finding
-        self.other_failure: tuple[Task, Result] | None = None
+        self.other_failures: dict[str, tuple[Task, Result]] = {}
         self.written = self.failure
-        self._fresh_template = fresh
-        self._is_deterministic = self.saved.plan.config.repeatability == "exact"
-        self._in_flight = 0  # trials whose results have not arrived
-        self._useless_in_a_row = 0  # runs that neither showed the failure nor were clean
+        self.misses = self.seeds_failed = 0
+        self._suite_kinds, self._code = suite_kinds, code
+        self._in_flight: Counter[str] = Counter()  # by kind: trials whose results have not arrived
+        self._turns = Counter(
+            {name: counts.clean + counts.trials for name, counts in self.failure.by_kind.items()}
+        )
+        self._useless_in_a_row: Counter[str] = Counter()
+        self._excused: set[str] = set()  # the kinds that were given up, and that "fixed" can do without
+        self._unfired: list[str] | None = None  # see `trials.kinds_of`
         self._measured_s = 0.0  # spent on trials after the failure had shown
+        if finding.state in FAILING:
+            self.update_record(code=code, failing_code=code)
+        elif self.failure.state == "open" and self.failure.code != code:
+            if clean := self.failure.evidence.clean:
+                finding.notes.append(
+                    f"the code has changed, so its earlier passing trials ({clean}) no longer count"
+                )
+            finding.saved = self.saved._replace(failure=replace(self.failure.reopened(), code=code))
+        self._plan_trials()
 
     @property
     def saved(self) -> Saved:
@@ -67,124 +88,229 @@ class Recheck:
 
     @property
     def failure(self) -> FailureRecord:
-        """The current content of `failure.json`, written or not."""
+        """The current record, written or not."""
         return self.saved.failure
 
-    def _update_record(self, **fields: object) -> None:
+    def update_record(self, **fields: object) -> None:
         self.finding.saved = self.saved._replace(failure=replace(self.failure, **fields))
 
-    @property
-    def wants_trial(self) -> bool:
-        """Whether another trial would add to what is known."""
-        evidence, is_deterministic = self.failure.evidence, self._is_deterministic
-        if self.failure.state == "fixed" or self._useless_in_a_row >= USELESS_MAX[is_deterministic]:
-            return False
-        if self.finding.state in FAILING:
-            return (
-                evidence.reproduced < MEASURED_TIMES[is_deterministic]
-                and self._measured_s < MEASURE_S[is_deterministic]
-            )
-        return evidence.clean + self._in_flight < self.finding.needed
+    def replace_plans(self, saved: Saved) -> None:
+        """Continue with other plans, and forget the rates that were measured on those that they replace."""
+        old = {kind.name: kind.plan for kind in self.kinds}
+        self.finding.saved, self._unfired = saved, None
+        changed = {kind.name for kind in trials.kinds_of(saved) if kind.plan != old.get(kind.name)}
+        self.update_record(
+            by_kind={name: counts for name, counts in self.failure.by_kind.items() if name not in changed}
+        )
+        self._plan_trials()
 
-    def next_trial(self) -> Task:
+    def _plan_trials(self) -> None:
+        self.kinds = [*trials.kinds_of(self.saved, self._unfired), *self._suite_kinds]
+        # A saved plan without a weight has no trials.
+        kinds = [
+            kind
+            for kind in self.kinds
+            if (kind.weight or kind.plan is None) and kind.name not in self._excused
+        ]
+        self.finding.kinds, self.finding.quotas = kinds, quotas.needed(self.failure, kinds)
+
+    def next_kind(self, *, is_parallel: bool) -> Kind | None:
+        """Return the kind of the trial that would add most to what is known; None if none would."""
+        finding = self.finding
+        kinds = [kind for kind in finding.kinds if kind.name not in finding.uncovered]
+        if self.failure.state == "fixed":
+            return None
+        if finding.state in FAILING:
+            kinds = [
+                kind for kind in kinds if kind.group == kinds[0].group != "suite"
+            ]  # the exact form, if any
+            if not kinds or kinds[0].is_parallel is not is_parallel or self._is_measured(kinds):
+                return None
+            return min(
+                kinds,
+                key=lambda kind: (
+                    (self.failure.of_kind(kind.name).trials + self._in_flight[kind.name] + 1) / kind.weight
+                ),
+            )
+        shares_left = {
+            kind.name: (finding.missing(kind) - self._in_flight[kind.name]) / finding.quotas[kind.name]
+            for kind in kinds
+        }
+        wanted = (kind for kind in kinds if kind.is_parallel is is_parallel and shares_left[kind.name] > 0)
+        return max(wanted, key=lambda kind: shares_left[kind.name], default=None)
+
+    def _is_measured(self, kinds: Sequence[Kind]) -> bool:
+        is_deterministic = kinds[0].is_deterministic
+        return (
+            quotas.measured(self.failure, kinds).reproduced >= MEASURED_TIMES[is_deterministic]
+            or self._measured_s >= MEASURE_S[is_deterministic]
+        )
+
+    def next_trial(self, kind: Kind) -> Task:
         """Return a trial that has never been run."""
-        number = self.failure.next_trial
-        self._update_record(next_trial=number + 1)
-        self._in_flight += 1
+        task = kind.trial(self.saved, self.failure.next_trial, self._turns[kind.name])
+        self.update_record(next_trial=self.failure.next_trial + 1)
+        self.expect(kind)
         # A trial that only measures the rate is not stored, which saves its second run and its page.
-        task = trials.trial_task(self.saved, number, self._fresh_template)
         return replace(task, keep=self.finding.state not in FAILING)
 
+    def expect(self, kind: Kind) -> None:
+        """Count a trial whose result will be added."""
+        self._in_flight[kind.name] += 1
+        self._turns[kind.name] += 1
+
+    def seconds_left(self, kind: Kind) -> float:
+        """Estimate the time that one worker needs for the missing trials of a kind."""
+        timed, (fixed_s, factor) = self.failure.trial_seconds, GUESSED_SECONDS[kind.config.repeatability]
+        guess_s = timed.get(kind.group, fixed_s + factor * kind.config.time_limit_s)
+        return self.finding.missing(kind) * timed.get(kind.name, guess_s)
+
     def record_original(self, result: Result) -> None:
-        """Record a failing run of `plan.json` as the one with which replays are compared."""
+        """Record a failing run of `plan.json` or `exact.json` as the one with which replays are compared."""
         if result.events_sha256:
-            environment = environment_of(self.saved.plan.config) | result.environment
-            self._update_record(
-                events_sha256=result.events_sha256, programs=result.programs, environment=environment
+            environment = environment_of((self.saved.exact or self.saved.plan).config) | result.environment
+            self.update_record(
+                events_sha256=result.events_sha256,
+                programs=result.programs,
+                environment=environment,
+                sites_digest=failpoints.sites_digest(result),
             )
 
-    def set_needs_shrinking(self, *, is_needed: bool) -> None:
-        """Record whether a later nightly run must shrink `plan.json`, if this one does not."""
-        self._update_record(needs_shrinking=is_needed)
+    def record_seeds(self, seeds: int, seconds: float) -> None:
+        """Record how many fresh seeds its suite has run, in a nightly run that saw the failure."""
+        if seeds := max(seeds, self.seeds_failed):
+            before = self.failure.in_suite
+            self.update_record(
+                in_suite=Evidence(before.reproduced + self.seeds_failed, before.trials + seeds),
+                trial_seconds=self.failure.trial_seconds | {"suite": round(seconds / seeds, 2)},
+            )
+            self._plan_trials()
 
-    def add(self, task: Task, result: Result, *, is_trial: bool) -> bool:
+    def add(self, kind: Kind, task: Task, result: Result, *, is_trial: bool) -> bool:
         """Take the result of a saved plan or of a trial; return whether it shows this failure."""
         finding = self.finding
-        if is_trial:
-            self._in_flight -= 1
+        self._in_flight[kind.name] -= is_trial
         finding.seconds += result.wall_seconds
-        finding.server_version = result.server_version or finding.server_version
+        if kind.group != "exact":
+            finding.server_version = result.server_version or finding.server_version
         if is_trial and finding.state in FAILING:
             self._measured_s += result.wall_seconds
         # On real time every run differs, so a saved plan counts as a trial too. A fixed failure gathers no evidence.
-        is_repeatable = task.config.repeatability != "statistical"
-        is_evidence = (is_trial or not is_repeatable) and self.failure.state == "open"
+        is_evidence = (is_trial or not kind.is_parallel) and self.failure.state == "open"
+        if is_evidence:
+            self.update_record(
+                trial_seconds=self.failure.trial_seconds | {kind.name: round(result.wall_seconds, 2)}
+            )
         # An old record's signature cannot be compared, so any failure of its saved plan is taken for this one.
         is_old_record_failing = not is_trial and self.failure.version < VERSION and result.is_failure
-        signature = self.failure.signature_in(result)
-        if not signature and is_old_record_failing:
-            signature = result.signature
-        if signature:
-            self._useless_in_a_row = 0
-            self.record_sighting(result, signature, is_trial=is_evidence)
+        if signature := self.failure.signature_in(result) or (is_old_record_failing and result.signature):
+            self._useless_in_a_row[kind.name] = 0
+            self.record_sighting(result, signature, kind if is_evidence else None)
             return True
-        # A run that passed without injecting any of its faults proves nothing.
-        lacks_planned_faults = not result.faults and task.plan and task.plan.faults
         outcome = trials.outcome_of(result, self.failure)
-        if outcome is Outcome.PASSED and not lacks_planned_faults:
-            self._useless_in_a_row = 0
-            self._record_clean(is_evidence=is_evidence)
-            return False
-        # The run neither showed the failure nor was clean.
-        self._useless_in_a_row += 1
-        if outcome is Outcome.OTHER_FAILURE:
-            self.other_failure = self.other_failure or (task, result)
-        if finding.state == "unclear":
-            reason = (
-                (f"the runs failed in a different way: {result.signature}",)
-                if result.is_failure
-                else result.evidence
+        if kind.name == trials.BEST:
+            self.misses += 1
+            if not is_trial and self.failure.state == "open":
+                self._check_failpoints(result)
+        why_harmless = trials.why_harmless(task.plan, result) if task.plan else ""
+        if outcome is Outcome.PASSED and (not why_harmless or self.failure.state == "fixed"):
+            self._useless_in_a_row[kind.name] = 0
+            self._record_clean(kind if is_evidence else None)
+        elif outcome is Outcome.OTHER_FAILURE:
+            self.other_failures.setdefault(result.signature, (task, result))
+            self._record_useless(
+                kind, f"the runs failed in a different way: {result.signature}", is_excused=True
             )
-            finding.why = finding.why or reason
+        else:  # a fix may leave a saved plan without a verdict, but the suite must have one
+            why = why_harmless if outcome is Outcome.PASSED else result.reason
+            self._record_useless(kind, why, is_excused=kind.group != "suite")
         return False
 
-    def _record_clean(self, *, is_evidence: bool) -> None:
-        """Record a run in which the check passed; `is_evidence` says whether it counts as a trial.
+    def _check_failpoints(self, result: Result) -> None:
+        """After `plan.json` has passed, aim its failpoints again if the server's sites are no longer the same."""
+        plan, digest = self.saved.plan, self.failure.sites_digest
+        if (
+            not failpoints.named_sites(plan)
+            or result.exercise is None
+            or digest == failpoints.sites_digest(result)
+        ):
+            return
+        self._unfired = failpoints.unfired(plan, result)
+        change = (
+            f"its saved failpoint at {self._unfired[0]} no longer fires"
+            if self._unfired
+            else "the calls around its saved failpoints may have changed"
+        )
+        self.finding.notes.append(f"{change}; trials aim at nearby calls, and its rate counts as unmeasured")
+        self._plan_trials()
+
+    def _record_useless(self, kind: Kind, why: str, *, is_excused: bool) -> None:
+        """Record a run that neither showed the failure nor was clean."""
+        finding = self.finding
+        if finding.state == "unclear":
+            finding.why = finding.why or (why,)
+        self._useless_in_a_row[kind.name] += 1
+        if self._useless_in_a_row[kind.name] < USELESS_MAX[kind.config.repeatability]:
+            return
+        finding.uncovered[kind.name] = why
+        if is_excused:
+            self._excused.add(kind.name)
+            self._plan_trials()
+
+    def _record_clean(self, kind: Kind | None) -> None:
+        """Record a run in which the check passed; with a kind, it counts as a trial.
 
         If the failure has shown in this nightly run, the bug is there, so the trial only lowers its measured rate.
         """
-        finding, evidence = self.finding, self.failure.evidence
+        finding, failure = self.finding, self.failure
         if finding.state == "unclear":
-            finding.state = "passes" if self.failure.state == "fixed" else "not-reproduced"
+            finding.state = "passes" if failure.state == "fixed" else "not-reproduced"
             finding.why = ()
-        if is_evidence:
-            evidence = evidence.after_clean()
-            # Here `after_sighting` ends the streak of clean trials, without counting another trial.
-            self._update_record(
-                evidence=evidence.after_sighting(is_trial=False) if finding.state in FAILING else evidence
-            )
+        if kind is not None:
+            by_kind = failure.by_kind | {kind.name: failure.of_kind(kind.name).after_clean()}
+            self.update_record(evidence=failure.evidence.after_clean(), by_kind=by_kind)
+            if finding.state in FAILING:
+                self._end_clean_streak(None)
 
-    def record_sighting(self, result: Result, signature: str, *, is_trial: bool = False) -> None:
-        """Record that a run shows this failure."""
-        finding, evidence = self.finding, self.failure.evidence
-        if self.failure.state == "fixed":  # those clean trials may have been made without the bug
-            finding.state, evidence = "back", Evidence(evidence.reproduced, evidence.trials)
+    def _end_clean_streak(self, failed: Kind | None) -> None:
+        """Count the clean trials as misses of a bug that was there, and a trial of this kind as a reproduction."""
+        failure, name = self.failure, failed.name if failed else None
+        by_kind = {
+            other: failure.of_kind(other).after_sighting(is_trial=other == name)
+            for other in filter(None, (*failure.by_kind, name))
+        }
+        self.update_record(
+            evidence=failure.evidence.after_sighting(is_trial=failed is not None), by_kind=by_kind
+        )
+        self._plan_trials()
+
+    def record_sighting(self, result: Result, signature: str, kind: Kind | None = None) -> None:
+        """Record that a run shows this failure; with a kind, it counts as a trial."""
+        finding, failure = self.finding, self.failure
+        if failure.state == "fixed":  # those clean trials may have been made without the bug
+            finding.state, finding.saved = "back", self.saved._replace(failure=failure.reopened())
         elif finding.state not in FAILING:
             finding.state = "known"
+        # An edit, such as half a fix, has made the bug rarer or has hidden it from the saved plan.
+        is_hidden = self._unfired is not None or (finding.state == "back" and self.misses)
+        if failure.failing_code != self._code and (is_hidden or self.failure.evidence.contradicts_rate):
+            self.update_record(
+                by_kind={name: Evidence(clean=counts.clean) for name, counts in self.failure.by_kind.items()}
+            )
         if not finding.count:
             finding.why, finding.is_crash = result.evidence, result.valid != "invalid"
-            self._update_record(last_seen=dt.datetime.now(dt.UTC).isoformat(timespec="milliseconds"))
+            self.update_record(last_seen=dt.datetime.now(dt.UTC).isoformat(timespec="milliseconds"))
         finding.count += 1
         finding.signature = signature
-        evidence = evidence.after_sighting(is_trial=is_trial)
-        self._update_record(state="open", fixed=None, signature=signature, version=VERSION, evidence=evidence)
+        self.update_record(signature=signature, version=VERSION, code=self._code, failing_code=self._code)
+        self._end_clean_streak(kind)
 
     def add_real_tries(self, results: Sequence[Result]) -> None:
         """Record the reruns of a virtual cluster's failure on a real cluster.
 
         If they were inconclusive, nothing is saved, so a later nightly run tries again.
         """
-        self._update_record(
+        self.update_record(
             real_cluster=self.failure.real_cluster or real_cluster.conclusion(self.saved, results)
         )
         self.finding.real_cluster = self.failure.real_cluster or real_cluster.why_inconclusive(
@@ -193,6 +319,8 @@ class Recheck:
 
     def conclude(self, day: str) -> None:
         """Mark the failure as fixed on this day if the evidence is sufficient. Called at the end of the nightly run."""
-        if self.finding.state == "not-reproduced" and self.failure.evidence.clean >= self.finding.needed:
-            self.finding.state = "fixed"
-            self._update_record(state="fixed", fixed=day)
+        finding = self.finding
+        has_quota = any(kind.weight for kind in finding.kinds)  # basic checks alone prove too little
+        if finding.state == "not-reproduced" and has_quota and not any(map(finding.missing, finding.kinds)):
+            finding.state = "fixed"
+            self.update_record(state="fixed", fixed=day)

@@ -140,7 +140,8 @@ def markdown(night: Night) -> str:
         for finding in in_state[:LISTED_MAX]:
             # One line by default. A finding that affects the verdict gets a whole section while there is room.
             finding_lines = [
-                f"- {_code_span(finding.name)}, found on {_escaped(finding.since)}: {_status(finding)}"
+                f"- {_code_span(finding.name)}, found on {_escaped(finding.since)}: {_status(finding)}",
+                *(f"  - {_escaped(_truncated(line))}" for line in finding.coverage),
             ]
             if finding.valid != "valid" and bytes_left > 0:
                 finding_lines = _finding_section(finding)
@@ -200,6 +201,7 @@ def _finding_section(finding: Finding) -> list[str]:
         "",
         f"Failure: {_escaped(describe(finding.signature))}. Status: {_status(finding)}.",
         f"Failures of this kind have the signature {_code_span(finding.signature)}{wildcard_note}.",
+        *(f"- {_escaped(_truncated(line))}" for line in finding.coverage),
     ]
     lines += ["", *_fenced(story)] if (story := _story(finding)) else []
     lines += [
@@ -327,6 +329,7 @@ def junit(night: Night) -> bytes:
                 kind = "failure" if finding.valid == "invalid" else "error"
                 finding_lines = [
                     finding.status,
+                    *finding.coverage,
                     *_story(finding),
                     "",
                     *(f"{command}  {description}" for command, description in _next_steps(finding)),
@@ -401,6 +404,19 @@ def to_json(night: Night) -> dict[str, Any]:
                 "server_version": finding.server_version,
                 "versions": finding.versions,
                 "real_cluster": finding.real_cluster or None,
+                "exact_form": finding.exact_form or None,
+                "trials": [
+                    {
+                        "kind": kind.name,
+                        "group": kind.group,
+                        "cluster": kind.config.cluster,
+                        "passed": finding.passed(kind),
+                        "missing": finding.missing(kind),
+                    }
+                    for kind in finding.kinds
+                ],
+                "not_covered": finding.uncovered,
+                "notes": finding.notes,
                 "accepted": finding.accepted,
                 "evidence": msgspec.to_builtins(finding.evidence) | {"needed": finding.needed},
                 "command": finding.command,

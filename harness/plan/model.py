@@ -84,6 +84,8 @@ class Plan(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unknown_field
         follows_elections: whether a script of `nemesis.plan.failovers` runs on real servers. Leaders are then polled
             promptly, virtual TCP does not back off, and outages are expected.
         majority_writes: with `Config.bare_majorities`, unused writes with which the majorities are probed.
+        is_recording: whether it has the operations and faults of a run on real time, as they happened. Its clients
+            follow the first leader, and its clock waits for a slower cluster (`harness.run.plan_clock`).
     """
 
     version: int
@@ -109,6 +111,7 @@ class Plan(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unknown_field
     cpu_model: str = ""
     follows_elections: bool = False
     majority_writes: tuple[PlannedOp, ...] = ()
+    is_recording: bool = False
 
 
 class _StoredSettings(msgspec.Struct):

@@ -174,6 +174,7 @@ class RunRecord:
         events: what the nodes did, from all sources.
         replicas: the comparison of the nodes' data; None if the system reports no digests of its data.
         early_stop: when and why a check during the run ended the load; None if the load ran to its time limit.
+        waited_ms: how long a recording waited for the cluster, which postponed its time limit.
         positions: on real nodes, the position in `Plan.ops` of each invocation, by its index in the history.
         recovery: None in the simulator, and for a run that ended early.
         log_matches: panics in the nodes' output, or why it could not be searched; None if there are no patterns.
@@ -206,6 +207,7 @@ class RunRecord:
     log_matches: Sequence[LogMatch] | str | None = None
     recovery: Recovery | None = None
     early_stop: EarlyStop | None = None
+    waited_ms: int = 0
     sites: dict[str, int] = field(default_factory=dict)
     positions: dict[int, int] = field(default_factory=dict)
     disk_losses: Sequence[DiskLoss] = ()

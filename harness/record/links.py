@@ -16,13 +16,14 @@ from splitbrain.harness.record import files
 _FILES_READ = (
     files.PLAN, files.VERSION, files.HISTORY, files.LOG, files.RESULTS, files.REPORT, files.TRACE, files.MESSAGES,
     files.EVENTS, files.PERFORMED, files.LOG_TIMES, files.STORY, files.FAULTS, files.FAILURE, files.ORIGINAL,
+    files.EXACT, files.EXACT_STORY,
 )  # fmt: skip
 
 
 def require_contained(folder: Path) -> None:
     """Raise `ConfigError` if a file that splitbrain reads is a link out of the folder, a pipe or a device."""
     paths = [folder / f"{name}{suffix}" for name in ("nodes", *_FILES_READ) for suffix in ("", files.PACKED)]
-    for path in (*paths, *folder.glob("nodes/*.log*")):
+    for path in (*paths, *folder.glob("nodes/*.log*"), *folder.glob(f"{files.CONFIRMATION}*")):
         with contextlib.suppress(OSError):  # the code that reads the file reports such errors
             if path.is_symlink() and not Path(os.path.realpath(path)).is_relative_to(folder.resolve()):
                 raise ConfigError(

@@ -4,6 +4,10 @@ On real nodes, some faults are injected late or not at all, and which node leads
 So a replay uses the times at which faults were really injected, and the node that led then (`FaultEvent.leader`). If
 the run stopped at a violation, the replay covers only the part before the stop.
 
+A run on real time becomes a *recording* (`Plan.is_recording`), since a busy machine may have performed a small part of
+its plan, and late. A recording has the operations that were invoked, with their times and clients. Each fault lasts
+for as long as it was in effect, and one that caused a failover waits for it again. It ends soon after the violation.
+
 A failpoint injects a fault when a node passes a site, which is a point in its execution (`nemesis.sites`). Each such
 injection is stored as a "pinned" event that repeats just that injection, and the replay uses these events.
 """
@@ -12,20 +16,24 @@ from __future__ import annotations
 
 import contextlib
 import itertools
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from pathlib import Path
 
 import msgspec
 from msgspec.structs import replace
 
-from splitbrain.checkers import Op
+from splitbrain.checkers import HistoryError, Op, read_history
 from splitbrain.harness.errors import ConfigError
 from splitbrain.harness.plan import Plan
 from splitbrain.harness.plan.documents import PLAN_BYTES_MAX, read_json
 from splitbrain.harness.plan.operations import PlannedOp, keys_of
-from splitbrain.harness.record import files
-from splitbrain.harness.record.results import StoredFault, read_results
+from splitbrain.harness.record import files, node_events
+from splitbrain.harness.record.results import Results, StoredFault, read_results
 from splitbrain.nemesis.plan.schedule import FaultEvent
+
+AFTERMATH_MS = 1_000  # how long a recording continues after the violation
+#: A fault that follows an election within this time keeps its trigger. A later one gets its recorded time.
+PROMPT_MS_MAX = 250
 
 
 class Performance(msgspec.Struct):
@@ -34,10 +42,12 @@ class Performance(msgspec.Struct):
     Attributes:
         positions: the position in `Plan.ops` of each invocation, by its index in the history.
         stopped_ms: when the load was stopped at a violation; None if it ran to its time limit.
+        waited_ms: how long a recording waited for the cluster, which postponed its time limit.
     """
 
     positions: dict[int, int] = {}
     stopped_ms: int | None = None
+    waited_ms: int = 0
 
 
 def read_performance(run_dir: Path) -> Performance:
@@ -60,6 +70,9 @@ def performed(plan: Plan, run_dir: Path) -> Plan:
     records = {record.id: record for record in results.fault_events}
     has_leader = not results.facts.is_leaderless
     performance = read_performance(run_dir)
+    if performance.positions and (plan.is_recording or not plan.config.cluster_kind.is_traced):
+        with contextlib.suppress(OSError, HistoryError):  # the history may have been removed
+            return _recording(plan, run_dir, results, performance)
     stopped_ms = performance.stopped_ms
     if stopped_ms is not None:
         # An operation may have begun within the millisecond of the stop, so end after the last one that began.
@@ -85,6 +98,85 @@ def performed(plan: Plan, run_dir: Path) -> Plan:
             )
         )
     return replace(plan, faults=tuple(sorted(faults, key=lambda event: event.start_ms)), is_replay=True)
+
+
+def _recording(plan: Plan, run_dir: Path, results: Results, performance: Performance) -> Plan:
+    end_ms = performance.stopped_ms or round(1000 * plan.config.time_limit_s) + performance.waited_ms
+    ops = tuple(as_invoked(plan, read_history(run_dir / files.HISTORY).lines, performance.positions).values())
+    # An operation may have begun within the millisecond of the stop.
+    end_ms = max([end_ms, *(op.at_us // 1000 + 1 for op in ops[-1:])])
+    if first_of_check := {failure.check: failure.time_ns for failure in reversed(results.failures or ())}:
+        end_ms = min(end_ms, max(first_of_check.values()) // 1_000_000 + AFTERMATH_MS)
+    if plan.liveness is not None and end_ms >= round(1000 * plan.config.time_limit_s):
+        recorded = replace(plan, ops=ops)  # the liveness phase begins at the planned time limit
+    else:
+        recorded = _prefix(replace(plan, ops=ops), end_ms)
+        recorded = replace(recorded, final=final_of_used_keys(plan, recorded.ops))
+    leaderships = node_events.leaderships(node_events.read(run_dir / files.EVENTS))
+    faults = [
+        replace(
+            event,
+            stop_ms=min(event.stop_ms, end_ms),
+            leader=None if results.facts.is_leaderless else event.leader,
+        )
+        for event in _injected(plan, results.fault_events, leaderships)
+        if event.start_ms < end_ms
+    ]
+    faults.sort(key=lambda event: event.start_ms)
+    return replace(recorded, faults=tuple(faults), is_replay=True, is_recording=True)
+
+
+def as_invoked(plan: Plan, history: Iterable[Op], positions: Mapping[int, int]) -> dict[int, PlannedOp]:
+    """Return the load's operations with the times and workers that they really had, by the index of the invocation."""
+    return {
+        op.index: replace(
+            plan.ops[positions[op.index]],
+            at_us=op.time_ns // 1000,
+            worker=op.process % plan.config.concurrency,
+        )
+        for op in history
+        if 0 <= positions.get(op.index, -1) < len(plan.ops) and isinstance(op.process, int)
+    }
+
+
+def _injected(
+    plan: Plan, records: Sequence[StoredFault], leaderships: Sequence[node_events.Leadership]
+) -> Iterator[FaultEvent]:
+    """Yield the faults that took effect. The ID of a triggered injection is that of its fault, a dot and a number."""
+    planned = {event.id: event for event in plan.faults}
+    triggered = {record.id.rpartition(".")[0] for record in records if record.start_s is not None}
+    for record in records:
+        event = planned.get(record.id) or planned.get(record.id.rpartition(".")[0])
+        if event is None:  # a fault of the phases after the load
+            continue
+        if event.when is not None and (event.when.on != "leader" or event.when.delay_ms <= PROMPT_MS_MAX):
+            if record.id in triggered and record.requested_ms is not None:
+                start_ms, stop_ms = record.requested_ms
+                yield replace(
+                    event, start_ms=start_ms, stop_ms=max(stop_ms, start_ms + 1), leader=record.leader
+                )
+        elif record.start_s is not None:
+            start_ms, stop_ms = round(1000 * record.start_s), round(1000 * (record.stop_s or record.start_s))
+            yield replace(
+                event,
+                id=record.id,
+                start_ms=start_ms,
+                stop_ms=max(stop_ms, start_ms + 1),
+                when=None,
+                leader=record.leader,
+                failover_ms=_failover_ms(record, leaderships),
+            )
+
+
+def _failover_ms(fault: StoredFault, leaderships: Sequence[node_events.Leadership]) -> int | None:
+    """Return how long it took to replace the leader that a fault hit; None if that did not happen during the fault."""
+    if not fault.hit_leader or fault.start_s is None or fault.stop_s is None:
+        return None
+    requested_s = fault.requested_ms[0] / 1000 if fault.requested_ms else fault.start_s
+    for period in leaderships:
+        if period.node != fault.leader and requested_s <= period.start_s < fault.stop_s:
+            return max(0, round(1000 * (period.start_s - fault.start_s)))
+    return None
 
 
 def _pinned_faults(

@@ -91,6 +91,7 @@ class StoredFault(FaultResult, frozen=True, kw_only=True):
     trigger: str | None = None
     set_off: int | UnsetType = UNSET  # how often the trigger fired; unset for a fault without a trigger
     pinned: dict[str, Any] | UnsetType = UNSET  # for a failpoint: the event that repeats just this injection
+    hit_leader: bool = False
 
     @property
     def is_armed(self) -> bool:

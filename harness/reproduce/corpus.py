@@ -4,12 +4,18 @@
         failure.json     what failed, where and since when, the counts of its trials, and whether it is fixed
         plan.json        the best reproduction: shrunk, and replaced when it stops failing and another is found
         original.json    the plan with which it was first found
-        story.txt        the timeline or the counterexample
+        story.txt        the timeline
+        exact.json       for a real cluster, a plan that shows it on virtual time; `exact-story.txt` is its timeline
+        confirm-ID.json  the record as one `splitbrain confirm` left it
+        confirm-ID.plan.json    a new plan with which it failed then
         still-fails      an empty file, left if the failure showed and `failure.json` could not be written
 
 Nightly runs save failures here and recheck them. A trial is a rerun with varied timing; it is clean if the check that
 had failed passes. A sighting is any run that shows the failure. A signature identifies a kind of failure, as in
 "linearizable: stale read (raft)": the check, the anomaly and the system.
+
+`confirm` runs on the branch of a fix while nightly runs continue on another. So that git can merge both, it only adds
+files, and changes only the lines `state` and `fixed` of `failure.json`. `read_record` combines them.
 
 Each file is written atomically, `failure.json` last. Paths in them are relative. A folder that cannot be read is
 reported with the file and the remedy, and does not end the nightly run.
@@ -18,8 +24,9 @@ reported with the file and the remedy, and does not end the nightly run.
 from __future__ import annotations
 
 import contextlib
+import json
 import re
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import Literal, NamedTuple
 
@@ -31,9 +38,19 @@ from splitbrain.harness.config.own_code import short
 from splitbrain.harness.config.table import SETTINGS
 from splitbrain.harness.errors import ConfigError, SetupError
 from splitbrain.harness.plan import Plan
+from splitbrain.harness.plan.documents import PLAN_BYTES_MAX, read_json
 from splitbrain.harness.record import links
 from splitbrain.harness.record.failure import is_same_failure
-from splitbrain.harness.record.files import FAILURE, ORIGINAL, PLAN, STORY, write_atomically
+from splitbrain.harness.record.files import (
+    CONFIRMATION,
+    EXACT,
+    EXACT_STORY,
+    FAILURE,
+    ORIGINAL,
+    PLAN,
+    STORY,
+    write_atomically,
+)
 from splitbrain.harness.reproduce.evidence import Evidence
 from splitbrain.harness.subjects.base import Result
 from splitbrain.harness.verdict.signature import Signature
@@ -44,6 +61,9 @@ NAME_CHARS = 40  # of the signature in a folder's name
 SAME_NAME_MAX = 1_000  # folders whose names differ only in a numeric suffix
 #: The marker is an empty file because a full disk usually has room for one, and git keeps it, unlike an empty folder.
 STILL_FAILS = "still-fails"
+_PLAN_SUFFIX = f".{PLAN}"
+_STATE_LINES = re.compile(rb'"state": "\w+",(\s+)"fixed": [^,]+,(?=\s+"commit")')
+_CONFLICT_MARKER = re.compile(rb"^(<{7}|>{7}) ", re.MULTILINE)
 _FOLDER_NAME = re.compile(r".+-seed\d+(-\d+)?")
 
 
@@ -59,14 +79,21 @@ class FailureRecord(msgspec.Struct, frozen=True, kw_only=True):
         fixed: the day on which it was marked as fixed.
         commit: the commit that was tested when it was found, if that is known.
         server_version: the system's version at that time, if it reports one.
-        evidence: the counts of its trials, over all nightly runs.
+        evidence: the counts of its trials of all kinds, over all nightly runs.
         next_trial: the number of the first trial that has not been run.
         version: the format's version. An old record stays at 1 until a failing run supplies its new signature.
         last_seen: when a recheck last showed it, in ISO 8601 and UTC; "" if none has.
         real_cluster: for a failure of the virtual cluster, the result of its tries on a real one; "" before those.
-        events_sha256: the digest of the events of the last failing run of `plan.json`; "" on real time.
+        events_sha256: the digest of the events of the last failing run of `plan.json`, or of `exact.json`.
         programs, environment: the digests and versions of all that this run depended on.
-        needs_shrinking: no nightly run has had the time to shrink `plan.json`.
+        needs_shrinking: no nightly run has had the time to shrink its plans.
+        sites_digest: identifies the failpoint sites of that last failing run.
+        exact_form: for a failure of a real cluster, the result of its tries on virtual time; "" before those.
+        by_kind: the counts for each kind of trial, which decide when it is fixed. Releases up to 0.6.0 kept none.
+        in_suite: how many of the suite's seeds showed it, in the nightly runs that saw it.
+        trial_seconds: the duration of the latest trial of each kind.
+        code, failing_code: digests of the code on which the clean trials ran, and on which it last showed.
+        confirmations: the files of `splitbrain confirm` that this record includes.
     """
 
     suite: str
@@ -86,6 +113,44 @@ class FailureRecord(msgspec.Struct, frozen=True, kw_only=True):
     events_sha256: str = ""
     environment: dict[str, str] = {}
     needs_shrinking: bool = False
+    sites_digest: str = ""
+    exact_form: str = ""
+    by_kind: dict[str, Evidence] = {}
+    in_suite: Evidence = Evidence()
+    trial_seconds: dict[str, float] = {}
+    code: str = ""
+    failing_code: str = ""
+    confirmations: tuple[str, ...] = ()
+
+    def of_kind(self, name: str) -> Evidence:
+        """Return the counts of one kind of trial."""
+        return self.by_kind.get(name) or Evidence()
+
+    def with_confirmation(self, name: str, other: FailureRecord) -> FailureRecord:
+        """Include the record that `confirm` left. A later sighting wins, unless other code was shown to be fixed."""
+        merged = replace(
+            self, confirmations=(*self.confirmations, name), next_trial=max(self.next_trial, other.next_trial)
+        )
+        if self.last_seen > other.last_seen and (other.state == "open" or other.code == self.failing_code):
+            return (
+                merged.reopened() if other.state == "fixed" else merged
+            )  # `confirm` has also set our `state`
+        fields = (
+            "signature",
+            "version",
+            "state",
+            "fixed",
+            "evidence",
+            "by_kind",
+            "trial_seconds",
+            "code",
+            "failing_code",
+        )
+        return replace(
+            merged,
+            last_seen=max(self.last_seen, other.last_seen),
+            **{field: getattr(other, field) for field in fields},
+        )
 
     @property
     def is_failing(self) -> bool:
@@ -106,7 +171,10 @@ class FailureRecord(msgspec.Struct, frozen=True, kw_only=True):
 
     def reopened(self) -> FailureRecord:
         """Return the failure as open, without its clean trials."""
-        return replace(self, state="open", fixed=None, evidence=replace(self.evidence, clean=0))
+        by_kind = {name: replace(counts, clean=0) for name, counts in self.by_kind.items() if counts.trials}
+        return replace(
+            self, state="open", fixed=None, evidence=replace(self.evidence, clean=0), by_kind=by_kind
+        )
 
     @property
     def check(self) -> str:
@@ -140,13 +208,28 @@ class FailureRecord(msgspec.Struct, frozen=True, kw_only=True):
 class Saved(NamedTuple):
     """A saved failure: its folder, its record, its best reproduction and the plan with which it was first found.
 
-    `original` is None until `update` has written it, and in a folder from a release that did not keep it.
+    Attributes:
+        original: None until `update` has written it, and in a folder from a release that did not keep it.
+        exact: its exact form (`harness.reproduce.exact_form`).
+        recurrence: the latest new plan with which `confirm` saw it.
+        confirmation: while `confirm` runs, the stem of the files that it writes.
     """
 
     directory: Path
     failure: FailureRecord
     plan: Plan
     original: Plan | None = None
+    exact: Plan | None = None
+    recurrence: Plan | None = None
+    confirmation: str = ""
+
+    def with_plans(self, change: Callable[[Plan], Plan]) -> Saved:
+        """Apply a change to all plans but the exact form, which is for another cluster."""
+        return self._replace(
+            plan=change(self.plan),
+            original=self.original and change(self.original),
+            recurrence=self.recurrence and change(self.recurrence),
+        )
 
     @property
     def name(self) -> str:
@@ -166,11 +249,47 @@ def read(directory: Path) -> Saved:
     Raises:
         ConfigError: a file is missing or damaged.
     """
+    failure = read_record(directory)
+    recurrence = max(directory.glob(f"{CONFIRMATION}*{_PLAN_SUFFIX}"), default=None)
+    others = (directory / ORIGINAL, directory / EXACT, recurrence)
+    original, exact, latest = (_read_plan(file) if file and file.exists() else None for file in others)
+    return Saved(directory, failure, _read_plan(directory / PLAN), original, exact, latest)
+
+
+def read_record(directory: Path) -> FailureRecord:
+    """Read `failure.json` and the results of `confirm` that it lacks, or raise `ConfigError`."""
     links.require_contained(directory)  # refuse symbolic links that lead out of the folder
-    file = directory / FAILURE
+    failure = _read_record_file(directory / FAILURE)
+    for file in sorted(directory.glob(f"{CONFIRMATION}*.json")):
+        if not file.name.endswith(_PLAN_SUFFIX) and file.stem not in failure.confirmations:
+            failure = failure.with_confirmation(file.stem, _read_record_file(file))
+    return failure.reopened() if (directory / STILL_FAILS).exists() else failure
+
+
+def _read_plan(file: Path) -> Plan:
     try:
-        failure = msgspec.json.decode(file.read_bytes(), type=FailureRecord)
-    except (msgspec.DecodeError, UnicodeDecodeError, RecursionError) as error:
+        return plans.read(file, allow_code=True)
+    except ConfigError:
+        _reject_conflict(file)
+        raise
+
+
+def _reject_conflict(file: Path) -> None:
+    with contextlib.suppress(OSError):
+        if _CONFLICT_MARKER.search(read_json(file, "file", PLAN_BYTES_MAX)):
+            raise ConfigError(
+                f"{file} has git's conflict markers; keep the side of the branch on which the nightly job runs "
+                "(`git checkout --ours` in a rebase onto it, `--theirs` when merging it into yours), and then run "
+                "`splitbrain confirm` again"
+            ) from None
+
+
+def _read_record_file(file: Path) -> FailureRecord:
+    directory = file.parent
+    try:
+        failure = msgspec.json.decode(read_json(file, "file", PLAN_BYTES_MAX), type=FailureRecord)
+    except msgspec.DecodeError as error:
+        _reject_conflict(file)
         raise ConfigError(f"{file}: {error}; correct the file, or remove its folder") from None
     except FileNotFoundError:
         if not (directory / PLAN).exists():
@@ -185,12 +304,9 @@ def read(directory: Path) -> Saved:
         raise ConfigError(f"{file}: {error.strerror}; make it readable, or remove its folder") from None
     if not 1 <= failure.version <= VERSION:
         raise ConfigError(f"{file}: version {failure.version} is not known; use a later splitbrain")
-    # Reopen it if it has no clean trial (version 1 called a failure fixed without one), or if a sighting could only
-    # be recorded with the marker.
-    if not failure.evidence.clean or (directory / STILL_FAILS).exists():
-        failure = failure.reopened()
-    original = plans.read(directory / ORIGINAL, allow_code=True) if (directory / ORIGINAL).exists() else None
-    return Saved(directory, failure, plans.read(directory / PLAN, allow_code=True), original)
+    return (
+        failure if failure.evidence.clean else failure.reopened()
+    )  # version 1 called it fixed without a trial
 
 
 def read_all(folder: Path) -> Iterator[Saved | str]:
@@ -232,29 +348,47 @@ def update(saved: Saved, plan: Plan, story: str = "") -> Saved:
     """Replace the best reproduction and its story. The first plan that is replaced stays as the original."""
     directory = saved.directory
     with _writing(directory, is_failing=True):
+        if saved.confirmation:
+            _write_plan(directory / f"{saved.confirmation}{_PLAN_SUFFIX}", plan)
+            return mark(saved._replace(recurrence=plan), saved.failure)
         if saved.original is None:
             _write_plan(directory / ORIGINAL, saved.plan)
         _write_plan(directory / PLAN, plan)
-        if story:
-            # Make the story's paths relative to the parent of the corpus, unless that parent is the root directory.
-            resolved = directory.resolve()
-            is_corpus_in_root = len(resolved.parts) <= 3  # as in ("/", "failures", NAME)
-            text = story if is_corpus_in_root else story.replace(f"{resolved.parents[1]}/", "")
-            write_atomically(directory / STORY, text.encode("utf-8", "replace"))
-        else:
-            (directory / STORY).unlink(missing_ok=True)
-    failure = saved.failure if plan == saved.plan else replace(saved.failure, events_sha256="")
+        _write_story(directory / STORY, story)
+    failure = saved.failure if plan == saved.plan or saved.exact else replace(saved.failure, events_sha256="")
     return mark(saved._replace(plan=plan, original=saved.original or saved.plan), failure)
 
 
+def update_exact(saved: Saved, plan: Plan, story: str = "") -> Saved:
+    """Add or replace the exact form and its story."""
+    with _writing(saved.directory, is_failing=True):
+        _write_plan(saved.directory / EXACT, plan)
+        _write_story(saved.directory / EXACT_STORY, story)
+    return mark(saved._replace(exact=plan), replace(saved.failure, events_sha256=""))
+
+
 def mark(saved: Saved, failure: FailureRecord) -> Saved:
-    """Write this record to `failure.json`, remove the `STILL_FAILS` marker, and return the updated failure."""
+    """Write this record, remove the `STILL_FAILS` marker, and return the updated failure."""
+    file = saved.directory / (f"{saved.confirmation}.json" if saved.confirmation else FAILURE)
     with _writing(saved.directory, is_failing=failure.is_failing):
-        write_atomically(
-            saved.directory / FAILURE, msgspec.json.format(msgspec.json.encode(failure), indent=2) + b"\n"
-        )
+        write_atomically(file, msgspec.json.format(msgspec.json.encode(failure), indent=2) + b"\n")
+        if saved.confirmation:  # for programs that read only `failure.json`
+            state = rf'"state": "{failure.state}",\1"fixed": {json.dumps(failure.fixed)},'.encode()
+            text = (saved.directory / FAILURE).read_bytes()
+            write_atomically(saved.directory / FAILURE, _STATE_LINES.sub(state, text, count=1))
         (saved.directory / STILL_FAILS).unlink(missing_ok=True)
     return saved._replace(failure=failure)
+
+
+def _write_story(file: Path, story: str) -> None:
+    if not story:
+        file.unlink(missing_ok=True)
+        return
+    # Make the story's paths relative to the parent of the corpus, unless that parent is the root directory.
+    resolved = file.parent.resolve()
+    is_corpus_in_root = len(resolved.parts) <= 3  # as in ("/", "failures", NAME)
+    text = story if is_corpus_in_root else story.replace(f"{resolved.parents[1]}/", "")
+    write_atomically(file, text.encode("utf-8", "replace"))
 
 
 def _write_plan(file: Path, plan: Plan) -> None:

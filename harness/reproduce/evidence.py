@@ -74,6 +74,11 @@ class Evidence(msgspec.Struct, frozen=True):
         low = SIMULATED_TRIALS_MIN if is_deterministic else 1
         return bisect.bisect_left(range(cap), True, low, key=lambda clean: self._chance_of(clean) <= risk)
 
+    @property
+    def contradicts_rate(self) -> bool:
+        """Whether so many clean trials are unlikely at the measured rate."""
+        return self._chance_of(self.clean) < 1 - CONFIDENCE
+
     def _chance_of(self, clean: int) -> float:
         """Return the chance of so many clean trials in a row while the bug is there."""
         return math.exp(self._log_product(self.trials) - self._log_product(self.trials + clean))

@@ -7,8 +7,10 @@ A try is one run that looks for the failure, and a miss is a try that does not s
     checked       The virtual cluster (real servers on simulated time). The same plan would pass again, so each later
                   try has another seed and slightly shifted times. Any change of a server shifts its timing, so the
                   verdict is valid only after `TRIES_REAL` tries.
-    exact         The simulator. A failure from the regression corpus is next tried with the plan that first found it,
-                  and then with trials, which vary the seed and the times (`harness.reproduce.trials`).
+    exact         The simulator. A stored run has one try.
+
+A failure from the regression corpus is next tried with its other plans, and then with trials, which vary the seed and
+the times (`harness.reproduce.trials`). If it has an exact form, that has a `Replay` of its own (`forms_of`).
 
 Unlike a nightly run, a replay adds no evidence to the corpus.
 """
@@ -17,6 +19,7 @@ from __future__ import annotations
 
 import contextlib
 from collections.abc import Callable, Iterator, Mapping
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -27,22 +30,23 @@ from splitbrain.harness import plan as plans
 from splitbrain.harness.config.paths import with_absolute_paths
 from splitbrain.harness.config.seeds import Streams, below
 from splitbrain.harness.config.validation import require_runnable
-from splitbrain.harness.errors import ConfigError, Valid
+from splitbrain.harness.errors import ConfigError, SplitbrainError, Valid
 from splitbrain.harness.plan import Plan
 from splitbrain.harness.record import files, links, store
 from splitbrain.harness.record.performed import performed
 from splitbrain.harness.record.results import read_results
-from splitbrain.harness.reproduce import corpus, trials
+from splitbrain.harness.reproduce import corpus, exact_form, failpoints, trials
 from splitbrain.harness.reproduce.corpus import FailureRecord, Saved
 from splitbrain.harness.reproduce.trials import Outcome
 from splitbrain.harness.run.execute import Execution
 from splitbrain.harness.subjects import run_task, single_run
-from splitbrain.harness.subjects.base import CRASH_SIGNATURE, Result
+from splitbrain.harness.subjects.base import CRASH_SIGNATURE, Result, Task
 from splitbrain.harness.subjects.cluster import summarize
 from splitbrain.harness.verdict import stored
 
 #: The default numbers of tries. With 99 % probability, 44 show a bug that fails 10 % of runs, and 228 one of 2 %.
 TRIES_REAL, TRIES_SIMULATED = 44, 228
+TRIES_AFTER_EXACT = 2  # on the real cluster, once the exact form has shown the failure
 UNKNOWN_IN_A_ROW_MAX = 5  # on real nodes, unless the number of tries is given
 
 
@@ -55,6 +59,7 @@ class Replay:
         system_options: options to set in addition to the plan's, or in their place.
         image: an image or an archive in place of the plan's.
         debugged_node: the node to debug at `until_s`.
+        is_exact_form: replay the exact form of a saved failure.
 
     Attributes:
         is_moved: it runs on another kind of cluster than the source did.
@@ -63,6 +68,7 @@ class Replay:
         tries_max: the requested number of tries, or else the default for this source.
         tries: how many tries were made.
         reproduced: how many of them showed the failure.
+        notes: remarks for the user.
         clean: how many of them are evidence against the failure (`trials.is_clean`).
 
     Raises:
@@ -78,15 +84,22 @@ class Replay:
         system_options: Mapping[str, Any] | None = None,
         image: str | None = None,
         debugged_node: str | None = None,
+        *,
+        is_exact_form: bool = False,
     ) -> None:
         self.is_run = source.is_dir() and not (source / files.FAILURE).exists()
         plan, self.saved = _read_run(source, cluster) if self.is_run else _read_plan(source)
         plan = _with_options(plan, system_options, image)
-        if (saved := self.saved) is not None:
-            original = saved.original and _with_options(saved.original, system_options, image)
-            self.saved = saved._replace(
-                plan=_with_options(saved.plan, system_options, image), original=original
-            )
+        if self.saved is not None:
+            self.saved = self.saved.with_plans(lambda other: _with_options(other, system_options, image))
+            if is_exact_form and self.saved.exact is not None:
+                plan = _with_options(
+                    self.saved.exact, system_options, exact_form.config_of(plan.config).image
+                )
+                self.saved = self.saved._replace(exact=plan)
+        self._group = "exact" if is_exact_form else "saved"
+        self._unfired: list[str] | None = None
+        self.notes: list[str] = []
         self.is_moved = cluster not in (None, plan.config.cluster)
         if cluster is not None and self.is_moved:
             plan = trials.moved(plan, cluster)
@@ -106,6 +119,9 @@ class Replay:
         self._is_deterministic = plan.config.repeatability == "exact"
         is_exact_rerun = self.is_run and self._is_deterministic and not system_options
         self._stops_early = tries is None  # a requested number of tries is always made in full
+        # On real time, that number measures how often one plan fails.
+        is_from_corpus = source.is_dir() and not self.is_run and not self.is_moved
+        self._varies_plans = self._is_deterministic or (is_from_corpus and (tries is None or is_virtual))
         if self.saved is None or is_exact_rerun or until_s is not None:
             self.tries_max = tries or 1
         else:
@@ -135,16 +151,12 @@ class Replay:
         plan = self._next_plan
         earlier_tries = self.tries - 1
         has_missed = self.reproduced < earlier_tries
-        if self.saved is not None and self._is_deterministic and has_missed:
-            # In the simulator, try 2 is the original plan, and the later ones are trials.
-            original_tasks = trials.exact_tasks(self.saved)[1:]  # empty if the original is the saved plan
-            is_original_next = original_tasks and self.tries == 2
-            task = original_tasks[0] if is_original_next else trials.trial_task(self.saved, self.tries)
-            # Most of them pass, so run without storing. Only a failure that outranks `shown` is run again below.
-            result = run_task(replace(task, keep=False))
-            if self._shown is not None:
-                shown_rank, _ = self._shown
-                if self._judge(result) <= max(shown_rank, Outcome.UNDECIDED):
+        if self.saved is not None and self._varies_plans and has_missed:
+            task = self._later_task(self.saved)
+            if self._is_deterministic and self._shown is not None:
+                # Most of them pass, so run without storing. Only a failure that outranks `shown` is run again below.
+                result = run_task(replace(task, keep=False))
+                if self._judge(result) <= max(self._shown[0], Outcome.UNDECIDED):
                     return result
             plan = task.draw()
         execution = execute(plan)
@@ -153,9 +165,25 @@ class Replay:
         self._keep(self._judge(result), execution)
         # After a miss on the virtual cluster, change the seed and the times.
         if plan.config.repeatability == "checked" and self._judge(result) is not Outcome.REPRODUCED:
+            if self.tries == 1 and self.tries_max > 1 and (unfired := failpoints.unfired(plan, result)):
+                self._unfired = unfired
+                self.notes.append(
+                    f"the failpoint at {unfired[0]} no longer fires; later tries aimed at nearby calls"
+                )
             rng = Streams(self.plan.seed).stream(f"replay/{self.tries}")
-            self._next_plan = trials.nearby(self.plan, below(rng, trials.SEED_MAX), rng)
+            aimed = failpoints.aimed_again(self.plan, rng, self._unfired) if self._unfired else self.plan
+            self._next_plan = trials.nearby(aimed, below(rng, trials.SEED_MAX), rng)
         return result
+
+    def _later_task(self, saved: Saved) -> Task:
+        """Return each of the other saved plans as it is, and then trials of each kind in turn."""
+        kinds = [kind for kind in trials.kinds_of(saved, self._unfired) if kind.group == self._group]
+        saved_plans = [kind.plan for kind in kinds if kind.plan is not None]
+        if self.tries <= len(saved_plans):
+            return trials.task_of(saved_plans[self.tries - 1])
+        rotation = [kind for kind in kinds for _ in range(int(kind.weight))]
+        turn, position = divmod(self.tries - len(saved_plans) - 1, len(rotation))
+        return rotation[position].trial(saved, self.tries, turn + position)
 
     def _judge(self, result: Result) -> Outcome:
         return trials.outcome_of(result, self.saved.failure if self.saved else None)
@@ -220,6 +248,30 @@ class Replay:
                 f"; the verdict is unknown: any change shifts the timing, so a pass takes {TRIES_REAL} tries"
             )
         return f"the failure was not reproduced in {tries}{remark}"
+
+
+def forms_of(
+    source: Path, tries: int | None, cluster: str | None, until_s: float | None, **options: Any
+) -> tuple[list[Replay], list[str]]:
+    """Return the replays of a source, its exact form first, and a note for a form that cannot run here.
+
+    The arguments are those of `Replay`. `tries`, `cluster` and `until_s` each select one form.
+    """
+    replay = partial(Replay, source, tries, cluster, until_s, **options)
+    if not (source / files.EXACT).exists() or (exact := corpus.read(source).exact) is None:
+        return [replay()], []
+    if (tries, cluster, until_s) != (None, None, None):
+        return [replay(is_exact_form=cluster == exact.config.cluster if cluster else until_s is not None)], []
+    replays: list[Replay] = []
+    notes: list[str] = []
+    for form in ("real", "exact"):  # checking the real form builds the image that both use
+        try:
+            replays.insert(0, replay(is_exact_form=form == "exact"))
+        except SplitbrainError as error:
+            if notes:
+                raise
+            notes.append(f"the {form} form was not run: {error}")
+    return replays, notes
 
 
 def _with_options(plan: Plan, options: Mapping[str, Any] | None, image: str | None) -> Plan:

@@ -1,12 +1,12 @@
 """The runs that recheck a saved failure.
 
-A saved failure has two plans: its best (shrunk) reproduction, and the original with which it was found. That a
+A saved failure has several plans, such as its best (shrunk) reproduction and the one that first showed it. That a
 deterministic plan passes proves little: after a small change of the code the same bug needs other timings. So the
 evidence comes from trials, which are independent of each other and of such changes: the saved plans with another seed
 and slightly shifted times, and newly drawn plans of the same configuration. On real nodes every run differs anyway, so
 the saved plans themselves are trials.
 
-Trial number i of a failure is always the same, and each number is used once, so no run is counted twice.
+A trial draws its seed from its number, and each number is used once, so no run is counted twice.
 
 `Config.repeatability` is "exact" in the simulator, "checked" on the virtual cluster (real servers on simulated time;
 `ClusterKind.is_traced`) and "statistical" on real time.
@@ -15,8 +15,12 @@ Trial number i of a failure is always the same, and each number is used once, so
 from __future__ import annotations
 
 import enum
+import math
+from collections.abc import Callable, Collection
+from functools import partial
 from pathlib import Path
 from random import Random
+from typing import Literal, NamedTuple
 
 from msgspec.structs import replace
 
@@ -30,6 +34,7 @@ from splitbrain.harness.plan import Plan
 from splitbrain.harness.plan.model import cpu_model_of, draw
 from splitbrain.harness.record.divergence import has_diverged
 from splitbrain.harness.record.performed import performed
+from splitbrain.harness.reproduce import failpoints
 from splitbrain.harness.reproduce.corpus import FailureRecord, Saved
 from splitbrain.harness.subjects.base import Result, Task
 from splitbrain.harness.subjects.prepare import Prepared
@@ -42,8 +47,48 @@ STRETCH_MAX = 0.1  # `nearby` scales all times of a plan by up to this fraction,
 SHIFT_SHARE = 0.1  # and moves the start and the end of a fault by up to this fraction of its length
 #: The checks that are meaningful even if no client operation succeeded.
 _CHECKS_WITHOUT_CLIENTS = ("invariants", "test", "property", "harness")
-#: Trials rotate through these variants. On real time, only `shifted best` changes the times of a saved plan.
-_VARIANTS = ("best", "original", "shifted best", "new plan")
+#: The names of the kinds of trial that vary `plan.json`, `exact.json` and the plan that `confirm` has found.
+BEST, EXACT, RECURRENCE = "saved plan", "exact form", "plan from confirm"
+REAIMED = " with its failpoints aimed again"  # a suffix of those names
+EXACT_RATE_HZ_MAX = 100.0  # on virtual time, each operation costs CPU time
+RECORDING_S_MIN = 5.0  # the least length of a new plan; a recording may end too early for a fault to be drawn
+
+
+class Kind(NamedTuple):
+    """A kind of trial, which has its own evidence.
+
+    Attributes:
+        group: whether it comes from the saved plans, from the exact form, or from the suite.
+        config: the settings of its runs, before a seed varies them.
+        task: makes a trial from a seed, the number of earlier trials of this kind, and a random stream.
+        weight: its share of the group's trials.
+        plan: the saved plan that it varies, if any.
+    """
+
+    name: str
+    group: Literal["saved", "exact", "suite"]
+    config: Config
+    task: Callable[[int, int, Random], Task]
+    weight: float = 1.0
+    plan: Plan | None = None
+
+    @property
+    def is_deterministic(self) -> bool:
+        return self.config.repeatability == "exact"
+
+    @property
+    def is_parallel(self) -> bool:
+        return is_parallel(self.config)
+
+    def trial(self, saved: Saved, number: int, turn: int) -> Task:
+        """Return the failure's trial with this number, which follows `turn` others of this kind."""
+        rng = Streams(number).stream(f"trial/{saved.name}")
+        return self.task(int(rng.random() * SEED_MAX), turn, rng)
+
+
+def is_parallel(config: Config) -> bool:
+    """Whether runs can share the machine: they are on simulated time, so CPU load does not affect them."""
+    return config.repeatability != "statistical"
 
 
 class Outcome(enum.IntEnum):
@@ -62,37 +107,83 @@ def outcome_of(result: Result, wanted: FailureRecord | None) -> Outcome:
     return Outcome.PASSED if is_clean(result, wanted.check if wanted else "") else Outcome.UNDECIDED
 
 
-def exact_tasks(saved: Saved) -> list[Task]:
-    """Return the saved plans as they are: the best reproduction, then the original if that is another."""
-    if saved.original is None or saved.original == saved.plan:
-        return [task_of(saved.plan)]
-    return [task_of(saved.plan), task_of(saved.original)]
+def kinds_of(saved: Saved, unfired: Collection[str] | None = None) -> list[Kind]:
+    """Return the kinds of trial that come from a saved failure, the cheapest first.
 
-
-def trial_task(saved: Saved, number: int, fresh: Task | None = None) -> Task:
-    """Return the trial with this number. `fresh` is the template for new plans if the failure has no original plan."""
-    rng = Streams(number).stream(f"trial/{saved.name}")
-    seed = int(rng.random() * SEED_MAX)
+    If the server's sites have changed, `unfired` has those at which the best plan no longer injects its faults.
+    A kind with the weight 0 has no trials: its plan only runs as it is.
+    """
     plan, original = saved.plan, saved.original or saved.plan
-    variant = _VARIANTS[number % len(_VARIANTS)]
-    # The rate of a failure from an earlier release, which has no profile, was measured without this rule.
-    is_virtual_application = plan.profile and plan.is_application and plan.config.cluster_kind.is_traced
-    if (
-        is_virtual_application
-        and plan.config.scenario is None
-        and (variant != "original" or original.config.time_limit_s > TRIAL_S_MAX)
+    kinds = []
+    if (exact := saved.exact) is not None:
+        new = new_exact_plans(original, exact.config)
+        kinds.append(Kind(EXACT, "exact", exact.config, partial(_varied, exact), 3, exact))
+        kinds.append(Kind("new exact plans", "exact", new.config, partial(_with_seed, new)))
+    is_virtual_application = plan.is_application and plan.config.cluster_kind.is_traced
+    load = original.config if is_virtual_application and plan.config.scenario is None else None
+    name = BEST if unfired is None else BEST + REAIMED
+    kinds.append(
+        Kind(name, "saved", plan.config, partial(_varied, plan, load=load, unfired=unfired), 2, plan)
+    )
+    is_too_long = is_virtual_application and original.config.time_limit_s > TRIAL_S_MAX
+    for name, other, weight in (
+        (RECURRENCE, saved.recurrence, 1),
+        ("first plan", original, int(not is_too_long)),
     ):
-        return task_of(_with_full_load(nearby(plan, seed, rng), original.config))
-    if variant == "new plan":
-        template = (
-            fresh if fresh is not None and saved.original is None else Task(Prepared(original.config), seed)
+        if other is not None and other != plan:
+            kinds.append(Kind(name, "saved", other.config, partial(_varied, other), weight, other))
+    if not is_too_long:
+        new = _new_plans(original, original.config)
+        kinds.append(Kind("new plans", "saved", new.config, partial(_with_seed, new)))
+    return kinds
+
+
+def _varied(
+    plan: Plan,
+    seed: int,
+    turn: int,
+    rng: Random,
+    load: Config | None = None,
+    unfired: Collection[str] | None = None,
+) -> Task:
+    if unfired is not None:
+        plan = failpoints.aimed_again(plan, rng, unfired)
+    # On real time every run differs anyway, and a failpoint with a new aim needs the old times.
+    if turn % 2 == 0 and (unfired is not None or not is_parallel(plan.config)):
+        return task_of(
+            plan if unfired is None else replace(plan, seed=seed, config=replace(plan.config, seed=seed))
         )
-        return replace(
-            template, seed=seed, prepared=replace(template.prepared, config=waived(template.config))
-        )
-    source = original if variant == "original" else plan
-    is_shifted = plan.config.repeatability != "statistical" or variant == "shifted best"
-    return task_of(nearby(source, seed, rng) if is_shifted else source)
+    plan = nearby(plan, seed, rng)
+    return task_of(plan if load is None else _with_full_load(plan, load))
+
+
+def _with_seed(template: Task, seed: int, _turn: int, _rng: Random) -> Task:
+    return replace(template, seed=seed)
+
+
+def _new_plans(original: Plan, config: Config) -> Task:
+    length_s = max(config.time_limit_s, RECORDING_S_MIN if original.is_recording and original.faults else 0.0)
+    return Task(Prepared(waived(replace(config, time_limit_s=length_s))), 0)
+
+
+def new_exact_plans(original: Plan, exact: Config) -> Task:
+    """Return the template for new plans with a real failure's settings, on the cluster of its exact form."""
+    config = moved_config(original.config, exact.cluster)
+    return _new_plans(
+        original, replace(config, image=exact.image, rate_hz=min(config.rate_hz, EXACT_RATE_HZ_MAX))
+    )
+
+
+def why_harmless(plan: Plan, result: Result) -> str:
+    """Return why a run of this plan could not have shown its bug; "" if it could."""
+    if plan.faults and not result.faults:
+        return "no fault was injected"
+    has_no_failover = result.exercise is not None and result.exercise.leader_changes == 0
+    if has_no_failover and any(
+        (event.failover_ms or math.inf) < event.stop_ms - event.start_ms for event in plan.faults
+    ):
+        return "no other leader was elected"
+    return ""
 
 
 def _with_full_load(plan: Plan, config: Config) -> Plan:
@@ -147,16 +238,26 @@ def destinations(config: Config) -> list[str]:
     ]
 
 
+def moved_config(config: Config, cluster: str) -> Config:
+    """Return the settings for another kind of cluster, without those that only their own kind has."""
+    new = cluster_kind(cluster)
+    defaults = {
+        name: SETTINGS[name].default for name in config.cluster_kind.settings if name not in new.settings
+    }
+    if not config.compose_file:
+        defaults["hosts"] = ()
+    if new.has_virtual_time and config.via == "lb":
+        defaults["via"] = "nodes"
+    return replace(config, cluster=cluster, shuffled_wakeups=False, random_commands=False, **defaults)
+
+
 def moved(plan: Plan, cluster: str) -> Plan:
-    """Return the plan for another kind of cluster, without the settings that only its own kind has."""
-    old, new, choices = plan.config.cluster_kind, cluster_kind(cluster), destinations(plan.config)
+    """Return the plan for another kind of cluster that runs real servers."""
+    new, choices = cluster_kind(cluster), destinations(plan.config)
     if cluster not in choices:
         remedy = f"give one of {', '.join(choices)}" if choices else "remove --cluster"
         raise ConfigError(f"this run cannot be moved to cluster {cluster!r}; {remedy}")
-    defaults = {name: SETTINGS[name].default for name in old.settings if name not in new.settings}
-    if not plan.config.compose_file:
-        defaults["hosts"] = ()
-    config = replace(plan.config, cluster=cluster, shuffled_wakeups=False, random_commands=False, **defaults)
+    config = moved_config(plan.config, cluster)
     faults = (
         plan.faults
         if new.is_traced

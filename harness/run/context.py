@@ -2,16 +2,13 @@
 
 from __future__ import annotations
 
-import asyncio
-
 from splitbrain.harness.clusters.base import Cluster
 from splitbrain.harness.plan import Plan
 from splitbrain.harness.plan.components import Components
 from splitbrain.harness.record.facts import RunRecord
 from splitbrain.harness.record.recorder import Recorder
+from splitbrain.harness.run.plan_clock import PlanClock
 from splitbrain.harness.systems.base import Client, ClientOptions
-
-US_PER_S = 1_000_000
 
 
 class RunContext:
@@ -20,7 +17,8 @@ class RunContext:
     Attributes:
         recorder: receives the history.
         record: receives every other result.
-        limit_ns: when the load ends, on the cluster's clock.
+        clock: the time of the plan, for which `sleep_until` waits.
+        limit_ns: when the load ends, on that clock.
         client_nodes: the nodes that serve clients; final once the cluster is open.
         components: the system, workload, model and checkers that the plan names.
         positions: on real nodes, the index in `Plan.ops` of each operation, so that the run can store which of them
@@ -35,6 +33,8 @@ class RunContext:
         self.components = components
         self.recorder = recorder
         self.record = record
+        self.clock = PlanClock(cluster.now_ns)
+        self.sleep_until = self.clock.sleep_until
         self.limit_ns = int(plan.config.time_limit_s * 1e9)
         self.client_nodes = plan.nodes
         is_simulated = plan.config.cluster_kind.is_simulated
@@ -52,7 +52,12 @@ class RunContext:
 
     def time_is_up(self) -> bool:
         """Whether the load is over, so that none of its operations may start."""
-        return self.is_stopped or self.cluster.now_ns() >= self.limit_ns
+        return self.is_stopped or self.cluster.now_ns() >= self.load_end_ns
+
+    @property
+    def load_end_ns(self) -> int:
+        """When the load ends, on the cluster's clock."""
+        return self.limit_ns + 1000 * self.clock.stopped_us
 
     def unrecorded_client(self, purpose: str, attempt: int, nodes: tuple[str, ...] = ()) -> Client:
         """Return a client whose operations stay out of the history; each attempt starts at another node."""
@@ -67,9 +72,3 @@ class RunContext:
         return self.components.system.client(
             self.cluster.transport(), nodes, home, f"{purpose}{attempt}", options
         )
-
-    async def sleep_until(self, at_us: int) -> None:
-        """Wait until that time on the cluster's clock; return at once if it has passed."""
-        wait_us = at_us - self.cluster.now_ns() // 1000
-        if wait_us > 0:
-            await asyncio.sleep(wait_us / US_PER_S)

@@ -115,9 +115,13 @@ def _execute(plan: Plan, run_dir: Path, progress: Progress, load: LoadSource) ->
     if plan.config.with_log and not isinstance(committed_log, str):
         store.save_log(run_dir, committed_log)
     save_observations(run_dir, record)
-    if record.early_stop is not None:  # judge the run by the time that it really had
-        config = msgspec.structs.replace(plan.config, time_limit_s=record.early_stop.at_ms / 1000)
-        components = replace(components, config=config)
+    # Judge the run by the time that it really had.
+    load_s = (
+        record.early_stop.at_ms / 1000
+        if record.early_stop
+        else plan.config.time_limit_s + record.waited_ms / 1000
+    )
+    components = replace(components, config=msgspec.structs.replace(plan.config, time_limit_s=load_s))
     if poll_history and isinstance(progress, Announcer) and len(recorder.ops) >= LONG_HISTORY_EVENTS:
         progress.announce(f"waiting for the check of all {len(recorder.ops):,} history events")
     # With `confirm`, a second checker repeats the check; if they disagree, `seal` raises an error.
@@ -150,7 +154,7 @@ def save_observations(run_dir: Path, record: RunRecord) -> None:
         store.save(run_dir, files.EVENTS, node_events.encode(record.events))
         if record.log_times is not None:  # only on real nodes
             performance = Performance(
-                record.positions, record.early_stop.at_ms if record.early_stop else None
+                record.positions, record.early_stop.at_ms if record.early_stop else None, record.waited_ms
             )
             store.save(run_dir, files.PERFORMED, msgspec.json.encode(performance))
             store.save(run_dir, files.LOG_TIMES, msgspec.json.encode(record.log_times))

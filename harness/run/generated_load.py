@@ -21,8 +21,9 @@ from splitbrain.harness.config.seeds import Streams
 from splitbrain.harness.generators.base import Context, Event, Generator, Pending, is_deaf, lift
 from splitbrain.harness.generators.simulate import GeneratorError
 from splitbrain.harness.plan.operations import PlannedOp
-from splitbrain.harness.run.context import US_PER_S, RunContext
+from splitbrain.harness.run.context import RunContext
 from splitbrain.harness.run.load import LoadSource
+from splitbrain.harness.run.plan_clock import US_PER_S
 from splitbrain.harness.run.worker import Worker
 
 

@@ -21,6 +21,7 @@ import asyncio
 import re
 from collections import Counter
 from collections.abc import Awaitable, Callable, Collection, Mapping, Sequence
+from functools import partial
 from typing import Any, Literal, Protocol, TypeVar
 
 import msgspec
@@ -28,6 +29,7 @@ import msgspec
 from splitbrain.harness.record.facts import FaultRecord
 from splitbrain.harness.record.node_events import NodeEvent
 from splitbrain.harness.run.pace import ApplicationPace, Pace
+from splitbrain.harness.run.plan_clock import PlanClock
 from splitbrain.harness.run.roles import Roles
 from splitbrain.nemesis.live.nemesis import Nemesis, NemesisError
 from splitbrain.nemesis.live.proof import Evidence, PendingProof, Prover, Verdict, merge
@@ -45,6 +47,9 @@ EVENTS_MAX = 20_000
 LATE_MS_MAX = 250  # a fault that is at most this late is still injected, even if it must be healed at once
 PROOF_WAIT_S_MAX, PROOF_POLL_S = 3.0, 0.01  # how long a heal may wait for the fault's probe
 AFTERMATH_MS = 1_000.0  # cluster events within this time after a heal still count as caused by the fault
+#: A recording waits this long for a slow injection or heal, and for an election at least this long.
+STEP_WAIT_MS, ELECTION_WAIT_MS = 10_000, 4_000
+ELECTION_WAIT_FACTOR = 3  # on the time that the election took in the recorded run
 NS_PER_MS = 1_000_000
 
 T = TypeVar("T")
@@ -136,6 +141,7 @@ class Injector:
         self.leader_changes: int | None = None
         self._leader: str | None = None
         self._replay_targets = Roles(cluster.nodes)
+        self._on_leader_change: list[Callable[[], None]] = []
         self._pending_proofs: dict[str, PendingProof] = {}  # of the active faults, by event ID
         self._prover = prover or Prover(cluster, self.nemesis, self._now_ms, needs_traffic=is_paced)
         self._reactor = Reactor(
@@ -198,26 +204,44 @@ class Injector:
             else:
                 await self.stop(record)
 
-    async def replay(self, sleep_until: SleepUntil, load_end_ms: float) -> None:
+    async def in_recorded_roles(self, nodes: Sequence[str]) -> tuple[str, ...]:
+        """Reorder the clients' nodes, so that the clients of the first recorded leader use the current one."""
+        if recorded := next((record.event.leader for record in self.faults if record.event.leader), None):
+            self._replay_targets.follow(recorded, self._leader or await self._cluster.leader())
+        mapped = self._replay_targets.counterparts(nodes)
+        return mapped if set(mapped) == set(nodes) else tuple(nodes)
+
+    async def replay(self, clock: PlanClock, load_end_ms: float, *, is_recording: bool) -> None:
         """Inject and heal in the recorded order.
 
-        A step that is behind schedule still waits for half of the recorded pause after the step before it.
+        A step that is behind schedule still waits for half of the recorded pause after the step before it. In a
+        recording, the clock stops for a slow step, and for an election that is later than it was.
         """
         previous_planned_ms, last_step_ms = 0, 0.0
         for at_ms, is_injection, record in self._steps():
             earliest_ms = last_step_ms + (at_ms - previous_planned_ms) / 2
-            await sleep_until(int(1000 * max(at_ms, earliest_ms)))
-            previous_planned_ms, last_step_ms = at_ms, self._now_ms()
+            await clock.sleep_until(int(1000 * max(at_ms, earliest_ms)))
+            previous_planned_ms, last_step_ms = at_ms, self._now_ms() - clock.stopped_us / 1000
             if is_injection:
                 record.is_late = last_step_ms > max(load_end_ms, at_ms + LATE_MS_MAX)
             if record.is_late:
                 continue
+            if is_recording:
+                clock.add_barrier("step", max(0.0, at_ms + LATE_MS_MAX / 2 - last_step_ms), STEP_WAIT_MS)
+            election = f"election after {record.event.id}"
             if is_injection:
                 record.event = self._replay_targets.aim(record.event, self._leader)
+                if (failover_ms := record.event.failover_ms) is not None:
+                    clock.add_barrier(
+                        election, failover_ms, max(ELECTION_WAIT_MS, ELECTION_WAIT_FACTOR * failover_ms)
+                    )
+                    self._on_leader_change.append(partial(clock.remove_barrier, election))
                 await self.start(record)
             else:
+                clock.remove_barrier(election)
                 await self._wait_for_proof(record)
                 await self.stop(record)
+            clock.remove_barrier("step")
         if late := sum(record.is_late for record in self.faults):
             self.problems.append(
                 f"the replay could not inject {late} of its faults before the load ended; run it on a less busy machine"
@@ -242,7 +266,8 @@ class Injector:
             record.description = f"{record.kind} on {record.event.when.on}"
             await self._reactor.arm(record.event)
         else:
-            await self._count_in_flight(self._inject(record, None))
+            # A recording has the injections that an election triggered as planned faults.
+            await self._count_in_flight(self._inject(record, record.event.leader and self._leader))
 
     async def stop(self, record: FaultRecord) -> None:
         """Heal a fault, or disarm it."""
@@ -382,6 +407,8 @@ class Injector:
             is_change = self._leader not in (None, event.node)
             self.leader_changes = (self.leader_changes or 0) + (1 if is_change else 0)
             self._leader = event.node
+            while is_change and self._on_leader_change:
+                self._on_leader_change.pop()()
         self._reactor.on_event(event)
 
     def _count_events(self, start_ns: int, stop_ns: int) -> dict[str, int]:

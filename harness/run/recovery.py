@@ -49,7 +49,7 @@ NO_RESPONSE = ("refused", "timeout")  # the errors of operations that no node ac
 async def check_liveness(run: RunContext, workers: Sequence[Worker], record: LivenessRecord) -> None:
     """Let each client of the healed majority work until it has enough responses; see `harness.plan.liveness`."""
     liveness = record.plan
-    deadline_ns = (run.limit_ns // 1000 + liveness.bound_ms * 1000) * 1000
+    deadline_ns = (run.load_end_ns // 1000 + liveness.bound_ms * 1000) * 1000
     ops_by_worker: dict[int, list[PlannedOp]] = {}
     for op in liveness.ops:
         ops_by_worker.setdefault(op.worker, []).append(op)
@@ -62,7 +62,7 @@ async def check_liveness(run: RunContext, workers: Sequence[Worker], record: Liv
     record.answered = {index: count for index, (count, _) in zip(ops_by_worker, results, strict=True)}
     record.silent = {index: kind for index, (_, kind) in zip(ops_by_worker, results, strict=True) if kind}
     if not record.stuck:
-        record.recovered_ns = max(0, run.cluster.now_ns() - run.limit_ns)
+        record.recovered_ns = max(0, run.cluster.now_ns() - run.load_end_ns)
 
 
 async def _count_responses(

@@ -28,24 +28,33 @@ class Roles:
         # destroyed, so following the leader would damage more nodes than the recorded run did.
         self._victims: dict[str, str] = {}
 
+    def follow(self, recorded_leader: str | None, leader: str | None) -> None:
+        """Let the current leader stand for the recorded one."""
+        current = self._current_by_recorded
+        if recorded_leader in current and leader in current:
+            counterpart = next(recorded for recorded, node in current.items() if node == leader)
+            current[counterpart], current[recorded_leader] = current[recorded_leader], leader
+
     def aim(self, event: FaultEvent, leader: str | None) -> FaultEvent:
         """Return the event with its targets mapped, given the current leader."""
         current = self._current_by_recorded
-        if event.leader in current and leader in current:
-            counterpart = next(recorded for recorded, node in current.items() if node == leader)
-            current[counterpart], current[event.leader] = current[event.leader], leader
+        self.follow(event.leader, leader)
         # An upgrade must reach every node exactly once, and an event with `targets` is restricted to those nodes.
         if isinstance(event.fault, Upgrade) or event.targets:
             return event
-        fault: Any = replace(event.fault, nodes=self._map(event.fault.nodes))
+        fault: Any = replace(event.fault, nodes=self.counterparts(event.fault.nodes))
         if is_destructive(fault) or (isinstance(fault, Custom) and fault.aim == "named"):
             victims = map(self._victims.setdefault, event.fault.nodes, fault.nodes)
             fault = replace(fault, nodes=tuple(dict.fromkeys(victims)))
         if isinstance(fault, Partition) and fault.grudge is not None:
             fault = replace(
-                fault, grudge={current.get(node, node): self._map(cut) for node, cut in fault.grudge.items()}
+                fault,
+                grudge={
+                    current.get(node, node): self.counterparts(cut) for node, cut in fault.grudge.items()
+                },
             )
         return replace(event, fault=fault)
 
-    def _map(self, nodes: Sequence[str]) -> tuple[str, ...]:
+    def counterparts(self, nodes: Sequence[str]) -> tuple[str, ...]:
+        """Return the current nodes that stand for these recorded ones."""
         return tuple(self._current_by_recorded.get(node, node) for node in nodes)

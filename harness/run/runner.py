@@ -180,12 +180,15 @@ class _Runner:
         with waiting(self._announce, "the nodes to start"):
             await cluster.open()
         run.client_nodes = tuple(cluster.client_nodes)
+        if self._plan.is_recording:
+            run.client_nodes = await self._injector.in_recorded_roles(run.client_nodes)
         if jobs := cluster.finished_jobs():  # nodes that ran once and exited, such as a schema migration
             self._injector.leave_out(jobs)
         display = asyncio.ensure_future(self._show_progress())
         workers = [Worker(run, index) for index in range(self._plan.config.concurrency)]
         try:
             await self._load_phase(workers)
+            self._record.waited_ms = run.clock.stopped_us // 1000
             await self._recovery_phase(workers)
             if self._plan.config.with_log:
                 if not self._plan.final:  # with final reads, the final phase has already made this pause
@@ -242,7 +245,7 @@ class _Runner:
     async def _inject_faults(self) -> None:
         limit_ms = self._run.limit_ns / 1e6
         if self._plan.is_replay:
-            await self._injector.replay(self._run.sleep_until, limit_ms)
+            await self._injector.replay(self._run.clock, limit_ms, is_recording=self._plan.is_recording)
         else:
             await self._injector.perform(self._run.sleep_until, limit_ms - quiet_at_end_ms(limit_ms))
         if self._liveness is not None:

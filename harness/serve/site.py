@@ -18,8 +18,8 @@ from splitbrain.harness.archive import listing
 from splitbrain.harness.archive.listing import Row
 from splitbrain.harness.errors import ConfigError
 from splitbrain.harness.nightly import reports
-from splitbrain.harness.record import files, links
-from splitbrain.harness.reproduce.corpus import FailureRecord
+from splitbrain.harness.record import files
+from splitbrain.harness.reproduce.corpus import FailureRecord, read_record
 
 DEFAULT_FOLDERS = ("store", "nightly", "failures")
 STORY_BYTES = 100_000  # a longer story is cut off
@@ -109,7 +109,6 @@ class Group(msgspec.Struct):
 
 
 _read_night = msgspec.json.Decoder(Night).decode
-_read_failure = msgspec.json.Decoder(FailureRecord).decode
 
 
 class Site:
@@ -167,9 +166,8 @@ class Site:
         for folder in self.folders:
             for file in sorted(folder.glob(f"*/{files.FAILURE}")):
                 try:
-                    links.require_contained(file.parent)
-                    failure = _read_failure(file.read_bytes())
-                except (ConfigError, OSError, ValueError, RecursionError):
+                    failure = read_record(file.parent)
+                except ConfigError:
                     continue  # skip a damaged failure; `splitbrain nightly` reports it
                 yield file.parent.name, failure, _read_story(file.with_name(files.STORY))
 

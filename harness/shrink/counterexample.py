@@ -36,6 +36,7 @@ from splitbrain.harness.plan import Plan
 from splitbrain.harness.plan.components import resolve
 from splitbrain.harness.plan.operations import PlannedOp
 from splitbrain.harness.record.failure import Failure
+from splitbrain.harness.record.performed import as_invoked
 from splitbrain.harness.record.results import Results
 from splitbrain.harness.shrink import edits
 from splitbrain.harness.verdict.linearizable import check_model
@@ -252,9 +253,10 @@ def _with_client_roles(plan: Plan, result: Results | None) -> Plan:
 
     Without those faults the run's first leader stays in office. The remaining faults are aimed by role
     (`harness.run.roles`), so they now hit other nodes. The clients of the first leader and of the leader at the first
-    remaining fault swap nodes, so that the faults affect the same clients as before.
+    remaining fault swap nodes, so that the faults affect the same clients as before. A recording does that
+    when it starts.
     """
-    if result is None or not plan.faults or plan.faults[0].leader is None:
+    if result is None or plan.is_recording or not plan.faults or plan.faults[0].leader is None:
         return plan
     leaders = {fault.id: fault.leader for fault in result.fault_events if fault.leader in plan.nodes}
     first_leader, later_leader = next(iter(leaders.values()), None), leaders.get(plan.faults[0].id)
@@ -311,18 +313,12 @@ def planned_by_index(
     if not positions:
         return _inferred(plan, history)
     final = {repr((op.f, op.key, op.value)): op for op in plan.final}
-    planned_ops = {}
-    for entry in history:
-        if entry.type != "invoke" or not isinstance(entry.process, int):
-            continue
-        if 0 <= positions.get(entry.index, -1) < len(plan.ops):
-            worker = entry.process % plan.config.concurrency
-            planned_ops[entry.index] = replace(
-                plan.ops[positions[entry.index]], at_us=entry.time_ns // 1000, worker=worker
-            )
-        elif (op := final.get(repr((entry.f, entry.key, entry.value)))) is not None:
-            planned_ops[entry.index] = op
-    return planned_ops
+    final_ops = {
+        entry.index: op
+        for entry in history
+        if entry.type == "invoke" and (op := final.get(repr((entry.f, entry.key, entry.value)))) is not None
+    }
+    return final_ops | as_invoked(plan, history, positions)
 
 
 def _inferred(plan: Plan, history: Sequence[Op]) -> dict[int, PlannedOp]:

@@ -68,8 +68,10 @@ def shrink(plan: Plan, seconds: float | None, stored: StoredRun | None) -> Reduc
     original = FailingRun.find(plan, read_history(stored.run_dir / files.HISTORY).lines, results)
     if original is None:
         return None
-    original = replace(original, positions=read_performance(stored.run_dir).positions)
-    return _on_real_nodes(plan, seconds, stored, original)
+    positions = read_performance(stored.run_dir).positions
+    if plan.is_recording:  # it has the invocations in their order
+        positions = dict(zip(sorted(positions), range(len(plan.ops)), strict=False))
+    return _on_real_nodes(plan, seconds, stored, replace(original, positions=positions))
 
 
 def timeline(plan: Plan, wanted: Failure | None = None) -> str:

@@ -161,6 +161,7 @@ def stored_fault(fault: FaultRecord, overlaps: Overlaps) -> StoredFault:
         is_late=fault.is_late,
         requested_ms=fault.requested_ms,
         leader=fault.leader,
+        hit_leader=fault.hit_leader,
         text=fault.text,
         trigger=trigger.on if trigger else None,
         set_off=fault.set_off if trigger else UNSET,

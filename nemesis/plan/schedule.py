@@ -107,6 +107,8 @@ class FaultEvent(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_field
             `id` or `fault`.
         leader: in a replay, the leader at the time that the fault was recorded; the current leader takes its place.
         targets: the only nodes that it may hit as the leader or the trigger; empty for all.
+        failover_ms: in a replay, how long after the injection another leader was elected. Later operations and faults
+            wait for that election.
     """
 
     id: str
@@ -117,8 +119,13 @@ class FaultEvent(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_field
     kind: str = ""
     leader: str | None = None
     targets: tuple[str, ...] = ()
+    failover_ms: int | None = None
 
     def __post_init__(self) -> None:
+        if not 0 <= (self.failover_ms or 0) <= 10**9:
+            raise FaultError(
+                f"event {self.id}: failover_ms is {self.failover_ms}; give a number from 0 to {10**9}"
+            )
         if not 0 <= self.start_ms < self.stop_ms:
             raise FaultError(
                 f"event {self.id}: start_ms {self.start_ms} and stop_ms {self.stop_ms} are out of order; "

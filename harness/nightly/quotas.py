@@ -1,0 +1,66 @@
+"""How many trials of each kind must pass before a failure counts as fixed.
+
+The kinds form three groups (`harness.reproduce.trials.Kind`), and each must pass by itself.
+
+saved, exact   Their measured rate gives the number (`harness.reproduce.evidence`). A rate holds only for the mixture of
+               kinds on which it was measured, so each kind gets the share that it had then.
+suite          Half a fix can pass all of those, and leaves a bug that nobody has measured. So new seeds of the suite
+               must pass too: a fixed number, or more if the suite showed the bug only rarely.
+"""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Iterable, Sequence
+
+from splitbrain.harness.reproduce.corpus import FailureRecord
+from splitbrain.harness.reproduce.evidence import CONFIDENCE, Evidence
+from splitbrain.harness.reproduce.trials import REAIMED, Kind
+
+#: By `Config.repeatability`. With 95 % confidence, they show a bug that fails 3 %, 10 % and 25 % of the seeds.
+SUITE_SEEDS = {"exact": 100, "checked": 30, "statistical": 11}
+#: The trials on a real cluster, if the exact form supplies the confidence.
+BESIDE_EXACT_FORM = 6
+
+
+def measured(failure: FailureRecord, kinds: Iterable[Kind]) -> Evidence:
+    """Return the rate of these kinds together."""
+    counts = [failure.of_kind(kind.name) for kind in kinds]
+    return Evidence(sum(count.reproduced for count in counts), sum(count.trials for count in counts))
+
+
+def needed(failure: FailureRecord, kinds: Sequence[Kind]) -> dict[str, int]:
+    """Return the number of passes for each of these kinds, which are those that can still show the bug."""
+    saved, exact, suite = (
+        [kind for kind in kinds if kind.group == group] for group in ("saved", "exact", "suite")
+    )
+    quotas = _by_rate(failure, exact) | (
+        _by_weight(saved, BESIDE_EXACT_FORM) if exact else _by_rate(failure, saved)
+    )
+    if not suite:
+        return quotas
+    unmeasured, found = Evidence().needed(is_deterministic=suite[0].is_deterministic), failure.in_suite
+    at_found_rate = -math.log(1 - CONFIDENCE) * found.trials / found.reproduced if found.reproduced else 0
+    seeds = max(SUITE_SEEDS[suite[0].config.repeatability], at_found_rate)
+    return quotas | _by_weight(suite, min(seeds, unmeasured) if quotas else unmeasured)
+
+
+def _by_rate(failure: FailureRecord, kinds: Sequence[Kind]) -> dict[str, int]:
+    if not kinds:
+        return {}
+    rate = Evidence() if any(kind.name.endswith(REAIMED) for kind in kinds) else measured(failure, kinds)
+    total = rate.needed(is_deterministic=kinds[0].is_deterministic)
+    quotas = _by_weight(kinds, total)
+    for kind in kinds:
+        if rate.reproduced and (trials := failure.of_kind(kind.name).trials):
+            quotas[kind.name] = math.ceil(total * trials / rate.trials)
+    return quotas
+
+
+def _by_weight(kinds: Sequence[Kind], total: float) -> dict[str, int]:
+    """Give each kind one trial, and the rest of the total to those that are furthest below their weight."""
+    quotas = {kind.name: 1 for kind in kinds}
+    weighted = [kind for kind in kinds if kind.weight]
+    for _ in range(math.ceil(total) - len(weighted) if weighted else 0):
+        quotas[min(weighted, key=lambda kind: quotas[kind.name] / kind.weight).name] += 1
+    return quotas
