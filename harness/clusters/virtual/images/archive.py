@@ -15,7 +15,7 @@ import contextlib
 import hashlib
 import io
 import tarfile
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from pathlib import Path
 from typing import IO, Any, NamedTuple, cast
 
@@ -23,7 +23,8 @@ import msgspec
 
 from splitbrain.harness.clusters.docker.compression import uncompressed
 from splitbrain.harness.clusters.docker.tags import full_name
-from splitbrain.harness.clusters.virtual.images.layers import LayerError, Unpacker
+from splitbrain.harness.clusters.virtual.images.layer_store import SMALL_FILES, LayerError, LayerStore
+from splitbrain.harness.clusters.virtual.images.layers import Unpacker
 
 MANIFEST, INDEX = "manifest.json", "index.json"
 PLATFORM = "linux/amd64"
@@ -101,6 +102,10 @@ class ArchivedImage(NamedTuple):
     layers: tuple[str, ...]
     manifest_digests: tuple[str, ...] = ()
 
+    @property
+    def label(self) -> str:
+        return self.tags[0] if self.tags else self.digest[:12]
+
     def has_name(self, name: str) -> bool:
         """Return whether a reference means this image. As in Docker, a digest overrides a tag."""
         if "@" in name:
@@ -177,18 +182,39 @@ def _image(config: bytes, tags: Sequence[str], layers: Sequence[str]) -> Archive
     return ArchivedImage(hashlib.sha256(config).hexdigest(), tuple(tags), description, tuple(layers))
 
 
-def unpack(file: Path, member: ArchivedImage, root: Path) -> int:
-    """Unpack an image into a new directory, and return its size. Each layer must have the digest that it claims."""
-    unpacker = Unpacker(root)
+def unpack(
+    file: Path,
+    image: ArchivedImage,
+    root: Path,
+    layers: Path,
+    *,
+    others: Sequence[Path],
+    log: Callable[[str], None],
+) -> int:
+    """Unpack an image into the new directory `root`, store its layers in `layers`, and return the size of both.
+
+    A layer is taken from the `layers` of `others` if possible. Otherwise it must have the digest that it claims.
+    """
+    unpacker, store = Unpacker(root), LayerStore()
+    stored = {f"sha256:{path.name.partition('-')[2]}": path for other in others for path in other.glob("*-*")}
+    digests = image.description.rootfs.diff_ids
     with _open_archive(file) as archive:
-        for name, expected in zip(member.layers, member.description.rootfs.diff_ids, strict=True):
-            layer = _DigestReader(uncompressed(archive.open(name)))
-            unpacker.apply(cast("IO[bytes]", layer))
-            layer.read(PADDING_BYTES_MAX)
-            if f"sha256:{layer.digest.hexdigest()}" != expected:
-                raise LayerError(f"the layer {name} does not have the digest that the image lists")
+        for number, (name, digest) in enumerate(zip(image.layers, digests, strict=True), 1):
+            directory, step = layers / str(number), f"layer {number} of {len(digests)}"
+            if digest in stored and store.reuse(stored[digest], directory):
+                log(f"{step}: cached")
+            else:
+                log(f"{step}: unpacking")
+                layer = _DigestReader(uncompressed(archive.open(name)))
+                store.unpack(cast("IO[bytes]", layer), directory)
+                layer.read(PADDING_BYTES_MAX)
+                if f"sha256:{layer.digest.hexdigest()}" != digest:
+                    raise LayerError(f"the layer {name} does not have the digest that the image lists")
+            # Only a verified digest is safe as a file name.
+            stored[digest] = directory.rename(f"{directory}-{digest.removeprefix('sha256:')}")
+            unpacker.apply(stored[digest])
     unpacker.finish()
-    return unpacker.size_bytes
+    return store.size_bytes + sum(path.stat().st_size for path in layers.glob(f"*/{SMALL_FILES}"))
 
 
 class _DigestReader:

@@ -2,6 +2,8 @@
 
 A cache *entry* is a directory that is named by the image's digest. It holds the image's files (`ROOT`) and its metadata
 (`RECORD`). It is built under the name `PARTIAL` and then renamed, so it is either complete or absent.
+It also holds its layers (`LAYERS`), to which later entries make hard links. So no entry depends on another, and a layer
+stays as long as any image has it.
 
 A process holds a shared lock on each entry that it uses, until it exits. When the cache exceeds `CACHE_BYTES_MAX`, the
 least recently used entries that are not locked are removed.
@@ -16,6 +18,7 @@ import functools
 import os
 import sys
 import tarfile
+import threading
 from collections.abc import Iterator, Sequence
 from pathlib import Path
 from typing import Any, NamedTuple
@@ -37,7 +40,8 @@ from splitbrain.harness.errors import ConfigError, SetupError
 
 CACHE_BYTES_MAX = 10 << 30
 SAVE_TIMEOUT_S = 1800  # the engine writes the whole archive before it sends any of it
-RECORD, ROOT, PARTIAL = "image.json", "root", "partial"
+QUIET_WAIT_S = 2.0  # a longer wait for the cache's lock is reported
+RECORD, ROOT, LAYERS, PARTIAL = "image.json", "root", "layers", "partial"
 ENTRY_PATTERN = "[0-9a-f]" * 64
 _READ_ERRORS = (
     ValueError,
@@ -76,7 +80,10 @@ def from_archive(file: Path, names: Sequence[str] = ()) -> Image:
     with _explaining_errors(f"image archive {file}"):
         archived = _select(file, names)
         with _locked_cache() as cache:
-            return _open_entry(cache / archived.digest) or _add(cache, file, archived)
+            if cached_image := _open_entry(cache / archived.digest):
+                return cached_image
+            with images.progress(_log, f"unpacking {archived.label} from {file}, once"):
+                return _add(cache, file, archived)
 
 
 def tags_in(file: Path) -> list[str]:
@@ -182,7 +189,13 @@ def _locked_cache() -> Iterator[Path]:
     except OSError as error:
         raise SetupError(f"{cache}: {error.strerror}; set XDG_CACHE_HOME to a writable directory") from None
     with lock:
-        fcntl.flock(lock, fcntl.LOCK_EX)
+        notice = threading.Timer(QUIET_WAIT_S, _log, ["waiting for another process to unpack an image"])
+        notice.start()
+        try:
+            fcntl.flock(lock, fcntl.LOCK_EX)
+        finally:
+            notice.cancel()
+            notice.join()
         yield cache.resolve()
 
 
@@ -215,8 +228,9 @@ def _add(cache: Path, file: Path, archived: archive.ArchivedImage, engine_id: st
     """Unpack an image of the archive `file` into the cache, and return it. An existing entry only gets `engine_id`."""
     description, partial, entry = archived.description, cache / PARTIAL, cache / archived.digest
     if description.platform != archive.PLATFORM:
-        label = archived.tags[0] if archived.tags else archived.digest[:12]
-        raise ConfigError(f"the image {label} is for {description.platform}; give one for {archive.PLATFORM}")
+        raise ConfigError(
+            f"the image {archived.label} is for {description.platform}; give one for {archive.PLATFORM}"
+        )
     if record := _record_of(entry):
         (entry / RECORD).write_bytes(
             msgspec.json.encode(_Record(record.config, record.size_bytes, engine_id))
@@ -225,7 +239,10 @@ def _add(cache: Path, file: Path, archived: archive.ArchivedImage, engine_id: st
         try:
             remove_tree(partial)
             partial.mkdir()
-            size_bytes = archive.unpack(file, archived, partial / ROOT)
+            others = [other / LAYERS for other, _ in reversed(_entries(cache))]
+            size_bytes = archive.unpack(
+                file, archived, partial / ROOT, partial / LAYERS, others=others, log=_log
+            )
             (partial / RECORD).write_bytes(
                 msgspec.json.encode(_Record(description.config or {}, size_bytes, engine_id))
             )

@@ -11,68 +11,49 @@ from __future__ import annotations
 import contextlib
 import os
 import posixpath
-import shutil
 import stat
-import tarfile
 from pathlib import Path
 from typing import IO
 
 from splitbrain.harness.clusters.real.host.scratch import remove_tree
-from splitbrain.harness.clusters.virtual.images.tree import ID_MAX, make_directory, resolve, set_owner
+from splitbrain.harness.clusters.virtual.images.layer_store import LayerError, Member, members_of
+from splitbrain.harness.clusters.virtual.images.tree import make_directory, resolve, set_owner
 
-BYTES_MAX, FILES_MAX = 16 << 30, 1_000_000
 WHITEOUT, OPAQUE = ".wh.", ".wh..wh..opq"
 #: Docker mounts over these directories of the root, and these files of /etc, so the image's own are dropped.
 MOUNTED_DIRECTORIES = ("dev", "proc", "sys")
 MOUNTED_FILES = ("hosts", "hostname", "resolv.conf")
 
 
-class LayerError(ValueError):
-    """A layer is not acceptable."""
-
-
 class Unpacker:
-    """Builds one image in the new directory `root`.
-
-    Attributes:
-        size_bytes: the total size of the files so far.
-    """
+    """Builds one image in the new directory `root`."""
 
     def __init__(self, root: Path) -> None:
-        self.size_bytes = 0
-        self._root, self._file_count = root, 0
+        self._root = root
         #: The mode and modification time of each directory. `finish` applies them, because until then the directory
         #: must stay writable, and each new file would change its time.
         self._directories: dict[Path, tuple[int, int]] = {}
         self._make_directory(root)
 
-    def apply(self, layer: IO[bytes]) -> None:
-        """Apply an uncompressed layer, or raise `LayerError`, `OSError` or `tarfile.TarError`."""
+    def apply(self, layer: Path) -> None:
+        """Apply a stored layer, or raise `LayerError` or `OSError`."""
         layer_paths: set[Path] = set()  # a whiteout must spare these: it deletes only from earlier layers
-        with tarfile.open(fileobj=layer, mode="r|") as tar:
-            for member in tar:
-                self._check_member(member)
-                folder, name = posixpath.split(posixpath.normpath(f"/{member.name}"))
+        parent = self._root
+        for member, content in members_of(layer):
+            folder, name = posixpath.split(posixpath.normpath(f"/{member.name}"))
+            if f"{self._root}{folder}" != str(parent):  # most members are beside the previous one
                 parent = resolve(self._root, folder)
                 self._make_directory(parent)
-                if name == OPAQUE:
-                    _white_out(list(parent.iterdir()), layer_paths)
-                elif name.startswith(WHITEOUT):
-                    if (hidden := name.removeprefix(WHITEOUT)) in ("", ".", ".."):
-                        raise LayerError(f"{member.name!r} is no valid whiteout")
-                    _white_out([parent / hidden], layer_paths)
-                elif name:  # it is empty for the root directory itself
-                    self._add(tar, member, parent / name)
-                    layer_paths.update((parent / name, parent, *parent.parents))
-
-    def _check_member(self, member: tarfile.TarInfo) -> None:
-        """Count a file towards the limits; raise `LayerError` if it exceeds them, or has an invalid owner or time."""
-        self._file_count += 1
-        self.size_bytes += member.size
-        if self._file_count > FILES_MAX or self.size_bytes > BYTES_MAX:
-            raise LayerError(f"it has more than {FILES_MAX:,} files or {BYTES_MAX >> 30} GiB")
-        if not (0 <= member.uid <= ID_MAX and 0 <= member.gid <= ID_MAX and 0 <= member.mtime < 2**40):
-            raise LayerError(f"{member.name!r} has no valid owner or time")
+            if name == OPAQUE:
+                _white_out(list(parent.iterdir()), layer_paths)
+            elif name.startswith(WHITEOUT):
+                if (hidden := name.removeprefix(WHITEOUT)) in ("", ".", ".."):
+                    raise LayerError(f"{member.name!r} is no valid whiteout")
+                _white_out([parent / hidden], layer_paths)
+            elif name:  # it is empty for the root directory itself
+                path = parent / name
+                self._add(layer, member, content, path)
+                layer_paths.update((path,) if parent in layer_paths else (path, *path.parents))
 
     def _make_directory(self, path: Path) -> None:
         if not path.is_dir():
@@ -80,26 +61,24 @@ class Unpacker:
             make_directory(path)
             self._directories[path] = 0o755, 0
 
-    def _add(self, tar: tarfile.TarFile, member: tarfile.TarInfo, path: Path) -> None:
+    def _add(self, layer: Path, member: Member, content: IO[bytes], path: Path) -> None:
         # A member replaces what an earlier layer has at its path, except that two directories are merged.
-        if not (member.isdir() and _is_directory(path)):
+        if not (member.kind == "directory" and _is_directory(path)):
             _remove(path)
-        if member.isdir():
+        if member.kind == "directory":
             path.mkdir(exist_ok=True)
-            set_owner(path, member.uid, member.gid)
-            self._directories[path] = stat.S_IMODE(member.mode), int(member.mtime)
-        elif member.islnk():
-            folder, name = posixpath.split(posixpath.normpath(f"/{member.linkname}"))
+            set_owner(path, member.user, member.group)
+            self._directories[path] = stat.S_IMODE(member.mode), int(member.time_s)
+        elif member.kind == "hard link":
+            folder, name = posixpath.split(posixpath.normpath(f"/{member.target}"))
             os.link(resolve(self._root, folder) / name, path, follow_symlinks=False)
-        elif member.issym():
-            path.symlink_to(member.linkname)
-            os.utime(path, (member.mtime, member.mtime), follow_symlinks=False)
-        elif member.isreg() and (content := tar.extractfile(member)) is not None:
-            with path.open("xb") as file:
-                shutil.copyfileobj(content, file)
-            set_owner(path, member.uid, member.gid)
-            path.chmod(member.mode & 0o777 | stat.S_IRUSR)
-            os.utime(path, (member.mtime, member.mtime))
+        elif member.kind == "symbolic link":
+            path.symlink_to(member.target)
+            os.utime(path, (member.time_s, member.time_s), follow_symlinks=False)
+        elif member.kind == "large file":
+            os.link(layer / member.target, path)
+        elif member.kind == "small file":
+            member.write(content, path)
 
     def finish(self) -> None:
         """Add the mount points, and give the directories their modes and times."""

@@ -16,7 +16,7 @@ if sys.platform != "linux":
     pytest.skip("images need Linux", allow_module_level=True)
 
 from splitbrain.harness.clusters.docker.compression import zstd
-from splitbrain.harness.clusters.virtual.images import cache, layers, tree
+from splitbrain.harness.clusters.virtual.images import cache, layer_store, tree
 
 
 @pytest.fixture
@@ -101,7 +101,7 @@ def test_no_name_or_link_leads_outside(unpack, tmp_path):
     ],
 )
 def test_a_bad_image_is_rejected_and_leaves_nothing(unpack, tmp_path, monkeypatch, layer, options, message):
-    monkeypatch.setattr(layers, "BYTES_MAX", 1000)
+    monkeypatch.setattr(layer_store, "BYTES_MAX", 1000)
     with pytest.raises(ConfigError, match=message):
         unpack(layer, **options)
     assert [path.name for path in (tmp_path / "cache/splitbrain/images").iterdir()] == ["lock"]
@@ -222,3 +222,36 @@ def test_trimming_spares_a_directory_that_is_no_entry(unpack, monkeypatch):
     backup = shutil.copytree(original, original.with_name("backup"))
     unpack([entry("a", "2")])
     assert backup.exists()
+
+
+LARGE = "x" * layer_store.SHARED_BYTES_MIN
+BASE = [entry("d/large", LARGE), entry("d/small", "1"), entry("d/\udcff", "2"), entry("gone", LARGE)]
+
+
+def test_a_layer_is_unpacked_once_and_outlasts_its_first_image(unpack, capsys, monkeypatch):
+    old = unpack(BASE, [entry("d/.wh..wh..opq", "x"), entry("gone", "new")])
+    assert "layer 1 of 2: unpacking" in capsys.readouterr().err
+    os.close(cache._locks.pop(old.root.parent))
+    monkeypatch.setattr(cache, "CACHE_BYTES_MAX", 0)
+    new = unpack(BASE, [entry(".wh.gone", "")]).root
+    assert "layer 1 of 2: cached" in capsys.readouterr().err
+    assert not old.root.exists()
+    assert listing(new) == {"d", "d/large", "d/small", "d/\udcff"}
+    assert [(new / "d" / name).read_text() for name in ("large", "small", "\udcff")] == [LARGE, "1", "2"]
+    twice = unpack(BASE, BASE).root
+    assert (twice / "d/large").samefile(new / "d/large")
+    assert ((twice / "gone").read_text(), (twice / "d/small").stat().st_nlink) == (LARGE, 1)
+
+
+@pytest.mark.parametrize("name", ["0", layer_store.INDEX, layer_store.SMALL_FILES])
+def test_a_damaged_layer_in_the_cache_is_unpacked_again(unpack, name):
+    next(unpack(BASE).root.parent.glob(f"{cache.LAYERS}/*/{name}")).write_text("")
+    root = unpack(BASE, []).root
+    assert [(root / "d" / name).read_text() for name in ("large", "small")] == [LARGE, "1"]
+
+
+def test_a_cached_layer_counts_towards_the_limits(unpack, monkeypatch):
+    monkeypatch.setattr(layer_store, "FILES_MAX", len(BASE))
+    unpack(BASE)
+    with pytest.raises(ConfigError, match="more than"):
+        unpack(BASE, [entry("a")])
