@@ -16,7 +16,6 @@ import asyncio
 import contextlib
 import functools
 import importlib
-import socket
 import threading
 import time
 from collections.abc import Callable, Mapping, Sequence
@@ -26,8 +25,9 @@ from typing import Any, TypeVar
 
 from splitbrain._origin import install_command
 from splitbrain.harness.clusters.ssh.hosts import PORT, Host, parse_host
+from splitbrain.harness.clusters.ssh.known_hosts import HostKeyError, KnownHosts
 from splitbrain.harness.clusters.ssh.shell import Shells
-from splitbrain.harness.errors import SetupError
+from splitbrain.harness.errors import ConfigError, SetupError
 
 T = TypeVar("T")
 
@@ -58,7 +58,12 @@ class Pool:
             raise SetupError(f"cluster 'ssh': paramiko is missing; {install_command('ssh')}") from None
         self.hosts = dict(hosts)
         self._key = key
-        self._known_hosts = known_hosts
+        self._extra_known_hosts = (known_hosts,) if known_hosts else ()
+        for file in self._extra_known_hosts:
+            try:
+                Path(file).open("rb").close()
+            except OSError as error:
+                raise ConfigError(f"{file}: {error.strerror}; fix --ssh-known-hosts") from None
         self._clients: dict[str, Any] = {}
         self._locks = {node: threading.Lock() for node in hosts}
         self._channel_limits = {node: threading.BoundedSemaphore(CHANNELS_MAX) for node in hosts}
@@ -87,28 +92,23 @@ class Pool:
 
     def _open(self, host: Host) -> Any:
         paramiko = self._paramiko
+        known_hosts = KnownHosts(host._replace(known_hosts=host.known_hosts + self._extra_known_hosts))
+
+        class Transport(paramiko.Transport):  # type: ignore[name-defined,misc]
+            @property
+            def preferred_keys(self) -> tuple[str, ...]:
+                return known_hosts.preferred(super().preferred_keys)
+
         client = paramiko.SSHClient()
-        client.load_system_host_keys()
+        client.set_missing_host_key_policy(known_hosts)
         try:
-            # Load these as system keys, so that paramiko never writes to the files.
-            extra_files = [self._known_hosts] if self._known_hosts else []
-            for file in (*host.known_hosts, *extra_files):
-                client.load_system_host_keys(file)
-            client.set_missing_host_key_policy(
-                paramiko.MissingHostKeyPolicy() if host.accepts_new_key else paramiko.RejectPolicy()
-            )
-            name, port, open_socket = host.name, host.port, None
-            # paramiko looks the key up by host name, so give it the alias and an open socket.
-            if host.key_alias:
-                name, port = host.key_alias, PORT
-                open_socket = socket.create_connection((host.name, host.port), CONNECT_TIMEOUT_S)
             # A key that the user gave is the only one tried. Otherwise try the host's keys from the configuration of
             # ssh, the default keys, and the agent, unless that configuration restricts the host to its own keys.
             client.connect(
-                name, port, host.user, sock=open_socket, key_filename=self._key or [*host.keys] or None,
+                host.name, host.port, host.user, key_filename=self._key or [*host.keys] or None,
                 allow_agent=self._key is None and not (host.keys_only and host.keys), look_for_keys=self._key is None,
                 timeout=CONNECT_TIMEOUT_S, banner_timeout=CONNECT_TIMEOUT_S, auth_timeout=CONNECT_TIMEOUT_S,
-                channel_timeout=COMMAND_TIMEOUT_S,
+                channel_timeout=COMMAND_TIMEOUT_S, transport_factory=Transport,
             )  # fmt: skip
             client.get_transport().set_keepalive(5)
         except Exception as error:  # noqa: BLE001 - `_remedy` explains each kind
@@ -119,18 +119,11 @@ class Pool:
     def _remedy(self, error: Exception, host: Host) -> str:
         """Describe why connecting failed, and what the user can do about it."""
         paramiko, port_option = self._paramiko, f"-p {host.port} " if host.port != PORT else ""
-        if isinstance(error, paramiko.BadHostKeyException):
-            return (
-                "its host key is not the one in known_hosts: this is another machine, or it was reinstalled"
-            )
+        if isinstance(error, HostKeyError):
+            return str(error)
         if isinstance(error, paramiko.AuthenticationException):
             return (
                 f"authentication failed; install a key with: ssh-copy-id {port_option}{host.user}@{host.name}"
-            )
-        if isinstance(error, paramiko.SSHException) and "known_hosts" in str(error):
-            return (
-                f"its host key is not in known_hosts; verify it, and add it with: ssh-keyscan {port_option}{host.name} "
-                ">> ~/.ssh/known_hosts"
             )
         errors = list(getattr(error, "errors", {}).values())  # paramiko has one error for each address
         first_error = errors[0] if errors else error

@@ -12,7 +12,7 @@ import os
 import re
 import shutil
 import subprocess
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
 from pathlib import Path
 from typing import Any, NamedTuple
 
@@ -21,6 +21,10 @@ from splitbrain.harness.errors import ConfigError
 PORT = 22
 SSH_CONFIG = "~/.ssh/config"
 RESOLVE_TIMEOUT_S = 10.0
+_DEFAULT_KNOWN_HOSTS = {
+    "userknownhostsfile": "~/.ssh/known_hosts ~/.ssh/known_hosts2",
+    "globalknownhostsfile": "/etc/ssh/ssh_known_hosts /etc/ssh/ssh_known_hosts2",
+}
 _OFF = ("no", "false", "off")
 
 
@@ -84,26 +88,38 @@ def parse_host(text: str) -> Host:
         setting("hostname", alias),
         int(port or setting("port", str(PORT))),
         address,
+        key_alias=setting("hostkeyalias"),
     )
-    known_hosts = f"{setting('userknownhostsfile')} {setting('globalknownhostsfile')}".split()
+    known_hosts = " ".join(setting(name, default) for name, default in _DEFAULT_KNOWN_HOSTS.items())
     return host._replace(
         keys=_existing_files(settings.get("identityfile", []), host, alias),
         keys_only=setting("identitiesonly") == "yes",
-        known_hosts=_existing_files(known_hosts, host, alias),
-        key_alias=setting("hostkeyalias"),
+        known_hosts=tuple(dict.fromkeys(_known_hosts_files(known_hosts, host, alias))),
         accepts_new_key=setting("stricthostkeychecking") in (*_OFF, "accept-new"),
     )
+
+
+def _known_hosts_files(names: str, host: Host, alias: str) -> Iterator[str]:
+    """Yield the existing files of a list. `ssh -G` prints it without quotes, so a space may be part of a name."""
+    words = names.replace('"', "").split(" ")
+    while words:
+        for count in range(len(words), 0, -1):
+            name = " ".join(words[:count])
+            if name != "none" and (files := _existing_files([name], host, alias)):
+                yield from files
+                break
+        del words[:count]
 
 
 def _existing_files(paths: list[str], host: Host, alias: str) -> tuple[str, ...]:
     """Expand the tokens of ssh_config(5) in file names, and leave out missing files, as ssh does."""
     tokens = {
         "%": "%", "d": str(Path.home()), "h": host.name, "n": alias, "p": str(host.port), "r": host.user,
-        "u": getpass.getuser(), "i": str(os.getuid()),
+        "u": getpass.getuser(), "i": str(os.getuid()), "k": host.key_alias or alias,
     }  # fmt: skip
     expanded = (re.sub("%(.)", lambda match: tokens.get(match[1], match[0]), path) for path in paths)
-    files = (Path(os.path.expandvars(path)).expanduser() for path in expanded)
-    return tuple(str(file) for file in files if file.is_file())
+    # Unlike those of `Path`, these functions accept an unknown user, and a name that is too long.
+    return tuple(filter(os.path.isfile, map(os.path.expanduser, map(os.path.expandvars, expanded))))
 
 
 def _settings_from_openssh(alias: str, user: str, port: str) -> Mapping[str, list[str]]:
@@ -132,6 +148,11 @@ def _settings_from_openssh(alias: str, user: str, port: str) -> Mapping[str, lis
     for line in result.stdout.splitlines():
         name, _, value = line.partition(" ")
         settings.setdefault(name, []).append(value)
+    if homes and str(Path.home()) not in homes:  # ssh has expanded `~` without $HOME, so look there too
+        settings["userknownhostsfile"] = [
+            names + f" {names}".replace(f" {homes[0]}/", " ~/")
+            for names in settings.get("userknownhostsfile", ["none"])
+        ]
     return settings
 
 

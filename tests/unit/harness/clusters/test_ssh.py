@@ -73,3 +73,23 @@ def test_settings_that_cannot_be_read_are_told(settings):
 def test_connections_outlive_the_healing_of_the_network():
     """Logs are fetched after it. Each run ended without a verdict when healing had closed them."""
     assert not issubclass(Site, Staying)
+
+
+@pytest.mark.parametrize("has_client", [True, False])
+@pytest.mark.parametrize(
+    ("value", "names"),
+    [
+        ("", ["known_hosts"]),
+        ("none", []),
+        ("/dev/null", []),
+        ('~/.ssh/missing "~/.ssh/a b" %d/.ssh/%k-%p', ["a b", "db1-22"]),
+    ],
+)
+def test_user_known_hosts_file_replaces_the_default(settings, monkeypatch, has_client, value, names):
+    if not has_client:
+        monkeypatch.setenv("PATH", "")
+    for name in ("known_hosts", "a", "a b", "db1-22"):
+        settings.with_name(name).touch()
+    settings.write_text(value and f"UserKnownHostsFile {value}\n")
+    files = [file for file in parse_host("db1").known_hosts if file.startswith(str(settings.parent))]
+    assert files == [str(settings.with_name(name)) for name in names]
