@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import contextlib
 import graphlib
+import os
 import re
 import shutil
 import sys
@@ -19,6 +20,7 @@ from typing import Any
 from splitbrain.harness.clusters.compose import project
 from splitbrain.harness.clusters.container_spec import unescaped
 from splitbrain.harness.clusters.docker import images, tags
+from splitbrain.harness.clusters.docker.dockerfile import Dockerfile
 from splitbrain.harness.clusters.docker.engine import ENGINE_ERRORS, connect_engine, error_summary
 from splitbrain.harness.clusters.real.host import scratch
 from splitbrain.harness.errors import ConfigError, SetupError
@@ -27,11 +29,7 @@ from splitbrain.harness.process.command_cache import once_per_command
 BUILD_TIMEOUT_S = 3600.0
 #: The keys of `build` that would write to the user's tags or caches.
 _OUTPUT_KEYS = ("tags", "cache_to")
-#: An image that a Dockerfile names, with the text before it.
-_BASE_IMAGE = re.compile(r"(?im)(^\s*FROM\s+(?:--\S+\s+)*|[-,=]from=)([^\s,]+)")
-_STAGE = re.compile(r"(?im)^\s*FROM\s.*\sAS\s+(\S+)")
-_ARGUMENT_DEFAULT = re.compile(r"""(?im)^\s*ARG\s+(\w+)=["']?([^\s"']*)""")
-_VARIABLE = re.compile(r"\$(?:(\w+)|\{(\w+)(?::?-([^}]*))?\})")
+_IMAGE_CONTEXT, _SERVICE_CONTEXT = "docker-image://", "service:"
 
 
 @once_per_command
@@ -59,6 +57,16 @@ def builders(*files: Path) -> dict[str, str]:
         if (builder := service_by_image.get(tags.full_name(service.container.image)))
     }
     return borrowers | {name: name for name in _entries_with_build(files)}
+
+
+def sources(*files: Path) -> list[tuple[Path, Path]]:
+    """Return the context and the Dockerfile of each build."""
+    return [_source(unescaped(entry["build"])) for entry in _entries_with_build(files).values()]
+
+
+def _source(build: Mapping[str, Any]) -> tuple[Path, Path]:
+    context = Path(build.get("context", "."))
+    return context, context / build.get("dockerfile", "Dockerfile")
 
 
 def _entries_with_build(files: tuple[Path, ...]) -> dict[str, Any]:
@@ -111,10 +119,15 @@ def _build(files: tuple[Path, ...]) -> dict[str, str]:
     drafts = {name: f"{_repository(name)}:{uuid.uuid4().hex[: tags.TAG_LENGTH]}" for name in entries}
     with contextlib.closing(connect_engine()) as client, scratch.temporary("build") as directory:
         services, bases = {}, {}
+        native = f"linux/{client.version()['Arch']}"
         for name, entry in entries.items():
             others = {image: service for image, service in service_by_image.items() if service != name}
             build = {key: value for key, value in entry["build"].items() if key not in _OUTPUT_KEYS}
-            bases[name] = _redirect_bases(build, others, drafts, Path(directory, f"{name}.Dockerfile"))
+            target = entry.get("platform") or os.environ.get("DOCKER_DEFAULT_PLATFORM") or native
+            predefined = _platform_variables("BUILD", native) | _platform_variables("TARGET", target)
+            bases[name] = _redirect_bases(
+                build, others, drafts, Path(directory, f"{name}.Dockerfile"), predefined
+            )
             services[name] = {"image": drafts[name], "build": build}
             if "platform" in entry:
                 services[name]["platform"] = entry["platform"]
@@ -144,32 +157,54 @@ def _build(files: tuple[Path, ...]) -> dict[str, str]:
     return built
 
 
+def _platform_variables(prefix: str, platform: str) -> dict[str, str]:
+    """Return the variables that BuildKit defines for a platform, such as TARGETARCH."""
+    parts = zip(("PLATFORM", "OS", "ARCH", "VARIANT"), (platform, *platform.split("/")), strict=False)
+    return {prefix + name: value for name, value in parts}
+
+
 def _redirect_bases(
-    build: dict[str, Any], service_by_image: Mapping[str, str], drafts: Mapping[str, str], copy: Path
+    build: dict[str, Any],
+    service_by_image: Mapping[str, str],
+    drafts: Mapping[str, str],
+    copy: Path,
+    predefined: Mapping[str, str],
 ) -> set[str]:
     """Make a build use the new images of the services on which it is based, and return those services.
 
     The user's own tag would hold old code, or be missing. The changed Dockerfile is written to `copy`.
     """
     given = unescaped(build)
-    dockerfile = Path(given.get("context", "."), given.get("dockerfile", "Dockerfile"))
+    bases = set()
+
+    def draft_of(service: str | None) -> str | None:
+        if service is None or service not in drafts:
+            return None
+        bases.add(service)
+        return drafts[service]
+
+    contexts = build.get("additional_contexts") or {}
+    service_by_context = {_SERVICE_CONTEXT + service: service for service in drafts}
+    for name, context in contexts.items():
+        service = service_by_context.get(context)
+        if context.startswith(_IMAGE_CONTEXT):
+            service = service_by_image.get(tags.full_name(context.removeprefix(_IMAGE_CONTEXT)))
+        if draft := draft_of(service):
+            build["additional_contexts"] = build["additional_contexts"] | {name: _IMAGE_CONTEXT + draft}
+
+    def replacement(image: str) -> str | None:
+        name = tags.full_name(image)
+        return None if name in map(tags.full_name, contexts) else draft_of(service_by_image.get(name))
+
+    _, dockerfile = _source(given)
     try:
         text = given.get("dockerfile_inline") or dockerfile.read_text("utf-8-sig", "surrogateescape")
     except OSError:  # the context is a URL, or Compose will report the error
-        return set()
-    local_names = {*map(str.lower, _STAGE.findall(text)), *given.get("additional_contexts", ())}
-    arguments = dict(reversed(_ARGUMENT_DEFAULT.findall(text))) | (given.get("args") or {})
-    bases = set()
-
-    def redirect(match: re.Match[str]) -> str:
-        image = _VARIABLE.sub(lambda used: arguments.get(used[1] or used[2]) or used[3] or "", match[2])
-        if image in local_names or (service := service_by_image.get(tags.full_name(image))) is None:
-            return match[0]
-        bases.add(service)
-        return match[1] + drafts[service]
-
-    redirected = _BASE_IMAGE.sub(redirect, text)
-    if bases:
+        return bases
+    arguments = {name: str(value) for name, value in (given.get("args") or {}).items() if value is not None}
+    parsed = Dockerfile(text)
+    redirected = parsed.with_images(replacement, parsed.global_variables(arguments, predefined))
+    if redirected != text:
         copy.write_text(redirected, "utf-8", "surrogateescape")
         with contextlib.suppress(FileNotFoundError):
             shutil.copy(f"{dockerfile}.dockerignore", f"{copy}.dockerignore")

@@ -13,15 +13,15 @@ from __future__ import annotations
 import contextlib
 import io
 import json
-import string
 import tarfile
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Mapping
 from pathlib import Path, PurePosixPath
 from typing import Any
 
 from docker.models.containers import Container
 from docker.models.images import Image
 
+from splitbrain.harness.clusters.docker.dockerfile import Dockerfile
 from splitbrain.harness.clusters.docker.engine import (
     ENGINE_ERRORS,
     STEP_ERRORS,
@@ -76,21 +76,6 @@ def _output_of_failed_step(error: Exception) -> list[str]:
     return [line for line in lines if not line.startswith(noise)][-TAIL_LINES:] or lines[-1:]
 
 
-def steps(recipe: str) -> Iterator[tuple[str, str]]:
-    r"""Yield each instruction of a Dockerfile with its arguments.
-
-    >>> list(steps("# why\nARG BASE=a\nRUN one \\\n # not this\n && two\n"))
-    [('ARG', 'BASE=a'), ('RUN', 'one && two')]
-    """
-    lines = [
-        line.strip() for line in recipe.splitlines() if line.strip() and not line.lstrip().startswith("#")
-    ]
-    joined = "\n".join(lines).replace("\\\n", "")
-    for line in joined.splitlines():
-        instruction, _, arguments = line.partition(" ")
-        yield instruction.upper(), arguments.strip()
-
-
 class _FallbackBuild:
     """The fallback for one build: performs a Dockerfile's steps in a container, and commits it."""
 
@@ -112,15 +97,12 @@ class _FallbackBuild:
 
     def perform(self, arguments: Mapping[str, str]) -> Image:
         """Perform all steps, and return the image."""
-        variables: dict[str, str] = {}
+        dockerfile = Dockerfile((self._context / "Dockerfile").read_text(encoding="utf-8"))
         handlers: dict[str, Callable[[str], None]] = {"RUN": self._run, "COPY": self._copy, "ENV": self._env}
         try:
-            for instruction, operands in steps((self._context / "Dockerfile").read_text(encoding="utf-8")):
-                if instruction == "ARG":
-                    name, _, value = operands.partition("=")
-                    variables[name] = arguments.get(name, value)
-                elif instruction == "FROM":
-                    self._begin(string.Template(operands).safe_substitute(variables))
+            for instruction, operands, *_ in dockerfile.instructions():
+                if instruction == "FROM":
+                    self._begin(dockerfile.expand(operands, dockerfile.global_variables(arguments, {})))
                 elif instruction == "USER":
                     self._user = operands
                 elif instruction in METADATA:
@@ -129,7 +111,7 @@ class _FallbackBuild:
                     self._changes += [f"EXPOSE {port}" for port in operands.split()]
                 elif instruction in handlers:
                     handlers[instruction](operands)
-                else:
+                elif instruction != "ARG":
                     raise SetupError(f"the step {instruction} needs a builder")
             return self._commit()
         finally:

@@ -106,20 +106,53 @@ def test_overlapping_bind_mounts_share_one_copy(tmp_path):
     ("dockerfile", "expected"),
     [
         ("FROM base", "FROM new"),
-        ("from --platform=linux/amd64 docker.io/library/base:latest", "from --platform=linux/amd64 new"),
+        ("from --platform=linux/amd64 docker.io/library/base:latest", "FROM --platform=linux/amd64 new"),
         ("ARG B=base\nFROM ${B}", "ARG B=base\nFROM new"),
         ("ARG GIVEN=other\nFROM $GIVEN:${TAG:-latest}", "ARG GIVEN=other\nFROM new"),
         ("FROM scratch\nCOPY --from=base /a /b", "FROM scratch\nCOPY --from=new /a /b"),
         ("FROM scratch AS base\nFROM base", None),
         ("FROM base:2", None),
+        ("FROM base AS base\nFROM base", "FROM new AS base\nFROM base"),
+        ("FROM \\ \r\n# why\r\n\r\n ba\\\r\nse AS a\r\nRUN x", "FROM new AS a\nRUN x"),
+        ("# syntax=x\n# escape=`\nFROM `\n base", "# syntax=x\n# escape=`\nFROM new"),
+        ('FROM x\nCOPY --link \\\n--from="base" a b', 'FROM x\nCOPY --link --from="new" a b'),
+        ("FROM x\nRUN --mount=from=base,dst=$D ls", "FROM x\nRUN --mount=from=new,dst=$D ls"),
+        ("FROM x\nRUN tool --from=base \\\nfrom base", None),
+        (
+            "FROM x\nRUN <<-'END'\nfrom base\n\tEND\nFROM base",
+            "FROM x\nRUN <<-'END'\nfrom base\n\tEND\nFROM new",
+        ),
+        ("FROM x$GIVEN\nARG B=base\nFROM $B$GIVEN", None),
+        *(
+            (f"ARG {arguments}\nFROM {image}", f"ARG {arguments}\nFROM new")
+            for arguments, image in [
+                ("A=ba\nARG B=${A}se", "$B"),
+                ("X='a b' A=\"ba\" B=se", '"$A$B"'),
+                ("A=old\nARG A=base\nARG A", "${A:?missing}"),
+                ("A= B=base", "${A:+x/}${A-x}${A:-${C:-$B}}"),
+                ("A=x/y/ba B=se.1.2", "${A##*/}${B%%.*}"),
+                ("A", "${TARGETARCH/amd*/base}"),
+            ]
+        ),
     ],
 )
 def test_an_image_is_based_on_the_new_build_of_another_service(dockerfile, expected, tmp_path):
     (tmp_path / "Dockerfile").write_text(dockerfile)
     build = {"context": str(tmp_path), "args": {"GIVEN": "base"}}
-    bases = builds._redirect_bases(build, {"base:latest": "lib"}, {"lib": "new"}, tmp_path / "copy")
+    bases = builds._redirect_bases(
+        build, {"base:latest": "lib"}, {"lib": "new"}, tmp_path / "copy", {"TARGETARCH": "amd64"}
+    )
     assert bases == ({"lib"} if expected else set())
     assert (tmp_path / build.get("dockerfile", "Dockerfile")).read_text() == (expected or dockerfile)
+
+
+@pytest.mark.parametrize("context", ["docker-image://docker.io/library/base", "service:lib", "base"])
+def test_an_additional_context_is_the_new_build_unless_it_is_a_directory(context, tmp_path):
+    build = {"dockerfile_inline": "FROM base:latest", "additional_contexts": {"base": context}}
+    bases = builds._redirect_bases(build, {"base:latest": "lib"}, {"lib": "new"}, tmp_path / "copy", {})
+    expected = ({"lib"}, "docker-image://new") if ":" in context else (set(), context)
+    assert (bases, build["additional_contexts"]["base"]) == expected
+    assert "dockerfile" not in build
 
 
 @pytest.mark.parametrize(
