@@ -7,6 +7,7 @@ from pathlib import Path
 
 import pytest
 
+from splitbrain.harness.clusters.compose import project
 from splitbrain.harness.nightly import settings
 from splitbrain.harness.systems import by_name
 
@@ -16,7 +17,14 @@ def test_an_adapter_its_test_and_a_nightly_job(cli, tmp_path):
     assert result.returncode == 0
     assert "splitbrain verify" in result.stdout
     written = sorted(str(path.relative_to(tmp_path)) for path in tmp_path.rglob("*") if path.is_file())
-    assert written == [".github/workflows/my_db-nightly.yml", "my_db.py", "my_db.toml", "test_my_db.py"]
+    assert written == [
+        ".dockerignore",
+        ".github/workflows/my_db-nightly.yml",
+        ".gitignore",
+        "my_db.py",
+        "my_db.toml",
+        "test_my_db.py",
+    ]
     for name in ("my_db.py", "test_my_db.py"):
         ast.parse((tmp_path / name).read_text())
     (suite,) = settings.read(tmp_path / "my_db.toml").suites
@@ -55,3 +63,47 @@ def test_nothing_is_written_over(cli, tmp_path):
     assert result.returncode == 254
     assert "test_mydb.py already exists" in result.stderr
     assert [path.name for path in tmp_path.iterdir()] == ["test_mydb.py"]
+
+
+@pytest.mark.parametrize(
+    ("old", "added"),
+    [
+        (b"", b"/store/\n/nightly/\n"),
+        (b"a\r\n\xff", b"\r\n/store/\r\n/nightly/\r\n"),
+        (b"\xef\xbb\xbfstore\n**/nightly/", b""),
+        (b"store/\n!st*\n# nightly\n", b"/store/\n/nightly/\n"),
+        ("a\n".encode("utf-16"), b""),
+    ],
+)
+def test_ignore_files_are_extended_once(cli, tmp_path, old, added):
+    files = [tmp_path / name for name in (".gitignore", ".dockerignore", "Dockerfile.dockerignore")]
+    for file in files:
+        file.write_bytes(old)
+    for arguments in (["mylib", "--embedded"], ["mydb"]):
+        assert cli("init", *arguments, cwd=tmp_path).returncode == 0
+        assert {file.read_bytes() for file in files} == {old + added}
+
+
+def test_a_package_named_store_is_not_ignored(cli, tmp_path):
+    (tmp_path / "store/orders").mkdir(parents=True)
+    (tmp_path / "nightly/nights").mkdir(parents=True)
+    assert "note: store has other files" in cli("init", "mydb", cwd=tmp_path).stdout
+    assert (tmp_path / ".dockerignore").read_text() == "/nightly/\n"
+
+
+def test_each_build_context_that_contains_results_ignores_them(cli, tmp_path, monkeypatch):
+    for name in (".git", "api"):
+        (tmp_path / name).mkdir()
+    (tmp_path / "api/Main.dockerignore").touch()
+    services = {
+        "main": {"build": {"context": str(tmp_path), "dockerfile": "api/Main"}},
+        "api": {"build": {"context": str(tmp_path / "api")}},
+    }
+    monkeypatch.setattr(project, "document_of", lambda *_: {"services": services})
+    assert (
+        cli("init", "--compose", "c.yaml", "--port", "80", "--directory", "t", cwd=tmp_path).returncode == 0
+    )
+    for name in (".dockerignore", "api/Main.dockerignore"):
+        assert (tmp_path / name).read_text() == "/t/store/\n/t/nightly/\n/store/\n"
+    assert (tmp_path / ".gitignore").read_text() == "/store/\n"
+    assert not (tmp_path / "api/.dockerignore").exists()

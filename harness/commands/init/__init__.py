@@ -20,6 +20,7 @@ from string import Template
 from splitbrain._origin import requirement
 from splitbrain.checkers.verdict.text import shell_command
 from splitbrain.harness.commands.init.entry_service import EntryService, entry_service
+from splitbrain.harness.commands.init.ignore_files import ignore_outputs
 from splitbrain.harness.errors import EXIT_VALID, ConfigError, SetupError
 
 APPLICATION_NAME = "deployment"
@@ -73,6 +74,7 @@ def main(args: argparse.Namespace) -> int:
         fields["verify_step"] = f'      - run: sudo env "PATH=$PATH" splitbrain verify {name}.py:{klass}\n'
         command = ["verify", f"{adapter}:{klass}"]
     _write_with_job(args.directory, files, fields)
+    ignore_outputs(args.directory, ())
     sys.stdout.write(
         f"next, complete the adapter in {adapter}, then run: {shell_command('splitbrain', *command)}\n"
     )
@@ -80,13 +82,15 @@ def main(args: argparse.Namespace) -> int:
 
 
 def _init_application(args: argparse.Namespace) -> int:
-    from splitbrain.harness.clusters.compose.project import deployment_of  # noqa: PLC0415 - slow to load
+    from splitbrain.harness.clusters.compose import builds, project  # noqa: PLC0415 - slow to load
 
     name, klass = _names(args.name or APPLICATION_NAME)
     if args.port is not None and not 0 < args.port < 1 << 16:
         raise ConfigError(f"port is {args.port}; give a number from 1 to 65535")
     # The service that clients connect to. If none is found, its role (the service's name) stays empty.
-    entry = entry_service(deployment_of(*args.compose), args.port) or EntryService("", args.port or 0, "")
+    entry = entry_service(project.deployment_of(*args.compose), args.port) or EntryService(
+        "", args.port or 0, ""
+    )
     if not entry.port:
         raise ConfigError(f"{args.compose[0]} declares no port; give the one that clients use with --port")
     files = [os.path.relpath(file, args.directory) for file in args.compose]
@@ -102,6 +106,7 @@ def _init_application(args: argparse.Namespace) -> int:
     _write_with_job(
         args.directory, {f"{name}.py": "application.txt", f"{name}.toml": "application_settings.txt"}, fields
     )
+    ignore_outputs(args.directory, builds.sources(*args.compose))
     sys.stdout.write(
         f"clients will use port {entry.port} of {entry.role or 'the services that listen on it'}\n"
         f"next, run: {shell_command('splitbrain', 'run', '--config', str(args.directory / f'{name}.toml'))}\n"
