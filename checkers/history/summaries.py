@@ -14,6 +14,9 @@ from splitbrain.checkers.history.calls import hashable
 from splitbrain.checkers.history.events import Events, pairs_of
 from splitbrain.checkers.history.values import same
 
+#: Up to this many labels, a compiled pass for each is faster than counting all in Python.
+_FEW_LABELS = 100
+
 
 class Answer(NamedTuple):
     """A successful operation."""
@@ -64,16 +67,26 @@ def _invocation_of(history: History, position: int) -> Op:
     return next(op for op in earlier if op.process == process)
 
 
-def event_counts(history: History, *, with_value: bool = False) -> Iterator[tuple[Op, int]]:
+def event_counts(
+    history: History, *, with_value: bool = False, with_error: bool = False
+) -> Iterator[tuple[Op, int]]:
     """Yield client events, each with the number of events of its type, name and error that it stands for.
 
-    With `with_value`, only events whose value is not null are counted.
+    With `with_value`, only events whose value is not null are counted; with `with_error`, only those with an error.
     """
     examples, others = _labelled(history)
+    if with_error:
+        examples = {label: op for label, op in examples.items() if op.error is not None}
+        others = (op for op in others if op.error is not None)
     if isinstance(history.lines, Events):
         table = history.lines.table
         labels = table.label.column()
-        counts = Counter(compress(labels, table.value.column()) if with_value else labels)  # null is 0
+        if with_value:
+            counts = Counter(compress(labels, table.value.column()))  # null is 0
+        elif len(examples) > _FEW_LABELS:
+            counts = Counter(labels)
+        else:
+            counts = Counter({label: count_of(labels, label) for label in examples})
         yield from ((op, counts[label]) for label, op in examples.items())
     yield from ((op, 1) for op in others if op.value is not None or not with_value)
 

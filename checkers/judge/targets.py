@@ -130,9 +130,8 @@ def by_target(history: History, target: str | Model | CheckerCall, request: Requ
         uses = {**uses, **dict.fromkeys(acknowledged, Use.ARGUMENT)}
         trials = tuple(Trial(assumption, {}) for assumption in assumptions_on_nulls(history, acknowledged))
     unchecked = _unchecked(history, model.name, uses, request)
-    if is_built_in and not any(
-        unchecked.values()
-    ):  # otherwise the judge tries a model that checks the results
+    # With unchecked data, the judge tries a model that checks the results instead.
+    if is_built_in and not any(unchecked.values()):
         _expect_clear_flags(history, model, uses, verdict, request)
     if verdict.valid == "valid":
         passes = partial(_passes, plain, request=request) if request.is_strict else None

@@ -34,22 +34,17 @@ class Unchecked:
 
     def note(self) -> str:
         """Describe what was left out, and how to check or dismiss it."""
+        nouns = {"errors": "programming or decoding error", "reasons": "error", "nulls": "result"}
+        amount = counted(self.count, nouns.get(self.part, self.part.removesuffix("s")))
+        opening = f"the check ignored {amount} of {self.f} (such as {self.example} at index {self.index})"
         if self.part == "errors" and RECORDER_ERROR in self.example:
-            return (
-                f"the check ignored {counted(self.count, 'programming or decoding error')} of {self.f} (such as "
-                f"{self.example} at index {self.index}); correct the call to the recorder"
-            )
+            return f"{opening}; correct the call to the recorder"
         if self.part == "errors":
             declare = "".join(f"give {option} if that is its meaning, " for option in self.options)
             return (
-                f"the check ignored {counted(self.count, 'programming or decoding error')} of {self.f} (such as "
-                f"{self.example} at index {self.index}), which may hide a lost or damaged value; fix the client, "
+                f"{opening}, which may hide a lost or damaged value; fix the client, "
                 f"{declare}or declare it irrelevant with --field ignore=reasons"
             )
-        noun = {"reasons": "error", "nulls": "result"}.get(self.part, self.part.removesuffix("s"))
         risk = ", which may mean a lost key" if self.part in {"reasons", "nulls"} else ""
         remedy = " or ".join(self.options) or "your own model"
-        return (
-            f"the check ignored {counted(self.count, noun)} of {self.f} (such as {self.example} at index "
-            f"{self.index}){risk}; check that with {remedy}, or declare it irrelevant with --field ignore={self.part}"
-        )
+        return f"{opening}{risk}; check that with {remedy}, or declare it irrelevant with --field ignore={self.part}"

@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
+from functools import partial
 from typing import TYPE_CHECKING
 
 from splitbrain.checkers.history import HistoryError, Op
@@ -29,10 +30,10 @@ def declared_mapping(fields: Sequence[str]) -> FieldMapping:
     return mapping
 
 
-def with_declared_meanings(ops: Sequence[Op], fields: Sequence[str]) -> Sequence[Op]:
-    """Turn the errors that are declared to be answers into those. A run records them so, for all its checks alike."""
+def declared_meanings(fields: Sequence[str]) -> Callable[[Sequence[Op]], Sequence[Op]]:
+    """Return a function that turns declared errors into answers. A run records them so, for all its checks alike."""
     if not fields:
-        return ops
+        return lambda ops: ops
     from splitbrain.checkers.interpret.fields.errors import with_stated_meanings  # noqa: PLC0415
 
-    return with_stated_meanings(ops, declared_mapping(fields))
+    return partial(with_stated_meanings, mapping=declared_mapping(fields))

@@ -4,9 +4,8 @@ from __future__ import annotations
 
 from enum import StrEnum
 
-NO_FAULTS_CHECK = (
-    "no-faults"  # the basic check that needs no recovery times, and runs before they are measured
-)
+#: The basic check that needs no recovery times, and runs before they are measured.
+NO_FAULTS_CHECK = "no-faults"
 
 
 class Situation(StrEnum):

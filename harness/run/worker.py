@@ -13,7 +13,7 @@ from typing import Any
 import msgspec
 
 from splitbrain.harness.clusters.base import LOAD_BALANCER
-from splitbrain.harness.config.declarations import with_declared_meanings
+from splitbrain.harness.config.declarations import declared_meanings
 from splitbrain.harness.plan.operations import PlannedOp
 from splitbrain.harness.run.context import RunContext
 from splitbrain.harness.systems.base import Client, ClientOptions, LoggedClient
@@ -34,6 +34,7 @@ class Worker:
         self.error: str | None = None
         self._run = run
         config = run.plan.config
+        self._with_meanings = declared_meanings(config.fields)
         self._nodes = (LOAD_BALANCER,) if config.via == "lb" else run.client_nodes
         self._home = self._nodes[index % len(self._nodes)]
         # The home node is the one that a client tries first. With `--via mixed`, the workers take turns among:
@@ -62,11 +63,11 @@ class Worker:
         if id(op) in run.positions:
             run.record.positions[invoked.index] = run.positions[id(op)]
         outcome = await self._client.invoke(op.f, op.key, op.value)
-        if fields := run.plan.config.fields:
+        if run.plan.config.fields:
             raw = msgspec.structs.replace(
                 invoked, type=outcome.type, value=outcome.value, error=outcome.error
             )
-            (meant,) = with_declared_meanings([raw], fields)
+            (meant,) = self._with_meanings([raw])
             outcome = msgspec.structs.replace(outcome, type=meant.type, value=meant.value, error=meant.error)
         # For `--with-log`: note the requests that the client sent, by which the operation is found in the log.
         if run.plan.config.with_log and isinstance(self._client, LoggedClient):

@@ -24,8 +24,9 @@ from dataclasses import dataclass, field, replace
 from typing import TYPE_CHECKING, Any
 
 from splitbrain.checkers.history import Op
+from splitbrain.checkers.models.registers import LENIENT_MODELS
 from splitbrain.checkers.validity import Judged, Validity
-from splitbrain.harness.config.declarations import with_declared_meanings
+from splitbrain.harness.config.declarations import declared_meanings
 from splitbrain.harness.config.seeds import Reseed
 from splitbrain.harness.errors import ConfigError, InternalError, Interrupted, SplitbrainError, Valid
 from splitbrain.harness.process.interrupts import interruptible
@@ -70,8 +71,6 @@ TEST_LIMIT_FACTOR = 20.0  # a test counts as stuck after this many times the per
 ATTEMPTS_MAX = 20  # runs of one seed; each isolates more of the global state that hosts would share
 LENGTH_SEED = 0  # the seed with which `length` measures a test
 LENGTH_S_MIN = 0.01
-#: For each model that ignores reads of None, a model that checks them.
-STRICTER_MODELS = {"register": "etcd-register", "cas-register": "etcd-register"}
 
 
 @dataclass(frozen=True, slots=True)
@@ -344,7 +343,7 @@ def _run(
         from splitbrain.harness.verdict.linearizable import check_model  # noqa: PLC0415 - most tests have no model
 
         model = _model_of(sim.model)
-        sim.ops = list(with_declared_meanings(sim.ops, sim.fields))
+        sim.ops = list(declared_meanings(sim.fields)(sim.ops))
         if sim.ops:
             checks.append(check_model(sim.ops, model, of_user=True, strict=sim.strict, fields=sim.fields))
         checks.append(check_recorded(sim.ops))
@@ -472,7 +471,7 @@ def _model_warnings(sim: Sim) -> Iterator[str]:
     """Yield warnings about operations that the model leaves unchecked, which a user may not expect."""
     if sim.model is None and sim.ops:
         yield NO_MODEL
-    stricter = STRICTER_MODELS.get(sim.model or "")
+    stricter = LENIENT_MODELS.get(sim.model or "")
     empty_reads = (
         sum(op.type == "ok" and op.f == "read" and op.value is None for op in sim.ops) if stricter else 0
     )

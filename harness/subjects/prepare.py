@@ -174,9 +174,8 @@ def _steps(request: Prepared, times: Times, log: Callable[[str], object]) -> Ite
     if request.fault_plan is not None:
         times = "ignored"  # the file gives the times of its faults
         yield "fault plan", (config := _for_fault_plan(config, request.fault_plan))
-    if (
-        request.purpose == "run"
-    ):  # before fitting, after which the default faults would look like the user's choice
+    # This precedes fitting, after which the default faults would look like the user's choice.
+    if request.purpose == "run":
         yield "requirements", (config := for_single_run(config, explicit))
     if not config.is_scenario and not request.draws_faults:
         from splitbrain.harness.subjects import fitting  # noqa: PLC0415 - see the module
@@ -200,8 +199,7 @@ def _steps(request: Prepared, times: Times, log: Callable[[str], object]) -> Ite
 def _for_fault_plan(config: Config, file: Path) -> Config:
     if config.require_effect is None:
         config = replace(config, require_effect=True)
-    if (
-        config.scenario is not None and config.is_scenario
-    ):  # it reads the file itself, once its nodes are known
+    # A scenario reads the file itself, once its nodes are known.
+    if config.scenario is not None and config.is_scenario:
         return replace(config, scenario=replace(config.scenario, fault_plan=str(file.absolute())))
     return replace(config, faults=())

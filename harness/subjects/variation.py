@@ -30,20 +30,26 @@ def _can_inject_disk_faults(config: Config) -> bool:
     """Whether the nodes would get FUSE disks. The other backend misses some writes, which makes a run unknown."""
     from splitbrain.harness.clusters.real.faults import fuse_disks  # noqa: PLC0415 - only for real nodes
 
-    return not why_not_runnable(config) and fuse_disks.is_used(_sample_plan(config))
+    try:
+        plan = _checked_sample_plan(config)
+    except SplitbrainError:
+        return False
+    return fuse_disks.is_used(plan)
 
 
 def why_not_runnable(config: Config) -> str:
     """Return why this machine cannot inject a configuration's faults; "" if it can."""
     try:
-        clusters.check(_sample_plan(config))
+        _checked_sample_plan(config)
     except SplitbrainError as error:
         return str(error)
     return ""
 
 
-def _sample_plan(config: Config) -> Plan:
-    return plans.draw(replace(config, rate_hz=1.0), 0)
+def _checked_sample_plan(config: Config) -> Plan:
+    plan = plans.draw(replace(config, rate_hz=1.0), 0)
+    clusters.check(plan)
+    return plan
 
 
 def with_covered_sites(plan: Plan, covered_sites: Mapping[str, Sequence[str]]) -> Plan:

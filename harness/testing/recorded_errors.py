@@ -3,10 +3,9 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
-from fnmatch import fnmatchcase
 from itertools import islice
 
-from splitbrain.checkers.interpret.fields.program_errors import is_program_error
+from splitbrain.checkers.interpret.fields.program_errors import is_program_error, matches_pattern
 from splitbrain.harness.config.credentials.detection import embedded_secrets
 from splitbrain.harness.config.credentials.masking import mask_bytes
 
@@ -50,14 +49,13 @@ def with_origin(
         suffix = f" (from {origin[: ERROR_CHARS // 2]})"
         extended = text[: ERROR_CHARS - len(suffix)] + suffix
         if is_program_error(f"{text}:{suffix}", is_definite=is_definite):
-            is_declared = any(_declares(field, text) and not _declares(field, extended) for field in fields)
+            patterns = (field.partition("=")[2] for field in fields)
+            is_declared = any(
+                matches_pattern(text, pattern) and not matches_pattern(extended, pattern)
+                for pattern in patterns
+            )
             return text if is_declared else extended
     return text
-
-
-def _declares(field: str, text: str) -> bool:
-    pattern = field.partition("=")[2]
-    return text == pattern or fnmatchcase(text.lower(), pattern.lower())
 
 
 def _origins(error: BaseException, handled: BaseException | None) -> Iterator[str]:

@@ -9,15 +9,12 @@ from __future__ import annotations
 
 import re
 from collections import Counter
-from collections.abc import Collection, Hashable, Iterable, Iterator, Sequence
-from fnmatch import fnmatchcase
+from collections.abc import Collection, Hashable, Iterator, Sequence
 from functools import lru_cache
 from typing import Literal
 
 from msgspec.structs import replace
 
-from splitbrain.checkers.compiled.arrays import count_of, first_of_each
-from splitbrain.checkers.compiled.events import ENCODED
 from splitbrain.checkers.history import READS, WRITES, History, Op, is_mismatch
 from splitbrain.checkers.history.assumptions import (
     INVALID,
@@ -33,7 +30,7 @@ from splitbrain.checkers.history.synonyms import REMOVALS, SPELLINGS, TAKES
 from splitbrain.checkers.history.values import FALSE, show
 from splitbrain.checkers.interpret.fields import FieldMapping
 from splitbrain.checkers.interpret.fields.field_table import LOOKUPS
-from splitbrain.checkers.interpret.fields.program_errors import is_program_error
+from splitbrain.checkers.interpret.fields.program_errors import is_program_error, matches_pattern
 from splitbrain.checkers.interpret.fields.vocabulary import hints_at, outcome_of, rules_out
 from splitbrain.checkers.interpret.records import VALUE_STORING
 from splitbrain.checkers.models.registers import LENIENT_MODELS
@@ -56,8 +53,6 @@ _NULL_WORDS = frozenset(
 _QUOTED = re.compile(r"""(?<!\w)b?('[^']*'|"[^"]*")""")
 #: The most texts of drivers' errors that are counted separately.
 _TEXTS_MAX = 1_000
-#: Up to this many labels, a compiled pass for each is faster than `event_counts`.
-_FEW_LABELS = 100
 
 
 def _has_error(op: Op) -> bool:
@@ -88,7 +83,7 @@ def _matches(error: str, pattern: str, meaning: str) -> bool:
         return False
     if pattern == _ALL:
         return not rules_out(meaning, error)
-    return error == pattern or fnmatchcase(error.lower(), pattern.lower())
+    return matches_pattern(error, pattern)
 
 
 def may_be_answer(op: Op, *, needs_hint: bool = True) -> bool:
@@ -118,7 +113,7 @@ class ErrorCounts:
     def of(cls, history: History) -> ErrorCounts:
         """Count those of a history."""
         errors = cls()
-        for op, count in _failures(history):
+        for op, count in event_counts(history, with_error=True):
             errors.add(op, history.ignored, count)
         return errors
 
@@ -175,21 +170,6 @@ class ErrorCounts:
         return (
             f"{operations} ended with an error; the commonest is {show(text, 80)} ({counted(count, 'time')})",
         )
-
-
-def _failures(history: History) -> Iterable[tuple[Op, int]]:
-    """Return the events with an error, each with the number of events that it stands for."""
-    lines = history.lines
-    if not isinstance(lines, Events):
-        return ((op, 1) for op in lines if op.error is not None)
-    if not any(map(_has_error, history.samples)):
-        return ()
-    labels = lines.table.label.column()
-    positions = [at for at in first_of_each(labels) if not labels[at] & ENCODED]
-    if len(positions) > _FEW_LABELS:
-        return event_counts(history)
-    scanned = [(lines[at], count_of(labels, labels[at])) for at in positions if _has_error(lines[at])]
-    return [*scanned, *((op, 1) for op in lines.encoded.values())]
 
 
 def _declarations(op: Op) -> list[str]:

@@ -7,6 +7,7 @@ damaged value, so a strict check must not drop its operation. An unfamiliar text
 from __future__ import annotations
 
 import re
+from fnmatch import fnmatchcase
 from functools import lru_cache
 
 #: Names of exceptions, anywhere in the text, since a future or a worker process wraps them.
@@ -75,3 +76,8 @@ def is_program_error(error: str, *, is_definite: bool = False) -> bool:
     return (
         not is_definite and bool(re.search(_GENERAL_TYPES, error)) and not re.search(_OUTAGE, error.lower())
     )
+
+
+def matches_pattern(error: str, pattern: str) -> bool:
+    """Whether an error is the declared text, or matches its wildcards regardless of case."""
+    return error == pattern or fnmatchcase(error.lower(), pattern.lower())

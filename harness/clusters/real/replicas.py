@@ -111,9 +111,8 @@ class ReplicaWatch:
                 return
             if write is not None:
                 await write()
-        self.replicas.lags = tuple(
-            lag for lag in lags if lag.node in positions
-        )  # a silent node may have moved
+        # A silent node may have moved.
+        self.replicas.lags = tuple(lag for lag in lags if lag.node in positions)
         self.replicas.lag_timeout_s = timeout_s
 
     async def _poll_all(self) -> dict[str, str]:
