@@ -247,9 +247,6 @@ class _NightRunner:
 
     def _recheck_saved(self, rechecks: Sequence[Recheck], until_s: float) -> None:
         self._run_saved_plans(rechecks)
-        for recheck in rechecks:
-            for note in recheck.finding.notes:
-                self._log(f"saved failure {recheck.saved.name}: {note}")
         self._run_trials(rechecks, until_s)
         for recheck in rechecks:
             if not self._confirmation:

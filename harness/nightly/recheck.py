@@ -197,7 +197,7 @@ class Recheck:
             self._measured_s += result.wall_seconds
         # On real time every run differs, so a saved plan counts as a trial too. A fixed failure gathers no evidence.
         is_evidence = (is_trial or not kind.is_parallel) and self.failure.state == "open"
-        if is_evidence:
+        if is_evidence and (result.ops or result.valid != "unknown"):  # it did not fail to start
             self.update_record(
                 trial_seconds=self.failure.trial_seconds | {kind.name: round(result.wall_seconds, 2)}
             )
