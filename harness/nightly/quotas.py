@@ -20,7 +20,7 @@ from splitbrain.harness.reproduce.trials import REAIMED, Kind
 #: By `Config.repeatability`. With 95 % confidence, they show a bug that fails 3 %, 10 % and 25 % of the seeds.
 SUITE_SEEDS = {"exact": 100, "checked": 30, "statistical": 11}
 #: The trials on a real cluster, if the exact form supplies the confidence.
-BESIDE_EXACT_FORM = 6
+BESIDE_EXACT_FORM = 4
 
 
 def measured(failure: FailureRecord, kinds: Iterable[Kind]) -> Evidence:

@@ -218,9 +218,7 @@ class Recheck:
             self._record_clean(kind if is_evidence else None)
         elif outcome is Outcome.OTHER_FAILURE:
             self.other_failures.setdefault(result.signature, (task, result))
-            self._record_useless(
-                kind, f"the runs failed in a different way: {result.signature}", is_excused=True
-            )
+            self._record_other_failure(kind, result)
         else:  # a fix may leave a saved plan without a verdict, but the suite must have one
             why = why_harmless if outcome is Outcome.PASSED else result.reason
             self._record_useless(kind, why, is_excused=kind.group != "suite")
@@ -243,6 +241,17 @@ class Recheck:
         )
         self.finding.notes.append(f"{change}; trials aim at nearby calls, and its rate counts as unmeasured")
         self._plan_trials()
+
+    def _record_other_failure(self, kind: Kind, result: Result) -> None:
+        """Timing can decide whether one bug is a stale read or a lost write, so a shrunk plan must show neither."""
+        failure, why = self.failure, f"the runs failed in a different way: {result.signature}"
+        is_alike = kind.name.startswith((trials.BEST, trials.EXACT)) and failure.check == "linearizable"
+        if is_alike and failure.check in result.broken and self.finding.state not in FAILING:
+            self.finding.uncovered[kind.name] = why
+            self.update_record(
+                by_kind=failure.by_kind | {kind.name: replace(failure.of_kind(kind.name), clean=0)}
+            )
+        self._record_useless(kind, why, is_excused=kind.name not in self.finding.uncovered)
 
     def _record_useless(self, kind: Kind, why: str, *, is_excused: bool) -> None:
         """Record a run that neither showed the failure nor was clean."""

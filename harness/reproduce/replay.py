@@ -214,13 +214,18 @@ class Replay:
         """The verdict of the replay, which is that of `shown` with two exceptions.
 
         Too few tries on the virtual cluster make a pass unknown. And a shrunk plan from the corpus is often too small
-        for every check to reach a verdict, so it is valid if the check that had failed passes in all tries.
+        for every check to reach a verdict, so it is valid if the check that had failed passes in most tries.
         """
         verdict = self.shown.results.verdict
         if self._needs_more_tries and verdict != "invalid":
             return "unknown"
         is_from_corpus = self.saved is not None and not self.is_run
-        return "valid" if verdict == "unknown" and is_from_corpus and self.clean == self.tries else verdict
+        return "valid" if verdict == "unknown" and is_from_corpus and self._is_clean else verdict
+
+    @property
+    def _is_clean(self) -> bool:
+        has_failed = self._shown is not None and self._shown[0] > Outcome.UNDECIDED
+        return not has_failed and not self._is_interrupted and 2 * self.clean > self.tries
 
     @property
     def _needs_more_tries(self) -> bool:

@@ -146,6 +146,8 @@ def _varied(
     load: Config | None = None,
     unfired: Collection[str] | None = None,
 ) -> Task:
+    if not plan.final:  # a fix may reject the only read of a shrunk plan, which would leave no verdict
+        plan = replace(plan, final=tuple(replace(op, at_us=0) for op in plan.ops if op.is_read)[-1:])
     if unfired is not None:
         plan = failpoints.aimed_again(plan, rng, unfired)
     # On real time every run differs anyway, and a failpoint with a new aim needs the old times.
