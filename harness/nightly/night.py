@@ -20,7 +20,6 @@ saved plan and each suite runs once, and the first new failures are shrunk.
 
 from __future__ import annotations
 
-import contextlib
 import datetime as dt
 import itertools
 import time
@@ -28,59 +27,39 @@ import traceback
 from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
 from functools import partial
 from pathlib import Path
-from typing import TypeVar
 
 from msgspec.structs import replace
 
 import splitbrain
 from splitbrain.checkers.verdict.words import counted
-from splitbrain.harness import plan as plans
-from splitbrain.harness.campaign import pool
-from splitbrain.harness.campaign.loop import run_tasks
-from splitbrain.harness.clusters.real.host import scratch
 from splitbrain.harness.config import Resolved
-from splitbrain.harness.errors import SetupError, SplitbrainError
-from splitbrain.harness.nightly import real_cluster, schedule, suite_trials, tested_code
+from splitbrain.harness.errors import SplitbrainError
+from splitbrain.harness.nightly import schedule, suite_trials, tested_code
+from splitbrain.harness.nightly.context import Log, NightContext, Save, exact_suite
+from splitbrain.harness.nightly.examination import Examiner, story_of
 from splitbrain.harness.nightly.findings import FAILING, Finding, Night, SuiteCampaign
 from splitbrain.harness.nightly.recheck import Recheck
 from splitbrain.harness.nightly.reports import sites_file
 from splitbrain.harness.nightly.settings import Settings, Suite
 from splitbrain.harness.plan import Plan
 from splitbrain.harness.record import files, store
-from splitbrain.harness.record.failure import Failure
-from splitbrain.harness.record.results import find_results
 from splitbrain.harness.record.version import checkout_commit
-from splitbrain.harness.report.timeline import excerpt
-from splitbrain.harness.reproduce import corpus, exact_form, trials
-from splitbrain.harness.reproduce.corpus import FailureRecord, Saved
+from splitbrain.harness.reproduce import corpus, trials
+from splitbrain.harness.reproduce.corpus import FailureRecord
 from splitbrain.harness.reproduce.trials import Kind
 from splitbrain.harness.subjects import subject_of
-from splitbrain.harness.subjects.base import DISAGREEMENT, Result, StoredRun, Task
+from splitbrain.harness.subjects.base import Result, Task
 from splitbrain.harness.subjects.prepare import prepare
 from splitbrain.harness.verdict.signature import describe
 
 #: The fractions of the budget at which the rechecks and the fresh seeds end.
 RECHECKS_END, FRESH_END = 0.5, 0.8
-#: The fraction at which reruns on a real cluster end. The first rerun of a failure may start until the budget ends.
-REAL_TRIES_END = 0.88
-#: The fractions of the remaining time that failures may take to be shrunk, and then to have their rates measured.
-SHRINKING_SHARE, MEASURING_SHARE = 0.4, 0.7
-SHRINK_S_MAX = 60.0  # for one failure
-#: The first `SHRUNK_LATE_MAX` failures get `SHRINK_S_MIN` even after the budget, so that the report has timelines.
-SHRINK_S_MIN, SHRUNK_LATE_MAX = 10.0, 3
-REAL_SHRINK_TRIES = 2  # for each candidate on real time
+MEASURING_SHARE = 0.7  # the fraction of the remaining time in which the rates of failures are measured
 #: On real time a good plan can pass by chance, so another replaces it only after so many passes.
 REAL_MISSES_MAX = 3
 RUNS_KEPT = 3  # run directories of one finding
 NEW_MAX = 100  # new findings in one nightly run
-SAVE_EVERY_S = 10.0
-#: Progress is logged every so many seconds, or after each such fraction of the budget if that is longer.
-PROGRESS_EVERY_S, PROGRESS_SHARE = 10.0, 0.1
-
-Owner = TypeVar("Owner")  # what a task is run for: a `Trial`, a `Recheck` or a `SuiteCampaign`
 Trial = tuple[Sequence[Recheck], Kind]  # the failures for which a run counts, and its kind
-Log = Callable[[str], None]
-Save = Callable[[Night], None]
 
 
 def run(settings: Settings, seed: int, jobs: int, log: Log, save: Save = lambda _night: None) -> Night:
@@ -108,9 +87,9 @@ def _perform(
     night = Night(
         seed, started, list(map(SuiteCampaign, settings.suites)), commit=checkout_commit(settings.folder)
     )
-    runner = _NightRunner(settings, night, jobs, log, save)
+    context = NightContext(settings, night, jobs, log, save)
     try:
-        phases(runner)
+        phases(_NightRunner(context))
     except KeyboardInterrupt:
         night.interrupted = True
     except Exception as error:  # noqa: BLE001 - our own bug: what was found until then is reported all the same
@@ -119,38 +98,28 @@ def _perform(
             f"the nightly run ended early: {error!r} in {last_frame.name}; this is a bug of splitbrain, please report "
             "it"
         )
-    runner.finish()
+    context.finish()
     return night
 
 
 class _NightRunner:
-    def __init__(self, settings: Settings, night: Night, jobs: int, log: Log, save: Save) -> None:
-        self._settings = settings
-        self._night = night
-        self._jobs = jobs
-        self._log = log
-        self._save = save
-        self._suites = {suite.name: suite for suite in settings.suites}
-        self._rechecks: list[Recheck] = []
-        self._recheck_runs = 0
+    def __init__(self, context: NightContext) -> None:
+        self._context, self._night, self._settings = context, context.night, context.settings
+        self._suites, self._rechecks, self._log = context.suites, context.rechecks, context.log
+        self._examiner = Examiner(context)
         self._unexamined: list[Recheck] = []  # they have shown, and are yet to be shrunk and measured
-        self._suite_trials: dict[
-            str, tuple[list[Kind], str]
-        ] = {}  # each suite's kinds, and the digest of its code
-        self._shrunk_count = 0
-        self._confirmation = ""  # in `confirm`, the stem of the files that it writes
-        self._started_s = time.monotonic()
-        self._saved_s = self._logged_s = 0.0
+        #: By suite: its kinds of trial, and the digest of its code.
+        self._suite_trials: dict[str, tuple[list[Kind], str]] = {}
 
     def run(self) -> None:
         for campaign in self._night.campaigns:
             campaign.tally.sites.load(sites_file(self._settings.artifacts, campaign))
-        self._checkpoint(at_once=True)
+        self._context.checkpoint(at_once=True)
         self._fit_suites()
-        self._recheck_saved(self._load_corpus(), self._time_at(RECHECKS_END))
+        self._recheck_saved(self._load_corpus(), self._context.time_at(RECHECKS_END))
         self._examine()
-        self._run_fresh_seeds(self._time_at(FRESH_END))
-        self._explain()
+        self._run_fresh_seeds(self._context.time_at(FRESH_END))
+        self._examiner.explain()
         failing = [recheck for recheck in self._rechecks if recheck.finding.state in FAILING]
         for recheck, campaign in itertools.product(failing, self._night.campaigns):
             if recheck.finding.suite == campaign.suite.name:
@@ -158,25 +127,26 @@ class _NightRunner:
                 recheck.record_seeds(
                     tally.seeds - tally.thin + len(tally.checklist.results), tally.wall_seconds
                 )
-        self._run_trials(failing, self._time_at(1.0))
-        self._try_on_real_cluster()
+        self._run_trials(failing, self._context.time_at(1.0))
+        self._examiner.try_on_real_cluster()
         self._conclude()
 
     def confirm(self, names: Collection[str]) -> None:
-        self._confirmation = f"{files.CONFIRMATION}{dt.datetime.now(dt.UTC):%Y%m%dT%H%M%S-%f}"
+        self._context.confirmation = f"{files.CONFIRMATION}{dt.datetime.now(dt.UTC):%Y%m%dT%H%M%S-%f}"
         self._fit_suites()
         self._night.campaigns = []
         rechecks = [recheck for recheck in self._load_corpus() if recheck.saved.name in names]
         self._night.findings = [recheck.finding for recheck in rechecks]
         if rechecks:
-            self._log(self._estimate())
-        self._recheck_saved(rechecks, self._time_at(1.0))
+            self._log(self._context.estimate())
+        self._recheck_saved(rechecks, self._context.time_at(1.0))
         self._conclude()
 
-    def finish(self) -> None:
-        self._write_evidence()
-        self._night.ended = True
-        self._night.seconds = time.monotonic() - self._started_s
+    def _examine(self) -> None:
+        """Shrink and measure the failures that have just shown. Without a rate, a fix would need many more trials."""
+        rechecks, self._unexamined = self._unexamined, []
+        self._examiner.reduce(rechecks)
+        self._run_trials(rechecks, self._context.time_after(MEASURING_SHARE))
 
     def _fit_suites(self) -> None:
         """Scale each suite's faults to its system's recovery times, which may have to be measured first.
@@ -214,7 +184,7 @@ class _NightRunner:
                     failure.signature,
                     "unclear",
                     failure.since,
-                    saved=saved._replace(confirmation=self._confirmation),
+                    saved=saved._replace(confirmation=self._context.confirmation),
                 )
                 recheck = self._track(finding)
                 if suite.rechecks(saved.name):
@@ -233,7 +203,7 @@ class _NightRunner:
         finding.saved = saved.with_plans(suite.applied_to)._replace(exact=None)
         if saved.exact is not None:
             try:
-                exact = _exact_suite(suite).applied_to(saved.exact)
+                exact = exact_suite(suite).applied_to(saved.exact)
                 subject_of(exact.config).validate(exact)
                 finding.saved = finding.saved._replace(exact=exact)
             except SplitbrainError as error:
@@ -249,7 +219,7 @@ class _NightRunner:
         self._run_saved_plans(rechecks)
         self._run_trials(rechecks, until_s)
         for recheck in rechecks:
-            if not self._confirmation:
+            if not self._context.confirmation:
                 self._log(f"saved failure {recheck.saved.name}: {recheck.finding.status}")
         # A saved failure did not show, but one of its runs failed in another way: that is a finding of its own.
         shown = {
@@ -319,8 +289,8 @@ class _NightRunner:
 
     def _recheck(self, jobs: Iterable[tuple[Trial, Task]], *, is_parallel: bool, is_trial: bool) -> None:
         """Run tasks for saved failures, record the results, and keep or delete each run's directory."""
-        for (rechecks, kind), task, result in self._run_jobs(jobs, is_parallel=is_parallel):
-            self._recheck_runs += 1
+        for (rechecks, kind), task, result in self._context.run_jobs(jobs, is_parallel=is_parallel):
+            self._context.recheck_runs += 1
             is_needed = False
             for recheck in rechecks:
                 was_failing = recheck.finding.state in FAILING
@@ -348,14 +318,16 @@ class _NightRunner:
             finding.name, finding.signature
         )
         # Another shard may recheck it. `confirm` reports an open failure only if it was asked to.
-        if finding not in self._night.findings and (finding.state == "back" or not self._confirmation):
+        if finding not in self._night.findings and (
+            finding.state == "back" or not self._context.confirmation
+        ):
             self._night.findings.append(finding)
-        finding.story = _story(result)
+        finding.story = story_of(result)
         known = {
             kind.name for kind in recheck.kinds if kind.plan and task.plan == trials.task_of(kind.plan).plan
         }
         is_exact_form = trials.is_parallel(task.config) and not trials.is_parallel(saved.plan.config)
-        if self._confirmation:
+        if self._context.confirmation:
             is_better = not known and not is_exact_form
         elif is_exact_form:
             is_better = not known
@@ -364,21 +336,13 @@ class _NightRunner:
             is_better = not saved.story or (trials.BEST not in known and has_missed)
         if is_better:
             recheck.update_record(needs_shrinking=True)
-            self._save_plan(recheck, _reproduction(task, result), finding.story, is_exact_form=is_exact_form)
+            self._context.save_plan(
+                recheck, _reproduction(task, result), finding.story, is_exact_form=is_exact_form
+            )
         recheck.record_original(result)
         self._unexamined.append(recheck)
         self._keep_run(finding, result)
-        self._checkpoint(at_once=True)
-
-    def _save_plan(self, recheck: Recheck, plan: Plan, story: str, *, is_exact_form: bool) -> None:
-        suite = self._suites[recheck.finding.suite]
-        with self._writing():
-            if is_exact_form:
-                recheck.replace_plans(
-                    corpus.update_exact(recheck.saved, _exact_suite(suite).applied_to(plan), story)
-                )
-            else:
-                recheck.replace_plans(corpus.update(recheck.saved, suite.applied_to(plan), story))
+        self._context.checkpoint(at_once=True)
 
     def _conclude(self) -> None:
         """Mark failures as fixed, except those that share a suite or a signature with a new finding.
@@ -425,12 +389,12 @@ class _NightRunner:
 
         for first in jobs:
             batch = itertools.chain([first], until_failure())
-            for campaign, task, result in self._run_jobs(batch, is_parallel=is_parallel):
+            for campaign, task, result in self._context.run_jobs(batch, is_parallel=is_parallel):
                 finding = self._add_failure(campaign.suite.name, task, result) if result.is_failure else None
                 for recheck in self._rechecks:
                     recheck.seeds_failed += recheck.finding is finding
                 if finding is not None and campaign.first_failure_s is None:
-                    campaign.first_failure_s = time.monotonic() - self._started_s
+                    campaign.first_failure_s = time.monotonic() - self._context.started_s
                 is_accepted = finding is not None and finding.accepted is not None
                 # A failure that the user accepts (`[accept]` in the settings) counts as a valid run of its suite.
                 campaign.add(
@@ -481,8 +445,8 @@ class _NightRunner:
             commit=night.commit, server_version=result.server_version, version=corpus.VERSION,
             programs=result.programs, needs_shrinking=True,
         )  # fmt: skip
-        finding.story = _story(result)
-        with self._writing():
+        finding.story = story_of(result)
+        with self._context.writing():
             plan = self._suites[suite].applied_to(_reproduction(task, result))
             finding.saved = corpus.save(self._settings.failures, failure, plan, finding.story)
             finding.name = finding.saved.name
@@ -490,7 +454,7 @@ class _NightRunner:
             self._unexamined[-1].record_original(result)
         night.findings.append(finding)
         self._log(f"new failure: {describe(finding.signature)}; saved as {finding.name}")
-        self._checkpoint(at_once=True)
+        self._context.checkpoint(at_once=True)
         return finding
 
     def _keep_run(self, finding: Finding | None, result: Result) -> None:
@@ -502,283 +466,7 @@ class _NightRunner:
         else:
             finding.run_dir = finding.run_dir or result.run_dir
 
-    def _try_on_real_cluster(self) -> None:
-        """Rerun the virtual cluster's failures on a real cluster, in rotation."""
-        # The results of each failure's reruns. `is_traced` identifies the virtual cluster.
-        tries: dict[Recheck, list[Result]] = {
-            recheck: []
-            for recheck in self._rechecks
-            if recheck.finding.state in FAILING and recheck.saved.plan.config.cluster_kind.is_traced
-        }
-        untried = [recheck for recheck in tries if not recheck.failure.real_cluster]
-        for recheck in untried * real_cluster.TRIES_MAX:  # up to `TRIES_MAX` rounds of one rerun each
-            results = tries[recheck]
-            until_s = self._time_at(REAL_TRIES_END if results else 1.0)
-            if time.monotonic() >= until_s or real_cluster.is_settled(recheck.failure, results):
-                continue
-            task = real_cluster.task_of(recheck.saved, recheck.finding.run_dir)
-            results += [result for _, _, result in self._run_jobs([(recheck, task)], is_parallel=False)]
-        for recheck, results in tries.items():
-            recheck.add_real_tries(results)
-            self._log(f"saved failure {recheck.saved.name}: {recheck.finding.real_cluster}")
-
-    # -- shrinking and explaining ---------------------------------------------------------------------------------
-
-    def _examine(self) -> None:
-        """Shrink and measure the failures that have just shown. Without a rate, a fix would need many more trials."""
-        rechecks, self._unexamined = self._unexamined, []
-        for recheck in rechecks:
-            recheck.finding.exact_form = recheck.failure.exact_form
-        waiting = [
-            recheck
-            for recheck in rechecks
-            if recheck.failure.needs_shrinking or _lacks_exact_tries(recheck.saved)
-        ]
-        for position, recheck in enumerate(waiting):
-            least_s = SHRINK_S_MIN if self._shrunk_count < SHRUNK_LATE_MAX else 0.0
-            self._shrunk_count += 1
-            allowance = partial(self._allowance, len(waiting) - position)
-            if _lacks_exact_tries(recheck.saved):
-                self._find_exact_form(recheck, allowance(least_s))
-            if recheck.failure.needs_shrinking:
-                is_done = recheck.saved.exact is None or self._shrink(
-                    recheck, allowance(least_s), is_exact_form=True
-                )
-                is_done &= self._shrink(recheck, allowance(0.0 if recheck.saved.exact else least_s))
-                recheck.update_record(needs_shrinking=not is_done)
-        self._run_trials(rechecks, self._time_after(MEASURING_SHARE))
-
-    def _allowance(self, failures_left: int, least_s: float) -> float:
-        """Return the seconds for one step of an examination."""
-        share_s = (self._time_after(SHRINKING_SHARE) - time.monotonic()) / failures_left
-        return min(max(share_s, least_s), SHRINK_S_MAX)
-
-    def _find_exact_form(self, recheck: Recheck, seconds: float) -> None:
-        """Try a real cluster's failure on virtual time. Without a conclusion, the next nightly run tries again."""
-        saved, finding = recheck.saved, recheck.finding
-        failure = _stored_failure(finding.run_dir)
-        try:
-            config = exact_form.config_of(saved.plan.config)
-            tasks = exact_form.tries(saved, config, failure and failure.key, self._night.seed)
-            subject_of(config).validate((first := next(tasks)).draw())
-        except SplitbrainError as error:
-            finding.exact_form = f"not tried on virtual time: {error}"
-            return
-        until_s, results = time.monotonic() + seconds, []
-        jobs = itertools.takewhile(
-            lambda _: recheck.saved.exact is None and time.monotonic() < until_s,
-            ((recheck, task) for task in itertools.chain([first], tasks)),
-        )
-        for _, task, result in self._run_jobs(jobs, is_parallel=True):
-            results.append(result)
-            if recheck.saved.exact is None and saved.failure.signature_in(result) == result.signature:
-                recheck.update_record(needs_shrinking=True)
-                self._save_plan(recheck, task.draw(), "", is_exact_form=True)
-                recheck.record_original(result)
-        finding.exact_form, is_final = exact_form.conclusion(recheck.saved, config.cluster, results)
-        recheck.update_record(exact_form=finding.exact_form if is_final else "")
-        self._log(f"saved failure {finding.name}: {finding.exact_form}")
-
-    def _shrink(self, recheck: Recheck, seconds: float, *, is_exact_form: bool = False) -> bool:
-        """Shrink the best plan or the exact form; return whether later nightly runs can leave it as it is."""
-        saved, finding = recheck.saved, recheck.finding
-        plan = saved.exact if saved.exact is not None and is_exact_form else saved.plan
-        if seconds <= 0:
-            return False
-        with scratch.temporary("shrink") as directory:
-            start, stored = self._start_of_shrinking(recheck, plan, Path(directory))
-            reduction = subject_of(plan.config).shrink(start, seconds, stored)
-        if reduction is not None and reduction.is_interrupted and not reduction.search.cases:
-            raise KeyboardInterrupt
-        if reduction is None or (stored and not reduction.search.cases):
-            return seconds >= SHRINK_S_MAX
-        finding.story = finding.story if is_exact_form else reduction.story
-        self._save_plan(recheck, reduction.plan, reduction.story, is_exact_form=is_exact_form)
-        self._log(
-            f"saved failure {finding.name}: shrunk from {_size_text(plan)} to {_size_text(reduction.plan)} on "
-            f"{plan.config.cluster}"
-        )
-        if reduction.is_interrupted:
-            raise KeyboardInterrupt
-        self._checkpoint(at_once=True)
-        if is_exact_form or plan.config.repeatability == "checked":
-            # Record its events, as `_explain` does for a simulated suite.
-            kind = recheck.kinds[0]
-            task = replace(trials.task_of(kind.plan or plan), keep=False)
-            self._recheck([(((recheck,), kind), task)], is_parallel=True, is_trial=False)
-        return seconds >= SHRINK_S_MAX or reduction.search.is_complete or not trials.is_parallel(plan.config)
-
-    def _start_of_shrinking(
-        self, recheck: Recheck, plan: Plan, directory: Path
-    ) -> tuple[Plan, StoredRun | None]:
-        """Return the plan to shrink and, for real servers, a run of it. A stored one saves running it once more."""
-        kind, run_dir = plan.config.cluster_kind, recheck.finding.run_dir
-        if kind.is_simulated or plan is recheck.saved.exact:
-            return plan, None
-        if kind.is_traced:
-            return plan, StoredRun(Path(run_dir), directory, 1, lambda _step: None) if run_dir else None
-        stored = StoredRun(recheck.saved.directory, directory, REAL_SHRINK_TRIES, lambda _step: None)
-        if run_dir and not trials.is_parallel(
-            (ran := plans.read(Path(run_dir, files.PLAN), allow_code=True)).config
-        ):
-            return self._suites[recheck.finding.suite].applied_to(ran), stored._replace(run_dir=Path(run_dir))
-        return plan, stored
-
-    def _explain(self) -> None:
-        """Give each deterministic failure a run directory and a timeline, from today's code."""
-        failing = [
-            recheck
-            for recheck in self._rechecks
-            if recheck.finding.state in FAILING and recheck.saved.plan.config.repeatability == "exact"
-        ]
-        jobs = ((recheck, trials.task_of(recheck.saved.plan)) for recheck in failing)
-        for recheck, task, result in self._run_jobs(jobs, is_parallel=True, keep=True) if failing else ():
-            finding = recheck.finding
-            finding.run_dir = result.run_dir or finding.run_dir
-            recheck.record_original(result)
-            if not result.is_failure:
-                why = f": {result.reason}" if result.reason else ""
-                self._night.add_problem(
-                    f"failure {finding.name}: it did not reproduce, so the run is nondeterministic{why}"
-                )
-            elif result.run_dir is None:
-                self._night.add_problem(f"failure {finding.name}: {result.evidence[-1]}")
-            elif not finding.story:
-                finding.story = subject_of(task.config).timeline(recheck.saved.plan)
-
-    # -- running and saving ---------------------------------------------------------------------------------------
-
-    def _run_jobs(
-        self, jobs: Iterable[tuple[Owner, Task]], *, is_parallel: bool, keep: bool = False
-    ) -> Iterator[tuple[Owner, Task, Result]]:
-        """Run tasks on workers; yield each result with its owner and task.
-
-        Without `is_parallel` one task runs at a time, as real clusters need. With `keep` a failing run is stored;
-        a failing run that cannot be repeated exactly is stored unless its task says otherwise.
-        """
-        in_flight: dict[str, tuple[Owner, Task]] = {}
-
-        def tasks() -> Iterator[Task]:
-            # A result carries its task's `suite` field, so a unique label there matches results with tasks.
-            for label, (owner, task) in zip(map(str, itertools.count()), jobs, strict=False):
-                in_flight[label] = owner, task
-                yield replace(
-                    task, suite=label, keep=keep or (task.keep and task.config.repeatability != "exact")
-                )
-
-        if self._night.has_disagreement:
-            return
-        # A queued run of real servers would start long after it was chosen.
-        is_quick = is_parallel and all(
-            exact_form.runs_in_simulator(suite.config) for suite in self._suites.values()
-        )
-        workers = pool.local_workers(self._jobs if is_parallel else 1, queued=int(is_quick))
-        with contextlib.closing(run_tasks(tasks(), workers, idle=self._checkpoint)) as results:
-            for result in results:
-                if result.signature == DISAGREEMENT:
-                    self._night.has_disagreement = True
-                    self._night.add_problem(result.evidence[0])
-                yield *in_flight.pop(result.suite), result
-                self._checkpoint()
-
-    def _time_at(self, share: float) -> float:
-        """Return the monotonic time at which this fraction of the budget is used."""
-        return self._started_s + share * self._settings.budget_s
-
-    def _time_after(self, share: float) -> float:
-        """Return the monotonic time at which this fraction of the remaining time is used."""
-        return (1 - share) * time.monotonic() + share * self._time_at(1.0)
-
-    def _checkpoint(self, *, at_once: bool = False) -> None:
-        """Periodically log progress, and write the evidence and the reports in case the process is killed."""
-        night = self._night
-        night.seconds = time.monotonic() - self._started_s
-        if at_once or night.seconds - self._saved_s >= SAVE_EVERY_S:
-            self._saved_s = night.seconds
-            self._write_evidence()
-            self._save(night)
-        if self._confirmation and night.seconds - self._logged_s >= PROGRESS_EVERY_S:
-            self._logged_s = night.seconds
-            self._log(self._estimate())
-        elif night.seconds - self._logged_s >= max(
-            PROGRESS_EVERY_S, self._settings.budget_s * PROGRESS_SHARE
-        ):
-            self._logged_s = night.seconds
-            runs = sum(campaign.tally.seeds for campaign in night.campaigns)
-            rechecks = (
-                f"{counted(self._recheck_runs, 'run')} of saved failures and " if self._recheck_runs else ""
-            )
-            self._log(f"{rechecks}{counted(runs, 'new seed')} tested in {night.seconds:.0f} s")
-
-    def _estimate(self) -> str:
-        """Say how many trials `confirm` has yet to run, and for how long. Failures share their suite's seeds."""
-        left: dict[tuple[str, str], tuple[int, float]] = {}
-        for recheck in self._rechecks:
-            finding = recheck.finding
-            for kind in (
-                finding.kinds if finding in self._night.findings and finding.state not in FAILING else ()
-            ):
-                key = finding.suite if kind.group == "suite" else finding.name, kind.name
-                seconds = recheck.seconds_left(kind) / (self._jobs if kind.is_parallel else 1)
-                left[key] = max(left.get(key, (0, 0.0)), (finding.missing(kind), seconds))
-        count, seconds = (
-            sum(count for count, _ in left.values()),
-            sum(seconds for _, seconds in left.values()),
-        )
-        duration = f"{max(seconds, 1):.0f} s" if seconds < 100 else f"{seconds / 60:.0f} min"
-        is_over = time.monotonic() + seconds > self._time_at(1.0)
-        remark = "; that exceeds --budget, and the next `confirm` of this code continues" if is_over else ""
-        return f"{counted(count, 'more trial')} must pass, which will take about {duration}{remark}"
-
-    def _write_evidence(self) -> None:
-        """Save the record of each failure that was rechecked or seen, if it has changed since it was last written."""
-        for recheck in self._rechecks:
-            if recheck.failure != recheck.written and (
-                recheck.finding.count or recheck.finding in self._night.findings
-            ):
-                with self._writing():
-                    recheck.written = corpus.mark(recheck.saved, recheck.failure).failure
-
-    @contextlib.contextmanager
-    def _writing(self) -> Iterator[None]:
-        """Record a failure to write the corpus as a problem, and let the nightly run continue."""
-        try:
-            yield
-        except SetupError as error:
-            self._night.add_problem(str(error))
-
-
-def _exact_suite(suite: Suite) -> Suite:
-    """Return a suite as the exact forms of its failures run it, or raise `ConfigError`."""
-    return replace(suite, config=exact_form.config_of(suite.config))
-
-
-def _lacks_exact_tries(saved: Saved) -> bool:
-    return not (saved.plan.config.cluster_kind.has_virtual_time or saved.exact or saved.failure.exact_form)
-
 
 def _reproduction(task: Task, result: Result) -> Plan:
     """Return the plan to save for a failing run."""
     return trials.reproduction_of(task.draw(), Path(result.run_dir)) if result.run_dir else task.draw()
-
-
-def _stored_failure(run_dir: str | None) -> Failure | None:
-    results = find_results(Path(run_dir)) if run_dir else None
-    return results.failure if results else None
-
-
-def _story(result: Result) -> str:
-    """Return the timeline and the checks' output of a stored run. A simulated run gets its story when it is shrunk."""
-    if result.run_dir is None:
-        return ""
-    failure = _stored_failure(result.run_dir)
-    timeline = (
-        ["From cause to symptom:", *excerpt.read(Path(result.run_dir), failure).lines(), ""]
-        if failure
-        else []
-    )
-    return "".join(f"{line}\n" for line in (*timeline, *result.evidence))
-
-
-def _size_text(plan: Plan) -> str:
-    return f"{counted(len(plan.ops) + len(plan.final), 'operation')} and {counted(len(plan.faults), 'fault')}"

@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from splitbrain.harness.clusters.virtual import cpu
-from splitbrain.harness.nightly import night, recheck
+from splitbrain.harness.nightly import examination, night, recheck
 from splitbrain.harness.reproduce.evidence import Evidence
 from tests.support import one_register
 
@@ -91,8 +91,8 @@ def test_a_moved_run_with_a_users_checker_is_identical(cli, project):
 
 @pytest.mark.integration
 def test_a_virtual_failure_replays_in_a_clone_and_only_a_fix_confirms_it(cli, project, adapter, monkeypatch):
-    monkeypatch.setattr(night.real_cluster, "TRIES_MAX", 0)
-    monkeypatch.setattr(night, "SHRINK_S_MAX", 0.1)
+    monkeypatch.setattr(examination.real_cluster, "TRIES_MAX", 0)
+    monkeypatch.setattr(examination, "SHRINK_S_MAX", 0.1)
     # The tests of `evidence` cover the numbers of trials.
     monkeypatch.setitem(recheck.MEASURED_TIMES, False, 1)
     monkeypatch.setattr(Evidence, "needed", lambda *_, **__: 2)
@@ -130,14 +130,14 @@ def test_the_next_night_finishes_the_shrinking(cli, project, inline_workers, mon
     assert "has no saved failure" in cli("confirm", cwd=project).stderr
     monkeypatch.setattr(night._NightRunner, "_run_trials", lambda *_: None)
     with monkeypatch.context() as patch:
-        patch.setattr(night, "SHRINKING_SHARE", 0)
-        patch.setattr(night, "SHRUNK_LATE_MAX", 0)
+        patch.setattr(examination, "SHRINKING_SHARE", 0)
+        patch.setattr(examination, "SHRUNK_LATE_MAX", 0)
         cli("nightly", "--seed", 1, cwd=project)
     file = min(project.glob("failures/*/failure.json"))
     assert json.loads(file.read_text())["needs_shrinking"]
     assert cli("confirm", file.parent, cwd=project).returncode == 1
     assert "is no saved failure" in cli("confirm", "checker.py", cwd=project).stderr
-    monkeypatch.setattr(night, "SHRINK_S_MAX", 0.2)
+    monkeypatch.setattr(examination, "SHRINK_S_MAX", 0.2)
     assert "shrunk from" in cli("nightly", "--seed", 1, cwd=project).stdout
     assert not json.loads(file.read_text())["needs_shrinking"]
     assert cli("replay", file.parent, "--json", cwd=project).json["outcome"] == "identical"

@@ -10,7 +10,7 @@ from msgspec.structs import replace
 
 import splitbrain
 from splitbrain.harness.errors import ConfigError
-from splitbrain.harness.nightly import night, quotas, recheck, settings, suite_trials
+from splitbrain.harness.nightly import examination, night, quotas, recheck, settings, suite_trials
 from splitbrain.harness.plan import read as read_plan
 from splitbrain.harness.reproduce import corpus, exact_form, trials
 from splitbrain.harness.reproduce.evidence import Evidence
@@ -190,7 +190,7 @@ def test_servers_from_containers_or_other_hosts_never_get_this_machines_files():
 @pytest.mark.system
 def test_a_real_failure_gets_an_exact_form_which_replay_and_confirm_use(cli, tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
-    monkeypatch.setattr(night, "SHRINK_S_MAX", 4.0)
+    monkeypatch.setattr(examination, "SHRINK_S_MAX", 4.0)
     monkeypatch.setattr(night.schedule, "SHORT_S", 3.0)
     Path("splitbrain.toml").write_text(
         'runs = 1\n[suites.s]\ncluster = "local"\nnodes = 3\nbug = "stale-read"\nfaults = ["basic-isolated-leader"]\n'

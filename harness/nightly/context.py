@@ -1,0 +1,166 @@
+"""What the phases of a nightly run share: its budget, its workers, and the writing of its results."""
+
+from __future__ import annotations
+
+import contextlib
+import itertools
+import time
+from collections.abc import Callable, Iterable, Iterator
+from typing import TypeVar
+
+from msgspec.structs import replace
+
+from splitbrain.checkers.verdict.words import counted
+from splitbrain.harness.campaign import pool
+from splitbrain.harness.campaign.loop import run_tasks
+from splitbrain.harness.errors import SetupError
+from splitbrain.harness.nightly.findings import FAILING, Night
+from splitbrain.harness.nightly.recheck import Recheck
+from splitbrain.harness.nightly.settings import Settings, Suite
+from splitbrain.harness.plan import Plan
+from splitbrain.harness.reproduce import corpus, exact_form
+from splitbrain.harness.subjects.base import DISAGREEMENT, Result, Task
+
+SAVE_EVERY_S = 10.0
+#: Progress is logged every so many seconds, or after each such fraction of the budget if that is longer.
+PROGRESS_EVERY_S, PROGRESS_SHARE = 10.0, 0.1
+
+Owner = TypeVar("Owner")  # what a task is run for: a failure or a suite
+Log = Callable[[str], None]
+Save = Callable[[Night], None]
+
+
+class NightContext:
+    """The state of one nightly run, or of one `confirm`.
+
+    Attributes:
+        suites: by name, once they are fitted to their systems.
+        rechecks: one for each saved failure of those suites.
+        confirmation: in `confirm`, the stem of the files that it writes.
+    """
+
+    def __init__(self, settings: Settings, night: Night, jobs: int, log: Log, save: Save) -> None:
+        self.settings, self.night, self.log = settings, night, log
+        self.suites = {suite.name: suite for suite in settings.suites}
+        self.rechecks: list[Recheck] = []
+        self.recheck_runs = 0
+        self.confirmation = ""
+        self.started_s = time.monotonic()
+        self._jobs, self._save = jobs, save
+        self._saved_s = self._logged_s = 0.0
+
+    def finish(self) -> None:
+        self._write_evidence()
+        self.night.ended = True
+        self.night.seconds = time.monotonic() - self.started_s
+
+    def save_plan(self, recheck: Recheck, plan: Plan, story: str, *, is_exact_form: bool) -> None:
+        """Replace a failure's best plan or its exact form."""
+        suite = self.suites[recheck.finding.suite]
+        with self.writing():
+            if is_exact_form:
+                recheck.replace_plans(
+                    corpus.update_exact(recheck.saved, exact_suite(suite).applied_to(plan), story)
+                )
+            else:
+                recheck.replace_plans(corpus.update(recheck.saved, suite.applied_to(plan), story))
+
+    def run_jobs(
+        self, jobs: Iterable[tuple[Owner, Task]], *, is_parallel: bool, keep: bool = False
+    ) -> Iterator[tuple[Owner, Task, Result]]:
+        """Run tasks on workers; yield each result with its owner and task.
+
+        Without `is_parallel` one task runs at a time, as real clusters need. With `keep` a failing run is stored;
+        a failing run that cannot be repeated exactly is stored unless its task says otherwise.
+        """
+        in_flight: dict[str, tuple[Owner, Task]] = {}
+
+        def tasks() -> Iterator[Task]:
+            # A result carries its task's `suite` field, so a unique label there matches results with tasks.
+            for label, (owner, task) in zip(map(str, itertools.count()), jobs, strict=False):
+                in_flight[label] = owner, task
+                yield replace(
+                    task, suite=label, keep=keep or (task.keep and task.config.repeatability != "exact")
+                )
+
+        if self.night.has_disagreement:
+            return
+        # A queued run of real servers would start long after it was chosen.
+        is_quick = is_parallel and all(
+            exact_form.runs_in_simulator(suite.config) for suite in self.suites.values()
+        )
+        workers = pool.local_workers(self._jobs if is_parallel else 1, queued=int(is_quick))
+        with contextlib.closing(run_tasks(tasks(), workers, idle=self.checkpoint)) as results:
+            for result in results:
+                if result.signature == DISAGREEMENT:
+                    self.night.has_disagreement = True
+                    self.night.add_problem(result.evidence[0])
+                yield *in_flight.pop(result.suite), result
+                self.checkpoint()
+
+    def time_at(self, share: float) -> float:
+        """Return the monotonic time at which this fraction of the budget is used."""
+        return self.started_s + share * self.settings.budget_s
+
+    def time_after(self, share: float) -> float:
+        """Return the monotonic time at which this fraction of the remaining time is used."""
+        return (1 - share) * time.monotonic() + share * self.time_at(1.0)
+
+    def checkpoint(self, *, at_once: bool = False) -> None:
+        """Periodically log progress, and write the evidence and the reports in case the process is killed."""
+        night = self.night
+        night.seconds = time.monotonic() - self.started_s
+        if at_once or night.seconds - self._saved_s >= SAVE_EVERY_S:
+            self._saved_s = night.seconds
+            self._write_evidence()
+            self._save(night)
+        if self.confirmation and night.seconds - self._logged_s >= PROGRESS_EVERY_S:
+            self._logged_s = night.seconds
+            self.log(self.estimate())
+        elif night.seconds - self._logged_s >= max(PROGRESS_EVERY_S, self.settings.budget_s * PROGRESS_SHARE):
+            self._logged_s = night.seconds
+            runs = sum(campaign.tally.seeds for campaign in night.campaigns)
+            rechecks = (
+                f"{counted(self.recheck_runs, 'run')} of saved failures and " if self.recheck_runs else ""
+            )
+            self.log(f"{rechecks}{counted(runs, 'new seed')} tested in {night.seconds:.0f} s")
+
+    def estimate(self) -> str:
+        """Say how many trials `confirm` has yet to run, and for how long. Failures share their suite's seeds."""
+        left: dict[tuple[str, str], tuple[int, float]] = {}
+        for recheck in self.rechecks:
+            finding = recheck.finding
+            if finding.state in FAILING or finding not in self.night.findings:
+                continue
+            for kind in finding.kinds:
+                key = finding.suite if kind.group == "suite" else finding.name, kind.name
+                seconds = recheck.seconds_left(kind) / (self._jobs if kind.is_parallel else 1)
+                left[key] = max(left.get(key, (0, 0.0)), (finding.missing(kind), seconds))
+        count = sum(count for count, _ in left.values())
+        seconds = sum(seconds for _, seconds in left.values())
+        duration = f"{max(seconds, 1):.0f} s" if seconds < 100 else f"{seconds / 60:.0f} min"
+        is_over = time.monotonic() + seconds > self.time_at(1.0)
+        remark = "; that exceeds --budget, and the next `confirm` of this code continues" if is_over else ""
+        return f"{counted(count, 'more trial')} must pass, which will take about {duration}{remark}"
+
+    def _write_evidence(self) -> None:
+        """Save the record of each failure that was rechecked or seen, if it has changed since it was last written."""
+        for recheck in self.rechecks:
+            if recheck.failure != recheck.written and (
+                recheck.finding.count or recheck.finding in self.night.findings
+            ):
+                with self.writing():
+                    recheck.written = corpus.mark(recheck.saved, recheck.failure).failure
+
+    @contextlib.contextmanager
+    def writing(self) -> Iterator[None]:
+        """Record a failure to write the corpus as a problem, and let the nightly run continue."""
+        try:
+            yield
+        except SetupError as error:
+            self.night.add_problem(str(error))
+
+
+def exact_suite(suite: Suite) -> Suite:
+    """Return a suite as the exact forms of its failures run it, or raise `ConfigError`."""
+    return replace(suite, config=exact_form.config_of(suite.config))
