@@ -178,6 +178,8 @@ class Examiner:
                 self._context.night.add_problem(f"failure {finding.name}: {result.evidence[-1]}")
             elif not finding.story:
                 finding.story = subject_of(task.config).timeline(recheck.saved.plan)
+                if not recheck.saved.story:
+                    self._context.save_plan(recheck, recheck.saved.plan, finding.story, is_exact_form=False)
 
     def try_on_real_cluster(self) -> None:
         """Rerun the virtual cluster's failures on a real cluster, in rotation."""
@@ -216,11 +218,7 @@ def story_of(result: Result) -> str:
     if result.run_dir is None:
         return ""
     failure = _stored_failure(result.run_dir)
-    timeline = (
-        ["From cause to symptom:", *excerpt.read(Path(result.run_dir), failure).lines(), ""]
-        if failure
-        else []
-    )
+    timeline = excerpt.read(Path(result.run_dir), failure).section() if failure else []
     return "".join(f"{line}\n" for line in (*timeline, *result.evidence))
 
 

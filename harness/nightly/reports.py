@@ -218,7 +218,8 @@ def _status(finding: Finding) -> str:
 
 def _story(finding: Finding) -> list[str]:
     """Return an excerpt of the finding's timeline, or else the output of its checks."""
-    return in_short(finding.story.splitlines()) if finding.story else list(finding.why[:WHY_LINES])
+    story = finding.story or (finding.saved.story if finding.saved and finding.state in FAILING else "")
+    return in_short(story.splitlines()) if story else list(finding.why[:WHY_LINES])
 
 
 def _next_steps(finding: Finding) -> Iterator[tuple[str, str]]:

@@ -45,11 +45,9 @@ def short(execution: Execution, failure: Failure, lines_max: int = LINES_MAX) ->
     free_lines = lines_max - len(head) - len(repeatability) - 1  # the table has a header
     remarks = _remarks(execution, deciding)[: max(1, min(REMARKS_MAX, free_lines - TABLE_ROWS_MIN))]
     table = excerpt.read(execution.run_dir, failure, max(TABLE_ROWS_MIN, free_lines - len(remarks)))
-    # Omit a table whose only row would say that a check detected the failure.
-    is_trivial = len(table.events) == 1 and not failure.operations
     return [
         disarmed(truncate(one_line(part), LINE_CHARS))
-        for part in (*head, *([] if is_trivial else table.lines()), *remarks, *repeatability)
+        for part in (*head, *([] if table.is_trivial else table.lines()), *remarks, *repeatability)
     ]
 
 

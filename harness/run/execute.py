@@ -44,13 +44,14 @@ LONG_HISTORY_EVENTS = 50_000  # from this length on, the user is told that the f
 
 @dataclass(frozen=True, slots=True)
 class Execution:
-    """A finished run, with its sealed directory."""
+    """A finished run, with its sealed directory. The report opens with the `timeline` of its failure."""
 
     run_dir: Path
     results: Results
     checks: Sequence[Check]
     report: str
     plan: Plan
+    timeline: Sequence[str] = ()
 
     @property
     def result(self) -> dict[str, Any]:
@@ -60,7 +61,7 @@ class Execution:
     def revise(self, **changes: Any) -> Execution:
         """Change fields of the results, store them with a new report, and return the changed run."""
         results = msgspec.structs.replace(self.results, **changes)
-        text = report.text(results, self.checks)
+        text = report.text(results, self.checks, self.timeline)
         with contextlib.suppress(SetupError):  # a full disk must not cost the verdict
             store.seal(self.run_dir, results, text)
         return replace(self, results=results, report=text)

@@ -19,7 +19,9 @@ from splitbrain.harness.errors import ConfigError, SetupError
 from splitbrain.harness.plan import Plan, check_operations
 from splitbrain.harness.record.facts import RunRecord
 from splitbrain.harness.record.failure import CRASH, INVARIANT, Failure
+from splitbrain.harness.record.node_events import NodeEvent
 from splitbrain.harness.record.recorder import MemoryRecorder
+from splitbrain.harness.report.timeline.roles import NodeRoles, Role
 from splitbrain.harness.run.in_memory import run_in_memory
 from splitbrain.harness.sim.messages.host import Observer, SimHost
 from splitbrain.harness.verdict.failures import (
@@ -68,9 +70,19 @@ class Attempt(Judged):
         problems = self.record.problems if self.record is not None else [self.error or "the plan did not run"]
         return [*(f"{failure.what}: {failure.anomaly}" for failure in self.violations), *problems]
 
-    def with_only(self, target: Failure) -> Attempt | None:
-        """Return this attempt with only the violations of the target's kind, or None if there is none."""
-        same = tuple(filter(target.is_like, self.violations))
+    @property
+    def node_events(self) -> Sequence[NodeEvent]:
+        """The events of the nodes."""
+        return self.record.events if self.record is not None else ()
+
+    def with_only(self, target: Failure, role: Role | None = None) -> Attempt | None:
+        """Return this attempt with only the violations of the target's kind, or None if there is none.
+
+        With a role, the node that answered must have had it.
+        """
+        same = tuple(
+            NodeRoles(self.ops, self.node_events).with_role(filter(target.is_like, self.violations), role)
+        )
         return replace(self, violations=same) if same else None
 
 

@@ -24,11 +24,12 @@ from splitbrain.checkers import Op, read_history
 from splitbrain.checkers.judge.catalogue import CHECKERS
 from splitbrain.harness.config.seeds import MAX_SEED
 from splitbrain.harness.plan import Plan
-from splitbrain.harness.record import store
+from splitbrain.harness.record import node_events, store
 from splitbrain.harness.record.failure import Failure
 from splitbrain.harness.record.legacy import node_failures
 from splitbrain.harness.record.performed import read_performance
 from splitbrain.harness.record.results import Results
+from splitbrain.harness.report.timeline.roles import NodeRoles, Role
 from splitbrain.harness.run.execute import Execution
 from splitbrain.harness.run.rerun import rerun
 from splitbrain.harness.shrink import counterexample, edits
@@ -50,6 +51,7 @@ class FailingRun:
 
     Attributes:
         positions: the index in `Plan.ops` of each invocation, by its index in the history.
+        role: that of the node which answered, which smaller runs must keep.
     """
 
     ops: Sequence[Op] = field(repr=False)
@@ -57,10 +59,18 @@ class FailingRun:
     violation: Failure
     execution: Execution | None = None
     positions: Mapping[int, int] = field(default_factory=dict, repr=False)
+    role: Role | None = None
 
     @classmethod
     def find(
-        cls, plan: Plan, ops: Sequence[Op], results: Results | None, like: Failure | None = None
+        cls,
+        plan: Plan,
+        ops: Sequence[Op],
+        results: Results | None,
+        like: Failure | None = None,
+        *,
+        run_dir: Path | None = None,
+        role: Role | None = None,
     ) -> Self | None:
         """Return the run with its first violation of the same kind as `like`, or None if it has none.
 
@@ -74,6 +84,8 @@ class FailingRun:
                 violation for violation in stored if violation.key is None or 0 <= violation.index < len(ops)
             ]
             like = like or results.failure
+        roles = NodeRoles(ops, node_events.read(run_dir / store.EVENTS) if run_dir else ())
+        violations = roles.with_role(violations, role)
         first = next((violation for violation in violations if like is None or violation.is_like(like)), None)
         if first is None:
             return None
@@ -85,7 +97,7 @@ class FailingRun:
                 if violation.is_like(first) and ops[violation.index].value in (None, [])
             )
             first = next(empty, first)
-        return cls(ops, results, first)
+        return cls(ops, results, first, role=roles.of_failure(first))
 
 
 def _is_large_gain(candidate: Plan, best: Plan) -> bool:
@@ -132,11 +144,16 @@ class RealNodeShrinker(Shrinker[Plan, FailingRun]):
             if results.valid is True:
                 return None
             ops = read_history(run_dir / store.HISTORY).lines
-            run = FailingRun.find(candidate, ops, results, like=self.best_run.violation)
+            role = self.best_run.role
+            run = FailingRun.find(
+                candidate, ops, results, self.best_run.violation, run_dir=run_dir, role=role
+            )
             if run is None:
                 return None
             execution = attempt.keep(replacing=self.best_run.execution)
-            return FailingRun(ops, results, run.violation, execution, read_performance(run_dir).positions)
+            return FailingRun(
+                ops, results, run.violation, execution, read_performance(run_dir).positions, role
+            )
 
     def consider(self, candidate: Plan) -> bool:
         """Run a candidate, unless it has no operations at all; return whether it reproduced the failure."""

@@ -38,6 +38,7 @@ from splitbrain.harness.plan import Plan
 from splitbrain.harness.plan.operations import PlannedOp
 from splitbrain.harness.plan.search import nondefault_settings
 from splitbrain.harness.record.failure import LIVENESS, Failure
+from splitbrain.harness.report.timeline.roles import NodeRoles, Role
 from splitbrain.harness.shrink import edits
 from splitbrain.harness.shrink.attempt import Attempt, try_candidate
 from splitbrain.harness.shrink.burst import burst
@@ -124,6 +125,7 @@ class PlanShrinker(Shrinker[Plan, Attempt]):
         super().__init__(plan, budget, report)
         self._origin = origin
         self._target = target
+        self._role: Role | None = None  # of the node that answered
         self._original_violations: tuple[Failure, ...] = ()
         self._misses = 0
 
@@ -133,7 +135,7 @@ class PlanShrinker(Shrinker[Plan, Attempt]):
         misses_max = STALL_MIN + STALL_OPS // (1 + len(self.best.ops))  # small plans are cheap, and get more
         if self._misses > misses_max and _is_large(self.best):
             raise _Stalled
-        return try_candidate(candidate, wanted=self._target.what).with_only(self._target)
+        return try_candidate(candidate, wanted=self._target.what).with_only(self._target, self._role)
 
     def consider(self, candidate: Plan) -> bool:
         """Run a candidate, with the recovery time that even a correct system needs."""
@@ -194,6 +196,7 @@ class PlanShrinker(Shrinker[Plan, Attempt]):
         if run is None:
             return False
         self._original_violations = run.violations
+        self._role = NodeRoles(run.ops, run.node_events).of_failure(run.violations[0])
         self.record(self.best, run)
         if run.violations[0].what != LIVENESS:
             self.stage = "liveness check"

@@ -81,7 +81,7 @@ class ClusterSubject:
         """Run and check a plan, and fill its run directory."""
         execution = self.check_exactness(plan, self._record(plan, run_dir, progress), progress)
         try:
-            present(execution)
+            execution = present(execution)
         except KeyboardInterrupt:
             if not summarize(execution).is_failure:
                 raise

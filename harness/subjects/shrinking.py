@@ -16,7 +16,7 @@ from splitbrain.harness.clusters.maelstrom.cluster import tracer_of
 from splitbrain.harness.config.own_code import MAELSTROM
 from splitbrain.harness.plan import Plan
 from splitbrain.harness.plan.components import resolve
-from splitbrain.harness.record import files, store
+from splitbrain.harness.record import files, node_events, store
 from splitbrain.harness.record.failure import INVARIANT, Failure
 from splitbrain.harness.record.performed import performed, read_performance
 from splitbrain.harness.record.results import find_results
@@ -65,7 +65,9 @@ def shrink(plan: Plan, seconds: float | None, stored: StoredRun | None) -> Reduc
         return _after_replay(plan, seconds, stored)
     if not plan.config.cluster_kind.is_simulated:
         plan = performed(plan, stored.run_dir)  # the plan as the run really carried it out
-    original = FailingRun.find(plan, read_history(stored.run_dir / files.HISTORY).lines, results)
+    original = FailingRun.find(
+        plan, read_history(stored.run_dir / files.HISTORY).lines, results, run_dir=stored.run_dir
+    )
     if original is None:
         return None
     positions = read_performance(stored.run_dir).positions
@@ -87,7 +89,15 @@ def timeline(plan: Plan, wanted: Failure | None = None) -> str:
     evidence = [line for check in checks if check.valid == "invalid" for line in check.lines]
     invariants, liveness = (run.record.violations or (), run.record.liveness) if run.record else ((), None)
     return ClusterTimeline(
-        plan, run.ops, failures, observer.events(), evidence, invariants, run.deaths, liveness
+        plan,
+        run.ops,
+        failures,
+        observer.events(),
+        evidence,
+        invariants,
+        run.deaths,
+        liveness,
+        run.node_events,
     ).text()
 
 
@@ -102,7 +112,9 @@ def stored_timeline(execution: Execution, wanted: Failure | None = None) -> str:
         *logged_events(run_dir, moments_ns),
     ]
     ops = read_history(run_dir / files.HISTORY).lines
-    return ClusterTimeline(plan, ops, [failure], events, evidence).text()
+    return ClusterTimeline(
+        plan, ops, [failure], events, evidence, of_nodes=node_events.read(run_dir / files.EVENTS)
+    ).text()
 
 
 def _is_unwanted(failure: Failure, wanted: Failure | None) -> bool:

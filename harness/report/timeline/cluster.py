@@ -24,6 +24,7 @@ from splitbrain.harness.plan.search import CLIENT_SETTINGS, nondefault_settings
 from splitbrain.harness.record.events import Event, Kind, merge
 from splitbrain.harness.record.failure import LIVENESS, Failure
 from splitbrain.harness.record.fault_events import fault_events
+from splitbrain.harness.record.node_events import NodeEvent
 from splitbrain.harness.report.timeline import excerpt
 from splitbrain.harness.report.timeline.explanation import explain
 from splitbrain.harness.report.timeline.operations import describe_call, operation_events
@@ -34,7 +35,6 @@ from splitbrain.harness.verdict.judge import check_liveness
 ELECTIONS_SHOWN = 3
 CRASHES_SHOWN = 3
 WIDTH = 110
-SHORT_ROWS_MAX = 14  # a longer timeline opens with an excerpt
 
 
 @dataclass(frozen=True, slots=True)
@@ -48,6 +48,7 @@ class ClusterTimeline:
         invariants: the details of each protocol invariant that the nodes broke.
         crashes: a message for each crashed node.
         liveness: the outcome of the liveness phase; None if the run had none.
+        of_nodes: the nodes' events as the run records them.
     """
 
     plan: Plan
@@ -58,6 +59,7 @@ class ClusterTimeline:
     invariants: Sequence[InvariantViolation] = ()
     crashes: Sequence[str] = ()
     liveness: LivenessRecord | None = None
+    of_nodes: Sequence[NodeEvent] = ()
 
     def text(self) -> str:
         """Return the content of story.txt."""
@@ -68,10 +70,10 @@ class ClusterTimeline:
             *self.crashes[:CRASHES_SHOWN],
         ]
         table = render(self.events())
-        if self.violations and len(table) > SHORT_ROWS_MAX:
-            elections = (event for event in self.observed if event.kind is Kind.ELECTION)
-            opening = excerpt.select(self.violations[0], self.ops, elections).lines()
-            table = ["From cause to symptom:", *opening, "", "In detail:", *table]
+        if self.violations and (
+            opening := excerpt.select(self.violations[0], self.ops, self.of_nodes).section()
+        ):
+            table = [*opening, "In detail:", *table]
         lines = [*self._summary(), "", *table, "", "Failed checks:"]
         lines += [f"  {line}" for line in evidence]
         if self.violations:

@@ -26,6 +26,7 @@ from splitbrain.harness.record.events import NEMESIS, Event, Kind
 from splitbrain.harness.record.failure import CRASH, Failure
 from splitbrain.harness.record.fault_events import FaultJournal, event_id
 from splitbrain.harness.report.timeline.operations import VIOLATION_MARK, describe_completion, process_name
+from splitbrain.harness.report.timeline.roles import STARTUP_S, NodeRoles
 from splitbrain.harness.report.timeline.text import HEADER, row
 
 ROWS_MAX = 10
@@ -33,7 +34,6 @@ CONTEXT_ROWS_MIN = 3  # for faults and leaders, however many operations there ar
 VALUE_CHARS = 60
 #: If no fault begins in the interval, one that ended this long before is shown: the nodes may still be recovering.
 RECENT_NS = 250_000_000
-STARTUP_S = 0.05  # by then, the first poll has seen the first leader
 _RANK_CRASH, _RANK_ACTIVE_FAULT, _RANK_OTHER, _RANK_HEAL = range(4)
 _CRASHES = ("start-kill", "start-power-loss", "start-crash")
 BISECTION = "BISECT"  # the source of the rows that show the result of `splitbrain bisect`
@@ -53,6 +53,15 @@ class Excerpt(NamedTuple):
         )
         return [HEADER, *map(row, self.events), *rest]
 
+    @property
+    def is_trivial(self) -> bool:
+        """Whether its only row would say that a check detected the failure."""
+        return all(event.source == DETECTION for event in self.events)
+
+    def section(self) -> list[str]:
+        """Return the table as the opening of a longer text."""
+        return [] if self.is_trivial else ["From cause to symptom:", *self.lines(), ""]
+
 
 class _Ranked(NamedTuple):
     """An event of the context; the lowest `rank` is shown first."""
@@ -62,22 +71,24 @@ class _Ranked(NamedTuple):
 
 
 def select(
-    failure: Failure, ops: Iterable[Op], leaders: Iterable[Event], rows_max: int = ROWS_MAX
+    failure: Failure, ops: Iterable[Op], of_nodes: Sequence[node_events.NodeEvent], rows_max: int = ROWS_MAX
 ) -> Excerpt:
     """Choose the events of a failure.
 
     Args:
         failure: the failure.
         ops: the history, or at least its faults and the failure's operations.
-        leaders: an event for each election, in order.
+        of_nodes: the nodes' events, which give their roles.
         rows_max: the limit for all rows, including the one that counts omitted events.
     """
     history = list(ops)
     symptom = (
         "a node crashes" if failure.what == CRASH else f"the {short(failure.check)} check detects the failure"
     )
-    proof = _operations(failure, history) or [Event(failure.time_ns, DETECTION, symptom + VIOLATION_MARK)]
-    context = [*_faults(failure, history, [event.time_ns for event in proof]), *_leaders(failure, leaders)]
+    proof = _operations(failure, history, NodeRoles(history, of_nodes)) or [
+        Event(failure.time_ns, DETECTION, symptom + VIOLATION_MARK)
+    ]
+    context = [*_faults(failure, history, [event.time_ns for event in proof]), *_leaders(failure, of_nodes)]
     total = len(proof) + len(context)
     event_rows = total if total <= rows_max else rows_max - 1  # one row is needed to count the omitted events
     proof_rows_max = max(2, event_rows - min(len(context), CONTEXT_ROWS_MIN))
@@ -99,18 +110,8 @@ def read(
 
     `inevitable_s` is the interval in which `splitbrain bisect` saw the failure become certain. Each end gets a row.
     """
-    periods = node_events.leaderships(node_events.read(run_dir / files.EVENTS))
-    leaders = (
-        Event(
-            round(max(0.0, period.start_s) * 1e9),
-            period.node,
-            ("is leader" if period.start_s < STARTUP_S else "becomes leader")
-            + ("" if period.term is None else f" of term {period.term}"),
-            Kind.ELECTION,
-        )
-        for period in periods
-    )
-    excerpt = select(failure, _relevant_lines(run_dir / files.HISTORY, failure), leaders, rows_max)
+    ops = _relevant_lines(run_dir / files.HISTORY, failure)
+    excerpt = select(failure, ops, node_events.read(run_dir / files.EVENTS), rows_max)
     if inevitable_s is None:
         return excerpt
     rare_ns, certain_ns = (round(at_s * 1e9) for at_s in inevitable_s)
@@ -136,7 +137,7 @@ def _relevant_lines(history: Path, failure: Failure) -> Iterator[Op]:
                     yield op
 
 
-def _operations(failure: Failure, ops: Sequence[Op]) -> list[Event]:
+def _operations(failure: Failure, ops: Sequence[Op], roles: NodeRoles) -> list[Event]:
     """Return an event for each operation of the proof: at its completion, or at its invocation if indeterminate."""
     pending: dict[int | str, Op] = {}
     proof, events = {*failure.operations}, []
@@ -144,15 +145,15 @@ def _operations(failure: Failure, ops: Sequence[Op]) -> list[Event]:
         if op.index in proof:
             pending[op.process] = op
         elif (invocation := pending.pop(op.process, None)) is not None:
-            events.append(_operation(invocation, op, failure))
+            events.append(_operation(invocation, op, failure, roles.describe(op)))
     events += [_operation(invocation, invocation, failure) for invocation in pending.values()]
     return sorted(events, key=lambda event: event.time_ns)
 
 
-def _operation(invocation: Op, completion: Op, failure: Failure) -> Event:
+def _operation(invocation: Op, completion: Op, failure: Failure, role: str = "") -> Event:
     """Return the event of one operation. For one that never completed, `completion` is the invocation again."""
     is_known = completion.type in ("ok", "fail")
-    text = describe_completion(completion, invocation.value, VALUE_CHARS)
+    text = describe_completion(completion, invocation.value, VALUE_CHARS, role)
     span = f"[{invocation.index}..{completion.index if is_known else ''}]"
     return Event(
         (completion if is_known else invocation).time_ns,
@@ -188,8 +189,18 @@ def _faults(failure: Failure, ops: Sequence[Op], proof_ns: Sequence[int]) -> Ite
             yield from (_Ranked(_RANK_HEAL, heal) for heal in heals)
 
 
-def _leaders(failure: Failure, leaders: Iterable[Event]) -> Iterator[_Ranked]:
+def _leaders(failure: Failure, of_nodes: Sequence[node_events.NodeEvent]) -> Iterator[_Ranked]:
     """Yield the last election before the interval, and those in it."""
+    leaders = (
+        Event(
+            round(max(0.0, period.start_s) * 1e9),
+            period.node,
+            ("is leader" if period.start_s < STARTUP_S else "becomes leader")
+            + ("" if period.term is None else f" of term {period.term}"),
+            Kind.ELECTION,
+        )
+        for period in node_events.leaderships(of_nodes)
+    )
     elections = [event for event in leaders if event.time_ns <= failure.time_ns]
     earlier = sum(event.time_ns <= failure.start_ns for event in elections)
     return (_Ranked(_RANK_OTHER, event) for event in elections[max(0, earlier - 1) :])

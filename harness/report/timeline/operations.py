@@ -80,7 +80,7 @@ def _result_text(value: Any) -> str:
     return "null" if value is None else str(value)
 
 
-def describe_completion(op: Op, argument: Any, value_chars: int = sys.maxsize) -> str:
+def describe_completion(op: Op, argument: Any, value_chars: int = sys.maxsize, role: str = "") -> str:
     """Describe the outcome of an operation. Its node is the one that the client used, which may have forwarded it.
 
     >>> describe_completion(Op(1, 0, 0, "ok", "read", key="k1", node="n2"), None)
@@ -91,7 +91,7 @@ def describe_completion(op: Op, argument: Any, value_chars: int = sys.maxsize) -
     steps = _micro_operations(op.value, with_results=True) if op.f == "txn" and op.type == "ok" else None
     call_text = describe_call(op, argument) if steps is None else f"txn: {', '.join(steps)}"
     call_text = truncate(call_text, 2 * value_chars)
-    node = f" (via {op.node})" if op.node else ""
+    node = f" (via {op.node}{role and ', which '}{role})" if op.node else ""
     if op.type == "ok":
         # Show a result only for an operation without an argument, and an empty one only for a read.
         result = (

@@ -1,0 +1,91 @@
+"""The role that the node of an operation had when it answered, from the nodes' events and the history's partitions."""
+
+from __future__ import annotations
+
+import enum
+import math
+from collections.abc import Iterable, Mapping, Sequence
+
+from splitbrain.checkers.history import Op
+from splitbrain.harness.record import node_events
+from splitbrain.harness.record.failure import Failure
+from splitbrain.harness.record.fault_events import event_id
+from splitbrain.harness.record.node_events import Leadership, NodeEvent
+
+STARTUP_S = 0.05  # by then, the first poll has seen the first leader
+POLL_LAG_S = 0.5  # a node may lead for this long before a poll shows it
+
+
+class Role(enum.Enum):
+    """A role, with its description."""
+
+    LEADER = "was the leader"
+    OLD_LEADER = "still claimed to lead"
+    OTHER = "did not lead"
+
+
+class NodeRoles:
+    """The roles in one run. `ops` must have the history's faults, and the operations to be looked up."""
+
+    def __init__(self, ops: Sequence[Op], events: Sequence[NodeEvent]) -> None:
+        self._ops = ops
+        self._nodes = {event.node for event in events}
+        self._leaderships = node_events.leaderships(events) if len(self._nodes) > 1 else []
+
+    def describe(self, completion: Op) -> str:
+        """Return a clause such as "was cut off and still claimed to lead"; "" if nothing is known."""
+        role = self._role(completion)
+        return " and ".join(filter(None, ("was cut off" * self._is_cut_off(completion), role and role.value)))
+
+    def of_failure(self, failure: Failure) -> Role | None:
+        """Return the role of the node that gave the wrong answer. Data that is lost is so on every node."""
+        if failure.inside or "lost" in failure.anomaly or not 0 <= failure.index < len(self._ops):
+            return None
+        return self._role(self._ops[failure.index])
+
+    def with_role(self, failures: Iterable[Failure], role: Role | None) -> list[Failure]:
+        """Leave out the failures whose node is known to have had another role."""
+        return [failure for failure in failures if role is None or self.of_failure(failure) in (role, None)]
+
+    def _role(self, completion: Op) -> Role | None:
+        if completion.node not in self._nodes or completion.type != "ok":
+            return None
+        # A leader may step down between its answer and the client's receipt of it.
+        earlier = (
+            op
+            for op in reversed(self._ops)
+            if op.process == completion.process and op.index < completion.index
+        )
+        start_s, end_s = next(earlier, completion).time_ns / 1e9, completion.time_ns / 1e9
+        begun = [period for period in self._leaderships if period.start_s <= max(end_s, STARTUP_S)]
+        own = [period for period in begun if period.node == completion.node and _end_s(period) >= start_s]
+        if own:
+            is_replaced = begun[-1] is not own[-1] and begun[-1].start_s > STARTUP_S
+            return Role.OLD_LEADER if is_replaced or self._is_cut_off(completion) else Role.LEADER
+        may_lead = any(
+            period.node == completion.node and period.is_polled and 0 < period.start_s - end_s < POLL_LAG_S
+            for period in self._leaderships
+        )
+        return None if may_lead or not any(_end_s(period) >= start_s for period in begun) else Role.OTHER
+
+    def _is_cut_off(self, completion: Op) -> bool:
+        """Whether partitions left the node without a majority with which it could exchange messages."""
+        grudges = {
+            event_id(op.value): op.value.get("grudge")
+            for op in self._ops
+            if op.index < completion.index and op.f.endswith("-partition") and event_id(op.value)
+        }
+        links = (
+            {receiver, str(sender)}
+            for grudge in grudges.values()
+            if isinstance(grudge, Mapping)
+            for receiver, senders in grudge.items()
+            if isinstance(senders, list | tuple)
+            for sender in senders
+        )
+        unreachable = {node for link in links if completion.node in link for node in link} - {completion.node}
+        return 2 * len(unreachable & self._nodes) >= len(self._nodes) > 1
+
+
+def _end_s(period: Leadership) -> float:
+    return period.end.at_s if period.end else math.inf
