@@ -111,7 +111,7 @@ def read_within(budget: Budget, read: Callable[[], History]) -> History | Verdic
         with guarded(budget, None):
             return read()
     except OverBudget as error:
-        return Verdict(valid="unknown", checker="reader", cause=str(error))
+        return Verdict(valid="unknown", code="over-budget", checker="reader", cause=str(error))
 
 
 def _history_of(

@@ -62,12 +62,17 @@ def check_etcd(history: History, *, seconds: float = math.inf) -> Verdict:
                 f"the search for the indeterminate operations that took effect reached its limit at {error}; give "
                 "more --seconds, or record a watch of all keys, whose events identify them"
             )
-            verdict = replace(verdict, valid="unknown", cause=cause)
+            verdict = replace(verdict, valid="unknown", code="over-budget", cause=cause)
     violations += stream_violations.values()
     if violations:
         return _invalid_verdict(verdict, violations, history)
     if not any(op.revision for op in operations):
-        return replace(verdict, valid="unknown", cause="no operation succeeded: there is nothing to check")
+        return replace(
+            verdict,
+            valid="unknown",
+            code="no-success",
+            cause="no operation succeeded: there is nothing to check",
+        )
     return replace(verdict, notes=_notes(operations, watches)) if verdict.valid == "valid" else verdict
 
 

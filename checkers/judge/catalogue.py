@@ -340,7 +340,12 @@ def run_checker(
         # Rule 1: `is_parsed` tells a history that was read from a file from that of a run.
         if isinstance(error, UnknownFormError) and history.is_parsed:
             raise UnknownFormError(f"{history.source}: {error}") from None
-        return Verdict(valid="unknown", checker=call.name, cause=str(error))
+        return Verdict(
+            valid="unknown",
+            code="over-budget" if isinstance(error, OverBudget) else "unsuitable-check",
+            checker=call.name,
+            cause=str(error),
+        )
 
 
 def _run(call: CheckerCall, history: History, confirm: ConfirmationScope, budget: Budget) -> Verdict:
@@ -365,7 +370,7 @@ def _run(call: CheckerCall, history: History, confirm: ConfirmationScope, budget
         history = in_terms_of(history, entry.knows, client_fs)
     cause = _unsupported_operation(call.name, entry, history) or _unsupported_initial(call.name, history)
     if cause:
-        return Verdict(valid="unknown", checker=call.name, cause=cause)
+        return Verdict(valid="unknown", code="unsuitable-check", checker=call.name, cause=cause)
     if entry.is_linearizability:
         options |= {"confirm": confirm, "budget": budget}
     if entry.is_search:

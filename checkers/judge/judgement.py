@@ -20,6 +20,7 @@ from splitbrain.checkers.models import Model
 from splitbrain.checkers.models.validation import UserModel
 from splitbrain.checkers.verdict import Verdict, merge
 from splitbrain.checkers.verdict.unchecked import Unchecked
+from splitbrain.checkers.workloads.stats import client_errors
 
 NOTHING_ANSWERED = "no operation succeeded: there is nothing to check"
 #: The names of the operations whose results reveal the state.
@@ -79,7 +80,7 @@ class Judgement:
             )
             and not self._has_checked_absence(history)
         ):
-            verdicts[0] = replace(verdicts[0], valid="unknown", cause=cause)
+            verdicts[0] = replace(verdicts[0], valid="unknown", code="no-success", cause=cause)
         return merge([*verdicts, *verdicts_of_run(history.source, verdicts, is_requested=self.is_requested)])
 
     def _has_checked_absence(self, history: History) -> bool:
@@ -105,15 +106,17 @@ def limited_by_evidence(verdict: Verdict, history: History) -> Verdict:
         return verdict
     if history.truncated:
         cause = "the history is truncated, so only its beginning was checked; no violation was found there"
-        return replace(verdict, valid="unknown", cause=cause)
+        return replace(verdict, valid="unknown", code="truncated-history", cause=cause)
     if lacks_real_time(verdict, history):
         cause = (
             "no violation was found, but the history has no invoke events, so stale reads cannot be "
             "detected; record the invocation of each operation too"
         )
-        return replace(verdict, valid="unknown", cause=cause)
+        return replace(verdict, valid="unknown", code="no-real-time", cause=cause)
     if not history.has_answer():
-        return replace(verdict, valid="unknown", cause=NOTHING_ANSWERED)
+        return replace(
+            verdict, valid="unknown", code="no-success", cause=NOTHING_ANSWERED + client_errors(history)
+        )
     return verdict
 
 
@@ -139,12 +142,12 @@ def why_unobserved(history: History, *, by_names: bool = True) -> str:
     Without `by_names`, as for a user-defined model, a read is an operation with no argument or with its own result.
     """
     failed = _failed_read(history) if by_names else _failed_query(history)
-    return failed and no_read_succeeded(failed)
+    return failed and no_read_succeeded(failed, client_errors(history, [failed]))
 
 
-def no_read_succeeded(f: str) -> str:
+def no_read_succeeded(f: str, errors: str = "") -> str:
     """Return the cause of the verdict ``unknown`` for a history whose reads have this name and never succeeded."""
-    return f"no {f} ever succeeded, so wrong values could go unnoticed; check the clients' errors, or run for longer"
+    return f"no {f} ever succeeded, so wrong values could go unnoticed{errors}; find out why they fail"
 
 
 def _failed_read(history: History) -> str:

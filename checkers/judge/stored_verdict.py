@@ -71,7 +71,7 @@ def _read_verdicts(file: Place) -> list[Verdict]:
         # Add the run's overall verdict only if none of its checks accounts for it.
         is_explained = any(verdict.valid == overall.valid for verdict in verdicts)
         return verdicts if is_explained else [*verdicts, overall]
-    return [Verdict(valid="unknown", checker="harness", cause=cause)]
+    return [Verdict(valid="unknown", code="interrupted", checker="harness", cause=cause)]
 
 
 def _verdict_of(name: str, check: Mapping[str, Any]) -> Verdict:
@@ -81,7 +81,10 @@ def _verdict_of(name: str, check: Mapping[str, Any]) -> Verdict:
     # Quote each line only up to the marker `BEFORE`.
     lines = [str(line).partition(BEFORE)[0].strip() for line in check.get("lines", ())[:_LINES]]
     cause = f"reported by the run: {'; '.join(lines)}" if lines else None
-    return Verdict(valid=_VALIDITIES.get(check["valid"], "unknown"), checker=short(name), cause=cause)
+    code = str(next(iter(check.get("findings", ())), check).get("code", ""))
+    return Verdict(
+        valid=_VALIDITIES.get(check["valid"], "unknown"), checker=short(name), code=code, cause=cause
+    )
 
 
 def compared_with_test(verdict: Verdict, test: StoredTest) -> Verdict:
@@ -101,5 +104,5 @@ def compared_with_test(verdict: Verdict, test: StoredTest) -> Verdict:
         cause = (
             f"this check found no violation, but {sentence}; pass --model or --checker to ignore results.edn"
         )
-        return replace(verdict, valid="unknown", cause=cause)
+        return replace(verdict, valid="unknown", code="stored-verdict-differs", cause=cause)
     return replace(verdict, notes=(*verdict.notes, sentence))

@@ -416,8 +416,13 @@ class _Stream:
             verdict = replace(verdict, notes=(*verdict.notes, *self.errors.notes()))
         # A pass counts only if some operation succeeded and, if there are reads, some read did.
         if verdict.valid == "valid" and check.answers and self.read_types and "ok" not in self.read_types:
-            return replace(verdict, valid="unknown", cause=no_read_succeeded("read"))
+            return replace(verdict, valid="unknown", code="no-success", cause=no_read_succeeded("read"))
         if verdict.valid != "valid" or check.answers:
             return verdict
         cause = NOTHING_ANSWERED if check.operations else why_empty(History([]))
-        return replace(verdict, valid="unknown", cause=cause)
+        return replace(
+            verdict,
+            valid="unknown",
+            code="no-success" if check.operations else "nothing-to-check",
+            cause=cause,
+        )

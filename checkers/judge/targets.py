@@ -236,13 +236,15 @@ def _by_checker(history: History, call: CheckerCall, request: Request) -> Judgem
     except (HistoryError, CheckerCallError):
         raise
     except MemoryError:
-        return Judgement([Verdict(valid="unknown", checker=call.name, cause=OUT_OF_MEMORY)])
+        return Judgement(
+            [Verdict(valid="unknown", code="over-budget", checker=call.name, cause=OUT_OF_MEMORY)]
+        )
     except Exception as error:  # noqa: BLE001 - a checker that crashes is never a pass
         cause = (
             f"the checker {call.name} failed with {type(error).__name__}: {error}; if the history has "
             "the operations that this checker expects (docs/workloads.md), this is a bug in splitbrain"
         )
-        return Judgement([Verdict(valid="unknown", checker=call.name, cause=cause)])
+        return Judgement([Verdict(valid="unknown", code="checker-error", checker=call.name, cause=cause)])
     uses = CHECKERS[call.name].uses if call.name in CHECKERS else None
     if uses is None:
         return Judgement([verdict])

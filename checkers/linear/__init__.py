@@ -112,7 +112,12 @@ def check_linearizable(
     empty_reason = why_empty(history)
     if empty_reason is not None:
         return Verdict(
-            valid="unknown", model=model.name, algorithm="none", cause=empty_reason, notes=history.notes
+            valid="unknown",
+            code="nothing-to-check",
+            model=model.name,
+            algorithm="none",
+            cause=empty_reason,
+            notes=history.notes,
         )
     try:
         verdict = _decide(history, model, budget, algorithm, explain=explain)
@@ -147,7 +152,7 @@ def _check_etcd_report(history: History, budget: Budget) -> Verdict:
         with guarded(budget, len(history)):
             return check_etcd(history, seconds=budget.seconds_left())
     except OverBudget as error:
-        return Verdict(valid="unknown", checker=etcd.CHECKER, cause=str(error))
+        return Verdict(valid="unknown", code="over-budget", checker=etcd.CHECKER, cause=str(error))
 
 
 def _model_of(model: Model | str, history: History) -> Model:
@@ -273,6 +278,7 @@ def _crash_verdict(history: History, model: Model, error: Exception) -> Verdict:
         cause = f"the check failed with {type(error).__name__}: {error}; a bug in the model or in splitbrain"
     return Verdict(
         valid="unknown",
+        code="over-budget" if isinstance(error, MemoryError) else "checker-error",
         model=model.name,
         algorithm="none",
         operations=0 if isinstance(error, MemoryError) else sum(op.type == "invoke" for op in history.lines),

@@ -160,8 +160,10 @@ class Check:
         check_purity(self.model)
         explanation = self._explain_within_budget(patience_s) if self.explain and self.failing else None
         valid: Valid = "invalid" if self.failing else "unknown" if self.undecided or self.overrun else "valid"
+        is_unsuitable = any(outcome.cause == WRONG_ALGORITHM for outcome in self.undecided.values())
         return Verdict(
             valid=valid,
+            code="unsuitable-check" if is_unsuitable else "over-budget",
             model=self.model.name,
             algorithm="+".join(self.algorithms) or "none",
             operations=self.count,

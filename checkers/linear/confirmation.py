@@ -131,7 +131,14 @@ def _confirmed(verdict: Verdict, history: History, model: Model, scope: Confirma
             "this is a bug of splitbrain, please report it with the history"
         )
         confirmation = Confirmation(keys=len(groups), confirmed_keys=0, scope=scope, is_disagreement=True)
-        return replace(verdict, valid="unknown", cause=cause, failing_keys=(), confirmation=confirmation)
+        return replace(
+            verdict,
+            valid="unknown",
+            code="checkers-disagree",
+            cause=cause,
+            failing_keys=(),
+            confirmation=confirmation,
+        )
     decided_count = sum(result is not None for result in results.values())
     confirmation = Confirmation(
         keys=len(groups),

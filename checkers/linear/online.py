@@ -147,6 +147,7 @@ class Online:
         self._apply_completions()
         return Verdict(
             valid="unknown" if self.unfit else "invalid" if self.evidence else "valid",
+            code="unsuitable-check",
             model=self.model,
             algorithm="zones-online",
             operations=self.operations,

@@ -68,6 +68,7 @@ class OrderCheck:
         self.stuck, self._conflicting_keys = search.stuck, search.conflict
         return Verdict(
             valid="unknown" if cause else "invalid" if search.conflict else "valid",
+            code="over-budget",
             model=self._model.name,
             algorithm=ALGORITHM,
             operations=count,

@@ -113,7 +113,7 @@ def run_own(call: CheckerCall, history: History) -> Verdict:
             f"the run did not complete its final reads; if {name} can decide without them, set its "
             "needs_final_reads = False"
         )
-        return Verdict(valid="unknown", checker=name, cause=cause)
+        return Verdict(valid="unknown", code="nothing-to-check", checker=name, cause=cause)
     try:
         result = check(history, **call.options)
     except HistoryError:
@@ -122,7 +122,7 @@ def run_own(call: CheckerCall, history: History) -> Verdict:
         checker_file = getattr(getattr(check, "__code__", None), "co_filename", "")
         location = line_of(error, {checker_file})
         cause = f"the checker {name} raised {type(error).__name__}: {error}{location and f' ({location})'}; fix it"
-        return Verdict(valid="unknown", checker=name, cause=cause)
+        return Verdict(valid="unknown", code="checker-error", checker=name, cause=cause)
     return _verdict(result, name, len(history.operations))
 
 
@@ -166,7 +166,7 @@ def _verdict(result: Any, name: str, operations: int) -> Verdict:
             f"the checker {name} returned {type(result).__name__}; return a splitbrain.Verdict, or a list of "
             "messages, one for each violation; a message may be paired with a list of the history's operations"
         )
-        return Verdict(valid="unknown", checker=name, cause=cause)
+        return Verdict(valid="unknown", code="checker-error", checker=name, cause=cause)
     if result:
         messages = [entry if isinstance(entry, str) else entry[0] for entry in result[:EVIDENCE_LINES]]
         # The verdict's proof is the operations of the first violation, if the checker gave any.
@@ -182,5 +182,7 @@ def _verdict(result: Any, name: str, operations: int) -> Verdict:
             reason=messages[0],
         )
     if not operations:
-        return Verdict(valid="unknown", checker=name, cause="the history has no operations")
+        return Verdict(
+            valid="unknown", code="nothing-to-check", checker=name, cause="the history has no operations"
+        )
     return Verdict(valid="valid", checker=name, operations=operations)

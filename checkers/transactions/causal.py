@@ -65,7 +65,7 @@ def with_causality(verdict: Verdict, history: History) -> Verdict:
             f"the history is too large for the causal check ({len(order.nodes)} transactions from "
             f"{len(order.sessions)} processes); check a shorter history"
         )
-        return replace(verdict, valid="unknown", cause=cause)
+        return replace(verdict, valid="unknown", code="over-budget", cause=cause)
     violation = order.violation()
     if violation is None:
         return verdict

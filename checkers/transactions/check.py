@@ -163,7 +163,7 @@ def check_transactions(
     if not has_real_time and any(level.time_order == REAL_TIME_ORDER for level in levels):
         joined = " and ".join(model_names)
         cause = f"{joined} needs real-time order, which Plume's format does not record: choose a strong-session model"
-        return Verdict(valid="unknown", checker=checker, model=joined, cause=cause)
+        return Verdict(valid="unknown", code="no-real-time", checker=checker, model=joined, cause=cause)
     with collector_paused():
         loaded = _load(history, data.write)
         if isinstance(loaded, Verdict):
@@ -265,7 +265,7 @@ def _load_from_objects(history: History, write: str) -> tuple[Sequence[Transacti
         transactions = without_retried(transactions)
         columns = columns_of(transactions, write, history.initial)
     if isinstance(columns, str):
-        return Verdict(valid="unknown", operations=len(transactions), cause=columns)
+        return Verdict(valid="unknown", code="unsuitable-check", operations=len(transactions), cause=columns)
     return transactions, columns
 
 
@@ -373,7 +373,7 @@ class _Check:
             f"the cycles that you allowed are special cases of {maybe_hidden_anomaly} and may hide other cases; allow "
             f"{maybe_hidden_anomaly} too, or choose a weaker model"
         )
-        return replace(verdict, valid="unknown", cause=cause)
+        return replace(verdict, valid="unknown", code="unsuitable-check", cause=cause)
 
     def _record_permitted(self) -> None:
         """Record the anomalies that only stronger models forbid, within a tenth of the step limit."""
@@ -494,11 +494,16 @@ class _Check:
                 **common_fields,
             )
         if undecided is not None:
-            return Verdict(valid="unknown", cause=self._cause(undecided), **common_fields)
+            return Verdict(valid="unknown", code="over-budget", cause=self._cause(undecided), **common_fields)
         committed = OK in self.versions.columns.status
         if not committed or not key_count:
             cause = "no transaction touched a key" if committed else "no transaction was committed"
-            return Verdict(valid="unknown", cause=f"{cause}: there is nothing to check", **common_fields)
+            return Verdict(
+                valid="unknown",
+                code="nothing-to-check",
+                cause=f"{cause}: there is nothing to check",
+                **common_fields,
+            )
         return Verdict(valid="valid", **common_fields)
 
     def _cause(self, undecided: UndecidedTransactions) -> str:

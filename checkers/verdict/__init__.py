@@ -20,6 +20,7 @@ from splitbrain.checkers.verdict.drawing import Figure
 from splitbrain.checkers.verdict.strength import ReadCounts
 from splitbrain.checkers.verdict.text import one_line
 from splitbrain.checkers.verdict.unchecked import Unchecked
+from splitbrain.checkers.verdict.unknown import INCONCLUSIVE
 from splitbrain.checkers.verdict.words import counted, definitions, notation
 
 if TYPE_CHECKING:
@@ -115,6 +116,7 @@ class Verdict(Judged):
         unchecked: counts of the results, arguments and errors that the check left out (docs/models.md).
         reads: for ``valid``, how many reads saw a recorded write; None if there are none, or that is not known.
         warnings: for ``valid``, the reasons why a broken system would have passed too.
+        code: for ``unknown``, the stable code of its reason, such as ``over-budget`` (docs/verdicts.md); else empty.
     """
 
     valid: Valid
@@ -144,9 +146,11 @@ class Verdict(Judged):
     unchecked: tuple[Unchecked, ...] = ()
     reads: ReadCounts | None = None
     warnings: tuple[str, ...] = ()
+    code: str = ""
 
     def __post_init__(self) -> None:
         object.__setattr__(self, "valid", Validity(self.valid))
+        object.__setattr__(self, "code", (self.code or INCONCLUSIVE) if self.valid == "unknown" else "")
 
     def _reasons(self) -> list[str]:
         return self.lines()
@@ -178,14 +182,14 @@ class Verdict(Judged):
     def to_json(self) -> dict[str, Any]:
         """Return the verdict as a plain dict without its empty fields; ``valid`` is True, False or ``"unknown"``.
 
-        >>> Verdict(valid="unknown", cause="ran out of seconds").to_json()
-        {'valid': 'unknown', 'checker': 'linearizable', 'operations': 0, 'cause': 'ran out of seconds'}
+        >>> Verdict(valid="unknown", code="over-budget").to_json()
+        {'valid': 'unknown', 'checker': 'linearizable', 'operations': 0, 'code': 'over-budget'}
         """
         fields: dict[str, Any] = {"valid": _VALIDITY_IN_JSON[self.valid], "checker": self.checker}
         if self.model:
             fields |= {"model": self.model, "algorithm": self.algorithm}
         fields["operations"] = self.operations
-        for name in ("keys", "configurations", "cause"):
+        for name in ("keys", "configurations", "code", "cause"):
             if getattr(self, name):
                 fields[name] = getattr(self, name)
         if self.anomalies:
@@ -344,6 +348,7 @@ def merge(verdicts: Iterable[Verdict]) -> Verdict:
         checker=" and ".join(part.checker for part in parts),
         operations=max(part.operations for part in parts),
         parts=parts,
+        code=next((part.code for part in parts if part.code), ""),
         unchecked=tuple(item for part in parts for item in part.unchecked),
         reads=next((part.reads for part in parts if part.reads), None),
         warnings=tuple(dict.fromkeys(warning for part in parts for warning in part.warnings)),

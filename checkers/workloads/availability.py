@@ -42,4 +42,6 @@ def check_answered(history: History, *, share: float = 1.0) -> Verdict:
             f"the history ends with {counted(pending, 'request')} in flight, so it is unknown "
             "whether the required fraction succeeded"
         )
-    return findings.verdict(ANSWERED, len(calls), 1, cause)
+    return findings.verdict(
+        ANSWERED, len(calls), 1, cause, code="truncated-history" if calls else "nothing-to-check"
+    )

@@ -67,7 +67,9 @@ def check_bank(
     if "negative-value" in findings.examples:
         notes.append("if balances may be negative, pass --checker bank:negative=true")
     keys = {hashable(call.key) for call in calls}
-    return findings.verdict(NAME, len(calls), len(keys), cause, notes)
+    return findings.verdict(
+        NAME, len(calls), len(keys), cause, notes, code="ambiguous-history" if reads else "nothing-to-check"
+    )
 
 
 def _parse_balances(value: Any) -> dict[str, Any] | None:

@@ -174,7 +174,13 @@ def check_eventual_counter(history: History) -> Verdict:
                 )
                 findings.add("wrong-sum", call.complete.index, message)
     cause = _unknown_cause(groups, "" if added else "nothing was added") or undecided
-    return findings.verdict(COUNTER, sum(map(len, groups.values())), len(groups), cause)
+    return findings.verdict(
+        COUNTER,
+        sum(map(len, groups.values())),
+        len(groups),
+        cause,
+        code="over-budget" if cause == undecided else "nothing-to-check",
+    )
 
 
 class _PossibleSums:

@@ -103,7 +103,13 @@ class Findings:
             self.add(name, at, f"{subject} {predicate}", proof=chain(proof, updates_of(elements[0], updates)))
 
     def verdict(
-        self, checker: str, operations: int, keys: int, cause: str, notes: Iterable[str] = ()
+        self,
+        checker: str,
+        operations: int,
+        keys: int,
+        cause: str,
+        notes: Iterable[str] = (),
+        code: str = "nothing-to-check",
     ) -> Verdict:
         """Return ``invalid`` if there are anomalies, else ``unknown`` if there is a `cause`, else ``valid``.
 
@@ -123,6 +129,7 @@ class Findings:
             _, first_message = earliest_example
         return Verdict(
             valid="invalid" if lines else "unknown" if cause else "valid",
+            code=code,
             checker=checker,
             operations=operations,
             keys=keys,

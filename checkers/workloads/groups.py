@@ -36,6 +36,7 @@ def check_multi_register(
     if not groups:
         return Verdict(
             valid="unknown",
+            code="nothing-to-check",
             checker=NAME,
             cause="the history has no transactions: there is nothing to check",
         )

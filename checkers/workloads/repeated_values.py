@@ -260,7 +260,7 @@ def _by_choices(
         "values are written more than once, and the search for the write that each read saw reached its limit; raise "
         "--seconds and --configurations, or write unique values"
     )
-    return replace(base, valid="unknown", cause=cause)
+    return replace(base, valid="unknown", code="over-budget", cause=cause)
 
 
 def _choose_next(

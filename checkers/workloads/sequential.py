@@ -50,7 +50,7 @@ def check_sequential(
             with collector_paused(), interrupting_hung_calls(model, budget.seconds):
                 verdict = retrying(lambda: _search(history, model, budget, explain=explain))
         except ModelError as error:
-            verdict = Verdict(valid="unknown", model=model.name, cause=error.args[0])
+            verdict = Verdict(valid="unknown", code="checker-error", model=model.name, cause=error.args[0])
     return replace(verdict, checker=NAME)
 
 

@@ -197,7 +197,9 @@ def _removes(calls: Sequence[Call]) -> bool:
 
 def _unsupported_verdict(checker: str, calls: Sequence[Call]) -> Verdict:
     cause = "the history removes elements, which this checker would report as lost; use --model set"
-    return Verdict(valid="unknown", checker=checker, operations=len(calls), cause=cause)
+    return Verdict(
+        valid="unknown", code="unsuitable-check", checker=checker, operations=len(calls), cause=cause
+    )
 
 
 def _by_key(calls: Sequence[Call]) -> dict[Any, list[Call]]:

@@ -17,7 +17,7 @@ from typing import Protocol
 
 from msgspec.structs import replace
 
-from splitbrain.harness.campaign.tally import Tally
+from splitbrain.harness.campaign.tally import GIVEN_UP_AFTER, Tally
 from splitbrain.harness.config.requirements import for_single_run
 from splitbrain.harness.process.interrupts import postponed
 from splitbrain.harness.subjects import run_task
@@ -101,6 +101,10 @@ class Campaign:
         yield from itertools.takewhile(lambda _check: time.monotonic() < deadline_s, checks)
         for number, seed in enumerate(seeds):
             if self.stops_at_failure and self.tally.has_failure:
+                return
+            if (
+                number >= GIVEN_UP_AFTER and self.tally.give_up_if_futile()
+            ):  # a resumed sweep first tries again
                 return
             if time.monotonic() >= deadline_s and (number or not checks):
                 return

@@ -6,7 +6,7 @@ unknown if
     - a seed is unknown. *Thin* seeds (`Result.is_thin`), in which too few operations succeeded, count only if they are
       the majority;
     - a basic check is unknown, and not thin;
-    - no seed ran, or it was interrupted;
+    - no seed ran, or it was interrupted or given up (`Tally.give_up_if_futile`);
     - a required kind of fault took effect in no seed (`harness.config.requirements`);
     - faults hit the leader, and no seed had a failover (`harness.verdict.exercise`);
     - a `splitbrain.sometimes` assertion (a condition that must hold in at least one seed) never held.
@@ -18,11 +18,12 @@ checkers contradicted each other, which is a bug in splitbrain.
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Collection
+from collections.abc import Collection, Iterator
 from dataclasses import dataclass, field
 
 from msgspec.structs import replace
 
+from splitbrain.checkers.verdict.unknown import INCONCLUSIVE
 from splitbrain.checkers.verdict.words import counted
 from splitbrain.harness.campaign.checklist import Checklist
 from splitbrain.harness.campaign.site_coverage import SiteCoverage
@@ -33,6 +34,8 @@ from splitbrain.harness.subjects.base import DISAGREEMENT, Result
 from splitbrain.harness.verdict import reach
 from splitbrain.harness.verdict.exercise import Exercise
 
+GIVEN_UP_AFTER = 5  # seeds
+GIVEN_UP_ATTEMPTS = 20  # of one kind of operation in all seeds; fewer may fail by chance
 GROUPS_MAX = 500  # distinct failure signatures
 SEEDS_KEPT = 1_000  # of each group
 THIN_SHARE_MAX = 0.5
@@ -47,6 +50,7 @@ class Group:
         first: the result of the lowest seed, preferring one that is not thin.
         run_dir: the directory of any of these seeds that was stored.
         basic_checks: the checks that have this signature too; `count` includes them.
+        other_signatures: the further signatures of these runs, each with the seeds that have it.
     """
 
     first: Result
@@ -54,6 +58,7 @@ class Group:
     seeds: list[int] = field(default_factory=list)
     run_dir: str | None = None
     basic_checks: list[str] = field(default_factory=list)
+    other_signatures: dict[str, list[int]] = field(default_factory=dict)
 
 
 @dataclass(slots=True)
@@ -77,6 +82,7 @@ class Tally:
         groups: the seeds that were not valid, by signature.
         checklist: the basic checks, which count towards the verdict and the reach, but not as seeds.
         warnings: the warnings of a weak pass that all valid seeds have.
+        why_given_up: why no further seeds are started, if that is so.
     """
 
     required_faults: tuple[str, ...] = ()
@@ -103,6 +109,10 @@ class Tally:
     groups: dict[str, Group] = field(default_factory=dict)
     checklist: Checklist = field(default_factory=Checklist)
     warnings: tuple[str, ...] = ()
+    why_given_up: str = ""
+    _failed_starts: int = 0  # seeds in a row that ended in the same way before any operation
+    _last_signature: str = ""
+    _never_succeeded: dict[str, int] = field(default_factory=dict)  # attempts, by kind of operation
 
     @classmethod
     def of(cls, config: Config, stated: Collection[str]) -> Tally:
@@ -137,7 +147,28 @@ class Tally:
         self.reached.update(new)
         return replace(result, features=new, new_features=len(new))
 
+    def give_up_if_futile(self) -> bool:
+        """Give up, and return true, if the latest seeds failed to start or a kind of operation failed in all seeds."""
+        kinds = [f for f, attempts in self._never_succeeded.items() if attempts >= GIVEN_UP_ATTEMPTS]
+        if self._failed_starts >= GIVEN_UP_AFTER:
+            self.why_given_up = f"{self._failed_starts} seeds in a row ended before any operation"
+        elif kinds and self.by_verdict["unknown"] == self.seeds >= GIVEN_UP_AFTER:
+            self.why_given_up = f"no {' or '.join(kinds)} succeeded in any of the first {self.seeds} seeds"
+        return bool(self.why_given_up)
+
+    def _count_futility(self, result: Result) -> None:
+        is_failed_start = result.valid == "unknown" and not result.ops and not result.is_thin
+        earlier = self._failed_starts if result.signature == self._last_signature else 0
+        self._failed_starts = earlier + 1 if is_failed_start else 0
+        self._last_signature = result.signature
+        self._never_succeeded = {
+            f: attempts + self._never_succeeded.get(f, 0)
+            for f, attempts in result.never_succeeded.items()
+            if f in self._never_succeeded or not self.seeds
+        }
+
     def _count_seed(self, result: Result) -> None:
+        self._count_futility(result)
         if result.valid == "valid":
             shared = self.warnings if self.by_verdict["valid"] else result.warnings
             self.warnings = tuple(warning for warning in shared if warning in result.warnings)
@@ -170,6 +201,11 @@ class Tally:
         elif len(group.seeds) < SEEDS_KEPT:
             group.seeds.append(result.seed)
         group.run_dir = group.run_dir or result.run_dir
+        for other in result.other_signatures:
+            if other in group.other_signatures or len(group.other_signatures) < GROUPS_MAX:
+                seeds = group.other_signatures.setdefault(other, [])
+                if not result.basic_check and len(seeds) < SEEDS_KEPT:
+                    seeds.append(result.seed)
 
     def count(self, verdict: Valid) -> int:
         """Return the number of seeds and basic checks with this verdict."""
@@ -193,28 +229,42 @@ class Tally:
 
     def gaps(self) -> list[str]:
         """Return what the campaign as a whole did not test, as messages."""
+        return [message for _, message in self._gaps()]
+
+    def _gaps(self) -> Iterator[tuple[str, str]]:
+        """Yield the code and the message of each gap."""
         if not self.seeds:
-            return ["no seed ran"]
+            yield "no-seeds", "no seed ran"
+            return
+        if self.why_given_up:  # the other gaps follow from this one
+            yield (
+                "no-success",
+                f"stopped early, because {self.why_given_up}; fix the cause that those seeds report",
+            )
+            return
         seeds = counted(self.seeds, "seed")
-        gaps = [
-            f"fault {kind} had no effect in any of {seeds}: {why}"
-            for kind in self.required_faults
-            if (why := self.effects.get(kind, "no run included this fault"))
-        ]
+        for kind in self.required_faults:
+            if why := self.effects.get(kind, "no run included this fault"):
+                yield "fault-without-effect", f"fault {kind} had no effect in any of {seeds}: {why}"
         if self.requires_any_fault and "" not in self.effects.values():
-            gaps.append(f"no fault had an effect in any of {seeds}")
+            yield "fault-without-effect", f"no fault had an effect in any of {seeds}"
         if self.requires_failover and (gap := self.exercise.failover_gap()):
-            gaps.append(f"in {seeds}, {gap}")
+            yield "no-failover", f"in {seeds}, {gap}"
         if self.requires_properties and (
             never := [name for name, held in self.properties.items() if not held]
         ):
-            gaps.append(f"these `sometimes` assertions never held in any of {seeds}: {', '.join(never)}")
-        if self._is_too_thin:
-            gaps.append(
-                f"in {self.thin} of {seeds} some kind of operation never succeeded, or the system was mostly "
-                "unavailable; raise the rate or the time limit, or use fewer faults"
+            yield (
+                "never-held",
+                f"these `sometimes` assertions never held in any of {seeds}: {', '.join(never)}",
             )
-        return gaps
+        if self._is_too_thin:
+            yield (
+                "no-success",
+                (
+                    f"in {self.thin} of {seeds} some kind of operation never succeeded, or the system was mostly "
+                    "unavailable; fix the cause that those seeds report"
+                ),
+            )
 
     def coverage(self) -> list[str]:
         """Return lines on what was tested: the basic checks, the server's versions, and what the runs exercised."""
@@ -228,6 +278,16 @@ class Tally:
         if self.count("invalid"):
             return "invalid"
         return "unknown" if self.has_failure or self.is_interrupted or self.gaps() else "valid"
+
+    @property
+    def code(self) -> str:
+        """Why the campaign is unknown (`checkers.verdict.unknown`); "" if it has another verdict."""
+        if self.valid != "unknown":
+            return ""
+        if self.is_interrupted:
+            return "interrupted"
+        codes = [group.first.code for group in self.failures()] + [code for code, _ in self._gaps()]
+        return next(filter(None, codes), INCONCLUSIVE)
 
     @property
     def exit_code(self) -> int:

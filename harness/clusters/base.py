@@ -48,6 +48,7 @@ class Observations:
         events: the events of real nodes; None in the simulator, where subscribers get every event as it happens.
         log_times: when the lines of real nodes' logs appeared; see `harness.record.node_logs`.
         problems: what went wrong while the cluster was closed, including resources that were left behind.
+        node_errors: the commonest exceptions in the nodes' output, with their counts.
     """
 
     exits: Sequence[NodeExit] = ()
@@ -60,6 +61,7 @@ class Observations:
     events: Sequence[NodeEvent] | None = None
     log_times: dict[str, list[tuple[int, float]]] | None = None
     problems: Sequence[str] = ()
+    node_errors: str = ""
 
 
 class OptionalFeatures(Protocol):

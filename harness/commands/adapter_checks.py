@@ -43,11 +43,13 @@ class Finding(NamedTuple):
         what: the property that was tested.
         result: `ok`, `wrong`, or `unknown` if it could not be tested, which is never a pass.
         why: the reason, and for `wrong` the remedy.
+        may_be_server: for `wrong`, whether a bug in the server would explain it too.
     """
 
     what: str
     result: Result
     why: str = ""
+    may_be_server: bool = False
 
 
 class Probe(NamedTuple):
@@ -115,6 +117,7 @@ class Verifier:
         self._system = system
         self._served = served
         self._numbers = itertools.count(1)
+        self._can_write = False  # whether a written value could be read back
         self.probe = next((probe for probe in PROBES if probe.workload in served), None)
 
     async def all(self) -> AsyncIterator[Finding]:
@@ -140,11 +143,12 @@ class Verifier:
         has_no_quorum = profile_in(machines.plan).is_ready_by_ports and len(self._cluster.client_nodes) < 3
         if not self._settle_s and not has_no_quorum:
             checks.append(self._check_stale_reads)
+        without_writes = (self._check_reads, self._check_leaders)
         for check in checks:
-            finding = await check(self.probe)
-            yield finding
-            if check == self._check_reads and finding.result != "ok":
-                return  # the other checks would fail for the same reason, with less clear messages
+            if self._can_write or check in without_writes:
+                yield await check(self.probe)
+        if not self._can_write:
+            yield Finding("the remaining steps", "unknown", "they need a write that can be read back")
 
     # -- operations -----------------------------------------------------------------------------------------------
 
@@ -209,23 +213,28 @@ class Verifier:
         what = "a read returns the value that was written"
         client, key = await self._open(await self._leader_first(), probe.workload), self._new_key()
         absent = await self._retry(client, *_on_key(probe.read, key))
-        if absent.type != "ok":
-            return Finding(
-                what, "wrong", f"a read of an absent key ended with {_describe(absent)}; return None"
-            )
-        if probe.workload == "register" and absent.value is not None:
-            return Finding(what, "wrong", f"a read of an absent key returned {absent.value!r}; return None")
         for number in (1, 2):
             written = await self._retry(client, *_on_key(probe.write(number), key))
             if written.type != "ok":
-                return Finding(what, "wrong", f"a write to a healthy cluster ended with {_describe(written)}")
+                return Finding(
+                    what,
+                    "wrong",
+                    f"a write to a healthy cluster ended with {_describe(written)}",
+                    may_be_server=True,
+                )
             read = await self._read_written(client, probe, key, number)
             if read.type != "ok" or not probe.shows(read.value, number):
                 hint = "; if writes take effect later by design, give the longest delay as `settle_s` or --settle"
                 why = f"after a write of {number} a read ended with {_describe(read)}"
-                if read.type == "ok":
+                if read.type == "ok" and not self._settle_s:
                     why += hint
-                return Finding(what, "wrong", why)
+                return Finding(what, "wrong", why, may_be_server=True)
+        self._can_write = True
+        if absent.type != "ok":
+            why = f"a read of an absent key ended with {_describe(absent)}; return None"
+            return Finding(what, "wrong", why, may_be_server=True)
+        if probe.workload == "register" and absent.value is not None:
+            return Finding(what, "wrong", f"a read of an absent key returned {absent.value!r}; return None")
         return Finding(what, "ok")
 
     async def _check_leaders(self, _probe: Probe) -> Finding:
@@ -270,7 +279,9 @@ class Verifier:
             read = await self._retry(client, "read", key, None)
             if answer.type != expected_outcome or read.value != expected_value:
                 message = f"a cas {rule}: from {value[0]} to {value[1]} it ended with {_describe(answer)}"
-                wrong = Finding(what, "wrong", f"{message}, and then {read.value!r} was read")
+                wrong = Finding(
+                    what, "wrong", f"{message}, and then {read.value!r} was read", may_be_server=True
+                )
                 return wrong, answer.type != "info"
         return Finding(what, "ok"), True
 
@@ -404,7 +415,10 @@ class Verifier:
                 if probe.shows(read.value, 1):
                     return Finding(what, "wrong", f"{why}; `connect` must not return the old connection")
                 return Finding(
-                    what, "wrong", f"{why}; that is not the first key's value, so the server lost the write"
+                    what,
+                    "wrong",
+                    f"{why}; that is not the first key's value, so the server lost the write",
+                    may_be_server=True,
                 )
         return Finding(what, "ok")
 
@@ -444,6 +458,7 @@ class Verifier:
                 what,
                 "wrong",
                 f"{why}read from the leader. If your adapter already does, this is a bug in your database",
+                may_be_server=True,
             )
         return Finding(what, "ok")
 

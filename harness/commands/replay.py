@@ -155,6 +155,7 @@ def _replay(
     summary = execution.results.summary()
     summary |= {"identical": identical, "same_version": is_same_version if is_run else None}
     summary |= {"valid": JSON_VALID[replay.valid], "tries": replay.tries, "reproduced": replay.reproduced}
+    summary["code"] = (summary["code"] or "too-few-tries") if replay.valid == "unknown" else ""
     summary |= {"outcome": outcome if saved else None, "cluster": plan.config.cluster}
     # A different history is our own bug only if nothing changed. A scenario is the user's code, which may have.
     is_unchanged = is_same_version and not plan.config.scenario and not args.system_options

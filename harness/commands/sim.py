@@ -139,13 +139,23 @@ def main(args: argparse.Namespace) -> int:
     if args.json:
         first = reports[0]
         summary: dict[str, Any] = {"valid": JSON_VALID[tally.valid], "seed": first.seed, "seeds": tally.seeds}
-        summary |= {"ops": tally.ops, "faults": tally.faults, "sim_seconds": tally.sim_seconds}
+        summary |= {
+            "code": tally.code,
+            "ops": tally.ops,
+            "faults": tally.faults,
+            "sim_seconds": tally.sim_seconds,
+        }
         summary |= {"wall_seconds": round(time.monotonic() - started_s, 3), **first.to_json()}
         if config.scenario.search is not None:
             summary |= {"orders": first.orders, "late": list(first.late)}
         if args.keep_going:
             summary["failures"] = [
-                {"seeds": sorted(group.seeds), "valid": JSON_VALID[report.valid], **report.to_json()}
+                {
+                    "seeds": sorted(group.seeds),
+                    "valid": JSON_VALID[report.valid],
+                    "code": group.first.code,
+                    **report.to_json(),
+                }
                 for group, report in zip(tally.failures(), reports, strict=False)
             ]
         sys.stdout.write(json.dumps(summary) + "\n")

@@ -7,6 +7,7 @@ signature. `Group.first` is the result of a group's lowest seed.
 from __future__ import annotations
 
 import time
+from collections.abc import Sequence
 from typing import Any, Self
 
 import msgspec
@@ -85,7 +86,12 @@ class SweepDisplay:
         for group in groups[:GROUPS_SHOWN]:
             first = group.first
             finding = one_line(describe(first.signature)) if first.is_failure else "no verdict was reached"
-            lines.append(f"{first.valid} in {counted(group.count, 'run')}: {finding}; {_runs_of(group)}")
+            runs = _runs_of(group.seeds, group.basic_checks)
+            lines.append(f"{first.valid} in {counted(group.count, 'run')}: {finding}; {runs}")
+            lines += (
+                f"    also in {_runs_of(seeds) or 'a basic check'}: {one_line(describe(other))}"
+                for other, seeds in group.other_signatures.items()
+            )
             if first.valid == "unknown":
                 run = f"the check {first.basic_check}" if first.basic_check else f"seed {first.seed}"
                 lines.append(f"    why {run} is unknown: {one_line(first.reason)}")
@@ -110,6 +116,7 @@ class SweepDisplay:
         tally = self.tally
         return {
             "valid": JSON_VALID[tally.valid],
+            "code": tally.code,
             "seeds": tally.seeds,
             "ops": tally.ops,
             "faults": tally.faults,
@@ -127,6 +134,11 @@ class SweepDisplay:
                 {
                     "signature": group.first.signature,
                     "valid": JSON_VALID[group.first.valid],
+                    "code": group.first.code,
+                    "other_signatures": [
+                        {"signature": other, "seeds": seeds[:SEEDS_SHOWN]}
+                        for other, seeds in group.other_signatures.items()
+                    ],
                     "count": group.count,
                     "seeds": group.seeds[:SEEDS_SHOWN],
                     "run_dir": group.run_dir,
@@ -195,11 +207,11 @@ class SweepDisplay:
         self._console.print_plain(line)
 
 
-def _runs_of(group: Group) -> str:
+def _runs_of(seeds: Sequence[int], basic_checks: Sequence[str] = ()) -> str:
     """List the basic checks and the first seeds of a group."""
-    seeds = [*map(str, group.seeds[:SEEDS_SHOWN])] + ["..."] * (len(group.seeds) > SEEDS_SHOWN)
+    shown = [*map(str, seeds[:SEEDS_SHOWN])] + ["..."] * (len(seeds) > SEEDS_SHOWN)
     return "; ".join(
         f"{noun}{'s' if len(names) > 1 else ''} {' '.join(names)}"
-        for noun, names in (("basic check", group.basic_checks), ("seed", seeds))
+        for noun, names in (("basic check", basic_checks), ("seed", shown))
         if names
     )

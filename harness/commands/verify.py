@@ -18,6 +18,7 @@ from pathlib import Path
 from rich.markup import escape
 
 from splitbrain.harness import clusters
+from splitbrain.harness.clusters.logged_exceptions import commonest_exceptions
 from splitbrain.harness.clusters.node_files import finished_afterwards
 from splitbrain.harness.clusters.real.access import AdapterAccess
 from splitbrain.harness.clusters.real.cluster import RealCluster
@@ -78,7 +79,7 @@ def main(args: argparse.Namespace) -> int:
     clusters.check(plan)
     console = Console(stderr=args.json)
     findings: list[Finding] = []
-    with _log_directory(Path(config.store)) as directory:
+    with _log_directory(Path(config.store), findings) as directory:
         cluster = clusters.make_cluster(plan, system, directory)
         cluster.announce_waits(console.print_plain)
         assert isinstance(cluster, RealCluster), "`clusters.check` rejects an adapter in the simulator"
@@ -98,17 +99,29 @@ def main(args: argparse.Namespace) -> int:
 
         with finished_afterwards(directory, cluster), interruptible(cluster.interrupt):
             cluster.run(verify)
-    if args.json:
-        sys.stdout.write(
-            json.dumps({"system": system.name, "findings": [item._asdict() for item in findings]}) + "\n"
-        )
+        node_errors = commonest_exceptions(node.log for node in cluster.machines.nodes.values())
     results = {finding.result for finding in findings}
-    return EXIT_INVALID if "wrong" in results else EXIT_UNKNOWN if "unknown" in results else EXIT_VALID
+    exit_code = EXIT_INVALID if "wrong" in results else EXIT_UNKNOWN if "unknown" in results else EXIT_VALID
+    logs = str(directory / "nodes") if exit_code == EXIT_INVALID else None
+    if node_errors:
+        console.print_plain(f"note: the nodes logged exceptions: {node_errors}")
+    if logs:
+        console.print_plain(f"the logs of the nodes and the clients are in {logs}")
+    if args.json:
+        summary = {
+            "system": system.name,
+            "findings": [item._asdict() for item in findings],
+            "code": "step-not-tested" if exit_code == EXIT_UNKNOWN else "",
+            "node_errors": node_errors,
+            "logs": logs,
+        }
+        sys.stdout.write(json.dumps(summary) + "\n")
+    return exit_code
 
 
 @contextlib.contextmanager
-def _log_directory(parent: Path) -> Iterator[Path]:
-    """Yield a new directory in the store. It stays only if an error refers to the logs in it."""
+def _log_directory(parent: Path, findings: list[Finding]) -> Iterator[Path]:
+    """Yield a new directory in the store. It stays only if a failed step or an error refers to the logs in it."""
     is_new_store, is_named = not parent.exists(), False
     try:
         parent.mkdir(parents=True, exist_ok=True)
@@ -117,6 +130,7 @@ def _log_directory(parent: Path) -> Iterator[Path]:
         directory = Path(tempfile.mkdtemp(prefix="splitbrain_verify_"))
     try:
         yield directory
+        is_named = any(finding.result == "wrong" for finding in findings)
     except SplitbrainError as error:
         is_named = directory.name in str(error)
         raise
@@ -132,3 +146,10 @@ def _print_finding(finding: Finding, console: Console) -> None:
     console.print(f"{MARKS[finding.result]}  {escape(finding.what)}", highlight=False)
     if finding.why:
         console.print_plain(f"         {finding.why}")
+    if finding.result == "wrong":
+        culprit = (
+            "the server may be at fault, or the adapter"
+            if finding.may_be_server
+            else "the adapter or its driver is at fault"
+        )
+        console.print_plain(f"         {culprit}")

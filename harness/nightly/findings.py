@@ -26,7 +26,6 @@ from splitbrain.harness.reproduce.trials import Kind
 from splitbrain.harness.subjects.base import Result, reason_in
 
 PROBLEMS_MAX = 100
-GIVEN_UP_AFTER = 5  # runs in a row that ended with the same error before any operation
 
 State = Literal["new", "known", "back", "not-reproduced", "unclear", "fixed", "passes"]
 FAILING: tuple[State, ...] = ("new", "known", "back")
@@ -171,24 +170,16 @@ class SuiteCampaign:
         # Requiring an effect of each kind of fault already implies an effect of some fault.
         self.tally.requires_any_fault = required.any_fault and not required.each_fault
         self.first_failure_s: float | None = None
-        self._failed_starts = 0  # runs in a row that ended with the same error before any operation
-        self._last_signature = ""
 
     def add(self, result: Result) -> None:
         """Count a run."""
-        if result.valid != "unknown" or result.ops:
-            self._failed_starts = 0
-        elif result.signature == self._last_signature:
-            self._failed_starts += 1
-        else:
-            self._failed_starts = 1
-        self._last_signature = result.signature
         self.tally.add(result)
+        self.tally.give_up_if_futile()
 
     @property
     def is_given_up(self) -> bool:
-        """Whether so many runs in a row ended with the same error, before any operation, that more are useless."""
-        return self._failed_starts >= GIVEN_UP_AFTER
+        """Whether further runs are useless."""
+        return bool(self.tally.why_given_up)
 
     @property
     def unclear(self) -> dict[str, int]:
@@ -254,3 +245,17 @@ class Night:
             return "invalid"
         is_complete = self.ended and not self.interrupted and not self.problems
         return "valid" if is_complete and "unknown" not in verdicts else "unknown"
+
+    @property
+    def code(self) -> str:
+        """Why the nightly run is unknown (`checkers.verdict.unknown`); "" if it has another verdict."""
+        if self.valid != "unknown":
+            return ""
+        if self.interrupted or not self.ended:
+            return "interrupted"
+        codes = [campaign.tally.code for campaign in self.campaigns] + [
+            "node-crashed" if finding.state in FAILING else "too-few-tries"
+            for finding in self.findings
+            if finding.valid == "unknown"
+        ]
+        return next(filter(None, codes), "harness-error")

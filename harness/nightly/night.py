@@ -407,6 +407,8 @@ class _NightRunner:
     def _add_failure(self, suite: str, task: Task, result: Result) -> Finding | None:
         """Count a failing run toward the known failure with its signature, or save it as a new one at once."""
         known = [recheck for recheck in self._rechecks if recheck.finding.suite == suite]
+        # An accepted failure must not hide another bug of the same run.
+        result = next((bug for bug in result.by_bug() if not self._is_accepted(bug, known)), result)
         # If several known failures match, prefer one that has already shown in this nightly run.
         for recheck in sorted(known, key=lambda candidate: candidate.finding.state not in FAILING):
             if recheck.failure.signature_in(result) == result.signature:
@@ -433,6 +435,13 @@ class _NightRunner:
             finding = self._save_new(suite, task, result)
         self._keep_run(finding, result)
         return finding
+
+    def _is_accepted(self, result: Result, known: Iterable[Recheck]) -> bool:
+        """Whether `[accept]` lists the run's first signature, or a saved failure that has it."""
+        return self._settings.reason_to_accept("", result.signature) is not None or any(
+            recheck.finding.accepted is not None and recheck.failure.signature_in(result) == result.signature
+            for recheck in known
+        )
 
     def _save_new(self, suite: str, task: Task, result: Result) -> Finding:
         night = self._night

@@ -388,6 +388,7 @@ def to_json(night: Night) -> dict[str, Any]:
     """Return the content of `nightly.json`."""
     return {
         "valid": JSON_VALID[night.valid],
+        "code": night.code,
         "seed": night.seed,
         "day": night.day,
         "started": night.started,
@@ -434,6 +435,7 @@ def to_json(night: Night) -> dict[str, Any]:
             {
                 "name": campaign.suite.name,
                 "valid": JSON_VALID[campaign.tally.valid],
+                "code": campaign.tally.code,
                 "runs": campaign.tally.seeds,
                 "ops": campaign.tally.ops,
                 "faults": campaign.tally.faults,

@@ -47,9 +47,11 @@ from splitbrain.harness.config.table import SETTINGS
 from splitbrain.harness.config.toml_files import line_of
 from splitbrain.harness.errors import ConfigError, SetupError
 from splitbrain.harness.plan import Plan
+from splitbrain.harness.record.failure import names_anomaly
 from splitbrain.harness.subjects import settings as subject_settings
 from splitbrain.harness.subjects import subject_of
 from splitbrain.harness.subjects.prepare import prepare
+from splitbrain.harness.verdict.signature import Signature
 
 DEFAULT_FILE = Path("splitbrain.toml")
 _FILES_MAX = 100  # TOML files of one folder that are searched for suites
@@ -146,7 +148,16 @@ class Settings(msgspec.Struct, frozen=True):
 
     def reason_to_accept(self, name: str, signature: str) -> str | None:
         """Return the user's reason to tolerate a failure, or None if `[accept]` does not list it."""
-        return self.accepted.get(name, self.accepted.get(signature))
+        found = Signature.parse(signature)
+        earlier_names = (
+            key
+            for key in self.accepted
+            if (saved := Signature.parse(key))._replace(anomaly=found.anomaly) == found
+            and names_anomaly(saved.anomaly, found.anomaly)
+        )
+        return next(
+            (self.accepted[key] for key in (name, signature, *earlier_names) if key in self.accepted), None
+        )
 
 
 class _File(msgspec.Struct, frozen=True, forbid_unknown_fields=True):

@@ -7,7 +7,7 @@ import errno
 MESSAGE = (
     "out of memory, so the verdict is unknown; free some memory, raise ulimit -v, or give a smaller input"
 )
-JSON_LINE = f'{{"valid": "unknown", "cause": "{MESSAGE}"}}\n'
+JSON_LINE = f'{{"valid": "unknown", "code": "over-budget", "cause": "{MESSAGE}"}}\n'
 # What Python, the dynamic loader and the thread library report when the address space is exhausted.
 _SYMPTOMS = ("failed to map segment", "cannot allocate memory", "can't start new thread")
 

@@ -28,6 +28,8 @@ if TYPE_CHECKING:  # a scenario loads none of these
     from splitbrain.harness.systems.base import CommittedRequests
 
 BARE_MAJORITY = "bare-majority"  # the kind of the partitions that probe the recovery
+#: The prefix of an entry of `DiskLoss.unseen` that names a mapped file on a virtual cluster.
+MAPPED_FILE = "mmap on "
 
 
 @dataclass(slots=True)
@@ -79,7 +81,7 @@ class LogMatch(NamedTuple):
     """A line of a node's output that matches one of the system's log patterns.
 
     Attributes:
-        message: the line from the start of the match.
+        message: the line from the start of the match; if it ends with a colon, also the next line.
         lines: the line and those after it.
         is_excused: the node's disk was failing or damaged, so it was right to stop.
         offset: of the line in the file.
@@ -156,6 +158,8 @@ class RunRecord:
     Attributes:
         faults: one record for each planned fault, in order of their start, then one for each triggered injection.
         problems: a message for each thing that the harness failed to do.
+        problem_code: the code of the first of these problems (`checkers.verdict.unknown`).
+        node_errors: the commonest exceptions in the nodes' output, with their counts.
         exits: the nodes that ended although the nemesis did not kill them.
         skipped: the number of planned operations that had not started by the time limit.
         performed: the operations that a generator chose during the run, in the form of planned operations.
@@ -217,6 +221,14 @@ class RunRecord:
     profile: SystemProfile | None = None
     log_times: dict[str, list[tuple[int, float]]] | None = None  # on real nodes; see `node_logs`
     follows_elections: bool = False
+    problem_code: str = "harness-error"
+    node_errors: str = ""
+
+    def add_problems(self, *messages: str, code: str) -> None:
+        """Record problems that keep the run from being valid."""
+        if messages and not self.problems:
+            self.problem_code = code
+        self.problems += messages
 
     @property
     def facts(self) -> Facts:

@@ -85,4 +85,13 @@ def is_same_anomaly(first: str, second: str) -> bool:
     shorter, longer = sorted((first, second), key=lambda text: (text != _SILENT_CRASH, len(text)))
     if longer.startswith("crash: SIG") and (longer.startswith(f"{shorter} in ") or shorter == _SILENT_CRASH):
         return True
-    return first == second or not {first, second}.isdisjoint({"", UNCLASSIFIED})
+    return names_anomaly(shorter, longer) or not {first, second}.isdisjoint({"", UNCLASSIFIED})
+
+
+def names_anomaly(saved: str, anomaly: str) -> bool:
+    """Whether `saved` is this anomaly, or its name up to release 0.6.0, which lacked a message on the next line.
+
+    >>> names_anomaly("panicked at log.rs:#:#:", "panicked at log.rs:#:#: gap")
+    True
+    """
+    return saved == anomaly or (saved.endswith(":") and anomaly.startswith(f"{saved} "))

@@ -31,7 +31,7 @@ if TYPE_CHECKING:
 _FILE_BYTES_MAX = 1 << 30
 SUMMARY_FIELDS = (
     "valid", "seed", "ops", "ok", "fail", "info", "faults", "run_dir", "sim_seconds", "wall_seconds", "history_sha256",
-    "signature",
+    "signature", "code",
 )  # fmt: skip
 
 
@@ -138,6 +138,7 @@ class Results(msgspec.Struct, kw_only=True, dict=True):
 
     Attributes:
         signature: None if an early release stored the run; see `harness.verdict.stored`.
+        code: why the run is unknown (`checkers.verdict.unknown`); else empty.
         details: the field `checks`, with all figures of each check.
         wrong_s: the time of the earliest failure; None if there is none, and unset if an early release stored the run.
         failures: the failures of all checks; the first is the one that the signature names. Unset up to release 0.4.0.
@@ -148,6 +149,7 @@ class Results(msgspec.Struct, kw_only=True, dict=True):
     valid: bool | Literal["unknown"]
     seed: int
     signature: str | None = None
+    code: str = ""
     ops: int
     ok: int
     fail: int
@@ -239,6 +241,7 @@ class Run(msgspec.Struct, Judged, frozen=True, kw_only=True):
         history_sha256: a digest of the history; identical simulated runs have the same digest.
         bug: the seeded bug that was enabled in the system, or None.
         signature: the failure signature; empty for a valid run, and for a run stored by an earlier release.
+        code: for an unknown run, the stable code of its reason (docs/verdicts.md); else empty.
     """
 
     valid: Validity
@@ -259,6 +262,7 @@ class Run(msgspec.Struct, Judged, frozen=True, kw_only=True):
     bug: str | None = None
     interrupted: bool = False
     signature: str = ""
+    code: str = ""
 
     def _reasons(self) -> list[str]:
         reasons = (line for check in self.checks if not check for line in check._reasons())  # noqa: SLF001

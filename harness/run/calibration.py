@@ -68,7 +68,7 @@ def measure(
     components: Components,
     adapter: System,
     log: Log = lambda _line: None,
-    present: Callable[[Execution], None] = lambda _run: None,
+    present: Callable[[Execution], object] = lambda _run: None,
 ) -> Timing:
     """Start the plan's cluster, and measure those of the two times that its configuration does not give.
 
@@ -167,7 +167,7 @@ class _Calibration:
             log_times=observed.log_times,
         )
         save_observations(self.run_dir, record)
-        check = Check("calibration", "unknown", (self.failure,))
+        check = Check("calibration", "unknown", (self.failure,), code="not-recovered")
         return seal(plan, self.run_dir, self._recorder, record, [check], wall_s=end_s)
 
     async def _main(self) -> tuple[float | None, float]:

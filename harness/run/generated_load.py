@@ -37,7 +37,7 @@ class GeneratedLoad(LoadSource):
         try:
             await _Interpreter(lift(self._generator), run, workers).run()
         except GeneratorError as error:
-            run.record.problems.append(str(error))
+            run.record.add_problems(str(error), code="generator-error")
 
 
 class _Interpreter:

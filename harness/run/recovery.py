@@ -181,7 +181,7 @@ class FinalPhase:
                 self._final_ops(), lambda: self._run.unrecorded_client("trial", next(attempts))
             )
         if problem:
-            record.problems.append(problem)
+            record.add_problems(problem, code="not-settled")
         # Unless the adapter confirmed that the system had settled, the verdict relies on the settle time.
         record.assumed_settle_s = 0.0 if settling.is_declared else settling.time_s
         return not problem
@@ -244,7 +244,12 @@ class FinalPhase:
         if recovery is not None and not recovery.damaged and self._run.recorder.outcomes[op.f, "ok"]:
             recovery.read_error = recovery.read_error or failure
         elif record.early_stop is None:
-            record.problems.append(f"the faults were healed, but the system did not recover. The {failure}")
+            context = (
+                "the faults were healed, but the system did not recover"
+                if record.faults
+                else "no fault was injected, but the system did not serve"
+            )
+            record.add_problems(f"{context}. The {failure}", code="not-recovered")
 
     async def _read_every_node(self, workers: Sequence[Worker], reads: list[PlannedOp]) -> None:
         """Repeat the final reads on each node: one that lost its data may have served no read since."""

@@ -155,7 +155,7 @@ class _Runner:
                 NodeExit(crash.node, crash.incarnation, "status", str(crash), at_ns=cluster.now_ns())
             )
         except CutShort as error:
-            record.problems.append(str(error))
+            record.add_problems(str(error), code="cut-short")
         # A user-defined checker (`is_own`) sees only the history, so the history must say that final reads are missing.
         if self._final_phase.lacks_reads and any(is_own(call.name) for call in self._run.components.checkers):
             self._run.recorder.record("nemesis", "info", NO_FINAL_READS)
@@ -324,7 +324,10 @@ class _Runner:
     def _record_observations(self, observed: Observations) -> None:
         record, injector = self._record, self._injector
         record.exits[:0] = observed.exits  # before a crash that ended the run
-        record.problems += [*observed.problems, *injector.problems, *record.crashes]
+        record.add_problems(*observed.problems, code="harness-error")
+        record.add_problems(*injector.problems, code="fault-failed")
+        record.add_problems(*record.crashes, code="node-crashed")
+        record.node_errors = observed.node_errors
         record.stored_facts = observed.facts
         record.replicas = observed.replicas
         record.log_matches = observed.log_matches

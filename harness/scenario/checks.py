@@ -29,9 +29,11 @@ def check_test(error: BaseException | None) -> Check:
     if error is None:
         return Check("test", "valid")
     if is_pytest_outcome(error):
-        return Check("test", "unknown", (f"the test did not run to its end: {summary_of(error)}",))
+        return Check(
+            "test", "unknown", (f"the test did not run to its end: {summary_of(error)}",), code="cut-short"
+        )
     if isinstance(error, InternalError) and not isinstance(error, SimDeadlock):
-        return Check("test", "unknown", (f"the run was aborted{_message_suffix(error)}",))
+        return Check("test", "unknown", (f"the run was aborted{_message_suffix(error)}",), code="cut-short")
     return Check(
         "test", "invalid", (f"the test failed: {summary_of(error)}",), {"anomaly": anomaly_of(error)}
     )
@@ -76,7 +78,7 @@ def is_pytest_outcome(error: BaseException | None) -> bool:
 def check_recorded(ops: Sequence[Op]) -> Check:
     """Run the check `stats`, which requires completed operations. If there is none, explain how to record them."""
     check = check_operations(ops)
-    if any(op.type in ("ok", "fail") for op in ops):
+    if any(op.type in ("ok", "fail") or op.error not in (None, "unknown") for op in ops):
         return check
     reason = (
         f"none of the {len(ops) // 2} operations was answered, so nothing was checked: call done() on the "
@@ -84,4 +86,4 @@ def check_recorded(ops: Sequence[Op]) -> Check:
         if ops
         else "sim.model is set, but no operation was recorded, so nothing was checked: use sim.operation"
     )
-    return Check(check.name, check.valid, (reason,))
+    return Check(check.name, check.valid, (reason,), check.details, code=check.code)

@@ -269,8 +269,10 @@ def _run_isolated(
         return None
     result = replace(result, notes=(*result.notes, *world.memory.sharing_notes))
     if world.memory.interference:  # with truly separate processes, the run might have differed
-        isolation = Check("isolation", "unknown", tuple(world.memory.interference))
-        result = result.with_checks([*map(_as_unknown, result.checks), isolation])
+        isolation = Check("isolation", "unknown", tuple(world.memory.interference), code="not-isolated")
+        result = result.with_checks(
+            [*(_as_unknown(check, isolation.code) for check in result.checks), isolation]
+        )
     return result
 
 
@@ -323,16 +325,17 @@ def _run(
         for host, call in world.unsupported
     ]
     if unsupported:
-        checks = [_as_unknown(check) for check in checks]
+        checks = [_as_unknown(check, code="not-simulated") for check in checks]
     assert world.memory is not None, "made with the modules"
     # Assertions on global variables that only nodes changed, which the test cannot see.
     blind = blind_assertions.find(world.memory, setup.test, sim.conditions)
     record = _record_of(world, faults, [node_exit for node_exit, _ in exits])
-    record.problems = [
-        *unsupported,
-        *record.problems,
-        *(assertion.message for assertion in blind if assertion.is_in_test_module),
-    ]
+    record.add_problems(*unsupported, code="not-simulated")
+    if faults.injector is not None:
+        record.add_problems(*faults.injector.problems, code="fault-failed")
+    record.add_problems(
+        *(assertion.message for assertion in blind if assertion.is_in_test_module), code="not-isolated"
+    )
     hints = [
         *filter(None, [clock_hint(cause)]),
         *(assertion.message for assertion in blind if not assertion.is_in_test_module),
@@ -348,7 +351,7 @@ def _run(
             checks.append(check_model(sim.ops, model, of_user=True, strict=sim.strict, fields=sim.fields))
         checks.append(check_recorded(sim.ops))
     elif sim.strict and sim.ops:
-        checks.append(Check("linearizable", "unknown", (NO_MODEL,)))
+        checks.append(Check("linearizable", "unknown", (NO_MODEL,), code="unsuitable-check"))
     return ScenarioResult(
         seed=world.streams.seed,
         valid="unknown",  # `with_checks` below sets this and `lines`
@@ -385,13 +388,12 @@ def _record_of(world: World, faults: ScenarioFaults, exits: list[NodeExit]) -> R
     if faults.injector is not None:
         injected = (fault for fault in faults.injector.faults if fault.started_ns is not None)
         record.faults = sorted(injected, key=lambda fault: fault.event.start_ms)
-        record.problems = faults.injector.problems
     return record
 
 
-def _as_unknown(check: Check) -> Check:
+def _as_unknown(check: Check, code: str) -> Check:
     """Turn a failure that the simulator itself may have caused into unknown."""
-    return Check(check.name, "unknown", check.lines) if check.valid == "invalid" else check
+    return Check(check.name, "unknown", check.lines, code=code) if check.valid == "invalid" else check
 
 
 def _test_of(scenario: Any, sim: Sim) -> Test:

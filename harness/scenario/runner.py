@@ -107,7 +107,7 @@ class ScenarioRunner:
                         "shorten the test, search less, or raise --search-time"
                     )
                     return replace(undelayed, orders=schedules_run).with_checks(
-                        (*undelayed.checks, Check("search", "unknown", (reason,)))
+                        (*undelayed.checks, Check("search", "unknown", (reason,), code="over-budget"))
                     )
                 late = (*prefix, choice)
                 delays = DelaySchedule(late)

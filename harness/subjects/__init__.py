@@ -48,7 +48,12 @@ def run_task(task: Task) -> Result:
         result = subject_of(task.config).run(task)
     except DisagreementError as error:
         result = Result(
-            task.seed, Validity.UNKNOWN, DISAGREEMENT, evidence=(str(error),), run_dir=error.run_dir
+            task.seed,
+            Validity.UNKNOWN,
+            DISAGREEMENT,
+            evidence=(str(error),),
+            run_dir=error.run_dir,
+            code="checkers-disagree",
         )
     except Exception as error:  # noqa: BLE001 - an error in one seed must not end the campaign
         result = error_result(task, f"{type(error).__name__}: {error}")

@@ -23,7 +23,7 @@ from splitbrain.harness.record.failure import CRASH, Failure
 from splitbrain.harness.subjects.prepare import Prepared
 from splitbrain.harness.verdict.checks import Check, merged, weak_passes
 from splitbrain.harness.verdict.exercise import Exercise
-from splitbrain.harness.verdict.signature import Signature, by_relevance, normalize, signature
+from splitbrain.harness.verdict.signature import Signature, by_relevance, signature, signatures, unknown_code
 
 if TYPE_CHECKING:
     from splitbrain.checkers import Op
@@ -39,6 +39,8 @@ EVIDENCE_LINES = {"invalid": 23, "unknown": 3}  # how many lines of a check a `R
 DISAGREEMENT = "internal error: the checkers disagree"
 #: The prefix of the signature of a run in which a node crashed.
 CRASH_SIGNATURE = "harness: crash: "
+#: For a check, those that report its bug a second time. For example, a node that logs a panic also exits.
+_ECHOES = {"logs": ("harness",), "linearizable": ("online", "linearizable-with-log", "revisions")}
 
 
 class Task(msgspec.Struct, frozen=True):
@@ -94,7 +96,7 @@ class Result(msgspec.Struct, frozen=True):
         checks: the verdict of each check; empty if all are valid.
         answered: how many operations succeeded.
         properties: for each `splitbrain.sometimes` that the program reached, whether it ever held.
-        other_signatures: those of further checks that failed in the same run.
+        other_signatures: those of the further bugs that the run shows.
         command: for a seed that is not valid, the command line that repeats it.
         server_version: see `System.server_version`.
         exercise: what the run put to the test, such as failovers (`harness.verdict.exercise`). For a scenario it
@@ -104,6 +106,8 @@ class Result(msgspec.Struct, frozen=True):
         environment: for such a failure, what its cluster has recorded of the machine.
         basic_check: the name of the basic check, if the run is one. It then does not count as a seed.
         warnings: for a pass, why it is weak.
+        code: why the run is unknown (`checkers.verdict.unknown`); else empty.
+        never_succeeded: the number of attempts of each kind of operation that never succeeded.
     """
 
     seed: int
@@ -133,6 +137,8 @@ class Result(msgspec.Struct, frozen=True):
     environment: dict[str, str] = {}
     basic_check: str = ""
     warnings: tuple[str, ...] = ()
+    code: str = ""
+    never_succeeded: dict[str, int] = {}
 
     def labelled(self, task: Task) -> Result:
         """Return the result with the suite and the basic check of its task."""
@@ -142,6 +148,19 @@ class Result(msgspec.Struct, frozen=True):
     def signatures(self) -> tuple[str, ...]:
         """The signatures of all bugs that the run shows."""
         return (self.signature, *self.other_signatures) if self.is_failure else ()
+
+    def by_bug(self) -> list[Result]:
+        """Return the result once for each of its bugs, under that bug's signature."""
+        echoes = {echo for check in self.broken for echo in _ECHOES.get(check, ())}
+        return [
+            msgspec.structs.replace(
+                self,
+                signature=text,
+                other_signatures=tuple(other for other in self.signatures if other != text),
+            )
+            for text in self.signatures
+            if text == self.signature or Signature.parse(text).check not in echoes
+        ]
 
     @property
     def is_failure(self) -> bool:
@@ -260,7 +279,11 @@ def result_of(seed: int, checks: Sequence[Check], system: str) -> Result:
         signature=signature(checks, system),
         evidence=tuple(line for check in failing for line in check.lines[: EVIDENCE_LINES[check.valid]]),
         broken=(*(short(check.name) for check in checks if check.valid == "invalid"), *crash),
-        other_signatures=tuple(signature([check], system) for check in failing[1:] if check.shows_bug),
+        other_signatures=signatures(checks, system)[1:],
+        code=unknown_code(checks),
+        never_succeeded=next(
+            (check.details.get("never_succeeded", {}) for check in checks if check.name == "stats"), {}
+        ),
         checks={short(check.name): Validity(check.valid) for check in checks},
     )
 
@@ -285,6 +308,8 @@ def reason_in(evidence: Sequence[str]) -> str:
 
 def error_result(task: Task, message: str) -> Result:
     """Return the result of a task that raised an exception, or whose worker died."""
-    message = mask(message)
-    crash_signature = Signature("crashed", normalize(message), short(task.config.system))
-    return Result(task.seed, Validity.UNKNOWN, str(crash_signature), evidence=(message,)).labelled(task)
+    code = "harness-error"
+    crash_signature = Signature("crashed", code, short(task.config.system))
+    return Result(
+        task.seed, Validity.UNKNOWN, str(crash_signature), evidence=(mask(message),), code=code
+    ).labelled(task)

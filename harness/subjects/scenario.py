@@ -116,7 +116,13 @@ class ScenarioSubject:
         second = self.simulate(config, first.seed)
         if (divergence := difference(first, second)) is not None:
             message = f"{divergence}; {NONDETERMINISTIC}"
-            check = Check("determinism", "unknown", (message,), {"cause": "two runs of one seed differ"})
+            check = Check(
+                "determinism",
+                "unknown",
+                (message,),
+                {"cause": "two runs of one seed differ"},
+                code="nondeterministic",
+            )
             return first.with_checks((*first.checks, check))
         if first.trace != second.trace:
             self.warning = f"two runs of seed {first.seed} have the same history but took different steps"

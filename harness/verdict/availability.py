@@ -151,9 +151,14 @@ def explain_excessive_outages(
     longest_active = sorted(
         (fault_id for fault_id in shares if shares[fault_id] > 0), key=lambda fault_id: -shares[fault_id]
     )[:FAULTS_NAMED]
-    advice = [
-        "if the system was only slow to recover, use fewer kinds of faults, or a longer --fault-interval"
-    ]
+    if longest_active:
+        kinds = {fault.kind for fault in faults if shares[fault.event.id] > 0}
+        fewer = "fewer kinds of faults, or " if len(kinds) > 1 else ""
+        advice = [f"if the system was only slow to recover, use {fewer}a longer --fault-interval"]
+    else:
+        advice = [
+            "no fault was active during the outage; look for its cause in the clients' errors and the nodes' logs"
+        ]
     if kind == "write" and any(isinstance(fault.event.fault, Disk) for fault in faults):
         advice.append("if a library refuses writes after a disk error, list its exception in `fatal_errors`")
     return [

@@ -2,11 +2,14 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, field
 from typing import Any, Protocol
 
+import msgspec
+
 from splitbrain.checkers.validity import Judged, Valid, Validity
+from splitbrain.checkers.verdict.unknown import INCONCLUSIVE
 from splitbrain.harness.record.failure import Failure
 
 
@@ -30,6 +33,8 @@ class Check(Judged):
         failure: for an invalid check of the history, the failure that its evidence shows.
         hints: signs that the test, and not the system, may be at fault.
         unchecked: for a pass, a note on each part of the history that the model left out.
+        code: why the check is unknown (`checkers.verdict.unknown`); else empty. By default it is the code of the first
+            finding, or of the verdict in `details`.
     """
 
     name: str
@@ -40,9 +45,15 @@ class Check(Judged):
     failure: Failure | None = None
     hints: tuple[str, ...] = ()
     unchecked: tuple[str, ...] = ()
+    code: str = ""
 
     def __post_init__(self) -> None:
         object.__setattr__(self, "valid", Validity(self.valid))
+        code = ""
+        if self.valid == "unknown":
+            source = msgspec.to_builtins(self.findings[0]) if self.findings else self.details
+            code = self.code or source.get("code", INCONCLUSIVE)
+        object.__setattr__(self, "code", code)
 
     def _reasons(self) -> list[str]:
         return [f"the check {self.name} is {self.valid}", *self.lines]
@@ -62,6 +73,13 @@ class Check(Judged):
     def is_disagreement(self) -> bool:
         """Whether a second, confirming checker contradicted the first, which is an internal error."""
         return bool(self.details.get("confirmation", {}).get("is_disagreement"))
+
+
+def anomaly_details(anomalies: Iterable[str]) -> dict[str, Any]:
+    """Return the entries of `Check.details` that give each distinct anomaly a signature."""
+    names = list(dict.fromkeys(anomalies))
+    details: dict[str, Any] = {"anomaly": names[0]} if names else {}
+    return details | ({"other_anomalies": names[1:]} if names[1:] else {})
 
 
 def weak_passes(checks: Sequence[Check]) -> tuple[str, ...]:

@@ -11,7 +11,7 @@ from collections.abc import Sequence
 
 import msgspec
 
-from splitbrain.harness.record.facts import DiskLoss, RunRecord
+from splitbrain.harness.record.facts import MAPPED_FILE, DiskLoss, RunRecord
 from splitbrain.harness.verdict.checks import Check
 
 LINES_MAX = 12
@@ -36,8 +36,10 @@ def check_disk(record: RunRecord, *, has_failed: bool) -> tuple[Check, ...]:
     cause = f"the {'virtual cluster' if is_virtual else 'disk shim'} cannot see how a node syncs"
     remedy = f"{'--cluster local ' * is_virtual}--disk-backend fuse"
     advice = "use --spare for this node" if record.facts.services else f"such programs need {remedy}"
+    if unreliable_loss.unseen[0].startswith(MAPPED_FILE):
+        advice = f"if that file holds no durable data, list it in the adapter's `volatile_files`; otherwise {advice}"
     line = f"{cause}: {unreliable_loss.node} uses {unreliable_loss.unseen[0]}; {advice}"
-    return (Check("disk", "unknown", (line, *lines), details | {"cause": cause}),)
+    return (Check("disk", "unknown", (line, *lines), details | {"cause": cause}, code="unseen-sync"),)
 
 
 def _describe(losses: Sequence[DiskLoss]) -> tuple[str, ...]:

@@ -88,17 +88,19 @@ def _untried_faults(config: Config, record: RunRecord) -> dict[str, str]:
         flag = TIMED_DISK_FAULTS.get(name, name)
         applies = flag not in system.inapplicable_faults and len(record.nodes) >= kind(flag).nodes_min
         if applies and not any(isinstance(fault, fault_types) for fault in injected):
-            remedies[name] = f"--fault {flag}"
-            if name in TIMED_DISK_FAULTS:
-                remedies[name] += (
-                    ", or more seeds" if name in system.survives else ", or `survives` in the adapter"
-                )
+            remedies[name] = "a longer --time-limit" if flag in config.faults else f"--fault {flag}"
+            if name in TIMED_DISK_FAULTS and name not in system.survives and flag not in config.faults:
+                remedies[name] += ", or the default faults with `survives` in the adapter"
     return remedies
 
 
 def _other_gaps(config: Config, record: RunRecord) -> dict[str, str]:
     gaps = {}
-    if not record.site_faults:
+    if not record.site_faults and config.cluster_kind.is_traced:
+        gaps[reach.FAILPOINTS] = (
+            "raise --time-limit" if "failpoint" in config.faults else "add --fault failpoint"
+        )
+    elif not record.site_faults:
         gaps[reach.FAILPOINTS] = "sweep with --cluster virtual, or add --fault failpoint there"
     if config.workload in payloads.WORKLOADS and not config.payload_bytes:
         takes_payloads = system_of(config).payload_bytes_max

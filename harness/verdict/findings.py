@@ -189,8 +189,7 @@ class NoSuccess(_Finding, frozen=True, tag="no-success"):
         return (self.cause,)
 
     def anomaly(self) -> str:
-        count = f", # operation{'s' * (self.operations != 1)}" if self.operations else ""
-        return f"unknown: outcomes of operations{count}"
+        return "no-success"
 
 
 class IncompleteLog(_Finding, frozen=True, tag="incomplete-log"):
@@ -202,4 +201,4 @@ class IncompleteLog(_Finding, frozen=True, tag="incomplete-log"):
         return (f"--with-log needs the system's complete committed log, but {self.cause}",)
 
     def anomaly(self) -> str:
-        return normalize(f"there is no complete log: {self.cause}")
+        return "incomplete-log"

@@ -52,7 +52,7 @@ from splitbrain.harness.plan.liveness import LivenessRecord
 from splitbrain.harness.record.facts import BARE_MAJORITY, EarlyStop, RunRecord
 from splitbrain.harness.record.recorder import Recorder
 from splitbrain.harness.verdict import availability, effect, exercise
-from splitbrain.harness.verdict.checks import Check, merged
+from splitbrain.harness.verdict.checks import Check, anomaly_details, merged
 from splitbrain.harness.verdict.disk import check_disk
 from splitbrain.harness.verdict.effect import Span
 from splitbrain.harness.verdict.exercise_figures import exercise_of, untested
@@ -93,13 +93,14 @@ def check_run(
     config = components.config
     spans = effect.spans_of(ops)
     workload_checks = check_workload(ops, components, confirm=confirm)
+    stats = check_operations(ops, record.node_errors)
     checks = [
         *workload_checks,
         *check_invariants(record),
         *check_replicas(record),
         *check_node_logs(record),
-        *check_recovery(record),
-        check_operations(ops),
+        *check_recovery(record, stats.details.get("never_succeeded", ())),
+        stats,
         check_harness(record),
         *check_online(recorder, config),
         *check_log(ops, components, record, confirm=confirm),
@@ -136,7 +137,7 @@ def _adjust_for_early_stop(checks: Sequence[Check], stop: EarlyStop) -> tuple[Ch
     stopped = f"the load was stopped after {stop.at_ms / 1000:.1f} s"
     if merged(checks) != "invalid":
         line = f"{stopped} ({stop.violation}), but the final checks did not confirm that; rerun with --keep-going"
-        return (Check("stopped", "unknown", (line,)), *checks)
+        return (Check("stopped", "unknown", (line,), code="unconfirmed-violation"), *checks)
     coverage_checks = ("availability", "faults", exercise.CHECK)
     return (
         *(
@@ -264,16 +265,25 @@ def check_replicas(record: RunRecord) -> tuple[Check, ...]:
         findings = [ReplicaBehind(*lag, waited_s=replicas.lag_timeout_s) for lag in replicas.lags]
         check = Check.of("replicas", "invalid", findings, **figures)
         return (replace(check, lines=(*check.lines, REMEDY)),)
-    return (Check("replicas", "unknown" if replicas.is_unknown else "valid", replicas.lines, figures),)
+    return (
+        Check(
+            "replicas",
+            "unknown" if replicas.is_unknown else "valid",
+            replicas.lines,
+            figures,
+            code="replicas-not-compared",
+        ),
+    )
 
 
 def check_node_logs(record: RunRecord) -> tuple[Check, ...]:
     """Check that no node logged a panic, if the system has patterns for them. The first panic is quoted in full."""
     matches = record.log_matches
+    exceptions = (f"the nodes logged exceptions: {record.node_errors}",) if record.node_errors else ()
     if matches is None:
-        return ()
+        return (Check("logs", "valid", exceptions),) if exceptions else ()
     if isinstance(matches, str):  # why the logs could not be searched
-        return (Check("logs", "unknown", (matches,)),)
+        return (Check("logs", "unknown", (matches, *exceptions), code="incomplete-log"),)
     findings = [match for match in matches if not match.is_excused]
     if not findings:
         notes = {
@@ -283,7 +293,7 @@ def check_node_logs(record: RunRecord) -> tuple[Check, ...]:
             )
             for match in matches[::-1]  # reversed, so that each node's first match wins
         }
-        return (Check("logs", "valid", tuple(sorted(notes.values()))),)
+        return (Check("logs", "valid", (*sorted(notes.values()), *exceptions)),)
     first, *others = findings
     lines = (
         f"{first.node} logged a panic or a failed assertion, in line {first.line_number} of nodes/{first.node}.log:",
@@ -294,7 +304,14 @@ def check_node_logs(record: RunRecord) -> tuple[Check, ...]:
             for other in others[:PROBLEMS_SHOWN]
         ),
     )
-    return (Check("logs", "invalid", lines, {"anomaly": normalize(first.message)}),)
+    return (
+        Check(
+            "logs",
+            "invalid",
+            (*lines, *exceptions),
+            anomaly_details(normalize(match.message) for match in findings),
+        ),
+    )
 
 
 def check_availability(
@@ -320,7 +337,11 @@ def check_availability(
     if record.follows_elections:
         lines = availability.explain_too_few_answers(spans, ops, load_ns)
     return Check(
-        "availability", "unknown" if lines else "valid", (*lines, *notes), msgspec.to_builtins(figures)
+        "availability",
+        "unknown" if lines else "valid",
+        (*lines, *notes),
+        msgspec.to_builtins(figures),
+        code="unavailable",
     )
 
 
@@ -335,7 +356,11 @@ def check_exercise(
     failover_gap = figures.failover_gap()
     valid: Valid = "unknown" if failover_gap and Requirements.of_run(config).failover else "valid"
     return Check(
-        exercise.CHECK, valid, tuple(untested(figures, config, record)), msgspec.to_builtins(figures)
+        exercise.CHECK,
+        valid,
+        tuple(untested(figures, config, record)),
+        msgspec.to_builtins(figures),
+        code="no-failover",
     )
 
 

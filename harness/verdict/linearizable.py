@@ -19,7 +19,6 @@ from splitbrain.checkers import Budget, History, HistoryError, Model, Op, Verdic
 from splitbrain.checkers.history import AmbiguousHistoryError, CheckerCall, paired_places
 from splitbrain.checkers.interpret.in_memory import with_declarations
 from splitbrain.checkers.judge.decision import judge
-from splitbrain.checkers.judge.judgement import NOTHING_ANSWERED
 from splitbrain.checkers.judge.targets import Detail
 from splitbrain.checkers.linear.anomalies import (
     CONFIGURATIONS_MAX,
@@ -51,7 +50,7 @@ def details(verdict: Verdict) -> dict[str, Any]:
 def crashed(name: str, error: Exception) -> Check:
     """Return the check for a checker that raised. Call this inside the `except` block, which has the traceback."""
     trace = traceback.format_exc(limit=-3).splitlines()
-    return Check(name, "unknown", (f"the checker crashed: {error!r}", *trace))
+    return Check(name, "unknown", (f"the checker crashed: {error!r}", *trace), code="checker-error")
 
 
 def judge_run(
@@ -86,7 +85,14 @@ def judge_run(
     except AmbiguousHistoryError as error:
         count = sum(op.type == "invoke" and type(op.process) is int for op in ops)
         checker, name = (target.name, "") if calls else ("linearizable", target.name)
-        return Verdict(valid="unknown", checker=checker, model=name, operations=count, cause=str(error)), None
+        return Verdict(
+            valid="unknown",
+            code="ambiguous-history",
+            checker=checker,
+            model=name,
+            operations=count,
+            cause=str(error),
+        ), None
     return judged.verdict(history), judged.history
 
 
@@ -113,7 +119,7 @@ def check_model(
         return crashed("linearizable", error)
     except Exception as error:  # noqa: BLE001 - any exception in a checker makes the verdict unknown
         return crashed("linearizable", error)
-    if verdict.cause == NOTHING_ANSWERED:  # the check `stats` explains that, with the remedy
+    if verdict.code == "no-success":  # the check `stats` explains that, with the remedy
         return Check("linearizable", verdict.valid, (), details(verdict))
     if verdict.valid != "invalid":
         unchecked = tuple(part.note() for part in verdict.unchecked if verdict.valid == "valid")

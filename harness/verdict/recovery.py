@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from collections.abc import Collection
+
 from splitbrain.harness.record.facts import Recovery, RunRecord
 from splitbrain.harness.verdict.checks import Check
 
@@ -9,7 +11,7 @@ CHECK = "recovery"
 REMEDY = "if the system only needs more time, raise ready_timeout_s in its adapter"
 
 
-def check_recovery(record: RunRecord) -> tuple[Check, ...]:
+def check_recovery(record: RunRecord, never_succeeded: Collection[str] = ()) -> tuple[Check, ...]:
     """Check the recovery. If it failed after a crash or a failed heal, return no check: `harness` reports the cause."""
     recovery = record.recovery
     if recovery is None:
@@ -33,7 +35,8 @@ def check_recovery(record: RunRecord) -> tuple[Check, ...]:
             [f"{deadline_text}, no write had succeeded (last error: {recovery.write_error})"],
         )
     else:
-        return (Check(CHECK, "valid"),)
+        note = f"recovery was not tested for operations that never succeeded: {', '.join(never_succeeded)}"
+        return (Check(CHECK, "valid", (note,) if never_succeeded else ()),)
     if record.crashes or not recovery.is_healed:
         return ()
     return (

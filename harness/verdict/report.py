@@ -31,7 +31,7 @@ from splitbrain.harness.verdict import exercise, reach
 from splitbrain.harness.verdict.checks import Check, merged
 from splitbrain.harness.verdict.effect import Overlaps, Span, spans_of, stored_fault
 from splitbrain.harness.verdict.failures import failures_of
-from splitbrain.harness.verdict.signature import anomaly_of, describe_and_quote, signature
+from splitbrain.harness.verdict.signature import anomaly_of, describe_and_quote, signature, unknown_code
 from splitbrain.nemesis.plan.descriptions import (
     describe_events,
     describe_proof,
@@ -70,6 +70,7 @@ def results(
         valid=JSON_VALID[merged(checks)],
         seed=plan.seed,
         signature=signature(checks, plan.config.system),
+        code=unknown_code(checks),
         ops=len(spans),
         ok=recorder.count("ok"),
         fail=recorder.count("fail"),
@@ -103,7 +104,7 @@ def stored_check(check: Check) -> dict[str, Any]:
     if not findings and check.valid == "invalid":
         findings = [{"code": "anomaly", "name": anomaly_of(check)}]
     elif not findings and check.valid == "unknown":
-        findings = [{"code": "inconclusive"}]
+        findings = [{"code": check.code}]
     return {
         "valid": JSON_VALID[check.valid],
         "lines": list(check.lines),
@@ -268,11 +269,13 @@ def explanation(check: Check) -> list[str]:
     return [*check.lines[:1], *heading, *steps, *check.lines[1:]]
 
 
-def text(result: Results, checks: Sequence[Check]) -> str:
+def text(result: Results, checks: Sequence[Check], timeline: Sequence[str] = ()) -> str:
     """Return the content of report.txt."""
-    lines = [f"verdict: {result.verdict.upper()}", ""]
+    lines = [f"verdict: {result.verdict.upper()}", "", *timeline]
     if result.valid is False and result.signature:
         lines.insert(1, f"failure: {describe_and_quote(result.signature)}")
+    if result.code:
+        lines.insert(1, f"code: {result.code}")
     for check in checks:
         if check.lines:
             is_note = check.valid == "valid" and not check.lines[0].startswith("valid: ")

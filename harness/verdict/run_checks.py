@@ -6,22 +6,25 @@ from collections.abc import Mapping, Sequence
 
 from splitbrain.checkers.history import History, Op
 from splitbrain.checkers.verdict.words import counted
-from splitbrain.checkers.workloads.stats import check_stats
+from splitbrain.checkers.workloads.stats import counts, explain_no_success, never_succeeded
 from splitbrain.harness.config.credentials.masking import mask
 from splitbrain.harness.errors import Valid
 from splitbrain.harness.record.facts import RunRecord
-from splitbrain.harness.verdict.checks import Check
+from splitbrain.harness.verdict.checks import Check, anomaly_details
 from splitbrain.harness.verdict.findings import FaultWithoutEffect, NodeCrashed, NoSuccess
 
 PROBLEMS_SHOWN = 10
 
 
-def check_operations(ops: Sequence[Op]) -> Check:
+def check_operations(ops: Sequence[Op], node_errors: str = "") -> Check:
     """Check that every kind of operation succeeded at least once."""
-    verdict = check_stats(History.of(ops))
-    if verdict.cause is None:
-        return Check("stats", verdict.valid)
-    return Check.of("stats", verdict.valid, [NoSuccess(verdict.operations, verdict.cause)])
+    history = History.of(ops)
+    by_f = counts(history)
+    cause = explain_no_success(history, by_f, node_errors, mask)
+    if not cause:
+        return Check("stats", "valid")
+    finding = NoSuccess(sum(sum(outcomes.values()) for outcomes in by_f.values()), cause)
+    return Check.of("stats", "unknown", [finding], never_succeeded=never_succeeded(by_f))
 
 
 def check_faults(missing: Mapping[str, FaultWithoutEffect], *, is_required: bool) -> Check:
@@ -54,10 +57,18 @@ def check_harness(record: RunRecord) -> Check:
     unexcused = [node_exit for node_exit in record.exits if node_exit.excuse is None]
     unexcused.sort(key=lambda node_exit: not node_exit.is_violation)
     crashes = tuple(map(NodeCrashed.of, unexcused[:PROBLEMS_SHOWN])) if problems else ()
-    details = {"anomaly": crashes[0].anomaly()} if crashes else {}
+    details = anomaly_details(crash.anomaly() for crash in crashes)
     if crashes and (first := unexcused[0]).is_violation:
         headline = f"{first.node} {'could not restart' if first.is_failed_restart else 'crashed'}"
         return Check(
             "harness", "invalid", (headline, *dict.fromkeys((first.message, *problems))), details, crashes
         )
-    return Check("harness", "unknown" if problems else "valid", tuple(problems), details, crashes)
+    code = "interrupted" if record.interrupted else record.problem_code
+    return Check(
+        "harness",
+        "unknown" if problems else "valid",
+        tuple(problems),
+        details,
+        crashes,
+        code="node-crashed" if crashes else code,
+    )

@@ -8,7 +8,7 @@
 
 A signature names the check, the kind of anomaly and the system. Campaigns group seeds by it, the regression corpus
 recognizes known failures by it, and shrinking preserves it. It is the same on every machine: it holds no path, address,
-time or count.
+time or count. For an unknown run, the code of its reason takes the place of the anomaly.
 """
 
 from __future__ import annotations
@@ -65,6 +65,22 @@ def signature(checks: Sequence[Check], system: str) -> str:
     return str(Signature(short(failing[0].name), anomaly_of(failing[0]), short(system))) if failing else ""
 
 
+def signatures(checks: Sequence[Check], system: str) -> tuple[str, ...]:
+    """Return the signatures of all bugs that a run shows, its own first."""
+    found = (
+        str(Signature(short(check.name), anomaly, short(system)))
+        for check in by_relevance(checks)
+        if check.shows_bug
+        for anomaly in (anomaly_of(check), *check.details.get("other_anomalies", ()))
+    )
+    return tuple(dict.fromkeys(found))
+
+
+def unknown_code(checks: Sequence[Check]) -> str:
+    """Return the code of the reason why a run is unknown, or "" if it has another verdict."""
+    return next((check.code for check in by_relevance(checks)), "")
+
+
 def describe(text: str) -> str:
     """Rewrite a signature as a phrase for users.
 
@@ -110,10 +126,17 @@ def describe_and_quote(text: str, *, is_brief: bool = False) -> str:
 def by_relevance(checks: Sequence[Check]) -> list[Check]:
     """Return the checks that are not valid: invalid ones first, then a node's crash, then the other unknown ones.
 
-    A crash ranks higher because it often causes the other checks to be unknown.
+    A crash ranks higher because it often causes the other checks to be unknown. A checker that only lacked input ranks
+    last, because another check says why.
     """
     failing = [check for check in checks if check.valid != "valid"]
-    return sorted(failing, key=lambda check: (check.valid != "invalid", not check.shows_bug))
+    return sorted(
+        failing, key=lambda check: (check.valid != "invalid", not check.shows_bug, _lacks_input(check))
+    )
+
+
+def _lacks_input(check: Check) -> bool:
+    return check.code in ("no-success", "nothing-to-check") and check.name != "stats"
 
 
 def anomaly_of(check: Check) -> str:
@@ -127,6 +150,8 @@ def anomaly_of(check: Check) -> str:
     details = check.details
     if "anomaly" in details:
         return str(details["anomaly"])
+    if check.code:
+        return check.code
     evidence: Sequence[str] = details.get("evidence", ())
     if check.valid == "invalid" and details.get("model"):  # a violation of a model that has no specific name
         return UNCLASSIFIED

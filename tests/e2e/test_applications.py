@@ -133,9 +133,11 @@ def test_the_failover_is_measured_on_a_cluster_that_has_settled(run, tmp_path, m
 
 @LONG
 @pytest.mark.parametrize(("adapter", "code"), [("Shop", 1), ("Declared", 0)])
-def test_verify_accepts_only_declared_delays(cli, adapter, code):
-    done = cli("verify", f"{FILE}:{adapter}", "--cluster", "virtual")
+def test_verify_accepts_only_declared_delays(cli, adapter, code, tmp_path):
+    done = cli("verify", f"{FILE}:{adapter}", "--cluster", "virtual", cwd=tmp_path)
     assert (done.returncode, "settle_s" in done.stdout) == (code, bool(code)), done.stdout
+    logs = [folder for folder in tmp_path.glob("store/verify-*") if folder.name in done.stdout]
+    assert bool(logs) == ("the server may be at fault" in done.stdout) == bool(code)
 
 
 def test_roles_alone_do_not_change_the_plan_of_a_database():

@@ -10,10 +10,11 @@ import pytest
 
 from splitbrain.checkers.plugins import own_code
 from splitbrain.harness import plan as plans
+from splitbrain.harness.campaign.tally import GIVEN_UP_AFTER
 from splitbrain.harness.config import Config
 from splitbrain.harness.nightly import night as nights
 from splitbrain.harness.nightly import recheck, reports, settings
-from splitbrain.harness.nightly.findings import GIVEN_UP_AFTER, Finding, Night, SuiteCampaign
+from splitbrain.harness.nightly.findings import Finding, Night, SuiteCampaign
 from splitbrain.harness.nightly.settings import Suite
 from splitbrain.harness.record.files import try_lock
 from splitbrain.harness.reproduce import corpus, evidence, trials

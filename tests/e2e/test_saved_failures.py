@@ -21,6 +21,7 @@ from splitbrain.harness.nightly import night as nights
 from splitbrain.harness.nightly import recheck
 from splitbrain.harness.reproduce.evidence import Evidence
 from splitbrain.harness.run.roles import Roles
+from splitbrain.harness.subjects import base
 from splitbrain.nemesis.live.nemesis import Nemesis
 from splitbrain.nemesis.plan.faults import Kill
 from splitbrain.nemesis.plan.schedule import FaultEvent
@@ -126,6 +127,16 @@ def test_other_jobs_leave_a_failure_alone_and_it_can_be_accepted(night):
     assert night("--shard", "2/2") == night("--suite", "healthy") == (0, [])
     code, (accepted,) = night(runs=30, more=f'[accept]\n{json.dumps(found["signature"])} = "issue 12"\n')
     assert (code, accepted["state"], accepted["accepted"]) == (0, "known", "issue 12")
+
+
+@pytest.mark.integration
+@pytest.mark.usefixtures("short_measurement")
+def test_an_accepted_failure_does_not_hide_another_of_the_same_run(night, monkeypatch):
+    _, (found,) = night(runs=30)
+    signatures, other = base.signatures, "set: lost (rare)"
+    monkeypatch.setattr(base, "signatures", lambda *arguments: (*signatures(*arguments), other))
+    code, findings = night(runs=30, more=f'[accept]\n{json.dumps(found["signature"])} = "issue 12"\n')
+    assert (code, [finding["signature"] for finding in findings if not finding["accepted"]]) == (1, [other])
 
 
 @pytest.mark.integration

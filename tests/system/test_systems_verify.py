@@ -126,7 +126,9 @@ def verified(tmp_path_factory):
             pytest.skip("no redis-server; on Debian: apt-get install redis-server")
         system = name if name.startswith("etcd") else f"{file}:{name}"
         command = [sys.executable, "-m", "splitbrain", "verify", system, "--json"]
-        done = subprocess.run(command, capture_output=True, text=True, check=False, timeout=400)
+        done = subprocess.run(
+            command, capture_output=True, text=True, check=False, timeout=400, cwd=file.parent
+        )
         findings = json.loads(done.stdout.splitlines()[-1])["findings"]
         wrong = {one["what"]: one["why"] for one in findings if one["result"] == "wrong"}
         assert done.returncode == (1 if wrong else 0), done.stderr

@@ -77,7 +77,13 @@ def check_log(history: History, *, whole: bool = False) -> Verdict:
     ops = parse_operations(history)
     log_index = MessageIndex(ops)
     if log_index.duplicate_send:
-        return Verdict(valid="unknown", checker=NAME, operations=len(ops), cause=log_index.duplicate_send)
+        return Verdict(
+            valid="unknown",
+            code="unsuitable-check",
+            checker=NAME,
+            operations=len(ops),
+            cause=log_index.duplicate_send,
+        )
     _check_messages(log_index, findings)
     _check_offsets(log_index, findings)
     follow_polls(log_index, findings)

@@ -21,11 +21,13 @@ import asyncio
 import re
 import tempfile
 from collections.abc import Callable, Coroutine, Sequence
+from dataclasses import replace
 from pathlib import Path
 from typing import Any, TypeVar
 
 from splitbrain.harness import workloads
-from splitbrain.harness.clusters.base import MessageListener
+from splitbrain.harness.clusters.base import MessageListener, Observations
+from splitbrain.harness.clusters.logged_exceptions import commonest_exceptions
 from splitbrain.harness.clusters.maelstrom.guard import Guard
 from splitbrain.harness.clusters.maelstrom.journal import Journal
 from splitbrain.harness.clusters.maelstrom.network import MessageNetwork
@@ -121,6 +123,8 @@ class MaelstromCluster(SimulatedCluster[Any]):
         self._workload = workload
         self._command = command
         self._run_dir = run_dir
+        self._logs: set[Path] = set()
+        self._node_errors = ""  # read before temporary logs are removed
         self._scratch: tempfile.TemporaryDirectory[str] | None = None
         self._guard = Guard()  # kills the nodes if the harness itself is killed
         self._listeners: list[Listener] = []
@@ -190,6 +194,7 @@ class MaelstromCluster(SimulatedCluster[Any]):
             self._kill_process(machine)
         self._guard.close()
         self.journal.close()
+        self._node_errors = commonest_exceptions(sorted(self._logs))
         if self._scratch is not None:
             self._scratch.cleanup()
             self._scratch = None
@@ -214,9 +219,9 @@ class MaelstromCluster(SimulatedCluster[Any]):
         waiting = []
         logs = self._log_directory()
         for machine in machines:
-            new_process = machine.live_process = self.pace.start(
-                machine, self._command, logs / f"{machine.name}.log"
-            )
+            log = logs / f"{machine.name}.log"
+            self._logs.add(log)
+            new_process = machine.live_process = self.pace.start(machine, self._command, log)
             self._guard.add(new_process.pid)
             machine.incarnation += 1
             for listener in self._listeners:
@@ -393,6 +398,9 @@ class MaelstromCluster(SimulatedCluster[Any]):
 
     def violations(self) -> None:  # type: ignore[override]  # None stands for "not checked"
         """Return None, since the internal state of these nodes is unknown."""
+
+    def observations(self) -> Observations:
+        return replace(super().observations(), node_errors=self._node_errors)
 
     def facts(self) -> dict[str, Any]:
         """Return the message counts, and how accurate the nodes' timers were."""

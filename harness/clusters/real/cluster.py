@@ -212,6 +212,7 @@ class RealCluster(RealTarget, OptionalFeatures):
             facts=self.facts(),
             replicas=self._replicas(),
             log_matches=self.log_matches(),
+            node_errors=self._patterns.other_exceptions(),
             disk_losses=sorted(losses, key=lambda loss: loss.at_ns),
             events=self._node_events(),
             log_times=self.events.log_times(),

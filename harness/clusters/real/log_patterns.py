@@ -14,6 +14,7 @@ import re
 from collections.abc import Iterator, Mapping, Sequence
 from typing import BinaryIO
 
+from splitbrain.harness.clusters.logged_exceptions import commonest_exceptions
 from splitbrain.harness.clusters.real.node import RealNode
 from splitbrain.harness.config.credentials.masking import declare_public, mask
 from splitbrain.harness.record.facts import LogMatch
@@ -73,6 +74,10 @@ class LogPatterns:
                 log_errors.append(f"{node.log} cannot be searched: {error.strerror}")
         return log_errors[0] if log_errors and all(match.is_excused for match in matches) else matches
 
+    def other_exceptions(self) -> str:
+        """Quote the commonest exceptions that match no pattern."""
+        return commonest_exceptions((node.log for node in self._nodes.values()), self._patterns)
+
     def _matches(self, node: str, file: BinaryIO, base: int = 0) -> Iterator[LogMatch]:
         """Yield the matches in `file`, which holds the node's log from the byte offset `base` on."""
         counts = {True: 0, False: 0}  # the matches so far, by whether they are excused
@@ -88,7 +93,10 @@ class LogPatterns:
                 # `shown` is the line around the match, and `message` is the line from the match on.
                 shown = masked[max(0, start - SHOWN_CHARS // 2) :][:SHOWN_CHARS]
                 message = masked[start:][:SHOWN_CHARS]
-                yield LogMatch(node, line_number, message, (shown, *_peek(file)), is_excused, offset)
+                following = _peek(file)
+                if message.rstrip().endswith(":"):  # as in Rust, the message is on the next line
+                    message = f"{message.rstrip()} {next(filter(None, following), '').strip()}".rstrip()
+                yield LogMatch(node, line_number, message, (shown, *following), is_excused, offset)
             if counts[False] == MATCHES_MAX:  # enough unexcused matches
                 return
 

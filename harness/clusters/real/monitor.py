@@ -20,6 +20,7 @@ from collections.abc import Callable, Sequence
 from typing import Any, cast
 
 from splitbrain.harness.clusters.base import RefusedError
+from splitbrain.harness.clusters.logged_exceptions import commonest_exceptions
 from splitbrain.harness.clusters.real import leaders
 from splitbrain.harness.clusters.real.access import NodeAccess
 from splitbrain.harness.clusters.real.events import EventStream
@@ -279,9 +280,10 @@ class Monitor:
                 )
             wait.report(problem)
             await asyncio.sleep(self.readiness.poll_s)
+        errors = commonest_exceptions(node.log for node in self._nodes.values())
         raise SetupError(
             f"cluster {config.cluster!r}: {problem} within {timeout_s:g} s{self._machines.limits.hint()}; "
-            f"see the logs in {logs}"
+            f"{errors and f'exceptions of the nodes: {errors}; '}see the logs in {logs}"
         )
 
     def _new_wait(self) -> Wait:

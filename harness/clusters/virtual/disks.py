@@ -29,6 +29,7 @@ from typing import Any
 
 from splitbrain.harness.clusters.virtual.host import Host
 from splitbrain.harness.errors import CutShort
+from splitbrain.harness.record.facts import MAPPED_FILE
 from splitbrain.nemesis.discards import summarize
 from splitbrain.nemesis.linux.fuse.journal import RENAME_EXCHANGE, Journal
 from splitbrain.nemesis.linux.power import Loss
@@ -339,7 +340,7 @@ class VirtualDisk:
         """
         self.abort()
         missed_writes = [
-            f"mmap on {name}"
+            MAPPED_FILE + name
             for name in self._mapped_files
             if not any(map(Path(name).match, self._volatile_files))
         ]

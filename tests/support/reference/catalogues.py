@@ -9,6 +9,7 @@ from random import Random
 from msgspec.structs import replace
 
 from splitbrain import Config, Plan, draw_plan
+from splitbrain.checkers.verdict.unknown import REASONS
 from splitbrain.harness.cli import parser
 from splitbrain.harness.clusters.registry import CLUSTERS, provider_of
 from splitbrain.harness.commands import COMMANDS, HIDDEN
@@ -45,6 +46,10 @@ def _setting_row(row: Setting) -> tuple[str, ...]:
     default = "" if row.default is None else code(json.dumps(row.default))
     condition = f"on {' or '.join(map(code, row.clusters))}: " if row.clusters else ""
     return code(row.name), code(row.flag), default, row.allowed, condition + row.help
+
+
+def unknown_codes() -> Iterator[str]:
+    yield table(("code", "cause", "what to do"), ((code(name), *reason) for name, reason in REASONS.items()))
 
 
 def commands() -> Iterator[str]:

@@ -274,10 +274,7 @@ def test_a_kind_that_never_succeeded_is_no_pass():
     ):
         assert check_stats(History.of(lines)).valid == expected
     stats = check_stats(History.of(FINE[:5]))
-    assert (
-        stats.cause
-        == "no read ever succeeded (0 ok, 0 fail, 1 info); check the clients' errors, or run for longer"
-    )
+    assert stats.cause == "no read ever succeeded (0 ok, 0 fail, 1 info); run for longer"
     assert merge([stats, check_linearizable(FINE[:5], "register")]).valid == "unknown"
     with pytest.raises(HistoryError, match="more completions than invocations"):
         check_stats(History.of(FINE[1:]))

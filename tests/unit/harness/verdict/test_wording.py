@@ -64,7 +64,7 @@ CASES = [
     (
         judge.check_operations([Op(0, 0, 0, "invoke", "read"), Op(1, 1, 0, "fail", "read")]),
         "no-success",
-        "stats: unknown: outcomes of operations, # operation",
+        "stats: no-success",
     ),
     (
         replicas("a", "b"),
