@@ -112,6 +112,7 @@ def _invalid_verdict(verdict: Verdict, violations: Sequence[Violation], history:
         at=tuple(sorted({violation.at for violation in violations})),
         anomalies=dict(sorted(Counter(violation.name for violation in violations).items())),
         figure=shown[0].figure(),
+        proof=tuple(member.call.invoke.index for member in shown[0].members),
         reason=shown[0].sentence,
     )
 

@@ -10,6 +10,9 @@ A violation is classified by the operation whose completion made the history of 
 
 A client cannot distinguish a stale read from the first sign of a lost write, so "lost write" needs proof, and "stale
 read" is the default. Models other than registers get the name of the operation: "impossible dequeue".
+
+A search stops at a key's first violation. If that is a stale read, the key is searched again without the reads that
+could only be stale, so that it hides nothing worse.
 """
 
 from __future__ import annotations
@@ -19,8 +22,8 @@ from dataclasses import dataclass, replace
 from itertools import takewhile
 from typing import Any
 
-from splitbrain.checkers.history import History, Op, Operation
-from splitbrain.checkers.history.values import freeze
+from splitbrain.checkers.history import READS, History, Op, Operation
+from splitbrain.checkers.history.values import KEY_CHARS, freeze, show
 from splitbrain.checkers.linear.first_violation import first_violations
 from splitbrain.checkers.models import Model, Register, effect_of, reaches_of
 from splitbrain.checkers.models.effects import Effect
@@ -42,7 +45,7 @@ _SEARCHED_EVENTS = 500
 
 @dataclass(frozen=True, slots=True)
 class Anomaly:
-    """The first violation of one key.
+    """A violation of one key.
 
     Attributes:
         name: the kind of anomaly.
@@ -50,12 +53,14 @@ class Anomaly:
         index: `Op.index` of the completion that made the key's history impossible.
         label: a more precise phrase for the headline, such as "impossible cas" for a "lost write"; "" to use `name`.
             `name` itself must stay as it is, because stored results use it to recognize the same failure again.
+        ignored: the invocation indexes of the reads that must be left out for this to be the key's first violation.
     """
 
     name: str
     key: Any
     index: int
     label: str = ""
+    ignored: frozenset[int] = frozenset()
 
 
 def find_anomalies(
@@ -66,7 +71,7 @@ def find_anomalies(
     load_end_ns: int | None = None,
     keys: Collection[str] | None = None,
 ) -> list[Anomaly]:
-    """Classify the first violation of each key; the most severe kind comes first, then the earliest violation.
+    """Classify the violations of each key; the most severe kind comes first, then the earliest violation.
 
     Args:
         ops: the history.
@@ -78,7 +83,56 @@ def find_anomalies(
     """
     history = ops if isinstance(ops, History) else History.of(ops)
     failing_completions = first_violations(history, model, configurations=configurations, keys=keys)
-    return _classify(failing_completions, history, model, load_end_ns)
+    anomalies = _classify(failing_completions, history, model, load_end_ns)
+    return _with_hidden(anomalies, history, model, configurations, load_end_ns, (*READS, "cas"))
+
+
+def _with_hidden(
+    anomalies: list[Anomaly],
+    history: History,
+    model: Model,
+    configurations: int,
+    load_end_ns: int | None,
+    suspects: Collection[str],
+) -> list[Anomaly]:
+    """Add the worse violations behind stale reads. A key is searched only if an operation in `suspects` remains."""
+    stale_keys = {anomaly.key for anomaly in anomalies if anomaly.name == STALE_READ}
+    if not stale_keys or not isinstance(model, Register):
+        return anomalies
+    ignored = _possibly_stale(history, stale_keys, model, load_end_ns)
+    keys = stale_keys & {
+        o.key for o in history.operations if o.f in suspects and o.invoke_index not in ignored
+    }
+    if not keys:
+        return anomalies
+    labels = {show(key, KEY_CHARS) for key in keys}
+    completions = first_violations(
+        history, model, configurations=configurations, keys=labels, ignored=ignored
+    )
+    hidden = [
+        replace(anomaly, ignored=ignored) for anomaly in _classify(completions, history, model, load_end_ns)
+    ]
+    return sorted([*anomalies, *hidden], key=_rank)
+
+
+def _possibly_stale(
+    history: History, keys: Collection[Any], model: Register, load_end_ns: int | None
+) -> frozenset[int]:
+    """Return the invocation indexes of the operations on these keys that can be no worse than a stale read."""
+    operations = [operation for operation in history.operations if operation.key in keys]
+    last = {operation.key: operation for operation in operations}
+    written = {(key, model.start) for key in keys}
+    written |= {(o.key, value) for o in operations for value in _values_written(o, model)}
+    return frozenset(
+        o.invoke_index
+        for o in operations
+        if o.status == "mismatch"
+        or (
+            o.f in READS
+            and (o.key, o.result) in written
+            and not _is_final(o, last[o.key], model, load_end_ns)
+        )
+    )
 
 
 def anomalies_of(
@@ -103,7 +157,11 @@ def anomalies_of(
         for operation in excerpt.history.operations
         if operation.invoke_index == verdict.failing_index and operation.complete_index is not None
     }
-    return _classify(failing_completions, excerpt.history, model, None)
+    anomalies = _classify(failing_completions, excerpt.history, model, None)
+    if not has_whole_keys:
+        return anomalies
+    # A read that remains is nearly always a violation, and so worth a long search; a cas is not.
+    return _with_hidden(anomalies, excerpt.history, model, CONFIGURATIONS_MAX, None, READS)
 
 
 def classify_counterexample(
@@ -149,7 +207,7 @@ def _classify(
             if read := _doomed_read(failing, history, model):
                 label = f"impossible {read.f}"
         anomalies.append(Anomaly(name, key, index, label))
-    return sorted(anomalies, key=lambda anomaly: (_severity(anomaly.name), anomaly.index))
+    return sorted(anomalies, key=_rank)
 
 
 def with_names(verdict: Verdict, anomalies: Sequence[Anomaly]) -> Verdict:
@@ -175,8 +233,9 @@ def _doomed_read(failing: Operation, history: History, model: Model) -> Operatio
     return next((read for read in reads if (read.ret or 0) > (failing.ret or 0)), None)
 
 
-def _severity(name: str) -> int:
-    return _BY_SEVERITY.index(name) if name in _BY_SEVERITY else len(_BY_SEVERITY)
+def _rank(anomaly: Anomaly) -> tuple[int, int]:
+    severity = _BY_SEVERITY.index(anomaly.name) if anomaly.name in _BY_SEVERITY else len(_BY_SEVERITY)
+    return severity, anomaly.index
 
 
 def _register_anomaly(failing: Operation, history: History, model: Register, load_end_ns: int | None) -> str:
@@ -186,12 +245,20 @@ def _register_anomaly(failing: Operation, history: History, model: Register, loa
         return LOST_WRITE if failing.status == "ok" else STALE_READ
     if failing.result not in _written_before(failing, history, model):
         return FAILED_WRITE if _has_failed_write(history, failing) else NEVER_WRITTEN
+    last = next(operation for operation in reversed(history.operations) if operation.key == failing.key)
+    return LOST_WRITE if _is_final(failing, last, model, load_end_ns) else STALE_READ
+
+
+def _is_final(read: Operation, last: Operation, model: Register, load_end_ns: int | None) -> bool:
+    """Whether this is a final read, as `find_anomalies` defines it. `last` is the last operation on its key."""
     if load_end_ns is None:
-        last = next(operation for operation in reversed(history.operations) if operation.key == failing.key)
-        is_final = failing is last and failing.result == model.start
-    else:
-        is_final = failing.call_ns is not None and failing.call_ns > load_end_ns
-    return LOST_WRITE if is_final else STALE_READ
+        return read is last and read.result == model.start
+    return read.call_ns is not None and read.call_ns > load_end_ns
+
+
+def _values_written(operation: Operation, model: Register) -> tuple[Any, ...]:
+    code = model.register_code(operation)  # such as ("write", value) or ("cas", expected, value)
+    return code[-1:] if code is not None and code[0] in ("write", "cas") else ()
 
 
 def _written_before(failing: Operation, history: History, model: Register) -> set[Any]:
@@ -200,9 +267,7 @@ def _written_before(failing: Operation, history: History, model: Register) -> se
     written = {model.start}
     for operation in history.operations:
         if operation.key == failing.key and operation is not failing and operation.call < failing.ret:
-            code = model.register_code(operation)  # such as ("write", value) or ("cas", expected, value)
-            if code is not None and code[0] in ("write", "cas"):
-                written.add(code[-1])
+            written.update(_values_written(operation, model))
     return written
 
 

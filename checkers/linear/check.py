@@ -174,6 +174,7 @@ class Check:
             unknown_keys=tuple(show(key, KEY_CHARS) for key in self.keys if key in self.undecided),
             evidence=explanation.lines if explanation else (),
             figure=explanation.figure if explanation else None,
+            proof=explanation.proof if explanation else (),
             failing_index=explanation.failing_index if explanation else None,
             core=explanation.core if explanation else None,
             notes=(*self.history.notes, *self.notes, *remarks_of(self.model)),
@@ -576,7 +577,7 @@ class Check:
         return explain(operations, self.model, key, outcome)
 
     def _explain_blocked(self, key: Hashable) -> Explanation:
-        """Explain a verdict of the graph checker: by a minimal counterexample, else by the completion that fails."""
+        """Explain a verdict of the graph checker: by a minimal counterexample, else by the prefix that fails."""
         from splitbrain.checkers.linear.explain import explain, explain_with_reason, failed_search  # noqa: PLC0415  (rule 2)
 
         operations, blocked = self.operations(key), self.blocked[key]
@@ -587,7 +588,9 @@ class Check:
             f"no order of the operations up to index {blocked.complete_index} explains the result of "
             f"operation [{blocked.invoke_index}]"
         )
-        return explain_with_reason([blocked], self.model, key, len(operations), [why], summary=why)
+        prefix = [operation for operation in operations if operation.call <= (blocked.ret or 0)]
+        explanation = explain_with_reason(prefix, self.model, key, len(operations), [why], summary=why)
+        return replace(explanation, failing_index=blocked.invoke_index)
 
     def _explain_clash(self, key: Hashable) -> Explanation:
         """Explain a clash of zones. For a long key, only the clashing operations are decoded."""

@@ -144,7 +144,7 @@ def _confirmed(verdict: Verdict, history: History, model: Model, scope: Confirma
         keys=len(groups),
         confirmed_keys=decided_count,
         scope=scope,
-        counterexample=is_refuted if failing_keys else None,
+        counterexample=is_refuted if failing_keys and verdict.figure else None,
         reason="" if decided_count == len(groups) else "its search reached its limit",
     )
     return replace(verdict, confirmation=confirmation)

@@ -20,20 +20,27 @@ SECONDS_MAX = 3600.0
 
 
 def first_violations(
-    history: History, model: Model, *, configurations: int, keys: Collection[str] | None = None
+    history: History,
+    model: Model,
+    *,
+    configurations: int,
+    keys: Collection[str] | None = None,
+    ignored: Collection[int] = (),
 ) -> dict[Hashable, int]:
     """Return, for each failing key, the `Op.index` of the completion that made its history impossible.
 
     `configurations` limits the search of each key: it is the number of search states that may be visited. A key that
     cannot be decided within that limit is omitted. If `keys` is given, in the notation of `Verdict.failing_keys`, only
-    those keys are searched.
+    those keys are searched. `ignored` has the invocation indexes of reads to leave out.
     """
     history, model = as_register(history, validate_model(model))
 
     def search_each_key(ordered: History) -> dict[Hashable, int]:
         # `retrying` calls `_fails_at` again if the search discovers a new trait of the model (`NewTraitError`).
         indexes = {
-            key: retrying(_fails_at, operations, model, configurations)
+            key: retrying(
+                _fails_at, [o for o in operations if o.invoke_index not in ignored], model, configurations
+            )
             for key, operations in groups_of(ordered, model).items()
             if keys is None or show(key, KEY_CHARS) in keys
         }

@@ -99,7 +99,9 @@ class OrderCheck:
         )
         key = None if len(counterexample) > 1 else self._conflicting_keys[0]
         explanation = explain_with_reason(shown, self._model, key, verdict.operations, [why], summary=why)
-        return replace(verdict, evidence=explanation.lines, figure=explanation.figure)
+        return replace(
+            verdict, evidence=explanation.lines, figure=explanation.figure, proof=explanation.proof
+        )
 
     def _shrink(self, counterexample: Groups, deadline_s: float) -> Groups:
         """Weaken ever smaller chunks of operations, reads and late ones first, while the rest has no order."""

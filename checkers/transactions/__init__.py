@@ -18,7 +18,7 @@ Input rules
 
 from __future__ import annotations
 
-from collections.abc import Hashable, Sequence
+from collections.abc import Hashable, Iterable, Sequence
 from dataclasses import dataclass, field
 from typing import Any
 
@@ -94,9 +94,18 @@ class Anomalies:
         """Record an anomaly that has no figure."""
         self.note(Anomaly(name, at, lines))
 
-    def add_among(self, name: str, at: int, message: str, *transactions: Transaction) -> None:
-        """Record an anomaly that these transactions prove."""
-        proof = tuple(transaction.call.invoke.index for transaction in transactions)
+    def add_among(
+        self,
+        name: str,
+        at: int,
+        message: str,
+        *transactions: Transaction,
+        updates: Iterable[Transaction | None] = (),
+    ) -> None:
+        """Record an anomaly that these transactions show. `updates` wrote the values concerned, and join the proof."""
+        proof = tuple(
+            transaction.call.invoke.index for transaction in (*transactions, *updates) if transaction
+        )
         self.note(Anomaly(name, at, (message, *map(shown, transactions)), proof=proof))
 
     def note(self, anomaly: Anomaly) -> None:

@@ -39,7 +39,7 @@ from splitbrain.checkers.transactions import (
 from splitbrain.checkers.transactions.columns import Columns, columns_of
 from splitbrain.checkers.transactions.cycles import Edge
 from splitbrain.checkers.transactions.events import from_events
-from splitbrain.checkers.transactions.graph import PROCESS, REALTIME, RW
+from splitbrain.checkers.transactions.graph import PROCESS, REALTIME, RW, WW
 from splitbrain.checkers.transactions.isolation import (
     CYCLES,
     SUFFIXES,
@@ -404,9 +404,17 @@ class _Check:
             keys = self.versions.columns.keys
             for weak_violation in weakest:
                 name = self._name(weak_violation)
+                anomaly = cycle_anomaly(name, weak_violation.proof, self.transactions, self.data.reason, keys)
                 self.findings.note(
-                    cycle_anomaly(name, weak_violation.proof, self.transactions, self.data.reason, keys)
+                    replace(anomaly, proof=(*anomaly.proof, *self._order_readers(weak_violation)))
                 )
+
+    def _order_readers(self, violation: Violation) -> list[int]:
+        """Return the invocation indexes of the reads that show the order of the appends in a violation's cycles."""
+        longest = self.versions.longest
+        keys = {edge.key for step in violation.proof for edge in step.cycle if edge.kind == WW}
+        readers = {longest[key] for key in keys} - {-1} if len(longest) else set()
+        return [self.transactions[reader].call.invoke.index for reader in sorted(readers)]
 
     def _weakest(self, violation: Violation) -> Iterable[Violation]:
         """Recheck the transactions of a violation, and return their violations of the weakest levels."""

@@ -121,6 +121,7 @@ class Lists:
                 "duplicate-elements",
                 transaction,
                 f"a read of key {key} contains the element {show_value(duplicate)} twice",
+                self._writer(key_number, duplicate),
             )
         for element in elements:
             if element in later_appends:
@@ -165,7 +166,11 @@ class Lists:
             transaction, other = self.transactions[txn_number], self.transactions[longest_reader]
             at = max(transaction.call.complete.index, other.call.complete.index)
             message = f"no order of the appends to key {key} explains both reads"
-            self.findings.add_among("incompatible-order", at, message, transaction, other)
+            differing = next(
+                (pair for pair in zip(elements, longest_list, strict=False) if pair[0] != pair[1]), ()
+            )
+            writers = [self._writer(key_number, element) for element in differing]
+            self.findings.add_among("incompatible-order", at, message, transaction, other, updates=writers)
 
     def _check_append_order(self, txn_number: int) -> None:
         """Check that each key's longest list contains the transaction's appends in order, and skips none of them.
@@ -232,7 +237,15 @@ class Lists:
                         f"in key {key}, the element {show_value(element)} follows {show_value(aborted)}, "
                         "which a failed transaction appended"
                     )
-                    self._note("dirty-update", self.transactions[txn_number], message, writer)
+                    reader = self.transactions[txn_number]
+                    self.findings.add_among(
+                        "dirty-update",
+                        reader.call.complete.index,
+                        message,
+                        reader,
+                        writer,
+                        updates=[self._writer(key_number, aborted)],
+                    )
                     break
 
     def _note(

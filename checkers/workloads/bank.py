@@ -22,7 +22,7 @@ from splitbrain.checkers.history import History
 from splitbrain.checkers.history.amounts import Amount, exact, is_amount, rounding_error
 from splitbrain.checkers.history.calls import Call, calls_of, hashable, unknown_form
 from splitbrain.checkers.verdict import Verdict
-from splitbrain.checkers.workloads.findings import Findings, format_values
+from splitbrain.checkers.workloads.findings import Findings, format_values, updates_behind
 
 NAME = "bank"
 #: The total of Jepsen's bank test.
@@ -63,7 +63,9 @@ def check_bank(
                 f"correct, pass --checker bank:total={total}"
             )
     for call in reads:
-        _check_read(call, findings, exact(total), accounts, negative=negative)
+        if anomaly := _anomaly_of(call, exact(total), accounts, negative=negative):
+            name, message = anomaly
+            findings.add(name, call.complete.index, message, proof=updates_behind(call, calls))
     if "negative-value" in findings.examples:
         notes.append("if balances may be negative, pass --checker bank:negative=true")
     keys = {hashable(call.key) for call in calls}
@@ -106,10 +108,10 @@ def _rounding_tolerance(balances: dict[str, Any]) -> Amount:
     return sum(map(rounding_error, balances.values()))
 
 
-def _check_read(call: Call, findings: Findings, total: Amount, accounts: int, *, negative: bool) -> None:
+def _anomaly_of(call: Call, total: Amount, accounts: int, *, negative: bool) -> tuple[str, str] | None:
+    """Return the name and the message of a read's anomaly, if it has one."""
     balances = _balances_read(call)
     read_total, tolerance = _sum(balances), _rounding_tolerance(balances)
-    at = call.complete.index
     read_text = f"the read {call.span} of process {call.process}" + (
         f" on key {call.key}" if call.key is not None else ""
     )
@@ -117,30 +119,29 @@ def _check_read(call: Call, findings: Findings, total: Amount, accounts: int, *,
         name for name in balances if accounts and name not in {str(n) for n in range(accounts)}
     ]
     if unknown_accounts:
-        findings.add(
+        return (
             "unexpected-key",
-            at,
             f"{read_text} returned accounts that do not exist: [{format_values(unknown_accounts)}]",
         )
-    elif read_total is None:
-        findings.add(
+    if read_total is None:
+        return (
             "null-balance",
-            at,
             f"{read_text} returned a balance that is not a number; balances by account: {_format_balances(balances)}",
         )
-    elif not -tolerance <= read_total - total <= tolerance:
-        findings.add(
+    if not -tolerance <= read_total - total <= tolerance:
+        return (
             "wrong-total",
-            at,
-            f"{read_text} returned balances that add up to {read_total}, not {total}; balances "
-            f"by account: {_format_balances(balances)}",
+            (
+                f"{read_text} returned balances that add up to {read_total}, not {total}; balances "
+                f"by account: {_format_balances(balances)}"
+            ),
         )
-    elif not negative and min(balances.values(), default=0) < -tolerance:
-        findings.add(
+    if not negative and min(balances.values(), default=0) < -tolerance:
+        return (
             "negative-value",
-            at,
             f"{read_text} returned a negative balance; balances by account: {_format_balances(balances)}",
         )
+    return None
 
 
 def _format_balances(balances: dict[str, Any]) -> str:

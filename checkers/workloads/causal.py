@@ -25,7 +25,8 @@ Rules
 from __future__ import annotations
 
 from bisect import bisect_right
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
+from itertools import pairwise
 from typing import Any
 
 from splitbrain.checkers.history import History
@@ -89,7 +90,7 @@ class _CausalOrder:
     def prepare(self) -> str:
         """Add the edges of process order and from writes to their reads. Return why the verdict is unknown, or ""."""
         aborted = {
-            (hashable(c.key), hashable(c.argument))
+            (hashable(c.key), hashable(c.argument)): c
             for c in self._all_calls
             if c.f == "write" and c.status == "fail"
         }
@@ -135,7 +136,7 @@ class _CausalOrder:
             self._link_read(node, aborted)
         return "" if reads else "no read succeeded: there is nothing to check"
 
-    def _link_read(self, node: int, aborted: set[tuple[Any, Any]]) -> None:
+    def _link_read(self, node: int, aborted: dict[tuple[Any, Any], Call]) -> None:
         """Add the edge from a read's writer to the read, or report that its value has no writer."""
         call = self.calls[node]
         key, value = hashable(call.key), hashable(call.result)
@@ -149,7 +150,9 @@ class _CausalOrder:
         anomaly = "aborted-read" if is_aborted else "thin-air-read"
         reason = "but the write of that value failed" if is_aborted else "but no client wrote that value"
         message = f"{self._describe(node)} returned {format_values([value])} from key {format_values([key])}, {reason}"
-        self._findings.add(anomaly, call.complete.index, message)
+        self._findings.add(
+            anomaly, call.complete.index, message, proof=[aborted[key, value]] if is_aborted else ()
+        )
 
     def compute_clocks(self) -> bool:
         """Compute the vector clocks in topological order. If there is a cycle, report it and return False."""
@@ -195,6 +198,24 @@ class _CausalOrder:
         process, position = self._positions[first]
         return first != second and self._clock[second].get(process, -1) >= position
 
+    def _chain(self, *nodes: int) -> Iterator[Call]:
+        """Yield these operations, each a cause of the next, and the writes and reads that link their processes."""
+        yield from (self.calls[node] for node in nodes)
+        for cause, effect in pairwise(nodes):
+            node = cause
+            while self._positions[node][0] != self._positions[effect][0]:
+                # `check_conflicts` adds edges that are not causal.
+                onward = [
+                    n
+                    for n in self._successors[node]
+                    if self._is_cause_of(node, n) and (n == effect or self._is_cause_of(n, effect))
+                ]
+                # Prefer the process of `effect`. Otherwise take the first, which stays in this process if it can.
+                successor = max(onward, key=lambda n: self.calls[n].process == self.calls[effect].process)
+                if self._positions[successor][0] != self._positions[node][0]:
+                    yield from (self.calls[node], self.calls[successor])
+                node = successor
+
     def check_reads(self) -> None:
         """Report reads of a value that one of their causes had overwritten."""
         for node, call in enumerate(self.calls):
@@ -213,7 +234,7 @@ class _CausalOrder:
                     "write-co-init-read",
                     call.complete.index,
                     message,
-                    proof=[self.calls[preceding_writes[0]]],
+                    proof=self._chain(preceding_writes[0], node),
                 )
                 continue
             writer = self._writer.get((key, value), -1)  # -1 for the initial value
@@ -234,19 +255,13 @@ class _CausalOrder:
                     "write-co-read",
                     call.complete.index,
                     message,
-                    proof=[self.calls[writer], self.calls[overwriter]],
+                    proof=self._chain(writer, overwriter, node),
                 )
 
     def check_conflicts(self) -> None:
         """Report writes of one key that the reads put into contradictory orders."""
-        # A read that returned one write's value puts that write after all other writes of the key among its causes.
-        for node, call in enumerate(self.calls):
-            if call.f == "read" and not self._is_initial(call.result):
-                key = hashable(call.key)
-                writer = self._writer[key, hashable(call.result)]
-                for other in self._last_writes(node, key):
-                    if other != writer:
-                        self._successors[other].append(writer)
+        for earlier, later, _ in self._conflicts():
+            self._successors[earlier].append(later)
         cyclic = cyclic_components(self._successors)
         if cyclic:
             writes = [node for node in cyclic[0] if self.calls[node].f == "write"]
@@ -256,8 +271,29 @@ class _CausalOrder:
                 "cyclic-cf",
                 at,
                 f"the reads imply contradictory orders for these writes: {shown}",
-                proof=(self.calls[node] for node in cyclic[0]),
+                proof=self._conflict_proof(cyclic[0]),
             )
+
+    def _conflict_proof(self, cycle: Sequence[int]) -> Iterator[Call]:
+        """Yield the operations of a cycle and, for each conflict in it, a read that orders its two writes."""
+        members = set(cycle)
+        reads: dict[tuple[int, int], int] = {}
+        for earlier, later, read in self._conflicts():
+            if earlier in members and later in members:
+                reads.setdefault((earlier, later), read)
+        yield from (self.calls[node] for node in cycle)
+        for (earlier, _), read in reads.items():
+            yield from self._chain(earlier, read)
+
+    def _conflicts(self) -> Iterator[tuple[int, int, int]]:
+        """Yield two writes of a key, and a read that returned the second although the first is among its causes."""
+        for node, call in enumerate(self.calls):
+            if call.f == "read" and not self._is_initial(call.result):
+                key = hashable(call.key)
+                writer = self._writer[key, hashable(call.result)]
+                for other in self._last_writes(node, key):
+                    if other != writer:
+                        yield other, writer, node
 
     def _is_initial(self, value: Any) -> bool:
         return value is None or hashable(value) == self._initial

@@ -34,6 +34,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from decimal import Decimal
+from itertools import islice
 from typing import Any
 
 import msgspec
@@ -43,7 +44,7 @@ from splitbrain.checkers.history.amounts import Amount, exact, is_between
 from splitbrain.checkers.history.calls import Call, calls_of, hashable
 from splitbrain.checkers.verdict import Verdict
 from splitbrain.checkers.workloads.counters import amount_of, count_read
-from splitbrain.checkers.workloads.findings import Findings, elements_read, format_values
+from splitbrain.checkers.workloads.findings import Findings, elements_read, format_values, updates_behind
 from splitbrain.checkers.workloads.sets import latency_notes
 
 SET = "eventual-set"
@@ -126,6 +127,7 @@ def _check_set(key: Any, calls: Sequence[Call], findings: Findings) -> int:
                 key,
                 read_index,
                 f"seen by another read, but missing from {_describe_read(call)}",
+                proof=islice((other for other, seen in reads if diverged[0] in seen), 1),
                 updates=calls,
             )
             checked += sum(at < call.call for at in acknowledged.values()) + len(diverged)
@@ -172,7 +174,7 @@ def check_eventual_counter(history: History) -> Verdict:
                     f"{_describe_read(call)}{for_key} returned {format_values([value])}, "
                     f"which is impossible: {sums}"
                 )
-                findings.add("wrong-sum", call.complete.index, message)
+                findings.add("wrong-sum", call.complete.index, message, proof=updates_behind(call, calls))
     cause = _unknown_cause(groups, "" if added else "nothing was added") or undecided
     return findings.verdict(
         COUNTER,

@@ -22,7 +22,7 @@ from splitbrain.checkers.history.amounts import Amount, exact, is_amount, is_bet
 from splitbrain.checkers.history.calls import Call, calls_of, hashable, unknown_form
 from splitbrain.checkers.history.values import show
 from splitbrain.checkers.verdict import Verdict
-from splitbrain.checkers.workloads.findings import Findings, format_values
+from splitbrain.checkers.workloads.findings import Findings, format_values, updates_behind
 
 COUNTER = "counter"
 UNIQUE_IDS = "unique-ids"
@@ -60,6 +60,7 @@ def check_counter(history: History) -> Verdict:
                     f"the read {call.span} of process {call.process}{on_counter} returned "
                     f"{format_values([value])}, but "
                     f"the value must have been {low if low == high else f'between {low} and {high}'}",
+                    proof=updates_behind(call, calls),
                 )
     cause = "" if calls_by_key else "the history has no counter operations: there is nothing to check"
     notes = (

@@ -18,6 +18,7 @@ from splitbrain.checkers.verdict import Verdict
 from splitbrain.checkers.verdict.words import counted
 
 EVIDENCE_LINES = 20  # in one verdict
+UPDATES_MAX = 4  # in the proof of a wrong sum, which all earlier updates contribute to
 EXAMPLES_MAX = 3  # of each anomaly
 _ELEMENTS_SHOWN = 8  # the number of elements that a message lists
 _ELEMENT_CHARS = 40  # the length to which each is truncated
@@ -75,7 +76,7 @@ class Findings:
                     operation.invoke.index if isinstance(operation, Call) else operation.index
                     for operation in proof
                 )
-                self.proofs[name] = (at, sentence), (*others, at)
+                self.proofs[name] = (at, sentence), (*dict.fromkeys(others), at)
 
     def add_elements(
         self,
@@ -152,6 +153,24 @@ class Findings:
 def updates_of(element: Hashable, calls: Iterable[Call]) -> Iterator[Call]:
     """Yield the operations that have this element as their argument."""
     return (call for call in calls if call.argument is not None and hashable(call.argument) == element)
+
+
+def updates_behind(read: Call, calls: Sequence[Call]) -> Iterator[Call]:
+    """Yield the context of a read with a wrong sum: the previous read of its key, and the updates that may be at fault.
+
+    Those are the updates between both reads, or else earlier ones. Of more than `UPDATES_MAX`, the slowest are
+    preferred, because they are the most likely to have met a fault.
+    """
+    earlier = [call for call in calls if call.key == read.key and call.call < (read.ret or 0)]
+    reads = [
+        call for call in earlier if call.f == read.f and call.status == "ok" and (call.ret or 0) < read.call
+    ]
+    yield from reads[-1:]
+    since = reads[-1].invoke.index if reads else -1
+    updates = [call for call in earlier if call.f not in ("read", read.f)]
+    recent = [call for call in updates if call.complete.index > since] or updates[-UPDATES_MAX:]
+    recent.sort(key=lambda call: (call.status != "fail", call.complete.time_ns - call.invoke.time_ns))
+    yield from recent[-UPDATES_MAX:]
 
 
 def elements_read(call: Call) -> list[Any]:

@@ -25,14 +25,20 @@ from __future__ import annotations
 
 import itertools
 from bisect import bisect_left
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from typing import Any
 
-from splitbrain.checkers.history import History
+from splitbrain.checkers.history import History, is_transaction
 from splitbrain.checkers.history.calls import Call, calls_of, completed_steps, hashable
 from splitbrain.checkers.history.values import show
 from splitbrain.checkers.verdict import Verdict
-from splitbrain.checkers.workloads.findings import Findings, elements_read, format_values, report_unwritten
+from splitbrain.checkers.workloads.findings import (
+    Findings,
+    elements_read,
+    format_values,
+    report_unwritten,
+    updates_of,
+)
 
 LONG_FORK = "long-fork"
 CAUSAL_REVERSE = "causal-reverse"
@@ -80,12 +86,29 @@ def check_long_fork(history: History) -> Verdict:
                     "long-fork",
                     max(smaller.complete.index, larger.complete.index),
                     message,
-                    proof=[smaller, larger],
+                    proof=itertools.chain(
+                        _writes_of(smaller_seen - larger_seen, smaller, calls),
+                        _writes_of(larger_seen - smaller_seen, larger, calls),
+                        [smaller, larger],
+                    ),
                 )
     _report_unwritten(calls, findings)
     compared = any(len(reads) > 1 for reads in groups.values())
     cause = mixed_groups_message if compared else "no group of keys was read twice: there is nothing to check"
     return findings.verdict(LONG_FORK, len(calls), len(groups), cause)
+
+
+def _writes_of(members: frozenset[Any], read: Call, calls: Sequence[Call]) -> Iterator[Call]:
+    """Yield the writes of the first of these members, which the read saw."""
+    member = _ordered(members)[0]
+    if not _is_read_only_txn(read.result):
+        yield from updates_of(member, (call for call in calls if call.key == read.key))
+        return
+    for call in calls:
+        if is_transaction(call.argument) and any(
+            not _is_read(step) and hashable(step[1]) == member for step in call.argument
+        ):
+            yield call
 
 
 def _report_unwritten(calls: Sequence[Call], findings: Findings) -> None:

@@ -23,7 +23,7 @@ from __future__ import annotations
 
 from bisect import bisect_left, bisect_right
 from collections.abc import Sequence
-from itertools import accumulate
+from itertools import accumulate, chain
 from typing import Any
 
 from splitbrain.checkers.history import History
@@ -72,13 +72,12 @@ def _check_key(calls: Sequence[Call], findings: Findings, ttl_ns: int) -> int:
         hold = holds.active_during(read)
         if hold is not None:
             lease_renewals = renewals.get(hashable(hold.result))
-            until_ns = (
-                lease_renewals.lease_start_ns(hold, read) if lease_renewals else hold.invoke.time_ns
-            ) + ttl_ns
+            renewal = lease_renewals.latest_between(hold, read) if lease_renewals else hold
+            until_ns = renewal.invoke.time_ns + ttl_ns
             if read.complete.time_ns < until_ns:
                 checked += 1
                 if read.result is None:
-                    _report_early_expiry(findings, hold, read, until_ns)
+                    _report_early_expiry(findings, hold, renewal, read, until_ns)
         lease_drops = drops.get(hashable(read.result)) if read.result is not None else None
         # Its first drop returned before the read began.
         if lease_drops is not None and lease_drops.rets[0] <= read.call:
@@ -88,7 +87,10 @@ def _check_key(calls: Sequence[Call], findings: Findings, ttl_ns: int) -> int:
                 f"the read {read.span} of process {read.process} still found the value {lease} after "
                 f"operation {drop_span} had released its lease"
             )
-            findings.add("alive-after-drop", read.complete.index, message, proof=lease_drops.calls[:1])
+            grants = (call for call in calls if call.f == "hold" and call.result == read.result)
+            findings.add(
+                "alive-after-drop", read.complete.index, message, proof=chain(grants, lease_drops.calls[:1])
+            )
     return checked
 
 
@@ -135,11 +137,11 @@ class _LeaseEvents:
         # For each prefix of `calls`, the call in it that was invoked last.
         self._latest_invoked = list(accumulate(self.calls, _invoked_later))
 
-    def lease_start_ns(self, hold: Call, read: Call) -> int:
-        """Return the start of the latest renewal between the hold and the read, or else that of the hold."""
+    def latest_between(self, hold: Call, read: Call) -> Call:
+        """Return the latest renewal between the hold and the read, or else the hold."""
         index = bisect_right(self.rets, read.call - 1) - 1
         last = self._latest_invoked[index] if index >= 0 else hold
-        return last.invoke.time_ns if last.call > hold.call else hold.invoke.time_ns
+        return _invoked_later(last, hold)
 
 
 def _invoked_later(one: Call, other: Call) -> Call:
@@ -155,11 +157,11 @@ def _by_lease(calls: Sequence[Call], f: str) -> dict[Any, _LeaseEvents]:
     return {lease: _LeaseEvents(lease_calls) for lease, lease_calls in by_lease.items()}
 
 
-def _report_early_expiry(findings: Findings, hold: Call, read: Call, until_ns: int) -> None:
+def _report_early_expiry(findings: Findings, hold: Call, renewal: Call, read: Call, until_ns: int) -> None:
     left_ms = (until_ns - read.complete.time_ns) / 1e6
     key_text = format_values([hashable(read.key)])
     message = (
         f"the read {read.span} of process {read.process} found key {key_text} gone, {left_ms:.0f} ms "
         f"before the lease from operation {hold.span} was due to expire"
     )
-    findings.add("expired-early", read.complete.index, message, proof=[hold])
+    findings.add("expired-early", read.complete.index, message, proof=[hold, renewal])

@@ -30,7 +30,7 @@ from __future__ import annotations
 
 from bisect import bisect_left
 from collections import Counter
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from typing import Any
 
 import msgspec
@@ -39,7 +39,7 @@ from splitbrain.checkers.history import History
 from splitbrain.checkers.history.calls import Call, calls_of, hashable
 from splitbrain.checkers.verdict import Verdict
 from splitbrain.checkers.verdict.words import counted
-from splitbrain.checkers.workloads.findings import Findings, format_values, updates_of
+from splitbrain.checkers.workloads.findings import Findings, format_values
 
 QUEUE = "queue"
 TOTAL_QUEUE = "total-queue"
@@ -82,7 +82,10 @@ def check_queue(history: History, *, fifo: bool = False, redelivery: bool = Fals
                         f"the excess dequeue is operation {call.span}"
                     )
                     findings.add(
-                        "not-in-queue", call.complete.index, message, proof=updates_of(element, calls)
+                        "not-in-queue",
+                        call.complete.index,
+                        message,
+                        proof=_operations_on([element], calls, call),
                     )
         if fifo:
             _check_fifo_order(calls, findings)
@@ -132,7 +135,7 @@ def _check_fifo_order(calls: Sequence[Call], findings: Findings) -> None:
                 "order",
                 dequeue.complete.index,
                 message,
-                proof=(enqueue for value, enqueue in enqueues if value in (earlier_element, element)),
+                proof=_operations_on([earlier_element, element], calls, dequeue),
             )
     _check_empty_dequeues(calls, residences, findings)
 
@@ -176,8 +179,35 @@ def _check_empty_dequeues(
                 f"throughout that operation the queue held at least one of these elements: {held}"
             )
             findings.add(
-                "not-empty", call.complete.index, message, proof=updates_of(queued_elements[0], calls)
+                "not-empty",
+                call.complete.index,
+                message,
+                proof=_operations_on(_queued_during(call, residences), calls, call),
             )
+
+
+def _queued_during(dequeue: Call, residences: Sequence[_Residence]) -> Iterator[Any]:
+    """Yield the fewest elements that together keep the queue from being empty throughout the dequeue."""
+    latest, covered_until = _LatestLeaver(residences), dequeue.call
+    while covered_until <= (dequeue.ret or 0):
+        leaves, element = latest.latest_before(covered_until)
+        if leaves <= covered_until:
+            return
+        covered_until = leaves
+        yield element
+
+
+def _operations_on(elements: Iterable[Any], calls: Sequence[Call], last: Call) -> Iterator[Call]:
+    """Yield the enqueues of these elements, and the dequeues of them that began before `last` ended."""
+    wanted = set(elements)
+    for call in calls:
+        if call.f == "enqueue":
+            if hashable(call.argument) in wanted:
+                yield call
+        elif (
+            call.status == "ok" and call.call < (last.ret or 0) and wanted.intersection(_elements_taken(call))
+        ):
+            yield call
 
 
 class _LatestLeaver:
@@ -229,9 +259,11 @@ def _check_total(key: Any, calls: Sequence[Call], findings: Findings, *, redeliv
         ("unexpected", "dequeued before being enqueued"),
         ("duplicated", "dequeued more often than enqueued"),
     ):
-        findings.add_elements(
-            name, list(dict.fromkeys(unmatched_dequeues[name])), key, last_index, predicate, updates=calls
-        )
+        if excess := unmatched_dequeues[name]:
+            first_element, dequeue = excess[0]
+            elements = list(dict.fromkeys(element for element, _ in excess))
+            proof = _operations_on([first_element], calls, dequeue)
+            findings.add_elements(name, elements, key, dequeue.complete.index, predicate, proof=proof)
     findings.count("recovered", recovered)
     # Rule 1: excuse the elements that indeterminate operations name, and count the operations that name none.
     indeterminate = [call for call in calls if call.f in ("dequeue", "drain") and call.status == "info"]
@@ -281,7 +313,7 @@ _BEFORE_DRAIN, _AFTER_DRAIN, _INDETERMINATE = range(3)
 
 def _match_dequeues(
     calls: Sequence[Call], last_drain_start: int
-) -> tuple[list[Counter[Any]], dict[str, list[Any]], int]:
+) -> tuple[list[Counter[Any]], dict[str, list[tuple[Any, Call]]], int]:
     """Match each dequeued element with an enqueue that had begun, preferring those that must be dequeued.
 
     An enqueue that can be matched now can also be matched later, so this greedy choice is optimal.
@@ -291,13 +323,13 @@ def _match_dequeues(
         last_drain_start: the time at which the last drain began; -1 if there was none.
 
     Returns:
-        The unmatched enqueues of each kind; the unmatched elements, by anomaly; and the number of indeterminate
-        enqueues that were matched.
+        The unmatched enqueues of each kind; the unmatched elements with their dequeues, by anomaly; and the number of
+        indeterminate enqueues that were matched.
     """
     events = [(call.call, call) for call in calls if call.f == "enqueue" and call.status != "fail"]
     events += [(call.ret or 0, call) for call in calls if call.f != "enqueue" and call.status == "ok"]
     unmatched_enqueues: list[Counter[Any]] = [Counter(), Counter(), Counter()]
-    unmatched_dequeues: dict[str, list[Any]] = {"unexpected": [], "duplicated": []}
+    unmatched_dequeues: dict[str, list[tuple[Any, Call]]] = {"unexpected": [], "duplicated": []}
     begun = set()
     recovered = 0
     for _, call in sorted(events, key=lambda event: event[0]):
@@ -322,7 +354,7 @@ def _match_dequeues(
                 -1,
             )
             if kind < 0:  # no enqueue of any kind is left for this element
-                unmatched_dequeues["duplicated" if element in begun else "unexpected"].append(element)
+                unmatched_dequeues["duplicated" if element in begun else "unexpected"].append((element, call))
             else:
                 unmatched_enqueues[kind][element] -= 1
                 recovered += kind == _INDETERMINATE

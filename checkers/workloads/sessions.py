@@ -16,7 +16,7 @@ earlier operations of its session, but need not precede the later ones.
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, field
 from typing import Any
 
@@ -59,13 +59,34 @@ def check_sessions(history: History, *, guarantees: str = "+".join(GUARANTEES)) 
     sessions.mark_prefixes()
     for call, read_list in sessions.reads:
         sessions.check_order(call, read_list)
-    for name, read, message, value in sessions.violations:
-        appends = updates_of(value, (call for call in calls if call.key == read.key))
+    for name, read, message, values in sessions.violations:
         findings.add(
-            name, read.complete.index, message, is_anomaly=name in wanted or name == UNEXPECTED, proof=appends
+            name,
+            read.complete.index,
+            message,
+            is_anomaly=name in wanted or name == UNEXPECTED,
+            proof=_proof(name, read, values, calls),
         )
     cause = "" if reads else "no read succeeded: there is nothing to check"
     return findings.verdict(NAME, len(calls), len({hashable(call.key) for call in calls}), cause)
+
+
+def _proof(name: str, read: Call, values: Sequence[Any], calls: Sequence[Call]) -> Iterator[Call]:
+    """Yield the appends of the values and, if the guarantee rests on one, the session's read of the first value."""
+    on_key = [call for call in calls if call.key == read.key]
+    appends = [append for value in values for append in updates_of(value, on_key)]
+    yield from appends
+    if name in ("monotonic-reads", "writes-follow-reads"):
+        later = appends[-1] if appends and name == "writes-follow-reads" else read
+        for call in reversed(on_key):
+            is_earlier_read = (call.process, call.f, call.status) == (
+                later.process,
+                "read",
+                "ok",
+            ) and call.call < later.call
+            if is_earlier_read and values[0] in map(hashable, elements_read(call)):
+                yield call
+                return
 
 
 @dataclass(slots=True)
@@ -80,8 +101,8 @@ class _Sessions:
     """The appends and reads of each session, and the violations found so far."""
 
     def __init__(self) -> None:
-        # The guarantee, the read that violates it, a message, and the missing or misplaced value.
-        self.violations: list[tuple[str, Call, str, Any]] = []
+        # The guarantee, the read that violates it, a message, and the missing or misplaced values.
+        self.violations: list[tuple[str, Call, str, tuple[Any, ...]]] = []
         self.reads: list[tuple[Call, _ReadList]] = []
         self._appended: dict[_SessionKey, list[Any]] = {}  # the acknowledged appends
         self._latest_read: dict[_SessionKey, _ReadList] = {}  # the latest read
@@ -125,7 +146,10 @@ class _Sessions:
                 f"{change} the same process had read "
                 f"(previous read: {_format_tail(previous_read.values)}; now: {_format_tail(values)})"
             )
-            self._note("monotonic-reads", call, problem, next(iter(vanished), None))
+            moved = (
+                [*pair] for pair in zip(previous_read.values, values, strict=False) if pair[0] != pair[1]
+            )
+            self._note("monotonic-reads", call, problem, *(vanished[:1] or next(moved, values[-1:])))
         elif ever_read is previous_read:
             # All reads so far were monotonic, so this one has every element read.
             ever_read = read_list
@@ -151,7 +175,10 @@ class _Sessions:
         unexpected = [value for value in read_list.values if (key, value) not in self._must_precede]
         if unexpected:
             self._note(
-                UNEXPECTED, call, f"contains {format_values(unexpected)}, which no client appended", None
+                UNEXPECTED,
+                call,
+                f"contains {format_values(unexpected)}, which no client appended",
+                unexpected[0],
             )
         positions: dict[Any, int] = {}
         for n, value in enumerate(read_list.values):
@@ -175,11 +202,12 @@ class _Sessions:
             call,
             f"does not have {earlier} before {later}. That order is required, because {cause}",
             missing[0],
+            value,
         )
 
-    def _note(self, name: str, call: Call, flaw: str, value: Any) -> None:
+    def _note(self, name: str, call: Call, flaw: str, *values: Any) -> None:
         message = f"the read {call.span} of key {format_values([hashable(call.key)])} by process {call.process} {flaw}"
-        self.violations.append((name, call, message, value))
+        self.violations.append((name, call, message, values))
 
 
 def _format_tail(values: Sequence[Any]) -> str:

@@ -30,13 +30,20 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
+from itertools import chain
 from typing import Any
 
 from splitbrain.checkers.history import History, Op
 from splitbrain.checkers.history.calls import Call, calls_of, hashable, seconds
 from splitbrain.checkers.history.values import same
 from splitbrain.checkers.verdict import Verdict
-from splitbrain.checkers.workloads.findings import Findings, elements_read, format_values, report_unwritten
+from splitbrain.checkers.workloads.findings import (
+    Findings,
+    elements_read,
+    format_values,
+    report_unwritten,
+    updates_of,
+)
 
 SET = "set"
 SET_FULL = "set-full"
@@ -122,7 +129,7 @@ def _check_final_read(
         "unexpected", [e for e in returned if e not in possible], key, at, unexpected, updates=calls
     )
     twice = [e for e, count in returned.items() if count > 1]
-    findings.add_elements("duplicated", twice, key, at, f"returned more than once by {read}")
+    findings.add_elements("duplicated", twice, key, at, f"returned more than once by {read}", updates=calls)
     if count_recovered:
         findings.count("recovered", sum(e in returned and e not in acknowledged for e in possible))
 
@@ -178,7 +185,7 @@ def _check_all_reads(
     lost_ms: list[float] = []
     for key, calls in groups.items():
         state = _trace_elements(key, calls, findings)
-        _classify(key, state, findings, linearizable=linearizable, timed=timed)
+        _classify(key, calls, state, findings, linearizable=linearizable, timed=timed)
         stable_ms += state.stable_ms
         lost_ms += state.lost_ms
     return [
@@ -223,12 +230,19 @@ def _trace_elements(key: Any, calls: Sequence[Call], findings: Findings) -> _Set
             read = f"the read {call.span} of process {call.process}"
             if len(present) < len(returned):
                 twice = [e for e, n in Counter(returned).items() if n > 1]
-                findings.add_elements("duplicated", twice, key, at, f"returned more than once by {read}")
+                findings.add_elements(
+                    "duplicated", twice, key, at, f"returned more than once by {read}", updates=calls
+                )
             unexpected = [
                 e for e in returned if e not in state.elements or (call.ret or 0) < state.elements[e].begun
             ]
             findings.add_elements(
-                "unexpected", unexpected, key, at, f"returned by {read}, but not added before that read ended"
+                "unexpected",
+                unexpected,
+                key,
+                at,
+                f"returned by {read}, but not added before that read ended",
+                updates=calls,
             )
     for call, present in sorted(reads, key=lambda read: read[0].ret or 0):
         for element in present:  # a read makes an element known, unless its add was acknowledged earlier
@@ -279,7 +293,9 @@ def _record_last_reads(state: _SetState, reads: Sequence[tuple[Call, set[Any]]])
                 state.elements[element].last_read_with = call
 
 
-def _classify(key: Any, state: _SetState, findings: Findings, *, linearizable: bool, timed: bool) -> None:
+def _classify(
+    key: Any, calls: Sequence[Call], state: _SetState, findings: Findings, *, linearizable: bool, timed: bool
+) -> None:
     """Count each element as stable, lost or never read, and report the lost and stale ones."""
     for element, record in state.elements.items():
         if record.known_by is None or (record.last_read_with is None and record.last_read_without is None):
@@ -312,7 +328,7 @@ def _classify(key: Any, state: _SetState, findings: Findings, *, linearizable: b
                 missed_by.complete.index,
                 message,
                 is_anomaly=is_lost or linearizable,
-                proof=[record.known_by],
+                proof=chain(updates_of(element, calls), [record.known_by]),
             )
 
 

@@ -21,13 +21,13 @@ from __future__ import annotations
 from bisect import bisect_right
 from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
-from itertools import accumulate
+from itertools import accumulate, pairwise
 from typing import Any, NamedTuple
 
 from splitbrain.checkers.history import History
 from splitbrain.checkers.history.calls import Call, calls_of, hashable, unknown_form
 from splitbrain.checkers.verdict import Verdict
-from splitbrain.checkers.workloads.findings import Findings, format_values
+from splitbrain.checkers.workloads.findings import Findings, format_values, updates_of
 
 NAME = "watch"
 COMPACTED = "compacted"  # the requested revisions are no longer available
@@ -51,6 +51,10 @@ class _Watch(NamedTuple):
         return f"the watch {self.call.span} of process {self.call.process}"
 
 
+#: Revision -> key -> the value, and the first write or watch that shows it.
+_ByRevision = Mapping[int, Mapping[Any, tuple[Any, Call]]]
+
+
 def check_watch(history: History) -> Verdict:
     """Check the responses of watches against each other and against the acknowledged writes.
 
@@ -61,7 +65,7 @@ def check_watch(history: History) -> Verdict:
     findings = Findings()
     watches = [watch for call in calls if (watch := _parse_watch(call)) is not None]
     by_revision = _known_changes(calls, watches, findings)
-    changes = _Changes(by_revision)
+    changes = _Changes(by_revision, calls)
     for watch in watches:
         _check_delivery(watch, changes, findings)
     _check_resumption(calls, watches, findings)
@@ -91,10 +95,8 @@ def _is_event(event: Any) -> bool:
     return isinstance(event, list | tuple) and len(event) == 3 and type(event[0]) is int
 
 
-def _known_changes(
-    calls: Sequence[Call], watches: Sequence[_Watch], findings: Findings
-) -> Mapping[int, Mapping[Any, Any]]:
-    """Return the known changes, as revision -> key -> value, and report conflicting ones."""
+def _known_changes(calls: Sequence[Call], watches: Sequence[_Watch], findings: Findings) -> _ByRevision:
+    """Return the known changes, and report conflicting ones."""
     by_revision: dict[int, dict[Any, tuple[Any, Call]]] = {}
     acknowledged = ((call, event) for call in calls for event in _written(call))
     delivered = ((watch.call, event) for watch in watches for event in watch.events)
@@ -113,10 +115,7 @@ def _known_changes(
             findings.add(
                 "diverged", max(source.complete.index, call.complete.index), message, proof=[source, call]
             )
-    return {
-        revision: {key: value for key, (value, _) in changes.items()}
-        for revision, changes in by_revision.items()
-    }
+    return by_revision
 
 
 def _written(call: Call) -> Iterator[_Event]:
@@ -133,11 +132,20 @@ def _written(call: Call) -> Iterator[_Event]:
 class _Changes:
     """All known changes, indexed for ranges of revisions."""
 
-    def __init__(self, by_revision: Mapping[int, Mapping[Any, Any]]) -> None:
+    def __init__(self, by_revision: _ByRevision, calls: Sequence[Call]) -> None:
+        self._calls = calls
         self.revisions = sorted(by_revision)
         self.by_revision = by_revision
         # Prefix sums: entry n is the number of changes in the first n revisions.
         self._change_counts = [0, *accumulate(len(by_revision[revision]) for revision in self.revisions)]
+
+    def sources(self, revision: int) -> Iterator[Call]:
+        """Yield the writes of a revision, and the operations that show their revision."""
+        for key, (value, source) in self.by_revision[revision].items():
+            yield from updates_of(
+                value, (call for call in self._calls if call.f == "write" and hashable(call.key) == key)
+            )
+            yield source
 
     def missing(self, watch: _Watch) -> tuple[list[int], int]:
         """Return the first few revisions of its range that a watch did not fully deliver, and their total number.
@@ -176,10 +184,12 @@ def _check_delivery(watch: _Watch, changes: _Changes, findings: Findings) -> Non
     revisions = [event.revision for event in watch.events]
     distinct_events = {(event.revision, event.key) for event in watch.events}
     if revisions != sorted(revisions) or len(distinct_events) != len(watch.events):
+        misplaced = next(later for earlier, later in pairwise(revisions) if later <= earlier)
         findings.add(
             "order",
             at,
             f"{watch} delivered revisions out of order or more than once: {format_values(revisions)}",
+            proof=changes.sources(misplaced),
         )
     watch_text = f"{watch}, which covers revisions {watch.first + 1} to {watch.last},"
     outside = [revision for revision in revisions if not watch.first < revision <= watch.last]
@@ -188,39 +198,43 @@ def _check_delivery(watch: _Watch, changes: _Changes, findings: Findings) -> Non
             "out-of-range",
             at,
             f"{watch_text} delivered revisions outside that range: {format_values(outside)}",
+            proof=changes.sources(outside[0]),
         )
     missing, count = changes.missing(watch)
     if missing:
         more = f" and {count - len(missing)} more" if count > len(missing) else ""
         findings.add(
-            "gap", at, f"{watch_text} missed revisions that other clients saw: {format_values(missing)}{more}"
+            "gap",
+            at,
+            f"{watch_text} missed revisions that other clients saw: {format_values(missing)}{more}",
+            proof=changes.sources(missing[0]),
         )
 
 
 def _check_resumption(calls: Sequence[Call], watches: Sequence[_Watch], findings: Findings) -> None:
     """Report watches that do not begin where the previous watch of their process ended."""
     watch_by_call_time = {watch.call.call: watch for watch in watches}
-    last_revision_of_process: dict[int, int] = {}
+    last_watch_of_process: dict[int, _Watch] = {}
     for call in calls:
         if call.f != "watch":
             continue
         if call.status == "fail":
             if call.complete.error == COMPACTED:
-                last_revision_of_process.pop(call.process, None)
+                last_watch_of_process.pop(call.process, None)
             continue
         watch = watch_by_call_time.get(call.call)
         if watch is None:  # an indeterminate watch may have ended anywhere
-            last_revision_of_process.pop(call.process, None)
+            last_watch_of_process.pop(call.process, None)
             continue
-        previous_end = last_revision_of_process.get(call.process)
+        previous = last_watch_of_process.get(call.process)
         # A watch with an argument chooses its own start, so only one without must resume.
-        if call.argument is None and previous_end is not None and previous_end != watch.first:
+        if call.argument is None and previous is not None and previous.last != watch.first:
             message = (
                 f"{watch} begins after revision {watch.first}, but the previous watch of that process "
-                f"ended at revision {previous_end}"
+                f"ended at revision {previous.last}"
             )
-            findings.add("not-resumed", call.complete.index, message)
-        last_revision_of_process[call.process] = watch.last
+            findings.add("not-resumed", call.complete.index, message, proof=[previous.call])
+        last_watch_of_process[call.process] = watch
 
 
 def _check_values(calls: Sequence[Call], watches: Sequence[_Watch], findings: Findings) -> None:
@@ -238,4 +252,5 @@ def _check_values(calls: Sequence[Call], watches: Sequence[_Watch], findings: Fi
             None,
             watch.call.complete.index,
             f"delivered by {watch}, but never written to that key",
+            updates=(call for call in calls if call.f == "write"),
         )

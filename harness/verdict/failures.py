@@ -16,7 +16,13 @@ from splitbrain.harness.record.facts import FaultRecord, RunRecord
 from splitbrain.harness.record.failure import CRASH, INVARIANT, LIVENESS, Failure
 from splitbrain.harness.systems.invariants import InvariantViolation
 from splitbrain.harness.verdict.checks import Check
-from splitbrain.harness.verdict.linearizable import checker_failure, judge_run, model_failures
+from splitbrain.harness.verdict.linearizable import (
+    ModelCheck,
+    actual_load_end_ns,
+    checker_failure,
+    judge_run,
+    model_failures,
+)
 from splitbrain.harness.verdict.signature import anomaly_of, by_relevance
 
 # How many states ("configurations") the linearizability search may visit for each key. The first limit is for the
@@ -32,8 +38,14 @@ def failures_of(checks: Sequence[Check], ops: Sequence[Op], record: RunRecord) -
         _with_cause(failure, record.faults)
         for check in by_relevance(checks)
         if check.shows_bug
-        for failure in ([check.failure] if check.failure else _outside_history(check, ops, record))
+        for failure in _of_check(check, ops, record)
     )
+
+
+def _of_check(check: Check, ops: Sequence[Op], record: RunRecord) -> Iterator[Failure]:
+    yield from [check.failure] if check.failure else _outside_history(check, ops, record)
+    if isinstance(check, ModelCheck):
+        yield from check.other_failures
 
 
 def _outside_history(check: Check, ops: Sequence[Op], record: RunRecord) -> Iterator[Failure]:
@@ -81,7 +93,7 @@ def violations_of(
     components = resolve(config)
     failures: list[Failure] = []
     if components.model is not None:
-        load_end_ns = int(config.time_limit_s * 1e9)
+        load_end_ns = actual_load_end_ns(ops, int(config.time_limit_s * 1e9), config.recovery_s)
         failures += find_violations(
             ops, components.model, configurations=configurations, load_end_ns=load_end_ns
         )

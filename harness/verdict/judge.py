@@ -157,7 +157,13 @@ def check_workload(
         load_end_ns = int(components.config.time_limit_s * 1e9)
         checks.append(
             check_model(
-                ops, components.model, confirm=confirm, load_end_ns=load_end_ns, strict=strict, fields=fields
+                ops,
+                components.model,
+                confirm=confirm,
+                load_end_ns=load_end_ns,
+                strict=strict,
+                fields=fields,
+                recovery_s=components.config.recovery_s,
             )
         )
     for call in components.checkers:

@@ -10,18 +10,20 @@ from __future__ import annotations
 
 import traceback
 from collections.abc import Sequence
-from dataclasses import replace
+from dataclasses import dataclass, replace
 from typing import Any
 
 import msgspec
 
 from splitbrain.checkers import Budget, History, HistoryError, Model, Op, Verdict
-from splitbrain.checkers.history import AmbiguousHistoryError, CheckerCall, paired_places
+from splitbrain.checkers.history import READS, AmbiguousHistoryError, CheckerCall, paired_places
 from splitbrain.checkers.interpret.in_memory import with_declarations
 from splitbrain.checkers.judge.decision import judge
 from splitbrain.checkers.judge.targets import Detail
 from splitbrain.checkers.linear.anomalies import (
     CONFIGURATIONS_MAX,
+    LOST_WRITE,
+    STALE_READ,
     Anomaly,
     classify_counterexample,
     find_anomalies,
@@ -32,10 +34,41 @@ from splitbrain.checkers.verdict import ConfirmationScope
 from splitbrain.checkers.verdict.drawing import abridged
 from splitbrain.harness.config.declarations import declared_mapping
 from splitbrain.harness.record.failure import Failure
+from splitbrain.harness.record.fault_events import event_id
 from splitbrain.harness.verdict.checks import Check
 from splitbrain.harness.verdict.signature import anomaly_of
 
 CLASSIFIED_KEYS_MAX = 100  # failing or undecided keys that are searched for an anomaly
+_CLOCK_SLACK_NS = 1_000  # timers are rounded to microseconds
+
+
+@dataclass(frozen=True, slots=True)
+class ModelCheck(Check):
+    """An invalid check against a model, with a failure for each name in ``details["other_anomalies"]``."""
+
+    other_failures: tuple[Failure, ...] = ()
+
+
+def actual_load_end_ns(ops: Sequence[Op], limit_ns: int, recovery_s: float) -> int:
+    """Return the time after which reads are final: the time limit, or earlier if the load ended early.
+
+    A read is final if the recovery pause lies between it and the last update or heal.
+    """
+    later_faults: set[str | None] = set()
+    end = len(ops)
+    while end and not isinstance(ops[end - 1].process, int):
+        end -= 1
+        later_faults.add(event_id(ops[end].value))
+    later_faults.discard(None)
+    if later_faults and any(
+        not isinstance(op.process, int) and event_id(op.value) in later_faults for op in ops[:end]
+    ):
+        return limit_ns  # a fault outlasted all reads
+    last = next((op for op in reversed(ops[:end]) if op.f not in READS), None)
+    # Without a pause, only a heal separates the final reads from the load.
+    if last is None or (not recovery_s and isinstance(last.process, int)):
+        return limit_ns
+    return min(limit_ns, last.time_ns + round(recovery_s * 1e9) - _CLOCK_SLACK_NS)
 
 
 def details(verdict: Verdict) -> dict[str, Any]:
@@ -105,8 +138,11 @@ def check_model(
     load_end_ns: int | None = None,
     strict: bool = False,
     fields: Sequence[str] = (),
+    recovery_s: float | None = None,
 ) -> Check:
     """Check that the history is linearizable, and name the anomaly if it is not; see `find_anomalies`.
+
+    With `recovery_s`, `load_end_ns` is only the planned end of the load; see `actual_load_end_ns`.
 
     Raises:
         HistoryError: the history does not fit the model, and `of_user` says that a user's test recorded it.
@@ -131,30 +167,55 @@ def check_model(
     # The history is invalid. Add hints at possible causes, then find and name the first violation.
     cause_hints = tuple(hints(History.of(ops), None))
     verdict = replace(verdict, notes=(*verdict.notes, *cause_hints))
+    planned_end_ns = load_end_ns
+    if load_end_ns is not None and recovery_s is not None:
+        load_end_ns = actual_load_end_ns(ops, load_end_ns, recovery_s)
     failures, anomalies = model_failures(
         ops, history or History.of(ops), model, verdict, CONFIGURATIONS_MAX, load_end_ns
     )
     if not failures:  # no anomaly could be named
         failure = replace(checker_failure(ops, "linearizable", verdict), what=model.name)
         return Check("linearizable", "invalid", tuple(verdict.lines()), details(verdict), failure=failure)
-    # Keep the place and the anomaly of that violation, and take its proof from a counterexample that shows it.
-    verdict = _with_evidence_for(failures[0], verdict, ops, model, confirm)
-    from_counterexample = checker_failure(ops, "linearizable", verdict)
-    failure = replace(
-        failures[0],
-        operations=from_counterexample.operations,
-        cause_ns=from_counterexample.cause_ns,
-        reason=from_counterexample.reason,
-    )
-    lines = tuple(with_names(verdict, anomalies).lines())
-    return Check(
+    verdict, by_name = _proved_failures(anomalies, verdict, ops, model, confirm)
+    # Up to release 0.6.0, a final read before the time limit gave "stale read", which saved failures must still match.
+    if (lost := by_name.get(LOST_WRITE)) and planned_end_ns is not None:
+        invocation = ops[_invocation(ops, lost.index)]
+        if invocation.f in READS and invocation.time_ns <= planned_end_ns:
+            by_name.setdefault(STALE_READ, replace(lost, anomaly=STALE_READ))
+    failure, *others = by_name.values()
+    other_names = {"other_anomalies": [other.anomaly for other in others]} if others else {}
+    return ModelCheck(
         "linearizable",
         verdict.valid,
-        lines,
-        details(verdict) | {"anomaly": failure.anomaly},
+        tuple(with_names(verdict, anomalies).lines()),
+        details(verdict) | {"anomaly": failure.anomaly} | other_names,
         failure=failure,
         hints=cause_hints,
+        other_failures=tuple(others),
     )
+
+
+def _proved_failures(
+    anomalies: Sequence[Anomaly],
+    verdict: Verdict,
+    ops: Sequence[Op],
+    model: Model,
+    confirm: ConfirmationScope,
+) -> tuple[Verdict, dict[str, Failure]]:
+    """Return the verdict with the first anomaly's counterexample, and the first failure of each kind with its proof."""
+    verdicts: list[Verdict] = []
+    by_name: dict[str, Failure] = {}
+    for anomaly in anomalies:
+        if anomaly.name not in by_name:
+            verdicts.append(_with_evidence_for(anomaly, verdict, ops, model, "none" if verdicts else confirm))
+            proved = checker_failure(ops, "linearizable", verdicts[-1])
+            by_name[anomaly.name] = replace(
+                _failure_at(anomaly, ops, model),
+                operations=proved.operations,
+                cause_ns=proved.cause_ns,
+                reason=proved.reason,
+            )
+    return verdicts[0], by_name
 
 
 def model_failures(
@@ -182,35 +243,34 @@ def model_failures(
             verdict, _ = judge_run(ops, model, budget=Budget(configurations=configurations))
         anomalies = classify_counterexample(verdict, history, model, load_end_ns)
     failures = tuple(
-        Failure(
-            None if anomaly.key is None else ops[anomaly.index].key,
-            anomaly.index,
-            ops[anomaly.index].time_ns,
-            model.name,
-            anomaly.name,
-            "linearizable",
-        )
-        for anomaly in anomalies
-        if anomaly.name == anomalies[0].name
+        _failure_at(anomaly, ops, model) for anomaly in anomalies if anomaly.name == anomalies[0].name
     )
     return failures, anomalies
 
 
-def _with_evidence_for(
-    failure: Failure, verdict: Verdict, ops: Sequence[Op], model: Model, confirm: ConfirmationScope
-) -> Verdict:
-    """Return the verdict with a counterexample for this failure.
+def _failure_at(anomaly: Anomaly, ops: Sequence[Op], model: Model) -> Failure:
+    symptom = ops[anomaly.index]
+    key = None if anomaly.key is None else symptom.key
+    return Failure(key, anomaly.index, symptom.time_ns, model.name, anomaly.name, "linearizable")
 
-    The verdict's own counterexample may show a later violation, or another key. In that case the operations on the
-    failure's key that began before the failure are checked again.
+
+def _with_evidence_for(
+    anomaly: Anomaly, verdict: Verdict, ops: Sequence[Op], model: Model, confirm: ConfirmationScope
+) -> Verdict:
+    """Return the verdict with a counterexample for this anomaly.
+
+    The verdict's own counterexample may show another violation, or another key. In that case the operations on the
+    anomaly's key that began before it are checked again, except for those that it ignores.
     """
     boxes = verdict.figure.boxes if verdict.figure else ()
-    if _invocation(ops, failure.index) in (box.index for box in boxes):
+    if not anomaly.ignored and _invocation(ops, anomaly.index) in (box.index for box in boxes):
         return verdict
     indexes = sorted(
         index
         for start, end in paired_places(History.of(ops))
-        if start < failure.index and (failure.key is None or ops[start].key == ops[failure.index].key)
+        if start < anomaly.index
+        and start not in anomaly.ignored
+        and (anomaly.key is None or ops[start].key == ops[anomaly.index].key)
         for index in (start, end)
         if index is not None
     )
@@ -220,7 +280,16 @@ def _with_evidence_for(
     if prefix_verdict.valid != "invalid":
         # Keep the original evidence, unless two checkers contradicted each other, which must be reported.
         return prefix_verdict if prefix_verdict.has_disagreement else verdict
-    return replace(verdict, evidence=prefix_verdict.evidence, figure=prefix_verdict.figure)
+    confirmation = verdict.confirmation
+    if confirmation and prefix_verdict.confirmation:
+        confirmation = replace(confirmation, counterexample=prefix_verdict.confirmation.counterexample)
+    return replace(
+        verdict,
+        evidence=prefix_verdict.evidence,
+        figure=prefix_verdict.figure,
+        proof=prefix_verdict.proof,
+        confirmation=confirmation,
+    )
 
 
 def checker_failure(ops: Sequence[Op], name: str, verdict: Verdict) -> Failure:

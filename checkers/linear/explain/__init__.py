@@ -6,14 +6,17 @@ made optional. That only permits more orders, so what is impossible after weaken
 
 The linearizability search (`checkers.linear.search`) processes completions in order, and calls the j-th one *level* j.
 It fails at an exact level: the history is linearizable before that completion, and not with it. The operation that
-completes there is the *failing* operation. `explain` then takes three steps:
+completes there is the *failing* operation. `explain` then takes four steps:
 
 1. Find the *window*, a short stretch of the history that ends with the failing operation. For each recent level, the
    search recorded every state that the object can be in. The window starts at a recent level such that the operations
-   after it are impossible from each of those states. Operations that only overlap the window are weakened.
+   after it are impossible from each of those states. Operations that only overlap the window are weakened. The window
+   must also be impossible from its *rival* states: the initial state, and states that allow the failing operation. So
+   it is invalid when checked alone, and includes the operations that rule those states out.
 2. Reduce the window to its *core*: weaken as many operations as possible while the rest stays impossible, in chunks
    first and then one by one (ddmin; Zeller and Hildebrandt, 2002).
-3. Give the reason. For a register, that is the shortest cycle of ordering constraints in the core
+3. Add context: the writes of the values that the core observed, and the operations that lead to its start state.
+4. Give the reason. For a register, that is the shortest cycle of ordering constraints in the core
    (`checkers.linear.explain.order_graph`). If there is none, because a value has several writers or the model is not a
    register, list the *dead ends*: each reachable state, and why the failing operation is illegal in it.
 
@@ -29,8 +32,9 @@ The same history always gives the same text. Work is therefore limited by counti
 
 from __future__ import annotations
 
-from collections.abc import Container, Hashable, Mapping, Sequence
+from collections.abc import Collection, Container, Hashable, Mapping, Sequence
 from dataclasses import dataclass, replace
+from itertools import islice
 from typing import Any, cast
 
 from splitbrain.checkers.budget import now_s
@@ -65,15 +69,18 @@ _BYTES_MAX = 1 << 28
 _DEAD_END_BYTES_MAX = _CONFIGURATIONS_PER_CHECK * CONFIG_BYTES
 _SEARCHED_MAX = 4_000  # `explain_clash` cuts a history of more operations down before it searches
 _STATES_MAX = 6  # a window may have at most this many start states
+_RIVALS_MAX = 2  # rival states, besides the initial state
+#: A window grows only to this size to rule out rivals, except for a register, whose core stays small in any window.
+_RIVAL_WINDOW_MAX = 8
 #: If the search fails before this level, the window is the whole history up to the failure.
 _SHORT_LEVELS = 12
 # These have no result, so "-> null" is not printed.
 _LOCKS = frozenset({"acquire", "release", "lock", "unlock"})
 #: The window sizes to try, in completions.
 _WINDOW_SIZES = (1, 2, 3, 4, 6, 8, 12, 16, 24, 32, 48, 64, 96, 128, 192, 255)
-#: The table of operations is cut to the first number of rows, or down to the second if the reasons need the room.
-_OPERATIONS_SHOWN, _OPERATIONS_MIN = 9, 5
-_EARLIER_SHOWN = 2  # writers from before the window that are listed for context
+#: The table of operations gets the lines that the reasons leave, but at least this many.
+_OPERATIONS_MIN = 5
+_ORIGIN_MAX = 6  # operations that are shown as the origin of a window's start state
 _VALUES_SHOWN = 4  # in the note that reads were reduced to certain values
 #: The limits for dead ends: how many are listed, how many operations lead to each, and the length of each line.
 _REASONS_SHOWN, _STEPS_SHOWN, _LINE_CHARS = 6, 5, 180
@@ -90,11 +97,13 @@ class _Window:
         after: the operation at whose completion the window starts; None if it starts with the history.
         starts: every state that the object can be in at that point.
         operations: the operations that may take effect in the window, in the order of their calls.
+        rivals: other states from which the operations are impossible too.
     """
 
     after: Operation | None
     starts: tuple[State, ...]
     operations: list[Operation]
+    rivals: tuple[State, ...] = ()
 
 
 @dataclass(frozen=True, slots=True)
@@ -145,7 +154,7 @@ class _ImpossibilityCheck:
         self.configurations_left = _CONFIGURATIONS_TOTAL
 
     def __call__(self, operations: Sequence[Operation], starts: Sequence[State]) -> bool:
-        return all(self._is_impossible_from(operations, start) for start in starts)
+        return all(self._is_impossible_from(operations, start) for start in dict.fromkeys(starts))
 
     def _is_impossible_from(self, operations: Sequence[Operation], start: State) -> bool:
         if self.checks_left <= 0 or self.configurations_left <= 0:
@@ -172,6 +181,11 @@ class Explanation:
     figure: Figure | None = None
     failing_index: int | None = None
     core: tuple[Sequence[State], Sequence[Operation]] | None = None
+
+    @property
+    def proof(self) -> tuple[int, ...]:
+        """The invocation indexes of its operations."""
+        return tuple(box.index for box in self.figure.boxes) if self.figure else ()
 
 
 def explain(
@@ -206,14 +220,12 @@ def explain(
     window = _find_window(problem, levels, outcome, model, is_impossible)
     core = _minimal(window, model, is_impossible)
 
-    # Show the operations of the core that were not weakened and, for context, the writes behind their values.
+    proved = (window.starts, core)
+
     originals = {operation.invoke_index: operation for operation in operations}
-    completed = [originals[o.invoke_index] for o in core if o.ret is not None]
-    writers = _writers_of_observed_values(completed, core, operations, failing, model)
-    writers += [
-        write for write in _last_write(window, operations, model) if write not in (*completed, *writers)
-    ]
-    shown = sorted([*completed, *writers], key=lambda operation: operation.call)
+    shown = _with_context(window, core, originals, failing, model)
+    if restated := _from_initial_state(window, core, shown, failing, model):
+        window, core = restated, restated.operations
 
     # The text has three parts: a header, the table of operations, and the reasons.
     header = [_headline(len(operations), failing, model, key), *_table_introduction(window, shown, model)]
@@ -233,9 +245,8 @@ def explain(
         tuple(endings),
         summary,
     )
-    rows = max(_OPERATIONS_MIN, min(_OPERATIONS_SHOWN, LINES_MAX - len(header) - len(reason_lines)))
-    lines = [*header, *_table(shown, rows), *reason_lines]
-    return Explanation(tuple(lines[:LINES_MAX]), figure, failing.invoke_index, (window.starts, core))
+    lines = [*header, *_table(shown, len(header) + len(reason_lines)), *reason_lines]
+    return Explanation(tuple(lines[:LINES_MAX]), figure, failing.invoke_index, proved)
 
 
 def _summary(reasons: _Reasons, operations: Mapping[int, Operation], failing: Operation) -> str:
@@ -404,7 +415,7 @@ def explain_with_reason(
     )
     shown = sorted(part, key=lambda operation: operation.call)
     figure = Figure(headline, "", tuple(map(_box, shown)), arrows, tuple(why), summary)
-    return Explanation((headline, *_table(shown), *why), figure)
+    return Explanation((headline, *_table(shown, 1 + len(why)), *why), figure)
 
 
 def stale_lines(reader: Operation, writer: Operation | None, intervening: Operation | None) -> list[str]:
@@ -455,12 +466,16 @@ def _find_window(
     """Return the shortest window, or else the whole history up to the failing completion.
 
     The search merges all values that no operation read into one placeholder state, of type `Words`. That state would
-    mean nothing to the user, so a window that starts from it is used only if there is no other.
+    mean nothing to the user, so a window that starts from it is used only if there is no other. So is a window
+    that some rival other than the initial state can explain.
     """
     last_resort = None
     failing_ret = problem.ret[levels.rets[outcome.level]]
     sizes = _WINDOW_SIZES if outcome.level >= _SHORT_LEVELS else ()
+    rivals = _rivals(problem.operations[levels.rets[outcome.level]], outcome, model) if sizes else ()
     for size in sizes:
+        if last_resort and size > _RIVAL_WINDOW_MAX and not isinstance(model, Register):
+            break
         level = outcome.level - size
         states = outcome.recent.get(level, ())
         if level <= 0 or not 0 < len(states) <= _STATES_MAX:
@@ -468,14 +483,27 @@ def _find_window(
         # The window starts at the previous completion. `between` weakens the operations that only overlap it.
         start_index = levels.rets[level - 1]
         operations = between(problem.operations, problem.ret[start_index], failing_ret, model)
-        if is_impossible(operations, states):
-            window = _Window(problem.operations[start_index], states, operations)
-            if not any(isinstance(state, Words) for state in states):
-                return window
+        window = _Window(problem.operations[start_index], states, operations, (model.initial(),))
+        if is_impossible(operations, (*window.rivals, *states)):
+            if not any(isinstance(state, Words) for state in states) and is_impossible(operations, rivals):
+                return replace(window, rivals=(*rivals, *window.rivals))
             last_resort = last_resort or window
     return last_resort or _Window(
         None, (model.initial(),), between(problem.operations, -1, failing_ret, model)
     )
+
+
+def _rivals(failing: Operation, outcome: Outcome, model: Model) -> tuple[State, ...]:
+    """Return a few states in which the failing operation is legal, the most recent first."""
+    states = [state for level in sorted(outcome.recent, reverse=True) for state in outcome.recent[level]]
+    if isinstance(model, Register):
+        states.append(seen_value(failing))
+    legal = (
+        state
+        for state in dict.fromkeys(states)
+        if not isinstance(state, Words) and not isinstance(model.step(state, failing), Inconsistent)
+    )
+    return tuple(islice(legal, _RIVALS_MAX))
 
 
 def _minimal(window: _Window, model: Model, is_impossible: _ImpossibilityCheck) -> list[Operation]:
@@ -488,7 +516,7 @@ def _minimal(window: _Window, model: Model, is_impossible: _ImpossibilityCheck) 
         while offset < len(completed):
             chunk = set(completed[offset : offset + chunk_size])
             candidate = weaken_selected(current, chunk, model)
-            if is_impossible(candidate, window.starts):
+            if is_impossible(candidate, (*window.rivals, *window.starts)):
                 current = candidate
                 del completed[offset : offset + chunk_size]
             else:
@@ -496,6 +524,53 @@ def _minimal(window: _Window, model: Model, is_impossible: _ImpossibilityCheck) 
         if chunk_size == 1:
             return current
         chunk_size = max(1, chunk_size // 2)
+
+
+def _with_context(
+    window: _Window,
+    core: Sequence[Operation],
+    originals: Mapping[int, Operation],
+    failing: Operation,
+    model: Model,
+) -> list[Operation]:
+    """Return the operations to show, which are not linearizable when checked alone.
+
+    Those of the core that were not weakened have that property. Context is added only if it preserves it.
+    """
+    operations = list(originals.values())
+    completed = [originals[o.invoke_index] for o in core if o.ret is not None]
+    writers = _writers_of_observed_values(completed, core, operations, failing, model)
+    origin = _origin(window, completed[0], failing, operations, model)
+    if window.after is not None and not isinstance(
+        model, Register
+    ):  # the dead ends name weakened updates too
+        writers += [originals[o.invoke_index] for o in core if o.ret is None][-_STEPS_SHOWN:]
+    for context in ([*writers, *origin], origin):
+        shown = _merged(completed, context)
+        if window.after is None or _ImpossibilityCheck(model)(shown, [model.initial()]):
+            return shown
+    return completed
+
+
+def _merged(first: Sequence[Operation], second: Sequence[Operation]) -> list[Operation]:
+    """Return the operations of both in the order of their calls. Of two copies, that in `second` is kept."""
+    by_index = {operation.invoke_index: operation for operation in (*first, *second)}
+    return sorted(by_index.values(), key=lambda operation: operation.call)
+
+
+def _from_initial_state(
+    window: _Window, core: Sequence[Operation], shown: Sequence[Operation], failing: Operation, model: Model
+) -> _Window | None:
+    """Restate a register's window without its start state, if the shown writes explain all but the failing result."""
+    if window.after is None or not isinstance(model, Register):
+        return None
+    assert failing.ret is not None, "a search fails at a completion"
+    is_impossible, starts = _ImpossibilityCheck(model), (model.initial(),)
+    operations = between(_merged(core, shown), -1, failing.ret, model)
+    others = weaken_selected(operations, {failing.invoke_index}, model)
+    if is_impossible(operations, starts) and not is_impossible(others, starts):
+        return _Window(None, starts, operations)
+    return None
 
 
 def _writers_of_observed_values(
@@ -507,7 +582,7 @@ def _writers_of_observed_values(
 ) -> list[Operation]:
     """Return the other operations that wrote a value which one of `completed` observed.
 
-    These are all such writers in the core, and the last few of those that are outside it.
+    These are all such writers in the core, and the last writer of each value outside it.
     """
     assert failing.ret is not None, "a search fails at a completion"
     observed_values = {o.result for o in completed if o.f in READS or effect_of(model, o) is Effect.PURE}
@@ -519,7 +594,7 @@ def _writers_of_observed_values(
     completed_indexes = {operation.invoke_index for operation in completed}
     core_indexes = {operation.invoke_index for operation in core}
     in_core: list[Operation] = []
-    outside_core: list[Operation] = []
+    outside_core: dict[Hashable, Operation] = {}
     for operation in operations:
         written_value = operation.argument
         if _is_cas(operation):
@@ -531,27 +606,57 @@ def _writers_of_observed_values(
             or operation.call > failing.ret
         ):
             continue
-        if effect_of(model, operation) is not Effect.PURE:
-            (in_core if operation.invoke_index in core_indexes else outside_core).append(operation)
-    return in_core + outside_core[-_EARLIER_SHOWN:]
+        if effect_of(model, operation) is Effect.PURE:
+            continue
+        if operation.invoke_index in core_indexes:
+            in_core.append(operation)
+        else:
+            outside_core[written_value] = operation
+    return [*in_core, *outside_core.values()]
 
 
-def _last_write(window: _Window, operations: Sequence[Operation], model: Model) -> list[Operation]:
-    """Return the last write of a register that completed before the window, as a list that is empty if there is none.
+def _origin(
+    window: _Window, first: Operation, failing: Operation, operations: Sequence[Operation], model: Model
+) -> list[Operation]:
+    """Return the operations that lead to the state in which `first`, the core's first operation, begins.
 
-    That write replaced all earlier values, so it shows where the window's start state came from.
+    They are the last operation that determines the state, and the updates since; at most `_ORIGIN_MAX`, the latest.
+    Fewer are enough if they lead from the initial state to a start state of the window.
     """
-    if window.after is None or window.after.ret is None or not isinstance(model, Register):
+    if window.after is None or (
+        first.invoke_index != failing.invoke_index
+        and (_determines_state(first, model) or window.starts == (model.initial(),))
+    ):
         return []
-    start = window.after.ret
-    return [
-        operation
-        for operation in operations
-        if operation.status == "ok"
-        and operation.ret is not None
-        and operation.ret <= start
-        and effect_of(model, operation) is not Effect.PURE
-    ][-1:]
+    origin: list[Operation] = []
+    for operation in reversed(operations):
+        if operation.ret is None or operation.call >= first.call:
+            continue
+        if operation.ret < first.call and _determines_state(operation, model):
+            return [*origin, operation]
+        if effect_of(model, operation) is not Effect.PURE:
+            origin.append(operation)
+            if len(origin) == _ORIGIN_MAX or _state_after(origin[::-1], model) in window.starts:
+                break
+    return origin
+
+
+def _state_after(operations: Sequence[Operation], model: Model) -> State | Inconsistent:
+    state = model.initial()
+    for operation in operations:
+        state = model.step(state, operation)
+        if isinstance(state, Inconsistent):
+            break
+    return state
+
+
+def _determines_state(operation: Operation, model: Model) -> bool:
+    """Whether the operation overwrites or reveals the state. In some models, a read of null reveals nothing."""
+    if operation.f in READS:
+        return operation.result is not None
+    return effect_of(model, operation) is Effect.OVERWRITE or (
+        _is_cas(operation) and operation.status == "ok"
+    )
 
 
 def _headline(count: int, failing: Operation, model: Model, key: Hashable) -> str:
@@ -572,15 +677,16 @@ def _table_introduction(window: _Window, shown: Sequence[Operation], model: Mode
     index, start = window.after.complete_index, window.after.ret
     assert start is not None, "a window starts at a completion"
     has_earlier = any(operation.ret is not None and operation.ret <= start for operation in shown)
-    context = " (earlier operations are shown for context)" if has_earlier else ""
+    context = " (the earlier ones lead to it)" if has_earlier else ""
     return [
         f"the history is linearizable up to index {index}, and the {noun} at that point must be {starts}",
         f"starting from that {noun}, the later operations have no valid order{context}:",
     ]
 
 
-def _table(shown: Sequence[Operation], rows_max: int = _OPERATIONS_SHOWN) -> list[str]:
-    """Format operations as aligned rows. If there are more than `rows_max`, those in the middle are elided."""
+def _table(shown: Sequence[Operation], other_lines: int) -> list[str]:
+    """Format operations as aligned rows. If `other_lines` leave too little room, those in the middle are elided."""
+    rows_max = max(_OPERATIONS_MIN, LINES_MAX - other_lines)
     has_times = any(operation.call_ns or operation.ret_ns for operation in shown)
     cells = [(*_table_cells(operation), _times(operation) if has_times else "") for operation in shown]
     widths = [max(len(row[column]) for row in cells) for column in range(len(cells[0]))] if cells else []
@@ -660,7 +766,7 @@ def _times(operation: Operation) -> str:
 
 
 def _dead_ends(
-    core: Sequence[Operation], starts: Sequence[State], model: Model, shown: Container[int]
+    core: Sequence[Operation], starts: Sequence[State], model: Model, shown: Collection[int]
 ) -> _Reasons:
     """List each state in which the failing operation could be tried, how that state is reached, and why it is illegal.
 
@@ -696,11 +802,11 @@ def _dead_ends(
                 paths.setdefault(next_state.reason + state, _path(problem, end.trail))
                 illegal_by_end.append(_illegal_pending(searcher, end, failing_position, model, shown))
     lines = [f"operation {failing_text} is impossible in every order of the operations:"]
-    lines += [_dead_end_line(reason, path) for reason, path in list(paths.items())[:_REASONS_SHOWN]]
-    if len(paths) > _REASONS_SHOWN:
-        lines.append(
-            f"  it also contradicts the model in {counted(len(paths) - _REASONS_SHOWN, 'other state')}"
-        )
+    # The table has priority. The header takes up to three lines, and two more surround this list.
+    listed = max(1, min(_REASONS_SHOWN, LINES_MAX - 5 - len(shown)))
+    lines += [_dead_end_line(reason, path) for reason, path in list(paths.items())[:listed]]
+    if len(paths) > listed:
+        lines.append(f"  it also contradicts the model in {counted(len(paths) - listed, 'other state')}")
     # The (operation, reason) pairs that all dead ends share: those of the first, if any, that the others have too.
     always_illegal = [
         item

@@ -145,7 +145,7 @@ def _check_offsets(log_index: MessageIndex, findings: Findings) -> None:
                     "inconsistent-offsets",
                     at,
                     f"offset {offset} of key {key} holds different messages: {described}",
-                    proof=(sighting.op.call for sighting in messages.values()),
+                    proof=log_index.sources(key, offset),
                 )
             for message, sighting in messages.items():
                 first_offset = first_offsets.setdefault(message, offset)
@@ -158,7 +158,7 @@ def _check_offsets(log_index: MessageIndex, findings: Findings) -> None:
                         "duplicate",
                         at,
                         f"message {format_values([message])} of key {key} was {where}",
-                        proof=[log[first_offset][message].op.call, sighting.op.call],
+                        proof=[*log_index.sources(key, first_offset), sighting.op.call],
                     )
 
 

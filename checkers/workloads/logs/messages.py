@@ -2,9 +2,10 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from typing import Any, NamedTuple
 
+from splitbrain.checkers.history.calls import Call
 from splitbrain.checkers.workloads.findings import format_values
 from splitbrain.checkers.workloads.logs.operations import LogOperation
 
@@ -94,6 +95,12 @@ class MessageIndex:
         if offset is not None:
             log.setdefault(offset, {}).setdefault(message, sighting)
             self._offset_of.setdefault((key, message), offset)
+
+    def sources(self, key: str, offset: int) -> Iterator[Call]:
+        """Yield the sends of the messages at an offset, and the operations that show them there."""
+        for message, sighting in self.logs[key][offset].items():
+            yield self.senders.get((key, message), sighting.op).call
+            yield sighting.op.call
 
     def took_effect(self, op: LogOperation) -> bool:
         """Whether the operation's sends certainly took effect."""

@@ -136,7 +136,10 @@ def _follow_poll(
                     op.call.complete.index,
                     description,
                     is_anomaly=not (may_be_rebalanced and is_first),
-                    proof=[position.op.call] if position is not None and not internal_prefix else (),
+                    proof=[
+                        *log_index.sources(key, offsets[min(number, previous_number + 1)]),
+                        *([position.op.call] if position is not None and not internal_prefix else ()),
+                    ],
                 )
             current[key] = number
             is_first = False

@@ -42,7 +42,8 @@ GUARANTEES: Mapping[str, str] = {
     "sequential": "One order of all operations must explain the results, and keep the order of each client.",
     "monotonic": "A value that only grows must never be seen to decrease.",
 }
-#: The guarantee that an anomaly violates, where it is more specific than that of its checker.
+#: The guarantee that an anomaly violates, where it is more specific than that of its checker. A name that
+#: several checkers use differently follows the name of the checker.
 ANOMALIES: Mapping[str, str] = {
     "stale read": "A read must see every write that was acknowledged before it began.",
     "lost write": "An acknowledged write must stay in effect until another write replaces it.",
@@ -59,6 +60,47 @@ ANOMALIES: Mapping[str, str] = {
     "G-single-realtime": "A transaction must see every transaction that committed before it began.",
     "OTV-realtime": "A transaction must see every transaction that committed before it began.",
     "G1b": "Other transactions must see only the last value that a transaction writes to a key.",
+    "G0": "Two transactions must not overwrite each other's writes.",
+    "G1c": "Transactions must not depend on each other's writes in a cycle.",
+    "G-single": "A transaction must see all writes of the transactions that precede it.",
+    "OTV": "A transaction must see all writes of the transactions that precede it.",
+    "G-nonadjacent": "All transactions must read snapshots of one order of commits.",
+    "G2-item": "Transactions must have the same results as if they ran one at a time.",
+    "fractured-read": "A transaction must see either all writes of another or none.",
+    "lost-update": "If two transactions read one version of a key and then write that key, at most one may commit.",
+    "duplicated": "Each add must take effect once, even if its client retries.",
+    "total-queue duplicated": "An element must not be dequeued more often than it was enqueued.",
+    "not-in-queue": "An element must not be dequeued more often than it was enqueued.",
+    "not-empty": "A dequeue may return nothing only if the queue is empty.",
+    "queue order": "Elements must be dequeued in the order in which they were enqueued.",
+    "unexpected": "A value may appear only after a client has sent it, and never if that operation failed.",
+    "eventual-set diverged": "An element that one node returned must reach every node once the network has healed.",
+    "negative-value": "A transfer must not overdraw an account.",
+    "null-balance": "Every account must have a balance.",
+    "unexpected-key": "A read may return only accounts that exist.",
+    "watch order": "A watch must deliver each change once, in the order of revisions.",
+    "watch diverged": "All clients must see the same change at one revision.",
+    "out-of-range": "A watch may deliver only changes within its range of revisions.",
+    "not-resumed": "A watch must resume where the previous watch of its client ended.",
+    "expired-early": "A lease must last for its whole time to live after it was granted or renewed.",
+    "alive-after-drop": "A key must disappear when its lease is revoked.",
+    "read-your-writes": "A client must see its own acknowledged writes.",
+    "monotonic-reads": "A client must keep seeing what it has read, in the same order.",
+    "monotonic-writes": "The writes of one client must take effect in the order in which it made them.",
+    "writes-follow-reads": "A write must take effect after the writes that its client had read.",
+    "aborted-read": "A write that failed must never take effect.",
+    "thin-air-read": "A read may return only values that were written.",
+    "cyclic-co": "A read must not return a write that causally follows it.",
+    "cyclic-cf": "All clients must see the values of a key in one order.",
+    "backwards": "A response must not have an older revision than one that preceded its request.",
+    "duplicate-value": "Each increment must produce a new value.",
+    "log duplicate": "Each message must be stored once, even if its producer retries.",
+    "inconsistent-offsets": "An offset must hold the same message for all clients.",
+    "commit-ahead": "A committed offset must not skip a message that was never polled.",
+    "precommitted-read": "A message must not be polled before its transaction commits.",
+    "poll-skip": "A consumer must not skip messages.",
+    "nonmonotonic-poll": "A consumer must receive messages in the order of their offsets.",
+    "nonmonotonic-send": "The messages of one producer must get increasing offsets.",
 }
 LINEARIZABILITY = (
     "Each operation must take effect at one point between its invocation and its completion. No such order gives "
@@ -80,12 +122,17 @@ def explain(violation: Failure, liveness: LivenessRecord | None) -> str:
         return NODE_CHECKS[violation.what]
     if violation.what.removeprefix(INVARIANT) in INVARIANTS:
         return INVARIANTS[violation.what.removeprefix(INVARIANT)].rationale
-    guarantee = ANOMALIES.get(violation.anomaly) or GUARANTEES.get(violation.check)
-    if guarantee is None:
-        is_model = violation.check.startswith("linearizable")
-        guarantee = LINEARIZABILITY if is_model else f"The check {short(violation.check)} forbids this."
+    guarantee = _guarantee(violation.check, violation.anomaly)
     reason = violation.reason.rstrip(".")
     return f"{reason[0].upper()}{reason[1:]}. {guarantee}" if reason else guarantee
+
+
+def _guarantee(check: str, anomaly: str) -> str:
+    general = LINEARIZABILITY if check.startswith("linearizable") else GUARANTEES.get(check)
+    if general is None:  # a user's checker may give the name of an anomaly another meaning
+        return f"The check {short(check)} forbids this."
+    # The prefix `int-` marks a log's anomaly within one transaction.
+    return ANOMALIES.get(f"{check} {anomaly}") or ANOMALIES.get(anomaly.removeprefix("int-"), general)
 
 
 def _no_progress(record: LivenessRecord) -> str:

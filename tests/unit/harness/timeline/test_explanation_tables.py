@@ -7,7 +7,8 @@ from pathlib import Path
 
 import splitbrain.harness.systems.raft as adapters
 from splitbrain.checkers.judge.catalogue import CHECKERS
-from splitbrain.harness.report.timeline.explanation import GUARANTEES
+from splitbrain.harness.record.failure import Failure
+from splitbrain.harness.report.timeline.explanation import GUARANTEES, explain
 from splitbrain.harness.systems.invariants import INVARIANTS
 from splitbrain.raft import invariants
 
@@ -18,6 +19,19 @@ def test_no_invariant_is_without_a_reason():
     named = {found for file in files for found in name.findall(file.read_text(encoding="utf-8"))}
     assert len(named) >= 12
     assert not named - set(INVARIANTS), "say in harness/systems/invariants.py why it must hold"
+
+
+def test_the_rule_is_that_of_the_anomaly():
+    failures = [
+        ("set", "lost"),
+        ("set", "duplicated"),
+        ("set", "unexpected"),
+        ("queue", "order"),
+        ("watch", "order"),
+        ("mine.py:Mine", "duplicated"),
+    ]
+    rules = {explain(Failure(None, 0, 0, check, anomaly, check), None) for check, anomaly in failures}
+    assert len(rules) == len(failures)
 
 
 def test_no_checker_is_without_a_promise():
