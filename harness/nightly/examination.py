@@ -20,13 +20,14 @@ from splitbrain.harness.nightly.findings import FAILING
 from splitbrain.harness.nightly.recheck import Recheck
 from splitbrain.harness.plan import Plan
 from splitbrain.harness.record import files
-from splitbrain.harness.record.failure import Failure
+from splitbrain.harness.record.failure import Failure, is_same_failure
 from splitbrain.harness.record.results import find_results
 from splitbrain.harness.report.timeline import excerpt
 from splitbrain.harness.reproduce import exact_form, trials
 from splitbrain.harness.reproduce.corpus import Saved
 from splitbrain.harness.subjects import subject_of
 from splitbrain.harness.subjects.base import Result, StoredRun
+from splitbrain.harness.verdict.signature import Signature
 
 SHRINKING_SHARE = 0.4  # the fraction of the remaining time for one step
 SHRINK_S_MAX = 60.0  # for one failure
@@ -116,6 +117,9 @@ class Examiner:
             raise KeyboardInterrupt
         if reduction is None or (stored and not reduction.search.cases):
             return seconds >= SHRINK_S_MAX
+        kept, wanted = reduction.failure, Signature.parse(finding.signature)
+        if kept is not None and not is_same_failure((kept.check, kept.anomaly), wanted[:2]):
+            return True  # the search has followed another bug of the same run
         finding.story = finding.story if is_exact_form else reduction.story
         self._context.save_plan(recheck, reduction.plan, reduction.story, is_exact_form=is_exact_form)
         self._context.log(

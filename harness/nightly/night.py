@@ -409,6 +409,10 @@ class _NightRunner:
         known = [recheck for recheck in self._rechecks if recheck.finding.suite == suite]
         # An accepted failure must not hide another bug of the same run.
         result = next((bug for bug in result.by_bug() if not self._is_accepted(bug, known)), result)
+        for recheck in known:  # a failure behind the run's first is not fixed either
+            signature = recheck.failure.signature_in(result)
+            if signature and signature != result.signature and recheck.finding.state == "not-reproduced":
+                recheck.record_sighting(result, signature)
         # If several known failures match, prefer one that has already shown in this nightly run.
         for recheck in sorted(known, key=lambda candidate: candidate.finding.state not in FAILING):
             if recheck.failure.signature_in(result) == result.signature:

@@ -204,12 +204,14 @@ class Reduction(NamedTuple):
         story: the timeline, as text.
         search: the statistics of the search. Its `cases` are empty if real nodes did not fail again.
         execution: on real nodes, the stored run in which the plan failed.
+        failure: for a workload, the failure that the search has kept.
     """
 
     plan: Plan
     story: str
     search: Shrunk[Any, Any]
     execution: Execution | None = None
+    failure: Failure | None = None
 
     @property
     def is_interrupted(self) -> bool:

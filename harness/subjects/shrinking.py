@@ -132,7 +132,8 @@ def _in_simulator(plan: Plan, seconds: float | None, stored: StoredRun | None) -
     )
     if shrunk is None or shrunk.run is None:
         return None
-    return Reduction(shrunk.case, timeline(shrunk.case, shrunk.run.violations[0]), shrunk)
+    failure = shrunk.run.violations[0]
+    return Reduction(shrunk.case, timeline(shrunk.case, failure), shrunk, failure=failure)
 
 
 def _on_real_nodes(plan: Plan, seconds: float | None, stored: StoredRun, original: FailingRun) -> Reduction:
@@ -154,7 +155,7 @@ def _on_real_nodes(plan: Plan, seconds: float | None, stored: StoredRun, origina
     execution = run.execution
     if plan.config.cluster_kind.is_traced and not shrunk.is_interrupted:
         execution = exactness.check(execution)
-    return Reduction(shrunk.case, story, shrunk, execution)
+    return Reduction(shrunk.case, story, shrunk, execution, run.violation)
 
 
 def _after_replay(plan: Plan, seconds: float | None, stored: StoredRun) -> Reduction | None:
