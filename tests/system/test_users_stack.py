@@ -188,3 +188,14 @@ def test_loading_an_archive_moves_no_tag(stack):
     (tag,) = images.get_or_pull(stack.engine, str(archive), print).tags
     stack.engine.images.remove(tag)
     assert stack.in_engine() == before
+
+
+@pytest.mark.long
+def test_a_failure_on_compose_gets_an_exact_form_that_changes_no_file(stack, cli):
+    before, suite = stack.in_engine(), SETTINGS.replace('"virtual"', '"compose"')
+    stack.write({"app/main.sh": BUGGY, "splitbrain.toml": f"runs = 1\n[suites.shop]{suite}"})
+    (finding,) = cli("nightly", "--budget", "10s", "--json", cwd=stack.folder).json["findings"]
+    assert finding["exact_form"] == "replays exactly on virtual"
+    stack.write({"bound/file": "mine\n"})
+    assert cli("replay", finding["directory"], "--cluster", "virtual", cwd=stack.folder).returncode == 1
+    assert (stack.in_engine(), stack.on_disk()[0]) == (before, "mine\n")
