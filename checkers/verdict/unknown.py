@@ -12,7 +12,7 @@ INCONCLUSIVE = "inconclusive"
 
 
 class Reason(NamedTuple):
-    """What a code means, and what generally helps."""
+    """The meaning of a code, and the general advice."""
 
     cause: str
     advice: str

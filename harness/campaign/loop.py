@@ -102,9 +102,8 @@ class Campaign:
         for number, seed in enumerate(seeds):
             if self.stops_at_failure and self.tally.has_failure:
                 return
-            if (
-                number >= GIVEN_UP_AFTER and self.tally.give_up_if_futile()
-            ):  # a resumed sweep first tries again
+            # A resumed sweep first tries again.
+            if number >= GIVEN_UP_AFTER and self.tally.give_up_if_futile():
                 return
             if time.monotonic() >= deadline_s and (number or not checks):
                 return

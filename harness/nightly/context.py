@@ -1,4 +1,4 @@
-"""What the phases of a nightly run share: its budget, its workers, and the writing of its results."""
+"""The state that the phases of a nightly run share: its budget, its workers, and the writing of its results."""
 
 from __future__ import annotations
 

@@ -4,7 +4,7 @@ The kinds form three groups (`harness.reproduce.trials.Kind`), and each must pas
 
 saved, exact   Their measured rate gives the number (`harness.reproduce.evidence`). A rate holds only for the mixture of
                kinds on which it was measured, so each kind gets the share that it had then.
-suite          Half a fix can pass all of those, and leaves a bug that nobody has measured. So new seeds of the suite
+suite          Half a fix can pass all of those, and leaves a bug of an unknown rate. So new seeds of the suite
                must pass too: a fixed number, or more if the suite showed the bug only rarely.
 """
 

@@ -117,13 +117,22 @@ def kinds_of(saved: Saved, unfired: Collection[str] | None = None) -> list[Kind]
     kinds = []
     if (exact := saved.exact) is not None:
         new = new_exact_plans(original, exact.config)
-        kinds.append(Kind(EXACT, "exact", exact.config, partial(_varied, exact), 3, exact))
+        kinds.append(
+            Kind(EXACT, "exact", exact.config, partial(_varied, _with_final_read(exact, saved)), 3, exact)
+        )
         kinds.append(Kind("new exact plans", "exact", new.config, partial(_with_seed, new)))
     is_virtual_application = plan.is_application and plan.config.cluster_kind.is_traced
     load = original.config if is_virtual_application and plan.config.scenario is None else None
     name = BEST if unfired is None else BEST + REAIMED
     kinds.append(
-        Kind(name, "saved", plan.config, partial(_varied, plan, load=load, unfired=unfired), 2, plan)
+        Kind(
+            name,
+            "saved",
+            plan.config,
+            partial(_varied, _with_final_read(plan, saved), load=load, unfired=unfired),
+            2,
+            plan,
+        )
     )
     is_too_long = is_virtual_application and original.config.time_limit_s > TRIAL_S_MAX
     for name, other, weight in (
@@ -138,6 +147,16 @@ def kinds_of(saved: Saved, unfired: Collection[str] | None = None) -> list[Kind]
     return kinds
 
 
+def _with_final_read(plan: Plan, saved: Saved) -> Plan:
+    """Repeat a shrunk plan's last read after the faults. A fix may reject it during them, which leaves no verdict.
+
+    Only a linearizable system must answer it correctly without time to converge.
+    """
+    if plan.final or saved.failure.check != "linearizable":
+        return plan
+    return replace(plan, final=tuple(replace(op, at_us=0) for op in plan.ops if op.is_read)[-1:])
+
+
 def _varied(
     plan: Plan,
     seed: int,
@@ -146,8 +165,6 @@ def _varied(
     load: Config | None = None,
     unfired: Collection[str] | None = None,
 ) -> Task:
-    if not plan.final:  # a fix may reject the only read of a shrunk plan, which would leave no verdict
-        plan = replace(plan, final=tuple(replace(op, at_us=0) for op in plan.ops if op.is_read)[-1:])
     if unfired is not None:
         plan = failpoints.aimed_again(plan, rng, unfired)
     # On real time every run differs anyway, and a failpoint with a new aim needs the old times.

@@ -14,6 +14,7 @@ from splitbrain.harness.nightly import examination, night, quotas, recheck, sett
 from splitbrain.harness.plan import read as read_plan
 from splitbrain.harness.reproduce import corpus, exact_form, trials
 from splitbrain.harness.reproduce.evidence import Evidence
+from splitbrain.harness.subjects import run_task
 from splitbrain.nemesis.plan.faults import Kill
 from splitbrain.nemesis.plan.schedule import FaultEvent
 from splitbrain.nemesis.plan.trigger import Trigger
@@ -148,6 +149,17 @@ def test_a_failpoint_that_no_longer_fires_is_aimed_again(
     finding = cli("confirm", "--jobs", 1, "--json").json["findings"][0]
     assert "failpoint at write(old-name) no longer fires" in finding["notes"][0]
     assert (finding["state"] == "known", bool(finding["not_covered"])) == (is_same, not is_same)
+
+
+def test_a_fix_that_rejects_the_only_read_of_a_shrunk_plan_passes_its_trials():
+    plan = splitbrain.draw_plan(splitbrain.Config(faults=(), time_limit_s=3, via="own"), 1)
+    write = replace(plan.ops[0], worker=1, f="write", value=1)
+    read = replace(write, at_us=10**6, worker=0, f="read", value=None)
+    kill = FaultEvent(id="kill", start_ms=500, stop_ms=2900, fault=Kill(aim="named", nodes=("n1",)))
+    plan = replace(plan, ops=(write, read), final=(), faults=(kill,))
+    saved = corpus.Saved(Path("a"), replace(RECORD, signature="linearizable: stale read (raft)"), plan)
+    tasks = trials.task_of(plan), trials.kinds_of(saved)[0].trial(saved, 0, 0)
+    assert [trials.is_clean(run_task(task), "linearizable") for task in tasks] == [False, True]
 
 
 def test_a_rate_counts_only_for_the_kinds_on_which_it_was_measured():

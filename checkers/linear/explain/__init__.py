@@ -541,9 +541,8 @@ def _with_context(
     completed = [originals[o.invoke_index] for o in core if o.ret is not None]
     writers = _writers_of_observed_values(completed, core, operations, failing, model)
     origin = _origin(window, completed[0], failing, operations, model)
-    if window.after is not None and not isinstance(
-        model, Register
-    ):  # the dead ends name weakened updates too
+    # The dead ends name weakened updates too.
+    if window.after is not None and not isinstance(model, Register):
         writers += [originals[o.invoke_index] for o in core if o.ret is None][-_STEPS_SHOWN:]
     for context in ([*writers, *origin], origin):
         shown = _merged(completed, context)
