@@ -54,6 +54,13 @@ class CutShort(SplitbrainError):
     """An error that ends a run early. The history recorded so far is kept and checked."""
 
     exit_code = EXIT_UNKNOWN
+    code = "cut-short"  # of the unknown verdict
+
+
+class RefusedCall(CutShort):
+    """A program needs a system call that the virtual cluster does not simulate."""
+
+    code = "refused-call"
 
 
 class NodeCrash(CutShort):

@@ -82,6 +82,10 @@ REASONS = {
         "the program made a call that the simulator does not support",
         "replace the call in the test, or use a cluster of real nodes",
     ),
+    "refused-call": Reason(
+        "a program failed without a system call that the virtual cluster refuses",
+        "switch off the feature that needs the call, or use `--cluster local`",
+    ),
     "not-isolated": Reason(
         "a test depends on state that separate processes would not share", "exchange that state in messages"
     ),

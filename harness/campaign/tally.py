@@ -136,6 +136,7 @@ class Tally:
         if result.exercise is not None:
             self.exercise += result.exercise
             self.sites.add(result.exercise.site_faults)
+            self.sites.add_words(result.exercise.name_words)
         if (
             result.server_version not in (None, *self.server_versions)
             and len(self.server_versions) < VERSIONS_MAX

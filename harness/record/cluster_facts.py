@@ -23,6 +23,7 @@ class Facts(msgspec.Struct, frozen=True, kw_only=True):
         first_leaders: the nodes that led before any load, each with its term.
         services: the service of each node of a deployment.
         programs, environment: digests or versions of all that a virtual run depends on, by name.
+        refused_calls: see `harness.record.refused_calls`.
         is_exact: whether a second run had the same events; None if there was none. If not, `divergence` says where.
         clock: "real" or "virtual" for Maelstrom nodes, to which the following fields belong.
     """
@@ -47,6 +48,7 @@ class Facts(msgspec.Struct, frozen=True, kw_only=True):
     programs: dict[str, str] = {}
     environment: dict[str, str] = {}
     preempted_hosts: tuple[str, ...] = ()
+    refused_calls: tuple[str, ...] = ()
     date_advice: str = ""
     debugger: tuple[str, ...] = ()
     is_exact: bool | None = None

@@ -184,6 +184,7 @@ class RunRecord:
         log_matches: panics in the nodes' output, or why it could not be searched; None if there are no patterns.
         sites: each site that a node passed, with the number of faults injected there; empty without failpoints.
         site_faults, has_rewritten_files: see `nemesis.live.site_guide.SiteGuide`.
+        name_words: see `nemesis.live.site_names.SiteNames.words`.
         profile: the profile of real servers.
         follows_elections: see `Plan`.
         assumed_settle_s: how long the final reads waited, if the system cannot report that delayed effects are done.
@@ -223,6 +224,7 @@ class RunRecord:
     follows_elections: bool = False
     problem_code: str = "harness-error"
     node_errors: str = ""
+    name_words: dict[str, list[str]] = field(default_factory=dict)
 
     def add_problems(self, *messages: str, code: str) -> None:
         """Record problems that keep the run from being valid."""

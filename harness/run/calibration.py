@@ -26,7 +26,7 @@ from splitbrain.harness import plan as plans
 from splitbrain.harness.clusters.node_files import finished_afterwards
 from splitbrain.harness.clusters.real.cluster import RealCluster
 from splitbrain.harness.config.requirements import waives_failover
-from splitbrain.harness.errors import EXIT_UNKNOWN, CutShort, Interrupted, SetupError
+from splitbrain.harness.errors import EXIT_UNKNOWN, CutShort, Interrupted, RefusedCall, SetupError
 from splitbrain.harness.plan import Plan
 from splitbrain.harness.plan.components import Components
 from splitbrain.harness.plan.model import profile_in
@@ -145,7 +145,8 @@ class _Calibration:
             ):
                 return cluster.run(self._main)
         except CutShort as error:
-            raise SetupError(f"{error}; see the logs in {run_dir / 'nodes'}") from None
+            kind = RefusedCall if isinstance(error, RefusedCall) else SetupError
+            raise kind(f"{error}; see the logs in {run_dir / 'nodes'}") from None
         except Interrupted:
             store.discard(run_dir)
             raise

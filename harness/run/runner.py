@@ -155,7 +155,7 @@ class _Runner:
                 NodeExit(crash.node, crash.incarnation, "status", str(crash), at_ns=cluster.now_ns())
             )
         except CutShort as error:
-            record.add_problems(str(error), code="cut-short")
+            record.add_problems(str(error), code=error.code)
         # A user-defined checker (`is_own`) sees only the history, so the history must say that final reads are missing.
         if self._final_phase.lacks_reads and any(is_own(call.name) for call in self._run.components.checkers):
             self._run.recorder.record("nemesis", "info", NO_FINAL_READS)
@@ -168,6 +168,7 @@ class _Runner:
         record.leader_changes = injector.leader_changes
         record.sites = injector.sites()
         record.site_faults = injector.site_guide.site_faults()
+        record.name_words = injector.site_guide.names.words()
         record.has_rewritten_files = injector.site_guide.has_rewritten_files
         if not self._plan.config.cluster_kind.is_simulated:
             record.profile = profile_in(self._plan)

@@ -16,7 +16,7 @@ from splitbrain.harness.plan import Plan
 from splitbrain.harness.plan.profiles import profiled
 from splitbrain.harness.plan.search import varied
 from splitbrain.nemesis.live.site_guide import kind_at_site
-from splitbrain.nemesis.site_filter import SiteFilter
+from splitbrain.nemesis.site_filter import RANDOM_PLACES, SiteFilter
 
 
 def vary_settings(config: Config, seed: int, explicit: Collection[str]) -> Config:
@@ -57,5 +57,7 @@ def with_covered_sites(plan: Plan, covered_sites: Mapping[str, Sequence[str]]) -
     if plan.config.covered_sites:
         return plan
     kinds = {kind_at_site(event) for event in plan.faults if event.is_at_site}
+    if kinds:
+        kinds.add(RANDOM_PLACES)
     covered = [(kind, site) for kind in kinds for site in covered_sites.get(kind, ())]
     return replace(plan, config=replace(plan.config, covered_sites=SiteFilter.encode(covered, plan.seed)))

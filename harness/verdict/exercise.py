@@ -56,6 +56,8 @@ class Exercise(msgspec.Struct, frozen=True, omit_defaults=True):
         situations: for a replicated system, how often each `harness.config.situations.Situation` arose.
         armed, fired: by description, how many faults waited for an event, and how many of those were injected.
         service_faults: the kinds of fault that affected each service or role.
+        refused_calls: the calls that a virtual cluster refused, other than harmless probes.
+        name_words: of a single run; see `nemesis.live.site_names.SiteNames.words`.
     """
 
     failover_s: float | None = None
@@ -79,6 +81,8 @@ class Exercise(msgspec.Struct, frozen=True, omit_defaults=True):
     armed: dict[str, int] = {}
     fired: dict[str, int] = {}
     service_faults: dict[str, list[str]] = {}
+    refused_calls: list[str] = []
+    name_words: dict[str, list[str]] = {}
 
     def __add__(self, other: Exercise) -> Exercise:
         changes = [count for count in (self.leader_changes, other.leader_changes) if count is not None]
@@ -89,6 +93,7 @@ class Exercise(msgspec.Struct, frozen=True, omit_defaults=True):
             site_faults=added(self.site_faults, other.site_faults),
             profile=self.profile or other.profile,
             gaps=gaps,
+            refused_calls=sorted({*self.refused_calls, *other.refused_calls}),
             failover_s=self.failover_s if other.failover_s is None else other.failover_s,
             leader_changes=sum(changes) if changes else None,
             leader_hits=self.leader_hits + other.leader_hits,

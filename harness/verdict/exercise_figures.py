@@ -14,6 +14,7 @@ from splitbrain.harness.plan.operations import keys_of
 from splitbrain.harness.plan.profiles import TIMED_DISK_FAULTS
 from splitbrain.harness.record.facts import RunRecord
 from splitbrain.harness.record.node_events import has_election
+from splitbrain.harness.record.refused_calls import without_probes
 from splitbrain.harness.systems import payloads
 from splitbrain.harness.systems.tuning import system_of
 from splitbrain.harness.verdict import reach
@@ -64,6 +65,8 @@ def exercise_of(ops: Sequence[Op], config: Config, record: RunRecord, availabili
         site_faults=record.site_faults,
         profile=f"{record.profile.name}, because {record.profile.reason}" if record.profile else "",
         gaps=gaps,
+        refused_calls=without_probes(record.facts.refused_calls),
+        name_words=record.name_words,
         situations=situations,
         armed=armed,
         fired=fired,

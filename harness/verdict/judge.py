@@ -45,12 +45,13 @@ from splitbrain.checkers.verdict import ConfirmationScope, Verdict
 from splitbrain.harness.config import Config
 from splitbrain.harness.config.credentials.masking import mask
 from splitbrain.harness.config.requirements import Requirements, fault_kinds
-from splitbrain.harness.errors import Valid
+from splitbrain.harness.errors import RefusedCall, Valid
 from splitbrain.harness.plan import liveness
 from splitbrain.harness.plan.components import Components, resolve
 from splitbrain.harness.plan.liveness import LivenessRecord
 from splitbrain.harness.record.facts import BARE_MAJORITY, EarlyStop, RunRecord
 from splitbrain.harness.record.recorder import Recorder
+from splitbrain.harness.record.refused_calls import explanation, quoted_in
 from splitbrain.harness.verdict import availability, effect, exercise
 from splitbrain.harness.verdict.checks import Check, anomaly_details, merged
 from splitbrain.harness.verdict.disk import check_disk
@@ -94,13 +95,13 @@ def check_run(
     spans = effect.spans_of(ops)
     workload_checks = check_workload(ops, components, confirm=confirm)
     stats = check_operations(ops, record.node_errors)
+    recovery_checks = check_recovery(record, stats.details.get("never_succeeded", ()))
     checks = [
         *workload_checks,
         *check_invariants(record),
         *check_replicas(record),
         *check_node_logs(record),
-        *check_recovery(record, stats.details.get("never_succeeded", ())),
-        stats,
+        *(_attribute_to_refusal(check, record) for check in (*recovery_checks, stats)),
         check_harness(record),
         *check_online(recorder, config),
         *check_log(ops, components, record, confirm=confirm),
@@ -120,6 +121,14 @@ def check_run(
         checks.append(check_effect(spans, config, record))
     checks += _check_liveness_of(config, record)
     return tuple(checks) if record.early_stop is None else _adjust_for_early_stop(checks, record.early_stop)
+
+
+def _attribute_to_refusal(check: Check, record: RunRecord) -> Check:
+    """Make a failed check unknown if it quotes the error of a call that the cluster refused."""
+    if check.valid == "valid" or not (calls := quoted_in("\n".join(check.lines), record.facts.refused_calls)):
+        return check
+    details = {name: value for name, value in check.details.items() if name != "anomaly"}
+    return Check(check.name, "unknown", (explanation(calls), *check.lines), details, code=RefusedCall.code)
 
 
 def check_beside_workload(ops: Sequence[Op], components: Components, record: RunRecord) -> tuple[Check, ...]:
@@ -290,7 +299,12 @@ def check_node_logs(record: RunRecord) -> tuple[Check, ...]:
         return (Check("logs", "valid", exceptions),) if exceptions else ()
     if isinstance(matches, str):  # why the logs could not be searched
         return (Check("logs", "unknown", (matches, *exceptions), code="incomplete-log"),)
-    findings = [match for match in matches if not match.is_excused]
+    panics = [match for match in matches if not match.is_excused]
+    refused = record.facts.refused_calls
+    findings = [match for match in panics if not quoted_in(match.message, refused)]
+    if panics and not findings:
+        panic = Check("logs", "invalid", (f"{panics[0].node} logged a panic: {panics[0].message}",))
+        return (_attribute_to_refusal(panic, record),)
     if not findings:
         notes = {
             match.node: (

@@ -39,6 +39,7 @@ def to_json(figures: Exercise | None) -> dict[str, Any] | None:
         "situations": figures.situations,
         "never_fired": {name: count for name, count in figures.armed.items() if not figures.fired.get(name)},
         "service_faults": figures.service_faults,
+        "refused_calls": figures.refused_calls,
     }
 
 
@@ -67,4 +68,8 @@ def lines(figures: Exercise | None) -> list[str]:
         text.append(f"faults by service: {', '.join(services)}")
     if faults := [f"{name} ({remedy})" for name, remedy in gaps.items() if name not in _DESCRIPTIONS]:
         text.append(f"faults not tried: {', '.join(faults)}")
+    if calls := ", ".join(reach["refused_calls"]):
+        text.append(
+            f"not reached: the code that needs {calls}, which the virtual cluster refused; --cluster local tests it"
+        )
     return text + [f"not reached: {gap}; {gaps[name]}" for name, gap in _DESCRIPTIONS.items() if name in gaps]

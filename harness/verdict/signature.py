@@ -19,6 +19,7 @@ from typing import NamedTuple
 
 from splitbrain.checkers.verdict.words import meaning
 from splitbrain.harness.config.own_code import short
+from splitbrain.harness.errors import RefusedCall
 from splitbrain.harness.record.failure import UNCLASSIFIED
 from splitbrain.harness.systems.invariants import INVARIANTS
 from splitbrain.harness.verdict.checks import Check
@@ -126,12 +127,18 @@ def describe_and_quote(text: str, *, is_brief: bool = False) -> str:
 def by_relevance(checks: Sequence[Check]) -> list[Check]:
     """Return the checks that are not valid: invalid ones first, then a node's crash, then the other unknown ones.
 
-    A crash ranks higher because it often causes the other checks to be unknown. A checker that only lacked input ranks
-    last, because another check says why.
+    A crash, and next a refused call, rank higher because they often cause the other checks to be unknown. A checker
+    that only lacked input ranks last, because another check says why.
     """
     failing = [check for check in checks if check.valid != "valid"]
     return sorted(
-        failing, key=lambda check: (check.valid != "invalid", not check.shows_bug, _lacks_input(check))
+        failing,
+        key=lambda check: (
+            check.valid != "invalid",
+            not check.shows_bug,
+            check.code != RefusedCall.code,
+            _lacks_input(check),
+        ),
     )
 
 

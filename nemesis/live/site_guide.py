@@ -28,20 +28,20 @@ class SiteGuide:
     def __init__(self, covered: str = "") -> None:
         self.has_rewritten_files = False
         self._covered = SiteFilter(covered)
-        self._names = SiteNames()
+        self.names = SiteNames(self._covered.random_places)
         self._first_visits: dict[str, Visit] = {}
         self._faults: dict[str, Counter[str]] = {}
 
     def name_of(self, visit: Visit) -> str:
         """Return the name of a visit's site, without random file names."""
-        return " after ".join(map(self._names.of, filter(None, (visit.call, visit.previous_call))))
+        return " after ".join(map(self.names.of, filter(None, (visit.call, visit.previous_call))))
 
     def add(self, visit: Visit) -> None:
         """Note a visit."""
         if (key := _key(visit.site, visit)) not in self._faults and len(self._faults) < SITES_MAX:
             self._first_visits[key], self._faults[key] = visit, Counter()
         if not visit.is_recovering and visit.call.startswith(("truncate(", "rename(", "remove(")):
-            last_file = self._names.of(visit.call).rpartition(", ")[2]
+            last_file = self.names.of(visit.call).rpartition(", ")[2]
             self.has_rewritten_files |= "*" not in last_file and "tmp" not in last_file
 
     def is_new(self, kind: str, visit: Visit) -> bool:

@@ -7,7 +7,9 @@
 
 from __future__ import annotations
 
+import hashlib
 import re
+from collections.abc import Collection, Mapping
 
 from splitbrain.nemesis.sites import SITES_MAX, without_numbers
 
@@ -20,12 +22,14 @@ _RANDOM = re.compile(
 _WORD = re.compile(r"\b\w{8}\b|[A-Za-z0-9]{6,}")  # Python's `tempfile` also draws underscores
 #: A word of a name is random once this many others of its length have stood in its place.
 WORDS_MAX = 8
+PLACES_MAX = 100  # that a run or a campaign passes on
 
 
 class SiteNames:
-    """The names of the calls of one run."""
+    """The names of the calls of one run; `random_places` has the digests of those that earlier runs found."""
 
-    def __init__(self) -> None:
+    def __init__(self, random_places: Collection[str] = ()) -> None:
+        self._random_places = frozenset(random_places)
         # By the text before, the length and the text after.
         self._words: dict[tuple[str, int, str], set[str]] = {}
 
@@ -36,6 +40,10 @@ class SiteNames:
             return call
         return f"{name}({', '.join(map(self._of_file, files[:-1].split(', ')))})"
 
+    def words(self) -> dict[str, list[str]]:
+        """Return the words that have stood in each place, by its digest, for `merged_words`."""
+        return merged_words({}, {_digest(place): words for place, words in self._words.items()})
+
     def _of_file(self, name: str) -> str:
         return without_numbers(_WORD.sub(self._of_word, _RANDOM.sub(r"\1*", name)))
 
@@ -43,8 +51,23 @@ class SiteNames:
         before, after = match.string[: match.start()], match.string[match.end() :]
         place = without_numbers(before), len(match[0]), without_numbers(after)
         words = self._words.get(place, set())
-        if len(words) >= WORDS_MAX:
+        if len(words) >= WORDS_MAX or (not words and _digest(place) in self._random_places):
             return "*"
         if len(self._words) < SITES_MAX:
             self._words[place] = words | {without_numbers(match[0])}
         return match[0]
+
+
+def merged_words(
+    first: Mapping[str, Collection[str]], second: Mapping[str, Collection[str]]
+) -> dict[str, list[str]]:
+    """Unite the words of several runs, and keep the places that have the most."""
+    words = {
+        place: sorted({*first.get(place, ()), *second.get(place, ())})[:WORDS_MAX]
+        for place in (*second, *first)
+    }
+    return dict(sorted(words.items(), key=lambda item: -len(item[1]))[:PLACES_MAX])
+
+
+def _digest(place: tuple[str, int, str]) -> str:
+    return hashlib.blake2b(ascii(place).encode(), digest_size=4).hexdigest()

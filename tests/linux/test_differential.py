@@ -3,6 +3,8 @@
 The tracer of these tests is built with sanitizers, and with warnings as errors.
 """
 
+import shutil
+import subprocess
 import sys
 from pathlib import Path
 
@@ -10,7 +12,8 @@ import pytest
 
 from splitbrain.harness.clusters.real.host.measurement_cache import cache_directory
 from splitbrain.nemesis.linux.tracer import build_virtual_time
-from tests.support.hosts import native_output, output_as_node
+from tests.support.hosts import native_output, output_as_node, output_in_image
+from tests.support.image_archives import entry, write_archive
 
 PROGRAMS = Path(__file__).parent / "programs"
 PROBES = [sys.executable, "-S", PROGRAMS / "probes.py"]
@@ -44,3 +47,57 @@ def test_generated_sequences(tracer, tmp_path, kind, seeds, scale):
     assert native[-1] == "end"
     for here, there in zip(output_as_node(tracer, tmp_path, command).splitlines(), native, strict=True):
         assert here == there
+
+
+@pytest.mark.integration
+def test_trapped_instructions_leave_sigsegv_as_it_was(tracer, tmp_path):
+    program = tmp_path / "traps"
+    subprocess.run(["cc", "-pthread", "-o", program, PROGRAMS / "traps.c"], check=True)
+    native = native_output(tmp_path / "native", [program]).splitlines()
+    assert native[-1] == "end"
+    assert output_as_node(tracer, tmp_path, [program]).splitlines() == native
+
+
+def build_go(directory):
+    sources = shutil.copytree(PROGRAMS / "masked", directory / "masked")
+    subprocess.run(["go", "mod", "init", "masked"], cwd=sources, check=True)
+    subprocess.run(["go", "build"], cwd=sources, check=True)
+    return [sources / "masked"]
+
+
+def build_java(directory):
+    library = directory / "masked.so"
+    subprocess.run(["cc", "-shared", "-fPIC", "-o", library, PROGRAMS / "masked/thread.c"], check=True)
+    subprocess.run(["javac", "-d", directory, PROGRAMS / "masked/Masked.java"], check=True)
+    return ["java", "-cp", directory, "Masked", library]
+
+
+@pytest.mark.system
+@pytest.mark.long
+@pytest.mark.parametrize(("compiler", "build"), [("go", build_go), ("javac", build_java)])
+def test_a_runtime_keeps_its_handler_beside_a_native_thread(tracer, tmp_path, compiler, build):
+    if not shutil.which(compiler):
+        pytest.skip(f"needs {compiler}")
+    command = build(tmp_path)
+    for output in (native_output(tmp_path / "native", command), output_as_node(tracer, tmp_path, command)):
+        assert output.splitlines()[-1:] == ["caught"]
+
+
+@pytest.mark.integration
+@pytest.mark.parametrize("where", ["kernel", "host", "container"])
+def test_device_numbers_predict_whether_a_rename_works(host_tracer, tracer, tmp_path, monkeypatch, where):
+    program = tmp_path / "devices"
+    subprocess.run(["cc", "-static", "-o", program, PROGRAMS / "devices.c"], check=True)
+    if where == "kernel":
+        output = native_output(tmp_path / "native", [program, ".", ".."])
+    elif where == "host":
+        output = output_as_node(
+            tracer, tmp_path, [program, "/dev/shm/node", "/dev/shm/tmp", "/dev/shm", "/tmp", "/var/tmp"]
+        )
+    else:
+        monkeypatch.setenv("XDG_CACHE_HOME", str(tmp_path / "cache"))
+        archive = write_archive(tmp_path / "image.tar", [entry("devices", program.read_bytes())])
+        output = output_in_image(
+            host_tracer, tmp_path / "run", archive, ["/devices", ".", "/", "/dev/shm", "/dev"]
+        )
+    assert output == "end\n"

@@ -13,7 +13,7 @@ from typing import Any, TypeVar
 
 from splitbrain.harness.clusters.real.host import watcher
 from splitbrain.harness.config.credentials.masking import mask
-from splitbrain.harness.errors import CutShort, Interrupted, SplitbrainError
+from splitbrain.harness.errors import CutShort, Interrupted, RefusedCall, SplitbrainError
 from splitbrain.nemesis.linux import children
 from splitbrain.nemesis.linux.network import NetworkError
 
@@ -74,7 +74,8 @@ class RunLoop:
         except Exception as error:
             if not self._has_begun:
                 raise
-            raise CutShort(f"the run ended at {self.now_ns() / 1e9:.1f} s: {_message(error)}") from error
+            kind = RefusedCall if isinstance(error, RefusedCall) else CutShort
+            raise kind(f"the run ended at {self.now_ns() / 1e9:.1f} s: {_message(error)}") from error
 
     def _drive(
         self, main: Callable[[], Coroutine[Any, Any, T]], close: Callable[[], Awaitable[None]], /

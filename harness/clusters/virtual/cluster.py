@@ -26,10 +26,11 @@ from splitbrain.harness.clusters.virtual.environment import fingerprints
 from splitbrain.harness.clusters.virtual.machines import VirtualMachines
 from splitbrain.harness.clusters.virtual.stacks import describe_threads
 from splitbrain.harness.config.credentials.masking import read_tail
-from splitbrain.harness.errors import CutShort, Interrupted, SetupError
+from splitbrain.harness.errors import CutShort, Interrupted, RefusedCall, SetupError
 from splitbrain.harness.record.divergence import CPU_FEATURES
 from splitbrain.harness.record.facts import LogMatch
 from splitbrain.harness.record.files import HISTORY
+from splitbrain.harness.record.refused_calls import explanation, quoted_in
 from splitbrain.harness.sim.kernel import loop as sim_loop
 from splitbrain.nemesis.sites import SiteListener
 from splitbrain.nemesis.target import ClockRule, Ruleset
@@ -116,6 +117,8 @@ class VirtualCluster(RealCluster):
         try:
             await super().open()
         except SetupError as error:
+            if calls := quoted_in(str(error), self.machines.refused_calls()):
+                raise RefusedCall(f"{error}\n{explanation(calls)}") from None
             if advice := self._advice_on_date(str(error)):
                 raise SetupError(f"{error}\n{advice}") from None
             raise

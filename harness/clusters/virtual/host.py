@@ -17,6 +17,7 @@ import os
 import subprocess
 import time
 from collections.abc import Callable, Iterable, Mapping, Sequence
+from dataclasses import dataclass
 from pathlib import Path
 from signal import SIGTERM, Signals
 
@@ -31,7 +32,8 @@ from splitbrain.harness.clusters.virtual.net.sockets import SocketTable
 from splitbrain.harness.clusters.virtual.sites import HostSites
 from splitbrain.harness.config.credentials.masking import read_tail
 from splitbrain.harness.config.seeds import Streams, below, pick
-from splitbrain.harness.errors import CutShort
+from splitbrain.harness.errors import CutShort, RefusedCall
+from splitbrain.harness.record.refused_calls import REMEDY, explanation, quoted_in
 from splitbrain.harness.sim.kernel.loop import NEVER_US
 from splitbrain.nemesis.linux import tree
 from splitbrain.nemesis.linux.tracer import backtrace
@@ -44,6 +46,7 @@ SYNC_LATENCIES_NS = (100_000, 500_000, 500_000, 3_000_000)
 #: If a program crashes within this time of an unavailable call, that call is suspected, and not a bug of the program.
 SUSPECT_US = 3_000_000
 BAD_ACCESS_SUSPECT_US = 10_000  # the same for a bad memory access, which would follow such a call at once
+SUSPECT_RESPONSES = 10  # a program that answers clients so often after the call has carried on without it
 UNAVAILABLE_MAX = 100  # the number of different unavailable calls that are remembered
 #: As on a machine that stays up, each incarnation gets later process IDs than the one before.
 PIDS, PID_GAP = range(300, 30_000), 1000
@@ -52,7 +55,15 @@ STEP_S_MAX = 120.0  # the real time that one step may take
 EXIT_TIMEOUT_S = 30.0
 TAIL_BYTES = 1024
 STACKS_MAX = 200
-REMEDY = "which the virtual cluster cannot simulate; switch that feature off, or use --cluster local"
+
+
+@dataclass(slots=True)
+class _Refusal:
+    """When a host's programs made an unavailable call, and how many responses they had sent before the first time."""
+
+    first_us: int
+    last_us: int
+    responses: int
 
 
 class Host:
@@ -70,6 +81,7 @@ class Host:
         cpu_model: see `Plan.cpu_model`.
         crash: if a process crashed shortly before that exit, its signal and stack.
         preemptions: how often a thread was interrupted at a point that the seed does not determine.
+        refused_calls: the unavailable calls of all incarnations, by name.
         root: the path at which the harness sees the host's file system, while a program runs.
         after_step: called after each step, to exchange data through the program's pipes.
         on_output: called after each step, to read the program's log.
@@ -112,7 +124,7 @@ class Host:
         self._threads_to_release: list[int] = []  # the held threads that are to continue, one in each step
         self._sites: HostSites | None = None
         self._pending_signal = 0  # to send in the next step; 0 for none
-        self._unavailable_calls: dict[str, int] = {}  # when any incarnation first made each unavailable call
+        self.refused_calls: dict[str, _Refusal] = {}
         self._due_us = NEVER_US  # the time of the next step
         self._scheduled_us: set[int] = set()  # the times for which `_on_due` is already scheduled
         # The real time since which the current step has been awaited.
@@ -140,7 +152,8 @@ class Host:
         if self._incarnation == 1 and self.exit_code is None:
             # The first incarnation survived its unavailable calls until it was killed, so never suspect those:
             # date them so far back that they are too old for any crash.
-            self._unavailable_calls = dict.fromkeys(self._unavailable_calls, -SUSPECT_US)
+            for refusal in self.refused_calls.values():
+                refusal.first_us = -SUSPECT_US
         self._incarnation += 1
         self.has_disk_error = False
         rng = self._streams.stream(f"virtual/process/{self.name}/{self._incarnation}")
@@ -282,7 +295,7 @@ class Host:
             try:
                 self._step(self._running[0])
             except UnsupportedCall as call:
-                raise CutShort(f"{self.name} called {call}, {REMEDY}") from None
+                raise RefusedCall(explanation([str(call)], self.name)) from None
 
     def _step(self, tracee: TracedProcess) -> None:
         """Run the program until all its threads are blocked, handle the tracer's reply, and schedule the next step."""
@@ -297,7 +310,8 @@ class Host:
         if reply.unsupported[0]:  # a C string, which is empty if its first byte is 0
             raise UnsupportedCall(call_name(reply.unsupported))
         if reply.unavailable[0]:
-            self._note_unavailable(call_name(reply.unavailable))
+            for name in call_name(reply.unavailable).splitlines():
+                self._note_unavailable(name)
         self.on_output()
         self.after_step()
         if reply.exit_status != RUNNING:
@@ -318,21 +332,35 @@ class Host:
         self._loop.post(0, lambda: self._handle_exit(code) if running and running is self._running else None)
 
     def _note_unavailable(self, name: str) -> None:
-        if len(self._unavailable_calls) < UNAVAILABLE_MAX:
-            self._unavailable_calls.setdefault(name, self._loop.now_us)
+        now_us = self._loop.now_us
+        if name in self.refused_calls:
+            self.refused_calls[name].last_us = now_us
+        elif len(self.refused_calls) < UNAVAILABLE_MAX:
+            self.refused_calls[name] = _Refusal(now_us, now_us, self._sockets.responses)
+
+    def _suspected_calls(self, code: int) -> list[str]:
+        """Return the unavailable calls that may have caused an exit with this code."""
+        is_bad_access = self.crash is not None and self.crash.signal != "SIGABRT"
+        since_us = self._loop.now_us - (BAD_ACCESS_SUSPECT_US if is_bad_access else SUSPECT_US)
+        recent = {name: call for name, call in self.refused_calls.items() if call.last_us > since_us}
+        unsurvived = [
+            name
+            for name, call in recent.items()
+            if call.first_us > since_us and self._sockets.responses - call.responses < SUSPECT_RESPONSES
+        ]
+        # A signal ends a program silently, so its last line may be a mere warning about a fallback.
+        return quoted_in(self._last_line(), recent if code > 0 else unsurvived) or unsurvived
 
     def _handle_exit(self, code: int) -> None:
         self.kill()
         self.exit_code = code
         if not code or self._loop.now_us - self._crashed_us >= SUSPECT_US:
             self.crash = None
-        is_bad_access = self.crash is not None and self.crash.signal != "SIGABRT"
-        since_us = self._loop.now_us - (BAD_ACCESS_SUSPECT_US if is_bad_access else SUSPECT_US)
-        suspects = [name for name, at_us in self._unavailable_calls.items() if at_us > since_us]
+        suspects = self._suspected_calls(code)
         is_excused = self.has_disk_error or excuse_of("status", self.exposures())
         if suspects and self.exit_code not in (0, -SIGTERM) and not is_excused:
-            raise CutShort(
-                f"{self.name} exited ({self._last_line()}), perhaps because it called {suspects[-1]}, {REMEDY}"
+            raise RefusedCall(
+                f"{self.name} exited ({self._last_line()}), perhaps because {explanation(suspects, 'it')}"
             )
         self.on_exit()
 

@@ -229,7 +229,14 @@ class VirtualMachines(Machines):
             "network_backend": None,
             "disk_backend": "tracer" if self._disks else None,
             "preempted_hosts": [name for name, host in self.hosts.items() if host.preemptions],
+            "refused_calls": self.refused_calls(),
         }
+
+    def refused_calls(self) -> list[str]:
+        """Return the calls of nodes that failed as on a kernel without them."""
+        return sorted(
+            {call for name, host in self.hosts.items() if name in self.nodes for call in host.refused_calls}
+        )
 
     # -- network
 

@@ -9,7 +9,7 @@ from collections.abc import Sequence
 from typing import Any
 
 from splitbrain.harness.systems.adapters.guarded import OneKey
-from splitbrain.harness.systems.adapters.http import NOT_FOUND, BadStatus, Http, OverHttp
+from splitbrain.harness.systems.adapters.http import NOT_FOUND, BadStatus, Http, NotConnected, OverHttp
 from splitbrain.harness.systems.adapters.leases import Leases
 from splitbrain.harness.systems.contract import Node, Refused, System
 from splitbrain.harness.systems.damaged_values import decode_value
@@ -126,7 +126,10 @@ class Consul(OverHttp, Leases, OneKey, System):
             if error.status != NOT_FOUND:
                 raise
             return False
-        return bool(consul.ask("GET", f"/v1/session/info/{lease}?consistent"))
+        try:
+            return bool(consul.ask("GET", f"/v1/session/info/{lease}?consistent"))
+        except NotConnected as error:  # one of `refusals`, although the renewal was sent
+            raise OSError(f"the renewal could not be confirmed: {error}") from error
 
     def revoke(self, consul: Http, lease: Any) -> None:
         consul.ask("PUT", f"/v1/session/destroy/{lease}")

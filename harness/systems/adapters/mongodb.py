@@ -253,7 +253,10 @@ def _commit(session: ClientSession) -> bool:
             if not is_unknown and error.has_error_label("TransientTransactionError"):
                 return False
             if not is_unknown or time.monotonic() >= deadline_s:
-                raise
+                # The driver's error may be one of `refusals`, but it describes only the last attempt.
+                raise PyMongoError(
+                    f"the commit may have succeeded: {type(error).__name__}: {error}"
+                ) from error
             time.sleep(COMMIT_PAUSE_S)
         else:
             return True

@@ -1,7 +1,8 @@
 """A client's connection to the host of an embedded store.
 
-A request is one line of JSON, `[method, argument, ...]`. The response is `["ok", result]`, or the name of an exception
-class with its message.
+A request is one line of JSON, `[time left, state, method, argument, ...]`. The response has two lines: `["ok", result]`
+or the name of an exception class with its message, and then the new state. The state is the client's `client_state()`
+in the node, as a Python literal. The client keeps it, so that it outlasts the connection and the node's process.
 """
 
 from __future__ import annotations
@@ -10,7 +11,10 @@ import json
 import socket
 from typing import Any
 
-from splitbrain.harness.systems.contract import Aborted, Refused
+from splitbrain.harness.systems.contract import Aborted, Refused, client_state, time_left_s
+
+NO_STATE = "{}"
+_STATE_KEY = "splitbrain.embedded"
 
 
 class StoreError(Exception):
@@ -30,10 +34,12 @@ class HostConnection:
 
     def call(self, method: str, *arguments: Any) -> Any:
         """Call a method of the adapter in the node, with the session as its first argument."""
-        self._socket.sendall(encode([method, *arguments]))
-        line = self._responses.readline()
-        if not line.endswith(b"\n"):
+        state = client_state()
+        self._socket.sendall(encode([time_left_s(), state.get(_STATE_KEY, NO_STATE), method, *arguments]))
+        line, new_state = self._responses.readline(), self._responses.readline()
+        if not new_state.endswith(b"\n"):
             raise ConnectionError("the store's process has ended")
+        state[_STATE_KEY] = new_state[:-1].decode()
         outcome, result = json.loads(line)
         if outcome in _ERRORS:
             raise _ERRORS[outcome](result)

@@ -6,8 +6,10 @@ the first one last, so the node is ready once the adapter's port is open.
 
 from __future__ import annotations
 
+import ast
 import contextlib
 import json
+import math
 import os
 import socket
 import sys
@@ -17,13 +19,14 @@ import traceback
 from pathlib import Path
 from typing import Any, NoReturn
 
-from splitbrain.harness.systems.contract import Aborted, Refused
+from splitbrain.harness.systems.contract import Aborted, ClientContext, Refused, current_client
 from splitbrain.harness.systems.damaged_values import damaged_result, undecodable_text
 from splitbrain.harness.systems.embedded.adapter import CANNOT_OPEN, FATAL_ERROR, Embedded
-from splitbrain.harness.systems.embedded.connection import StoreError, encode
+from splitbrain.harness.systems.embedded.connection import NO_STATE, StoreError, encode
 from splitbrain.harness.systems.loading import load_adapter
 
 POLL_S = 0.02
+STATE_DEPTH_MAX = 32
 DIRECTORY = "store"  # inside the node's own, which has files of the harness
 _UNOPENED = object()
 
@@ -34,8 +37,11 @@ class _Session:
     def __init__(self, system: Embedded, store: Any) -> None:
         self._system, self._store = system, store
         self._db: Any = _UNOPENED
+        self._client = ClientContext()
+        self._sent_state = NO_STATE
 
     def serve(self, connection: socket.socket) -> None:
+        current_client.set(self._client)
         with (
             contextlib.suppress(OSError),
             connection,
@@ -43,9 +49,18 @@ class _Session:
         ):
             connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
             while (line := requests.readline()).endswith(b"\n"):
-                connection.sendall(self._respond(*json.loads(line)))
+                connection.sendall(self._respond_as_client(*json.loads(line)))
         if self._db is not _UNOPENED and self._db is not self._store:
             self._system.end_session(self._db)
+
+    def _respond_as_client(self, time_left_s: float, state: str, *request: Any) -> bytes:
+        client = self._client
+        client.deadline_s = time.monotonic() + time_left_s
+        if state != self._sent_state:
+            client.state = ast.literal_eval(state)
+        response = self._respond(*request)
+        self._sent_state = ascii(dict(filter(_is_literal, client.state.items())))
+        return response + self._sent_state.encode() + b"\n"
 
     def _respond(self, method: str, *arguments: Any) -> bytes:
         try:
@@ -74,6 +89,18 @@ class _Session:
         if isinstance(error, (Aborted, *self._system.aborts)):
             return Aborted
         return Refused if self._db is _UNOPENED or self._system.is_refusal(error) else StoreError
+
+
+def _is_literal(value: Any, depth: int = 0) -> bool:
+    """Whether `ast.literal_eval` can rebuild a value. Any other, such as a cursor, lasts as long as its session."""
+    if type(value) in (dict, list, tuple, set):
+        parts = value.items() if type(value) is dict else value
+        return depth < STATE_DEPTH_MAX and all(_is_literal(part, depth + 1) for part in parts)
+    return (
+        value is None
+        or type(value) in (bool, int, str, bytes)
+        or (type(value) is float and math.isfinite(value))
+    )
 
 
 def _exit_with(headline: str, error: BaseException) -> NoReturn:

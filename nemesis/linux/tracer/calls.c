@@ -5,6 +5,7 @@
 #include <linux/fs.h>
 #include <linux/sockios.h>
 #include <sched.h>
+#include <signal.h>
 #include <sys/ioctl.h>
 #include <sys/mman.h>
 #include <sys/prctl.h>
@@ -229,6 +230,7 @@ static const struct call_type table[] = {
     CALL(tgkill,            ALWAYS,   perform_kill, .receiver = 2, .signal = 3),
     CALL(rt_tgsigqueueinfo, ALWAYS,   perform_kill, .receiver = 2, .signal = 3),
     CALL(pidfd_send_signal, ALWAYS,   perform_kill, .signal = 2),
+    CALL(rt_sigaction,      ALWAYS,   perform_segv_action, .is_unscheduled = true, .only_if = {EQUALS(1, SIGSEGV)}),
     CALL(signalfd,          ALWAYS,   perform_signalfd),
     CALL(signalfd4,         ALWAYS,   perform_signalfd),
     CALL(sched_yield,       ALWAYS,   perform_yield),
@@ -269,7 +271,8 @@ void index_calls(void) {
 }
 
 const struct call_type *find_call_type(unsigned long long number) {
-  return number < COUNT(by_number) ? by_number[number] : NULL;
+  static const struct call_type too_new = {.name = "unknown", .perform = perform_too_new, .is_unscheduled = true};
+  return number < COUNT(by_number) ? by_number[number] : &too_new;
 }
 
 static struct sock_filter rules[BPF_MAXINSNS];
@@ -297,6 +300,6 @@ void install_call_filter(void) {
   for (size_t number = 0; number < COUNT(by_number); number++)
     if (by_number[number] != NULL) add_rules(by_number[number]);
   ADD(BPF_JUMP(BPF_JMP | BPF_JGT | BPF_K, LAST_KNOWN_CALL, 0, 1));
-  ADD(RETURN(SECCOMP_RET_ERRNO | ENOSYS));
+  ADD(RETURN(SECCOMP_RET_TRACE));
   install_filter(rules, rule_count);
 }

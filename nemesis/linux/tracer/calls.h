@@ -40,6 +40,7 @@ struct call_type {
   enum scope scope;
   call_handler *perform;
   struct condition only_if[6]; /* if there are any, one must hold for the call to be traced */
+  bool is_unscheduled;         /* it is performed at once, takes no time, and never switches threads */
   position flags;
   position data; /* the structure that the call reads or fills in */
 
@@ -76,6 +77,7 @@ uint64_t arg(struct thread *thread, position at);
 void replace_arg(struct thread *thread, position at, uint64_t value);
 void replace_call(struct thread *thread, unsigned number);
 void perform_call(struct thread *thread);
+void perform_if_unscheduled(struct thread *thread);
 void leave_call(struct thread *thread);
 void clear_call(struct thread *thread);
 void complete_call(struct thread *thread, int64_t result);
@@ -84,7 +86,7 @@ void stop_after_call(struct thread *thread, leave_handler *on_leave);
 void block_in_kernel(struct thread *thread, leave_handler *on_leave);
 void reject_call(struct thread *thread, const char *name);
 void fail_as_unavailable(struct thread *thread, const char *name, int error);
-call_handler perform_plain, perform_blocking, perform_unavailable, perform_unsupported;
+call_handler perform_plain, perform_blocking, perform_unavailable, perform_too_new, perform_unsupported;
 
 /* call_log.c */
 void open_call_log(const char *path);

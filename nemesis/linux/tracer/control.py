@@ -41,7 +41,7 @@ CHANGE = struct.Struct("=IHHI")
 #: A message to the tracer: the size of its changes, whether more changes follow, and seven fields of request or result.
 _HEADER = struct.Struct("=9q")
 # The items in a message from the tracer. Each begins with its type, in 8 bytes that these layouts skip.
-_REPLY = struct.Struct("=8x7q64s64s")
+_REPLY = struct.Struct("=8x7q64s256s")
 _SOCKET_CALL = struct.Struct("=8x9q")
 _SITE = struct.Struct("=8x3q")
 _DISK_CALL = struct.Struct("=8x4q16s")
@@ -69,7 +69,7 @@ class Reply(NamedTuple):
         preemptions: how often a thread was switched at a point that the seed did not determine.
         ended_command, command_status: the number of a `Command` that has ended (or 0), and its exit status.
         unsupported: the name of a call that cannot be simulated.
-        unavailable: the name of a call that was failed as on a kernel without it.
+        unavailable: a line for each call that failed in this step as on a kernel without it.
     """
 
     deadline_ns: int

@@ -2,6 +2,7 @@
 #include "sockets.h"
 
 #include <stdio.h>
+#include <string.h>
 
 /* Returns an argument as the program gave it; 0 for position 0. */
 uint64_t arg(struct thread *thread, position at) { return at != 0 ? *argument(&thread->call.regs, at) : 0; }
@@ -46,7 +47,10 @@ void reject_call(struct thread *thread, const char *name) {
 }
 
 void fail_as_unavailable(struct thread *thread, const char *name, int error) {
-  snprintf(reply.unavailable, sizeof reply.unavailable, "%s", name);
+  char line[sizeof reply.unavailable];
+  size_t size = snprintf(line, sizeof line, "%s\n", name);
+  if (strstr(reply.unavailable, line) == NULL && strlen(reply.unavailable) + size < sizeof reply.unavailable)
+    strcat(reply.unavailable, line);
   complete_call(thread, -error);
 }
 
@@ -54,6 +58,25 @@ void perform_plain(struct thread *thread) { (void)thread; }
 void perform_blocking(struct thread *thread) { block_in_kernel(thread, NULL); }
 void perform_unavailable(struct thread *thread) { fail_as_unavailable(thread, thread->call.type->name, ENOSYS); }
 void perform_unsupported(struct thread *thread) { reject_call(thread, thread->call.type->name); }
+
+void perform_too_new(struct thread *thread) {
+  static const char *const names[] = {[451] = "cachestat", "fchmodat2",  "map_shadow_stack",
+                                      "futex_wake",        "futex_wait", "futex_requeue",
+                                      "statmount",         "listmount",  [462] = "mseal"};
+  unsigned number = thread->call.regs.orig_rax;
+  char name[32];
+  snprintf(name, sizeof name, "system call %u", number);
+  fail_as_unavailable(thread, number < COUNT(names) && names[number] != NULL ? names[number] : name, ENOSYS);
+}
+
+/* At the stop before a call. */
+void perform_if_unscheduled(struct thread *thread) {
+  const struct call_type *type = find_call_type(thread->call.regs.orig_rax);
+  if (type == NULL || !type->is_unscheduled) return;
+  thread->call.type = type;
+  thread->call.is_pending = false;
+  type->perform(thread);
+}
 
 /* Evaluates the pending call of the thread that is about to run. Unless the thread is then ready, it must wait. */
 void perform_call(struct thread *thread) {

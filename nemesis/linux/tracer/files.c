@@ -11,6 +11,7 @@
 #include <unistd.h>
 
 #define SELF "/proc/self/"
+#define OWN_DESCRIPTORS "/dev/fd/"
 
 void read_string(pid_t tid, uint64_t address, char *into, size_t space) {
   size_t size = 0;
@@ -27,6 +28,8 @@ static struct location locate_name(pid_t tid, int directory, const char *name) {
   struct location at = {.is_descriptor = *name == '\0'};
   if (strncmp(name, SELF, strlen(SELF)) == 0)
     snprintf(at.path, sizeof at.path, "/proc/%d/%s", tid, name + strlen(SELF));
+  else if (strncmp(name, OWN_DESCRIPTORS, strlen(OWN_DESCRIPTORS)) == 0)
+    snprintf(at.path, sizeof at.path, "/proc/%d/fd/%s", tid, name + strlen(OWN_DESCRIPTORS));
   else if (*name == '/' || directory == AT_FDCWD)
     snprintf(at.path, sizeof at.path, "/proc/%d/%s/%s", tid, *name == '/' ? "root" : "cwd", name);
   else snprintf(at.path, sizeof at.path, "/proc/%d/fd/%d%s%s", tid, directory, at.is_descriptor ? "" : "/", name);
@@ -133,6 +136,7 @@ int64_t leave_stat(struct thread *thread, int64_t result) {
   file.st_mtim = times.modified;
   file.st_ctim = times.changed;
   if (is_assertions(&file)) file.st_blksize = 1;
+  file.st_dev = visible_device(thread, &file);
   if (is_container) {
     struct owner owner = owner_of(thread, locate(thread).path, file.st_mode);
     file.st_uid = owner.user;
@@ -152,12 +156,17 @@ int64_t leave_statx(struct thread *thread, int64_t result) {
   if (!read_memory(thread->tid, output, &file, sizeof file)) return result;
   /* The kernel may leave out times that were not requested. */
   struct statx_timestamp modified = file.stx_mask & STATX_MTIME ? file.stx_mtime : file.stx_btime;
-  struct file_times times = times_of(&(struct stat){
+  struct stat status = {
       .st_dev = makedev(file.stx_dev_major, file.stx_dev_minor),
       .st_ino = file.stx_ino,
+      .st_mode = file.stx_mode,
       .st_mtim = {modified.tv_sec, modified.tv_nsec},
       .st_ctim = {file.stx_mask & STATX_CTIME ? file.stx_ctime.tv_sec : NEVER, file.stx_ctime.tv_nsec},
-  });
+  };
+  struct file_times times = times_of(&status);
+  dev_t device = visible_device(thread, &status);
+  file.stx_dev_major = major(device);
+  file.stx_dev_minor = minor(device);
   file.stx_atime = to_timestamp(times.accessed);
   file.stx_mtime = to_timestamp(times.modified);
   file.stx_ctime = to_timestamp(times.changed);

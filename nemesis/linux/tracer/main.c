@@ -161,6 +161,7 @@ int main(int argc, char **argv) {
   if (is_host) {
     open_socket_table();
     find_generated_files();
+    number_bind_mounts();
     start_file_times(request.monotonic_ns + request.wall_offset_ns);
   }
   index_calls();

@@ -62,26 +62,49 @@ static pid_t event_tid(pid_t tid) {
   return message;
 }
 
-static bool reach_call_boundary(pid_t tid) { return run_to_trap(tid, PTRACE_SYSCALL, SIGTRAP | 0x80); }
+/* Resumes a thread, and returns the status of its next event, which stays to be collected. */
+static int peek_next_event(pid_t tid, int request) {
+  siginfo_t event = {0};
+  trace(request, tid, 0, 0);
+  while (waitid(P_PID, tid, &event, WEXITED | WSTOPPED | WNOWAIT | __WALL) != 0) check_control();
+  return event.si_status;
+}
 
-/* Makes a new program perform an untraced call before its first instruction. Returns the result. */
-int64_t inject_call(pid_t tid, int number, uint64_t first, uint64_t second, uint64_t third) {
+/* Runs to the entry or exit of a call, past the filter and any late interruption by the tracer. */
+bool reach_call_boundary(pid_t tid) {
+  for (;;) {
+    int status = peek_next_event(tid, PTRACE_SYSCALL);
+    bool is_passed = status == (SIGTRAP | PTRACE_EVENT_SECCOMP << 8) || status == (SIGTRAP | PTRACE_EVENT_STOP << 8);
+    if ((!is_passed && status != (SIGTRAP | 0x80)) || waitpid(tid, NULL, __WALL) != tid) return false;
+    if (!is_passed) return true;
+  }
+}
+
+/* Makes a thread perform a call before its next instruction, unseen by the scheduler. Returns the result. */
+int64_t inject_call(pid_t tid, int number, uint64_t first, uint64_t second, uint64_t third, uint64_t fourth) {
   registers start;
   uint64_t blocked, all = -1;
   if (!trace(PTRACE_GETREGS, tid, 0, &start)) return -ESRCH;
-  errno = 0; /* the code of a program without read permission is out of reach */
-  long code = ptrace(PTRACE_PEEKTEXT, tid, start.rip, 0);
-  if (errno != 0 || ptrace(PTRACE_POKETEXT, tid, start.rip, SYSCALL_INSTRUCTION) != 0) return -EPERM;
   registers regs = start;
+  long code = 0;
+  regs.rip = find_vdso_call(tid);
+  bool is_patched = regs.rip == 0;
+  if (is_patched) {
+    regs.rip = start.rip;
+    errno = 0; /* the code of a program without read permission is out of reach */
+    code = ptrace(PTRACE_PEEKTEXT, tid, start.rip, 0);
+    if (errno != 0 || ptrace(PTRACE_POKETEXT, tid, start.rip, SYSCALL_INSTRUCTION) != 0) return -EPERM;
+  }
   regs.rax = number;
   *argument(&regs, 1) = first;
   *argument(&regs, 2) = second;
   *argument(&regs, 3) = third;
+  *argument(&regs, 4) = fourth;
   trace(PTRACE_GETSIGMASK, tid, sizeof blocked, &blocked);
   trace(PTRACE_SETSIGMASK, tid, sizeof all, &all);
   trace(PTRACE_SETREGS, tid, 0, &regs);
   bool is_done = reach_call_boundary(tid) && reach_call_boundary(tid) && trace(PTRACE_GETREGS, tid, 0, &regs);
-  trace(PTRACE_POKETEXT, tid, start.rip, code);
+  if (is_patched) trace(PTRACE_POKETEXT, tid, start.rip, code);
   trace(PTRACE_SETREGS, tid, 0, &start);
   trace(PTRACE_SETSIGMASK, tid, sizeof blocked, &blocked);
   return is_done ? (int64_t)regs.rax : -ESRCH;
@@ -100,9 +123,10 @@ static void on_exec(struct thread *thread) {
     return;
   }
   bool has_left_exec = reach_call_boundary(thread->tid);
-  if (has_left_exec && cpu_level != 0) inject_call(thread->tid, SYS_arch_prctl, ARCH_SET_CPUID, false, 0);
+  if (has_left_exec && cpu_level != 0) inject_call(thread->tid, SYS_arch_prctl, ARCH_SET_CPUID, false, 0, 0);
   uint64_t random_bytes = prepare_image(thread->tid, has_left_exec ? map_vdso(thread->tid) : 0);
   if (random_bytes != 0) write_random(thread->tid, random_bytes, 16);
+  if (has_left_exec) reset_segv_action_at_exec(thread);
 }
 
 static void inherit(struct thread *child, const struct thread *parent) {
@@ -110,6 +134,7 @@ static void inherit(struct thread *child, const struct thread *parent) {
   child->identity = parent->identity;
   child->is_visitor = parent->is_visitor;
   child->may_have_signal = parent->may_have_signal;
+  inherit_segv_action(child, parent);
 }
 
 static void on_stop(struct thread *thread, int event, int signal) {
@@ -124,6 +149,7 @@ static void on_stop(struct thread *thread, int event, int signal) {
     thread->call.is_pending = trace(PTRACE_GETREGS, thread->tid, 0, &thread->call.regs);
     thread->is_spinning = false;
     thread->spin.count = 0;
+    if (thread->call.is_pending) perform_if_unscheduled(thread);
   } else if (event == PTRACE_EVENT_EXEC) {
     on_exec(thread);
   } else if (event == PTRACE_EVENT_CLONE || event == PTRACE_EVENT_FORK || event == PTRACE_EVENT_VFORK) {
@@ -135,10 +161,12 @@ static void on_stop(struct thread *thread, int event, int signal) {
     }
   } else if (event == PTRACE_EVENT_STOP && signal != SIGTRAP) {
     suspend(thread);
+  } else if (event == PTRACE_EVENT_STOP && thread->resets_segv_action) {
+    adopt_segv_action(thread);
   } else if (signal == (SIGTRAP | 0x80)) {
     if (thread->awaits_call_entry) thread->awaits_call_entry = false;
     else leave_call(thread);
-  } else if (event == 0 && !(signal == SIGSEGV && (emulate_counter(thread) || emulate_cpuid(thread)))) {
+  } else if (event == 0 && !(signal == SIGSEGV && absorb_segv(thread))) {
     send_stack_if_fatal(thread, signal);
     thread->pending_signal = signal;
     update_timer_signal(thread);
@@ -169,10 +197,7 @@ static bool handle_event(pid_t wanted, int flags) {
 /* Resumes a thread, and returns whether it next stopped with this signal. Any other event is left for `handle_event`.
  */
 bool run_to_trap(pid_t tid, int request, int signal) {
-  siginfo_t event = {0};
-  trace(request, tid, 0, 0);
-  while (waitid(P_PID, tid, &event, WEXITED | WSTOPPED | WNOWAIT | __WALL) != 0) check_control();
-  return event.si_status == signal && waitpid(tid, NULL, __WALL) == tid;
+  return peek_next_event(tid, request) == signal && waitpid(tid, NULL, __WALL) == tid;
 }
 
 static void let_others_run(int attempt) {
@@ -408,6 +433,7 @@ static void send_signal(int64_t command, int signal) {
 }
 
 void step(const struct request *request) {
+  reply.unavailable[0] = '\0';
   if (clocks->now_ns < request->monotonic_ns) clocks->now_ns = request->monotonic_ns;
   if (clocks->wall_offset_ns != request->wall_offset_ns) set_wall_clock(request->wall_offset_ns);
   if (request->seed != 0) reseed_streams(request->seed);

@@ -128,7 +128,8 @@ struct signal_sets read_signal_sets(const struct thread *thread) {
   return (struct signal_sets){
       .pending = number_after(status, "\nSigPnd:", 16) | number_after(status, "\nShdPnd:", 16),
       .blocked = number_after(status, "\nSigBlk:", 16),
-      .ignored = number_after(status, "\nSigIgn:", 16) | (IGNORED_BY_DEFAULT & ~caught),
+      .ignored = number_after(status, "\nSigIgn:", 16) | (IGNORED_BY_DEFAULT & ~caught) |
+                 (ignores_segv(thread) ? SIGNAL_BIT(SIGSEGV) : 0),
   };
 }
 

@@ -75,6 +75,7 @@ struct image {
 static struct clock_page unshared_clocks;
 struct clock_page *clocks = &unshared_clocks;
 static int segment = -1;
+static uint64_t call_address; /* of a system call instruction in the image */
 
 static void fill(struct image *image) {
   *image = (struct image){
@@ -119,9 +120,17 @@ void create_vdso(void) {
   fill((struct image *)memory);
   clocks = (struct clock_page *)(memory + PAGE_BYTES);
   segment = created;
+  const char *call = memmem(memory, sizeof(struct image), &(uint16_t){SYSCALL_INSTRUCTION}, sizeof(uint16_t));
+  call_address = ADDRESS + (call - memory);
 }
 
 /* Makes a new program attach the segment. Returns its address, or 0. */
 uint64_t map_vdso(pid_t tid) {
-  return segment >= 0 && inject_call(tid, SYS_shmat, segment, ADDRESS, SHM_EXEC) == ADDRESS ? ADDRESS : 0;
+  return segment >= 0 && inject_call(tid, SYS_shmat, segment, ADDRESS, SHM_EXEC, 0) == ADDRESS ? ADDRESS : 0;
+}
+
+/* Returns the address of a system call instruction, or 0 if the program has no vDSO. */
+uint64_t find_vdso_call(pid_t tid) {
+  uint16_t code;
+  return read_memory(tid, call_address, &code, sizeof code) && code == SYSCALL_INSTRUCTION ? call_address : 0;
 }

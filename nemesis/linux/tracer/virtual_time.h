@@ -71,7 +71,7 @@ struct reply {
   int64_t preemptions; /* how often a thread was switched at a point that the seed did not determine */
   int64_t ended_command, command_status; /* a command that has ended, or 0 */
   char unsupported[64];                  /* a call that cannot be simulated */
-  char unavailable[64]; /* a call that failed as on a kernel without it; most programs then use another */
+  char unavailable[256];                 /* a line for each call that failed as on a kernel without it */
 };
 
 /* -- threads ------------------------------------------------------------------------------------------------------ */
@@ -150,6 +150,14 @@ struct identity {
   bool keeps_capabilities;
 };
 
+/* The action that a process has chosen for SIGSEGV, in the kernel's layout. See traps.c. */
+struct segv_state {
+  struct signal_action {
+    uint64_t handler, flags, restorer, mask;
+  } action;
+  bool is_tracked; /* false if the tracer cannot reach the program's memory */
+};
+
 struct thread {
   pid_t tid, pid, virtual_pid;
   int stat_fd, pid_fd;
@@ -158,7 +166,9 @@ struct thread {
   struct spin spin;
   struct activity activity;
   struct identity identity;
+  struct segv_state segv; /* in a main thread */
   int pending_signal;
+  bool resets_segv_action;     /* it is about to enter a handler with SA_RESETHAND */
   bool is_visitor;             /* it belongs to a command that is no part of the server, so it has no sites */
   bool is_interrupted;         /* its last stop was caused by the tracer alone */
   bool may_have_signal;        /* one was sent since it was last seen to have none */
@@ -251,14 +261,27 @@ void detach_all(void);
 extern int cpu_level; /* of the x86-64 psABI; 0 shows the real CPU */
 bool emulate_cpuid(struct thread *thread);
 
+/* traps.c */
+bool absorb_segv(struct thread *thread);
+bool ignores_segv(const struct thread *thread);
+void adopt_segv_action(struct thread *thread);
+void inherit_segv_action(struct thread *child, const struct thread *parent);
+void reset_segv_action_at_exec(struct thread *thread);
+void perform_segv_action(struct thread *thread);
+
+/* devices.c */
+void number_bind_mounts(void);
+dev_t visible_device(struct thread *thread, const struct stat *file);
+
 /* stacks.c */
 #define HELD_THREAD 0
 #define ANY_STATE (-1)
 void send_stack(const struct thread *thread, int64_t reason);
 void send_stack_if_fatal(const struct thread *thread, int signal);
 void send_all_stacks(void);
+bool reach_call_boundary(pid_t tid);
 bool run_to_trap(pid_t tid, int request, int signal);
-int64_t inject_call(pid_t tid, int number, uint64_t first, uint64_t second, uint64_t third);
+int64_t inject_call(pid_t tid, int number, uint64_t first, uint64_t second, uint64_t third, uint64_t fourth);
 void recheck_sleepers(uint64_t address);
 void expect_signal(pid_t target, int signal);
 
@@ -276,6 +299,7 @@ struct clock_page {
 extern struct clock_page *clocks;
 void create_vdso(void);
 uint64_t map_vdso(pid_t tid);
+uint64_t find_vdso_call(pid_t tid);
 
 /* costs.c */
 void charge(struct thread *thread, int64_t cost_ns);

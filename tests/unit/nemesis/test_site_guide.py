@@ -8,6 +8,9 @@ import uuid
 import pytest
 
 from splitbrain.harness.campaign.site_coverage import IDLE_RUNS_MAX, SiteCoverage
+from splitbrain.harness.config import Config
+from splitbrain.harness.plan import draw
+from splitbrain.harness.subjects.variation import with_covered_sites
 from splitbrain.nemesis.linux.tracer.demangling import demangled
 from splitbrain.nemesis.live.reactive import Reactor
 from splitbrain.nemesis.live.site_guide import SiteGuide
@@ -93,3 +96,26 @@ def test_random_file_names_are_one_site(pattern):
 )
 def test_symbols_are_demangled(symbol, name):
     assert demangled(symbol) == name
+
+
+@pytest.mark.parametrize(("runs", "names"), [(1, 9), (4, 2)])
+def test_later_runs_know_random_names_from_their_start(tmp_path, runs, names):
+    def name_of(guide, word):
+        return guide.name_of(Visit("n1", "file", f"create(state.{word})", ""))
+
+    coverage, next_night, letters = SiteCoverage(), SiteCoverage(), iter(string.ascii_lowercase)
+    coverage.add({"write(a)": {}})
+    for _ in range(runs):
+        guide = SiteGuide()
+        for _ in range(names):
+            name_of(guide, next(letters) * 6)
+        coverage.add_words(guide.names.words())
+    coverage.save(tmp_path / "sites.json")
+    next_night.load(tmp_path / "sites.json")
+    plan = draw(Config(cluster="virtual", faults=("failpoint",), rate_hz=1), 1)
+    code = with_covered_sites(plan, next_night.covered()).config.covered_sites
+    assert SiteFilter.is_code(code)
+    assert [name_of(SiteGuide(code), word) for word in ("QxzRtw", "current")] == [
+        "create(state.*)",
+        "create(state.current)",
+    ]

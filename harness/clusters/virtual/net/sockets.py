@@ -13,7 +13,7 @@ import socket
 from collections.abc import Callable
 
 from splitbrain.harness.clusters.virtual.net.abi import READABLE, Address
-from splitbrain.harness.clusters.virtual.net.internet import Interface
+from splitbrain.harness.clusters.virtual.net.internet import CLIENTS_ADDRESS, Interface
 from splitbrain.harness.clusters.virtual.net.ip_socket import DONE, IpSocket, would_block
 from splitbrain.harness.clusters.virtual.net.tcp import TcpSocket
 from splitbrain.harness.clusters.virtual.net.udp import UdpSocket
@@ -30,6 +30,9 @@ class SocketTable:
     Args:
         wake: schedules the program to run, so that it sees a new event.
         on_unavailable: called with a description of a socket option that was rejected because it is not simulated.
+
+    Attributes:
+        responses: how often the machine has sent to a client.
     """
 
     def __init__(
@@ -40,6 +43,7 @@ class SocketTable:
         # By inode: the new poll events of each socket that may have changed.
         self._events: dict[int, int] = {}
         self._is_in_call = False
+        self.responses = 0
         self._handlers: dict[int, Callable[[SocketCall], SocketResult]] = {
             Operation.OPEN: self._open,
             Operation.CLOSE: self._close,
@@ -52,6 +56,8 @@ class SocketTable:
             self._sockets[call.inode], _METHODS[call.operation], _not_supported
         )
         self._events.setdefault(call.inode, 0)
+        if call.operation == Operation.SEND and (peer := self._sockets[call.inode].peer()):
+            self.responses += peer[0] == CLIENTS_ADDRESS
         self._is_in_call = True
         try:
             return handler(call)

@@ -407,6 +407,7 @@ def test_a_host_cannot_reach_a_server_of_this_machine(run):
         ),
         ("socket(AF_NETLINK, SOCK_RAW, 4)", "sock_diag"),
         ("import ctypes; assert ctypes.CDLL(None).syscall(425, 1, bytes(120)) >= 0", "io_uring_setup"),
+        ("import ctypes; assert ctypes.CDLL(None).syscall(454, 0, 0, 0, 0) >= 0", "futex_wake"),
     ],
 )
 def test_a_call_that_cannot_be_simulated_is_named(run, script, name):

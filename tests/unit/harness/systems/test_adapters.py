@@ -207,6 +207,24 @@ def test_a_mongodb_commit_with_another_error_is_not_a_definite_failure(monkeypat
     assert not system.is_refusal(raised.value)
 
 
+def test_a_mongodb_commit_stays_unknown_if_its_last_attempt_reaches_no_server(monkeypatch):
+    system, db, _ = mongodb_with(monkeypatch, [])
+    monkeypatch.setattr(f"{adapters.__name__}.mongodb.COMMIT_RETRY_S", 0)
+    error = system.refusals[0]("no server", {"errorLabels": [UNKNOWN]})
+    db.start_session().__enter__().commit_transaction.side_effect = error
+    with pytest.raises(Exception, match="no server") as raised:
+        system.txn(db, None, [("append", "k", 1)])
+    assert not system.is_refusal(raised.value)
+
+
+def test_a_consul_renewal_stays_unknown_if_its_confirmation_reaches_no_server():
+    system, consul = adapters.system_at("consul"), mock.Mock()
+    consul.ask.side_effect = [None, system.refusals[0]("no server")]
+    with pytest.raises(OSError, match="no server") as raised:
+        system.keep_alive(consul, "lease")
+    assert not system.is_refusal(raised.value)
+
+
 def test_a_mongodb_transaction_leaves_a_deposed_primary(monkeypatch):
     errors = importlib.import_module("pymongo.errors")
     system, db, _ = mongodb_with(monkeypatch, [], errors.NotPrimaryError("x", {"errorLabels": [TRANSIENT]}))

@@ -1,14 +1,21 @@
-"""The host of an embedded store classifies the exceptions of operations."""
+"""The host of an embedded store classifies the exceptions of operations, and gives each its client's context."""
 
+import contextlib
+import contextvars
 import json
 import os
+import socket
 import sys
+import threading
+import time
 
 import pytest
 
 import splitbrain
-from splitbrain.adapters import Aborted
+from splitbrain.adapters import Aborted, client_state, time_left_s
+from splitbrain.harness.systems.contract import ClientContext, current_client
 from splitbrain.harness.systems.embedded import host
+from splitbrain.harness.systems.embedded.connection import HostConnection
 
 
 @pytest.mark.parametrize(
@@ -35,3 +42,30 @@ def test_the_most_specific_declaration_decides(monkeypatch, declared, error, out
     except SystemExit:
         seen = "exit"
     assert seen == outcome
+
+
+class Counting(splitbrain.Embedded):
+    def read(self, _db):
+        state = client_state()
+        state.setdefault("seen", {(1, b"x"): []})[1, b"x"].append("é\n")
+        state.setdefault("cursors", []).append(object())
+        return len(state["seen"][1, b"x"]), len(state["cursors"]), 0 < time_left_s() <= 1000
+
+
+def test_a_client_keeps_its_state_and_deadline_across_sessions():
+    def read_twice(client):
+        client.deadline_s = time.monotonic() + 1000
+        current_client.set(client)
+        with (
+            socket.create_server(("127.0.0.1", 0)) as server,
+            contextlib.closing(HostConnection(*server.getsockname(), 60)) as connection,
+        ):
+            thread = threading.Thread(target=host._Session(Counting(), None).serve, args=[server.accept()[0]])
+            thread.start()
+            results = [connection.call("read") for _ in range(2)]
+        thread.join()
+        return results[-1]
+
+    first, second = ClientContext(), ClientContext()
+    results = [contextvars.Context().run(read_twice, client) for client in (first, second, first)]
+    assert results == [[2, 2, True], [2, 2, True], [4, 2, True]]
