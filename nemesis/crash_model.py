@@ -1,7 +1,7 @@
 """Decides which unsynced changes survive a crash, both for the simulator's disk and for the FUSE disk.
 
 A change is *pending* from when a program makes it until its file is synced. A write is *torn* if only a part of it
-reaches the disk. There are two models of a power loss.
+reaches the disk. There are three models of a power loss.
 
 The strict model (`power_loss`, `DroppedWrites`, `nemesis.crash_names`), which is the default
     - A power loss keeps no pending write, or only the newest ones, or a random subset; a kept write may be torn.
@@ -9,11 +9,15 @@ The strict model (`power_loss`, `DroppedWrites`, `nemesis.crash_names`), which i
     - The size of a file changes in order, as on ext4, XFS and Btrfs: of several appends, a prefix survives.
     - A failed sync drops the pending writes of its file. No later sync stores them, unless their sector is rewritten.
 
+The ext4 model
+    - It treats the contents of files as the strict model does, and names as the ordered model does.
+    - A sync of a file also makes its name durable.
+
 The ordered model (`surviving_changes`, `surviving_names`), which older stored plans need for their replay
     - A power loss discards all pending writes, except for the beginning of a file's first one if that is torn.
     - A prefix of the pending creations, renames and removals of the whole disk is kept.
 
-In both models, when the simulator kills a node without a power loss, each pending write is independently kept, lost
+In all models, when the simulator kills a node without a power loss, each pending write is independently kept, lost
 or torn.
 
 >>> from random import Random
@@ -26,6 +30,7 @@ or torn.
 
 from __future__ import annotations
 
+import errno
 import itertools
 from collections.abc import Iterator, Sequence
 from typing import Generic, NamedTuple, Protocol, TypeVar
@@ -33,7 +38,7 @@ from typing import Generic, NamedTuple, Protocol, TypeVar
 from splitbrain.nemesis.discards import Discard
 from splitbrain.nemesis.target import DiskRule
 
-SECTOR_BYTES = 512
+SECTOR_BYTES, BLOCK_BYTES = 512, 4096
 TORN_PROBABILITY = 0.3  # the probability that a pending write which survives a crash is torn
 # The shares of power losses that keep no write, which exposes a missing sync, and that keep only the newest writes,
 # which exposes a missing barrier. The others keep a random subset.
@@ -95,6 +100,32 @@ class PendingFile(NamedTuple):
 
     size: int
     changes: Sequence[Change]
+
+
+def faulty_write(rule: DiskRule, at: int, length: int, file_size: int) -> int:
+    """Return the result of a real node's write that `rule.write_error` affects: a short count, or a negative errno."""
+    if at + length <= file_size:  # a full disk cannot fail a write to bytes that the file already has
+        return -errno.EIO
+    return (fitting_bytes(at, length, file_size) if rule.short_writes else 0) or -errno.ENOSPC
+
+
+def fitting_bytes(at: int, length: int, file_size: int) -> int:
+    """Return how much of a write a full disk stores. `nemesis/linux/disk.c` has the same rule.
+
+    Linux cuts a write at a block boundary beyond the end of the file. Few small writes cross one during a brief fault,
+    so the others are cut as if blocks were smaller. Thus a record that is aligned to its size, a power of two up to a
+    block, is never cut, O_DIRECT keeps its alignment, and nothing fits of the remainder.
+
+    >>> fitting_bytes(4000, 700, 4000), fitting_bytes(4096, 604, 4096), fitting_bytes(30, 30, 30)
+    (96, 0, 2)
+    """
+    block_bytes = BLOCK_BYTES
+    while block_bytes:
+        last_boundary = (at + length - 1) // block_bytes * block_bytes
+        if last_boundary >= max(at, file_size):
+            return last_boundary - at
+        block_bytes //= 2
+    return 0
 
 
 def power_loss(

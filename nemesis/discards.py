@@ -14,6 +14,7 @@ import msgspec
 from msgspec.structs import replace
 
 DISCARDS_MAX = 20  # the most that are recorded for one power loss or restart
+STRICT_ONLY = "only --crash-model strict loses this, ext4 does not"
 Kind = Literal["write", "dropped write", "truncation", "creation", "rename", "removal"]
 
 
@@ -26,6 +27,7 @@ class Discard(msgspec.Struct, frozen=True):
             anything but a write, `end` is 0.
         kind: a `dropped write` is one whose sync failed.
         span_ns: if adjacent writes were merged, the time from the first to the last.
+        is_strict_only: whether the crash model `ext4` would have kept it.
     """
 
     file: str
@@ -34,6 +36,7 @@ class Discard(msgspec.Struct, frozen=True):
     end: int = 0
     kind: Kind = "write"
     span_ns: int = 0
+    is_strict_only: bool = False
 
     def __str__(self) -> str:
         first, last = (f"{ns / 1e9:.3f} s" for ns in (self.at_ns, self.at_ns + self.span_ns))
@@ -58,6 +61,8 @@ def summarize(discards: Iterable[Discard]) -> tuple[Discard, ...]:
         else:
             merged.append(item)
     merged.sort(key=lambda item: item.at_ns)
-    del merged[DISCARDS_MAX // 2 : -DISCARDS_MAX // 2]  # the middle; empty unless there are too many
+    if len(merged) > DISCARDS_MAX:  # keep one of the middle, preferably one that depends on the crash model
+        middle = slice(DISCARDS_MAX // 2 - 1, -DISCARDS_MAX // 2)
+        merged[middle] = [max(merged[middle], key=lambda item: item.is_strict_only)]
     # A file name need not be valid UTF-8, but JSON must be.
     return tuple(replace(item, file=item.file.encode(errors="backslashreplace").decode()) for item in merged)

@@ -75,7 +75,7 @@ HEALTHY = Ruleset()
 class DiskRule:
     """The faults of a node's disk. The defaults describe a healthy disk.
 
-    The fields from `lying_sync` on have a visible effect only when the process is killed.
+    The fields from `lying_sync` to `sync_path` have a visible effect only when the process is killed.
 
     Attributes:
         sync_delay_ms: the extra time that each fsync takes.
@@ -88,6 +88,7 @@ class DiskRule:
         torn_write: the probability that the beginning of the first lost write survives.
         before_sync: the process is killed just before its Nth sync, counted from 1; 0 if no particular sync is chosen.
         sync_path: only syncs of files that match this pattern are counted; empty for all.
+        short_writes: on a real node, whether a write that `write_error` affects stores the part that fits.
     """
 
     sync_delay_ms: float = 0.0
@@ -100,6 +101,7 @@ class DiskRule:
     torn_write: float = 0.0
     before_sync: int = 0
     sync_path: str = ""
+    short_writes: bool = False
 
 
 HEALTHY_DISK = DiskRule()

@@ -99,7 +99,9 @@ class Node:
             return
         index = from_index or len(self.log)
         record = [self.term, self.voted_for, index, self.log[index:]]
-        os.write(self.wal, json.dumps(record).encode() + b"\n")
+        line = json.dumps(record).encode() + b"\n"
+        while line:  # a full disk may take only a part
+            line = line[os.write(self.wal, line) :]
         os.fsync(self.wal)
 
     # -- elections

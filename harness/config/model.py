@@ -127,7 +127,7 @@ class Config(msgspec.Struct, metaclass=_ConfigMeta, frozen=True, dict=True, forb
             The invariant monitor checks the responses against a model.
         disk_backend: the backend for disk faults on real nodes: `fuse`, `shim` (`LD_PRELOAD`), or `auto`, which uses
             FUSE if it is available.
-        crash_model: `strict` or `ordered`; see `nemesis.crash_model`. A stored plan that lacks it has `ordered`.
+        crash_model: `strict`, `ext4` or `ordered` (`nemesis.crash_model`). A stored plan without it has `ordered`.
         damaged_nodes: the total number of nodes hit by faults that destroy synced data; None for at most a minority.
         upgrade_to: a directory with the programs of another version, for the faults `upgrade` and `upgrade-downgrade`.
         date: on `virtual`, the wall clock at the start (`harness.config.dates`); None for 2023-11-14.

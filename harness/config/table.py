@@ -336,9 +336,10 @@ GROUPS: Mapping[str, tuple[Setting, ...]] = {
             "if it works",
         ),
         Setting(
-            "crash_model", "--crash-model", "NAME", choices=("strict", "ordered"), scope="both",
+            "crash_model", "--crash-model", "NAME", choices=("strict", "ext4", "ordered"), scope="both",
             help="what FUSE disks, virtual disks and simulated files may lose: `strict` reorders unsynced writes, "
-            "drops them after a failed fsync, and syncs each directory separately; `ordered` does none of these",
+            "drops them after a failed fsync, and syncs each directory separately; `ext4` does the first two, and "
+            "`ordered` none of these",
         ),
         Setting(
             "covered_sites", "--covered-sites", "CODE",

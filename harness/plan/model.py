@@ -86,6 +86,8 @@ class Plan(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unknown_field
         majority_writes: with `Config.bare_majorities`, unused writes with which the majorities are probed.
         is_recording: whether it has the operations and faults of a run on real time, as they happened. Its clients
             follow the first leader, and its clock waits for a slower cluster (`harness.run.plan_clock`).
+        has_gradual_disk_errors: on real servers, whether a full disk stores the part of a write that fits, and a node
+            runs on for a while after a failed sync. Older plans lack it.
     """
 
     version: int
@@ -112,6 +114,7 @@ class Plan(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unknown_field
     follows_elections: bool = False
     majority_writes: tuple[PlannedOp, ...] = ()
     is_recording: bool = False
+    has_gradual_disk_errors: bool = False
 
 
 class _StoredSettings(msgspec.Struct):
@@ -176,6 +179,7 @@ def draw(config: Config, seed: int | None = None) -> Plan:
         cpu_model=cpu_model_of(config),
         follows_elections=_follows_elections(config),
         majority_writes=liveness.unused_writes(config, workload, root_seed) if config.bare_majorities else (),
+        has_gradual_disk_errors=not config.cluster_kind.is_simulated,
     )
 
 

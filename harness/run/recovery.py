@@ -27,6 +27,7 @@ from splitbrain.harness.run.progress import waiting
 from splitbrain.harness.run.settling import Settling
 from splitbrain.harness.run.worker import Worker
 from splitbrain.nemesis.node_exits import unexcused
+from splitbrain.nemesis.plan.faults import Disk
 from splitbrain.nemesis.plan.kinds import KINDS
 
 #: In the simulator, a final read is first tried this often without a pause. Replays of stored runs depend on that.
@@ -115,10 +116,12 @@ class FinalPhase:
         """
         cluster, record = self._run.cluster, self._run.record
         await self._pause()
-        await self._await_service(workers, is_healed=is_healed)
         may_need_restart = any(
             KINDS[event.kind].allows_restart for event in self._run.plan.faults if event.kind in KINDS
         )
+        if is_healed:
+            await self._restart_after_full_disks(may_need_restart=may_need_restart)
+        await self._await_service(workers, is_healed=is_healed)
         is_stuck = record.recovery is not None and record.recovery.is_stuck
         if may_need_restart and is_stuck and await cluster.restart_after_disk_errors():
             await self._await_service(workers, is_healed=is_healed)
@@ -133,6 +136,32 @@ class FinalPhase:
         elif recovery and recovery.has_restart_policies:
             with waiting(self._announce, "the restarted nodes to show that they stay up"):
                 await cluster.watch_restarted_nodes()
+
+    async def _restart_after_full_disks(self, *, may_need_restart: bool) -> None:
+        """Make the nodes that outlived a write error read their files again, which may hold a part of a record.
+
+        A restart would also cure a system that is stuck. So it must have recovered, unless the faults allow a restart.
+        """
+        run, system = self._run, self._run.components.system
+        ends_ns = [
+            fault.stopped_ns
+            for fault in run.record.faults
+            if isinstance(fault.event.fault, Disk) and fault.event.fault.write_error and fault.stopped_ns
+        ]
+        if not (ends_ns and run.plan.has_gradual_disk_errors):
+            return
+        if not system.persists_data or "kill" in system.inapplicable_faults:
+            return
+        if not may_need_restart:
+            with waiting(self._announce, "every node to be ready again, and for a leader", self._timeout_s):
+                recovery = await run.cluster.recover()
+            if (
+                recovery is None
+                or recovery.unready
+                or write_probe.writes_to_repeat(run.recorder.ops, max(ends_ns))
+            ):
+                return
+        await run.cluster.restart_after_disk_errors()
 
     async def _await_service(self, workers: Sequence[Worker], *, is_healed: bool) -> None:
         cluster, record = self._run.cluster, self._run.record

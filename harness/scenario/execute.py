@@ -158,7 +158,7 @@ def run(  # noqa: PLR0913 - a released signature
         require_effect: whether the verdict is unknown if `kinds` is given and no fault had an effect.
         require_each: whether it is unknown if any kind was injected without effect. A test may end before a kind is
             due.
-        crash_model: `strict` or `ordered`, as in `--crash-model`.
+        crash_model: `strict`, `ext4` or `ordered`, as in `--crash-model`.
         reseed: a time from which the run draws other random numbers.
         strict: whether the verdict is unknown if the model ignores anything that was recorded.
         fields: what errors and results mean, as in `--field`.

@@ -13,18 +13,33 @@ import msgspec
 
 from splitbrain.harness.record.facts import MAPPED_FILE, DiskLoss, RunRecord
 from splitbrain.harness.verdict.checks import Check
+from splitbrain.nemesis.discards import STRICT_ONLY
 
 LINES_MAX = 12
 SHIM_LIMITS = (
     "the disk shim does not find missing barriers, missing directory syncs or retried fsyncs; "
     "--disk-backend fuse does"
 )
+_MODEL_LIMITS = {
+    "ext4": "missing directory syncs that ext4 forgives; --crash-model strict does",
+    "ordered": "missing barriers, retried fsyncs or missing directory syncs that ext4 forgives; "
+    "--crash-model ext4 finds the first two, and strict all",
+}
 
 
-def check_disk(record: RunRecord, *, has_failed: bool) -> tuple[Check, ...]:
+def model_limits(model: str) -> tuple[str, ...]:
+    """Return a note on the bugs that a pass under a mild crash model does not rule out."""
+    return (
+        (f"the crash model {model} does not find {_MODEL_LIMITS[model]}",) if model in _MODEL_LIMITS else ()
+    )
+
+
+def check_disk(record: RunRecord, *, has_failed: bool, model: str = "strict") -> tuple[Check, ...]:
     """Return the check, if it has anything to report. Only a run that has failed lists the losses in its lines."""
     losses = record.disk_losses
-    limits = (SHIM_LIMITS,) if record.facts.disk_backend == "shim" else ()
+    limits = () if has_failed else model_limits(model)
+    if record.facts.disk_backend == "shim":
+        limits = (SHIM_LIMITS,)
     if not (losses or limits):
         return ()
     details = {"losses": msgspec.to_builtins(losses)}
@@ -43,10 +58,12 @@ def check_disk(record: RunRecord, *, has_failed: bool) -> tuple[Check, ...]:
 
 
 def _describe(losses: Sequence[DiskLoss]) -> tuple[str, ...]:
+    """Describe each discard. A summary shows only the first line, so one that depends on the model comes first."""
+    discards = [(loss, discard) for loss in losses for discard in loss.discards]
     lines = [
         f"the {loss.cause} of {loss.node} at {loss.at_ns / 1e9:.3f} s discarded {discard}"
-        for loss in losses
-        for discard in loss.discards
+        + (f"; {STRICT_ONLY}" if discard.is_strict_only else "")
+        for loss, discard in sorted(discards, key=lambda pair: not pair[1].is_strict_only)
     ]
     if len(lines) > LINES_MAX:
         half = LINES_MAX // 2

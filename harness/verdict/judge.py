@@ -116,7 +116,9 @@ def check_run(
         checks.append(Check("settling", "valid", (note,)))
     if broken := record.facts.failed_assertions:
         checks.append(check_properties(broken))
-    checks += check_disk(record, has_failed=merged(checks) == "invalid" or bool(record.crashes))
+    has_failed = merged(checks) == "invalid" or bool(record.crashes)
+    if record.facts.disk_backend or record.disk_losses or config.depth == "whole":
+        checks += check_disk(record, has_failed=has_failed, model=config.crash_model)
     if config.faults or record.faults:
         checks.append(check_effect(spans, config, record))
     checks += _check_liveness_of(config, record)

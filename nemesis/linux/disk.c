@@ -2,10 +2,10 @@
  *   SPLITBRAIN_DISK_FILE  a file with a `struct rule`. It is mapped, so a change takes effect at the next call.
  *   SPLITBRAIN_DISK_DIR   only files below this directory are affected: its real path, without a final slash.
  *
- * Faults affect fsync, fdatasync, write, writev, pwrite, pwritev and pwritev2. A write with O_SYNC, O_DSYNC, RWF_SYNC or
- * RWF_DSYNC counts as a write and a sync. sync and syncfs are logged, and never fail. A failed sync has synced nothing, and
- * a failed write has written nothing. While the disk is stalled, calls block. The same file counts how
- * often each fault took effect.
+ * Faults affect fsync, fdatasync, msync, fallocate, write, writev, pwrite, pwritev and pwritev2. A write with O_SYNC, O_DSYNC,
+ * RWF_SYNC or RWF_DSYNC counts as a write and a sync. sync and syncfs are logged, and never fail. A failed sync has synced
+ * nothing. A full disk stores what fits of a write, and fails it if nothing does. While the disk is stalled, calls block.
+ * The same file counts how often each fault took effect.
  *
  * If SPLITBRAIN_DISK_SYNCED names a file, the shim logs there ("notes") all that is needed to undo unsynced changes, with
  * one line for each event:
@@ -50,12 +50,14 @@
 #include <unistd.h>
 
 #define MILLION 1000000u
+#define BLOCK_BYTES 4096
 
 struct rule {
   uint32_t sync_delay_us;         /* each sync takes this much longer */
   uint32_t sync_error_per_million;  /* this share of syncs fails with EIO */
   uint32_t write_error_per_million; /* this share of writes fails */
-  uint32_t stalled;                 /* calls block while this is not 0 */
+  uint16_t stalled;                 /* calls block while this is not 0 */
+  uint16_t short_writes;            /* whether a failing write stores what fits */
   uint32_t crash;                   /* the armed crash point; see below */
   uint32_t lying_per_million;       /* this share of syncs reports success without syncing */
   uint64_t struck[6];               /* counts of effects: delay, sync error, write error, stalled, crash, lie */
@@ -294,16 +296,39 @@ static int open_noted(int directory_fd, const char *path, int flags, mode_t mode
   return descriptor;
 }
 
-static int write_trouble(int descriptor, off_t place, size_t length) {
-  uint32_t errors = rule->write_error_per_million;
+/* Applies the faults to a change of a file, and returns whether a write error affects it. */
+static int has_write_error(int descriptor, int needs_space) {
+  uint32_t errors = needs_space ? rule->write_error_per_million : 0;
   if ((errors == 0 && rule->stalled == 0) || !is_concerned(descriptor)) return 0;
   wait_while_stalled();
   if (errors == 0 || !happens(errors)) return 0;
   count(WRITE_ERROR);
+  return 1;
+}
+
+/* Returns 0 for a healthy write, or else a short count or a negative errno: see `faulty_write` in crash_model.py. */
+static ssize_t write_trouble(int descriptor, off_t place, size_t length) {
   struct stat file;
-  if (fstat(descriptor, &file) != 0 || fcntl(descriptor, F_GETFL) & O_APPEND) return ENOSPC;
+  if (!has_write_error(descriptor, 1)) return 0;
+  if (fstat(descriptor, &file) != 0) return -ENOSPC;
+  if (fcntl(descriptor, F_GETFL) & O_APPEND) place = file.st_size;
   if (place < 0) place = lseek(descriptor, 0, SEEK_CUR);
-  return place + (off_t)length <= file.st_size ? EIO : ENOSPC; /* an overwrite needs no space */
+  if (place + (off_t)length <= file.st_size) return -EIO; /* an overwrite needs no space */
+  for (off_t block = rule->short_writes ? BLOCK_BYTES : 0; block > 0; block /= 2) {
+    off_t boundary = (place + (off_t)length - 1) / block * block;
+    if (boundary >= place && boundary >= file.st_size) return boundary > place ? boundary - place : -ENOSPC;
+  }
+  return -ENOSPC;
+}
+
+/* Copies the parts that hold the first `size` bytes of a vector, and returns their number. */
+static int cut_parts(const struct iovec *parts, size_t size, struct iovec *cut) {
+  int count = 0;
+  for (; size > 0; size -= cut[count++].iov_len) {
+    cut[count] = parts[count];
+    if (cut[count].iov_len > size) cut[count].iov_len = size;
+  }
+  return count;
 }
 
 /* Returns the result of a write, after the sync that its flags or those of its descriptor imply. O_SYNC includes O_DSYNC. */
@@ -334,14 +359,25 @@ static void renaming(const char *path) {
   static __typeof__(&name) real_##name;                                       \
   if (!real_##name) real_##name = (__typeof__(&name))dlsym(RTLD_NEXT, #name)
 
-#define FLAGGED_WRITE_STAND_IN(name, fd, flags, place, length, ...)           \
+#define BEGIN_WRITE(name, place)                                              \
   FIND(name);                                                                 \
-  int error = write_trouble(fd, place, length);                               \
-  if (error != 0) { errno = error; return -1; }                               \
-  if (synced_log >= 0) note_write(fd, place, length);                         \
-  return written(fd, flags, real_##name(__VA_ARGS__))
+  ssize_t fitting = write_trouble(fd, place, size);                           \
+  if (fitting < 0) { errno = (int)-fitting; return -1; }                      \
+  if (fitting > 0) size = (size_t)fitting;                                    \
+  if (synced_log >= 0) note_write(fd, place, size)
 
-#define WRITE_STAND_IN(name, fd, ...) FLAGGED_WRITE_STAND_IN(name, fd, 0, __VA_ARGS__)
+/* For a wrapper with the parameters `fd` and `size`. */
+#define WRITE_STAND_IN(name, place, ...)                                      \
+  BEGIN_WRITE(name, place);                                                   \
+  return written(fd, 0, real_##name(__VA_ARGS__))
+
+/* For a wrapper with the parameters `fd`, `parts` and `count`. */
+#define VECTOR_STAND_IN(name, flags, place, ...)                              \
+  size_t size = total(parts, count);                                          \
+  BEGIN_WRITE(name, place);                                                   \
+  struct iovec cut[fitting > 0 ? count : 1];                                  \
+  if (fitting > 0) { count = cut_parts(parts, size, cut); parts = cut; }      \
+  return written(fd, flags, real_##name(__VA_ARGS__))
 
 #define SYNC_STAND_IN(name, fd)                                               \
   FIND(name);                                                                 \
@@ -353,6 +389,37 @@ static void renaming(const char *path) {
 int fsync(int fd) { SYNC_STAND_IN(fsync, fd); }
 
 int fdatasync(int fd) { SYNC_STAND_IN(fdatasync, fd); }
+
+/* Applies the faults to the sync of a mapped file, and notes it. Returns 0 or an error. */
+static int sync_mapped(const char *path) {
+  /* Closing any other kind of descriptor would release the process's locks on the file. */
+  int fd = (int)syscall(SYS_openat, AT_FDCWD, path, O_PATH | O_CLOEXEC);
+  if (fd < 0) return 0;
+  int error = sync_trouble(fd);
+  if (error == 0) synced(fd, 0);
+  close(fd);
+  return error == LIES ? 0 : error;
+}
+
+/* Linux syncs the mappings with the flag "sh": the shared ones whose descriptor was open for writing. */
+int msync(void *address, size_t size, int flags) {
+  FIND(msync);
+  int result = real_msync(address, size, flags), error = 0, is_in_range = 0;
+  FILE *mappings = result == 0 && size > 0 && (flags & MS_SYNC) ? fopen("/proc/self/smaps", "re") : NULL;
+  if (mappings == NULL) return result;
+  char line[PATH_MAX + 128], path[PATH_MAX];
+  while (error == 0 && fgets(line, sizeof line, mappings) != NULL) {
+    unsigned long start, end;
+    int fields = sscanf(line, "%lx-%lx %*s %*s %*s %*s %4095[^\n]", &start, &end, path);
+    if (fields >= 2 && start >= (uintptr_t)address + size) break;
+    if (fields >= 2) is_in_range = fields == 3 && end > (uintptr_t)address;
+    else if (is_in_range && strncmp(line, "VmFlags:", 8) == 0 && strstr(line, " sh ") != NULL) error = sync_mapped(path);
+  }
+  fclose(mappings);
+  if (error == 0) return 0;
+  errno = error;
+  return -1;
+}
 
 void sync(void) {
   FIND(sync);
@@ -393,6 +460,8 @@ long syscall(long number, ...) {
     case SYS_fsync: return fsync((int)arguments[0]);
     case SYS_fdatasync: return fdatasync((int)arguments[0]);
     case SYS_syncfs: return syncfs((int)arguments[0]);
+    case SYS_msync: return msync((void *)arguments[0], (size_t)arguments[1], (int)arguments[2]);
+    case SYS_fallocate: return fallocate((int)arguments[0], (int)arguments[1], arguments[2], arguments[3]);
     case SYS_sync: sync(); return 0;
     case SYS_pwritev2: note_unseen("syscall(SYS_pwritev2)"); break;
     case SYS_io_submit: note_unseen("io_submit"); break;
@@ -423,32 +492,32 @@ int renameat(int from_directory, const char *from, int to_directory, const char 
   return real_renameat(from_directory, from, to_directory, to);
 }
 
-ssize_t write(int fd, const void *data, size_t size) { WRITE_STAND_IN(write, fd, -1, size, fd, data, size); }
+ssize_t write(int fd, const void *data, size_t size) { WRITE_STAND_IN(write, -1, fd, data, size); }
 
 ssize_t writev(int fd, const struct iovec *parts, int count) {
-  WRITE_STAND_IN(writev, fd, -1, total(parts, count), fd, parts, count);
+  VECTOR_STAND_IN(writev, 0, -1, fd, parts, count);
 }
 
 ssize_t pwrite(int fd, const void *data, size_t size, off_t place) {
-  WRITE_STAND_IN(pwrite, fd, place, size, fd, data, size, place);
+  WRITE_STAND_IN(pwrite, place, fd, data, size, place);
 }
 
 ssize_t pwrite64(int fd, const void *data, size_t size, off64_t place) {
-  WRITE_STAND_IN(pwrite64, fd, place, size, fd, data, size, place);
+  WRITE_STAND_IN(pwrite64, place, fd, data, size, place);
 }
 
 ssize_t pwritev(int fd, const struct iovec *parts, int count, off_t place) {
-  WRITE_STAND_IN(pwritev, fd, place, total(parts, count), fd, parts, count, place);
+  VECTOR_STAND_IN(pwritev, 0, place, fd, parts, count, place);
 }
 
 ssize_t pwritev64(int fd, const struct iovec *parts, int count, off64_t place) {
-  WRITE_STAND_IN(pwritev64, fd, place, total(parts, count), fd, parts, count, place);
+  VECTOR_STAND_IN(pwritev64, 0, place, fd, parts, count, place);
 }
 
 ssize_t pwritev64v2(int fd, const struct iovec *parts, int count, off64_t place, int flags) {
   struct stat file;
   off64_t start = (flags & RWF_APPEND) && fstat(fd, &file) == 0 ? file.st_size : place;
-  FLAGGED_WRITE_STAND_IN(pwritev64v2, fd, flags, start, total(parts, count), fd, parts, count, place, flags);
+  VECTOR_STAND_IN(pwritev64v2, flags, start, fd, parts, count, place, flags);
 }
 
 ssize_t pwritev2(int fd, const struct iovec *parts, int count, off_t place, int flags) {
@@ -466,6 +535,32 @@ int ftruncate64(int fd, off64_t size) {
   note_cut(fd, size);
   return real_ftruncate64(fd, size);
 }
+
+/* A hole or a zeroed range is a write of zeros. Moving blocks makes the file durable, as in fuse/journal.py. */
+int fallocate64(int fd, int mode, off64_t place, off64_t length) {
+  FIND(fallocate64);
+  struct stat file;
+  if (has_write_error(fd, !(mode & (FALLOC_FL_PUNCH_HOLE | FALLOC_FL_COLLAPSE_RANGE)))) {
+    errno = ENOSPC;
+    return -1;
+  }
+  int zeroes = (mode & (FALLOC_FL_PUNCH_HOLE | FALLOC_FL_ZERO_RANGE)) && place >= 0 && length > 0;
+  if (zeroes && fstat(fd, &file) == 0 && place < file.st_size)
+    note_write(fd, place, (size_t)(length < file.st_size - place ? length : file.st_size - place));
+  int result = real_fallocate64(fd, mode, place, length);
+  int has_moved = result == 0 && (mode & (FALLOC_FL_COLLAPSE_RANGE | FALLOC_FL_INSERT_RANGE));
+  if (has_moved && is_noted(fd) && fstat(fd, &file) == 0) note_synced(&file);
+  return result;
+}
+
+int fallocate(int fd, int mode, off_t place, off_t length) { return fallocate64(fd, mode, place, length); }
+
+int posix_fallocate64(int fd, off64_t place, off64_t length) {
+  FIND(posix_fallocate64);
+  return has_write_error(fd, 1) ? ENOSPC : real_posix_fallocate64(fd, place, length);
+}
+
+int posix_fallocate(int fd, off_t place, off_t length) { return posix_fallocate64(fd, place, length); }
 
 /* A stream opens and writes inside the C library: only its creation and its syncs are seen. */
 #define FOPEN_STAND_IN(name)                                                  \

@@ -34,7 +34,7 @@ MILLION = 1_000_000  # the file stores probabilities in parts per million
 US_PER_MS = 1000
 DELAY_US_MAX = 2**32 - 1  # 71 minutes
 # The parts of `struct rule` in disk.c, in order.
-_RULE = struct.Struct("=IIII")  # sync delay, probabilities of sync and write errors, whether stalled
+_RULE = struct.Struct("=IIIHH")  # sync delay, probabilities of sync and write errors, stalled, short writes
 _CRASH = struct.Struct("=I")  # the armed crash point, as in `CRASH_POINTS`
 _LYING_SYNC = struct.Struct("=I")  # the probability that a sync reports success without syncing
 _COUNTERS = struct.Struct("=QQQQQQ")  # one counter for each name in `COUNTER_NAMES`
@@ -54,7 +54,9 @@ def write_rule(file: Path, rule: DiskRule) -> None:
     _ensure_full_size(file)
     delay_us = round(rule.sync_delay_ms * US_PER_MS)
     errors_ppm = (round(rule.sync_error * MILLION), round(rule.write_error * MILLION))
-    write_in_place(file, _RULE.pack(min(delay_us, DELAY_US_MAX), *errors_ppm, int(rule.stalled)))
+    write_in_place(
+        file, _RULE.pack(min(delay_us, DELAY_US_MAX), *errors_ppm, rule.stalled, rule.short_writes)
+    )
     write_in_place(file, _LYING_SYNC.pack(round(rule.lying_sync * MILLION)), _RULE.size + _CRASH.size)
 
 
@@ -112,7 +114,7 @@ class MappedRule:
 
 
 def _decode(raw: bytes) -> DiskRule:
-    delay_us, sync_error_ppm, write_error_ppm, stalled = _RULE.unpack_from(raw)
+    delay_us, sync_error_ppm, write_error_ppm, stalled, short_writes = _RULE.unpack_from(raw)
     (lying_sync_ppm,) = _LYING_SYNC.unpack_from(raw, _RULE.size + _CRASH.size)
     return DiskRule(
         delay_us / US_PER_MS,
@@ -120,6 +122,7 @@ def _decode(raw: bytes) -> DiskRule:
         write_error_ppm / MILLION,
         bool(stalled),
         lying_sync=lying_sync_ppm / MILLION,
+        short_writes=bool(short_writes),
     )
 
 

@@ -99,7 +99,7 @@ class Store(splitbrain.Embedded):
         with contextlib.suppress(OSError):
             os.copy_file_range(file, file, 0)
         with contextlib.suppress(OSError):
-            os.write(file, f"{key} {value}\\n".encode())
+            os.write(file, f"{key:7} {value:7}\\n".encode())  # a full disk never cuts 16 aligned bytes
             if not self.always_exits:
                 return
         os._exit(1)

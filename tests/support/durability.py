@@ -295,8 +295,8 @@ def respond(store, line):
     return b"null\n"
 
 
-def serve(address, name):
-    store, lock = globals()[name](), threading.Lock()
+def serve(address, store):
+    lock = threading.Lock()
 
     class Handler(socketserver.StreamRequestHandler):
         def handle(self):
@@ -315,4 +315,4 @@ def serve(address, name):
 
 
 if __name__ == "__main__":
-    serve(*sys.argv[1:])
+    serve(sys.argv[1], globals()[sys.argv[2]]())

@@ -35,7 +35,10 @@ class LogStore(splitbrain.Embedded):
             if self.has_failed:
                 raise splitbrain.Refused("read-only after a disk error")
             self.has_failed = True
-            log.write(line(key, value))
+            record = line(key, value)
+            if (count := log.write(record)) < len(record):
+                log.truncate(log.tell() - count)
+                raise OSError("the disk is full")
             os.fsync(log.fileno())
             self.has_failed = False
             state[key] = value

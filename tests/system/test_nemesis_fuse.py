@@ -188,9 +188,11 @@ def test_syncs_fail_and_lie_and_the_disk_fills_up(tmp_path):
         await machine.start(TRY.format("os.fsync(put('file', b'1'))"), DiskRule(sync_error=1.0))
         assert await machine.said() == ["EIO", "done"]
         await machine.start(
-            TRY.format("put('file', b'22')") + "say(os.statvfs('.').f_bavail)", DiskRule(write_error=1.0)
+            TRY.format("say(os.write(end := put('file', b''), b'12')), os.write(end, b'2')")
+            + "say(os.statvfs('.').f_bavail)",
+            DiskRule(write_error=1.0),
         )
-        assert await machine.said() == ["ENOSPC", "0", "done"]
+        assert await machine.said() == ["1", "ENOSPC", "0", "done"]
         await machine.start(TRY.format("put('file', b'2')"), DiskRule(write_error=1.0))  # needs no space
         assert await machine.said() == ["EIO", "done"]
         await machine.start("os.fsync(put('file', b'3'))", DiskRule(lying_sync=1.0))

@@ -137,6 +137,7 @@ class RealCluster(RealTarget, OptionalFeatures):
 
     async def recover(self) -> Recovery:
         await self.supervisor.restart_after_skew()
+        await self.supervisor.finish_evictions()
         unready = await self.monitor.wait_for_recovery()
         # `faults_at()`, without a log offset, returns the faults to which a node has been exposed up to now.
         damaged = [name for name, node in self.machines.nodes.items() if "damaged-data" in node.faults_at()]

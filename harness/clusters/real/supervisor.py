@@ -6,6 +6,8 @@ affected the current incarnation, which may excuse its exit (`nemesis.node_exits
 The supervisor also plays the part of Docker Compose. A node has a *pending start* if its restart policy is about to
 restart it, or if it waits for its dependencies. `Restarts` schedules these, and `supervise` performs them.
 `restarts.note_fault` reports which faults are active, since a node may exit because of a fault in another one.
+
+An *eviction* is a restart that discards the writes which a failed sync has dropped; until then they are readable.
 """
 
 from __future__ import annotations
@@ -48,6 +50,7 @@ class Supervisor:
         self._skewed: set[str] = set()  # the nodes whose clocks are wrong
         self._stopped_by_skew: set[str] = set()
         self._stopped_by_disk: set[str] = set()
+        self._evictions_s: dict[str, float] = {}  # when each is due; any other restart replaces it
         self.restarts = Restarts(machines.specs, _loop_time)
         self.problems: list[str] = []
         self._start_tasks: dict[str, asyncio.Task[None]] = {}  # pending starts that are in progress
@@ -135,15 +138,19 @@ class Supervisor:
         return is_supervised and not may_keep_exiting and self.restarts.is_on_probation(name)
 
     async def supervise(self) -> None:
-        """Apply restart policies, and start the nodes whose dependencies are back, until cancelled."""
-        specs = self._machines.specs
-        # A failpoint's disk error is brief, so a node may exit only after the heal, which would have restarted it.
-        has_brief_errors = any(
-            isinstance(event.fault, faults.Disk) and event.when and event.when.guided
-            for event in self._machines.plan.faults
+        """Apply restart policies and evictions, and start the nodes whose dependencies are back, until cancelled."""
+        specs, plan = self._machines.specs, self._machines.plan
+        # A node may exit over a disk error only after the heal, which would have restarted it.
+        has_late_exits = any(
+            isinstance(event.fault, faults.Disk)
+            and (
+                (event.when and event.when.guided)
+                or (plan.has_gradual_disk_errors and event.fault.sync_error)
+            )
+            for event in plan.faults
         )
         watched = [
-            name for name, spec in specs.items() if spec.restart.condition != "never" or has_brief_errors
+            name for name, spec in specs.items() if spec.restart.condition != "never" or has_late_exits
         ]
         try:
             while watched or any(spec.depends_on for spec in specs.values()):
@@ -152,6 +159,9 @@ class Supervisor:
                     await self.is_up(name)
                     if name in self._stopped_by_disk and self.disks[name].rule == HEALTHY_DISK:
                         self.restarts.due_s.setdefault(name, _loop_time())
+                for name, due_s in list(self._evictions_s.items()):
+                    if due_s <= _loop_time() and not self.restarts.has_active_fault:
+                        await self._evict(name)
                 for name in list(self.restarts.due_s):
                     if await self._are_dependencies_ready(name) and self._is_due(name):
                         self._start_tasks[name] = asyncio.create_task(self._start_pending(name))
@@ -161,9 +171,25 @@ class Supervisor:
             # Do not cancel these: a start runs in a thread, which would go on and start its node after the cleanup.
             await asyncio.gather(*self._start_tasks.values())
 
+    async def finish_evictions(self) -> None:
+        """After the faults, perform the remaining evictions, so that the final reads see what the disks hold."""
+        for name in list(self._evictions_s):
+            await self._evict(name)
+
+    async def _evict(self, name: str) -> None:
+        if not await self._machines.fuse.has_dropped_writes(name):  # the node has written them again
+            self._evictions_s.pop(name, None)
+        elif await self._may_run(name) and name in self._evictions_s and self._is_free(name):
+            self._start_tasks[name] = asyncio.create_task(self._start_pending(name, is_eviction=True))
+        await self._finish_pending_start(name)
+
+    def _is_free(self, name: str) -> bool:
+        return name not in self._start_blocked and name not in self._start_tasks
+
     def _is_due(self, name: str) -> bool:
-        is_free = name not in self._start_blocked and name not in self._start_tasks
-        return is_free and name in self.restarts.due_s and self.restarts.due_s[name] <= _loop_time()
+        return (
+            self._is_free(name) and name in self.restarts.due_s and self.restarts.due_s[name] <= _loop_time()
+        )
 
     async def _are_dependencies_ready(self, name: str) -> bool:
         """Return whether the services that a node depends on are up, and healthy if it requires that.
@@ -181,10 +207,14 @@ class Supervisor:
                 return False
         return True
 
-    async def _start_pending(self, name: str) -> None:
+    async def _start_pending(self, name: str, *, is_eviction: bool = False) -> None:
         try:
+            if is_eviction:
+                self.restarts.note_fault("down", name, is_active=True)
+                await self._kill_process(name)
             await self.launch(name)
-            self.restarts.note_start(name)
+            if not is_eviction:
+                self.restarts.note_start(name)
         except (SplitbrainError, NetworkError, OSError) as error:
             self.problems.append(f"{name} could not be restarted: {error}")
             self.restarts.cancel(name)
@@ -195,9 +225,15 @@ class Supervisor:
         if name in self._start_tasks:
             await asyncio.wait([self._start_tasks[name]])
 
+    async def _finish_eviction(self, name: str) -> None:
+        """Wait for an eviction that is in progress, so that a fault does not take the node for dead."""
+        if name in self._evictions_s:
+            await self._finish_pending_start(name)
+
     async def start(self, name: str) -> bool:
         """Start a node that is down, or let it wait for its dependencies; return whether it was started."""
         node = self._nodes[name]
+        await self._finish_eviction(name)
         # Skip a node that was never launched, is up, is a finished job, or has a pending start.
         if not node.incarnations or await self.is_up(name) or node.is_finished or name in self.restarts.due_s:
             return False
@@ -244,6 +280,7 @@ class Supervisor:
         self._events.starting(name)
         await self._machines.start(name)
         node.is_up = True
+        self._evictions_s.pop(name, None)
         self.restarts.note_launch(name)
 
     async def start_afresh(self, reset: Callable[[str], Awaitable[None]]) -> None:
@@ -266,30 +303,38 @@ class Supervisor:
         self.restarts.note_fault("pause", name, is_active=False)
         self.restarts.note_fault("down", name, is_active=not node.is_finished)
         if is_up:
-            node.is_up = False
-            await disk.before_kill()
-            node.is_paused = False
-            await self._machines.kill(name)
-            self._events.record(name, "killed")
-            disk.process_ended()
+            await self._kill_process(name)
         self._stopped_by_skew.discard(name)
         await disk.lose_if_due()  # during a power loss, discards the unsynced writes
+
+    async def _kill_process(self, name: str) -> None:
+        node, disk = self._nodes[name], self.disks[name]
+        node.is_up = False
+        await disk.before_kill()
+        node.is_paused = False
+        await self._machines.kill(name)
+        self._events.record(name, "killed")
+        disk.process_ended()
 
     async def set_disk(self, name: str, rule: DiskRule) -> None:
         """Change the behaviour of a node's disk.
 
-        When syncs stop failing, a node that can still read the writes that they dropped is killed, because only a
-        restart shows it the loss. Healing the fault then restarts the node.
+        When syncs stop failing, an eviction is scheduled. One without a delay only kills the node, since healing the
+        fault then restarts it.
         """
+        await self._finish_eviction(name)
         disk = self.disks[name]
         previous = disk.rule
         self.restarts.note_fault("disk", name, is_active=rule != HEALTHY_DISK)
         await disk.set_rule(rule, self.is_up)
-        if await disk.needs_restart(previous):
+        if delay_s := await disk.eviction_delay_s(previous):
+            self._evictions_s[name] = _loop_time() + delay_s
+        elif delay_s is not None:
             await self.kill(name)
 
     async def shut_down(self, name: str, timeout_s: float = SHUTDOWN_TIMEOUT_S) -> None:
         """Send SIGTERM, and wait up to this long for the exit."""
+        await self._finish_eviction(name)
         if await self._may_run(name):
             self._nodes[name].expose("shutdown")
             self.restarts.note_fault("down", name, is_active=True)

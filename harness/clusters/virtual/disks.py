@@ -2,8 +2,8 @@
 
 A node writes real files. Its tracer (`nemesis/linux/tracer/disk.c`) stops it at each system call that changes its data
 directory or volumes, and reports a `DiskCall`: once before the kernel makes the change, and again, named "end",
-afterwards. This module may fail the call. Otherwise it records the change in a `Journal`, which knows what has not been
-synced, and can undo that for a power loss. The FUSE disk of other clusters uses the same journal.
+afterwards. This module may fail the call or cut it short. It records the change in a `Journal`, which knows what has
+not been synced, and can undo that for a power loss. The FUSE disk of other clusters uses the same journal.
 
 During a sync the calling thread is *held* (suspended) for a simulated delay. The sync takes effect when the delay ends,
 and only for the writes that preceded its start.
@@ -30,15 +30,14 @@ from typing import Any
 from splitbrain.harness.clusters.virtual.host import Host
 from splitbrain.harness.errors import CutShort
 from splitbrain.harness.record.facts import MAPPED_FILE
+from splitbrain.nemesis.crash_model import faulty_write
 from splitbrain.nemesis.discards import summarize
-from splitbrain.nemesis.linux.fuse.journal import RENAME_EXCHANGE, Journal
+from splitbrain.nemesis.linux.fuse.journal import FREES_SPACE, RENAME_EXCHANGE, Journal
 from splitbrain.nemesis.linux.power import Loss
 from splitbrain.nemesis.linux.tracer.control import DiskCall
 from splitbrain.nemesis.target import HEALTHY_DISK
 
-KEEP_SIZE = 1  # FALLOC_FL_KEEP_SIZE, a mode of fallocate
 STALL_POLL_US = 10_000  # how often a held thread checks whether a stall has ended
-_NEEDS_SPACE = ("write", "create", "allocate")
 
 
 class _FailedCall(OSError):
@@ -52,7 +51,7 @@ class VirtualDisk:
         data: a real directory that contains all of `directories`.
         directories: {path in the node: real directory}; a nested directory comes after its parent.
         writers: the nodes that have changed each real directory; all disks of a cluster share this table.
-        is_strict: whether the journal uses the crash model "strict".
+        model: the name of the crash model.
         volatile_files: see `System.volatile_files`.
 
     Attributes:
@@ -68,7 +67,7 @@ class VirtualDisk:
         writers: dict[Path, set[str]],
         rng: Random,
         *,
-        is_strict: bool,
+        model: str,
         volatile_files: Sequence[str] = (),
     ) -> None:
         self._volatile_files = volatile_files
@@ -77,11 +76,11 @@ class VirtualDisk:
         self.rule = HEALTHY_DISK
         self.counts: Counter[str] = Counter()
         self._host, self._data, self._rng, self._loop = host, data, rng, host.interface.internet.loop
-        self._journal = Journal(is_strict=is_strict, root=str(data), now_ns=self._now_ns)
+        self._journal = Journal(model=model, root=str(data), now_ns=self._now_ns)
         # The journal's open record of the change that the kernel is making, and the return value of that call.
         self._open_change, self._change_result = contextlib.ExitStack(), 0
-        # The held threads by ID, each with a stack that closes the file which it is syncing.
-        self._held_threads: dict[int, contextlib.ExitStack] = {}
+        # For each hold: a stack that closes the file being synced, and the thread. One `msync` can sync several files.
+        self._holds: dict[contextlib.ExitStack, int] = {}
         # By inode: the descriptors, as "PID/FD", that have yet to report a failed sync.
         self._unreported_errors: dict[int, set[str]] = {}
         # The files with writable mappings, whose writes cannot be seen.
@@ -104,7 +103,7 @@ class VirtualDisk:
     # -- the node's calls
 
     def perform(self, call: DiskCall) -> tuple[int, bool]:
-        """Handle a call; return 0 or a negative errno for it, and whether its thread must be held."""
+        """Handle a call; return 0, a negative errno or the size of a short write, and whether to hold its thread."""
         try:
             if call.name == "end":
                 return 0, self._end_change(call)
@@ -119,18 +118,22 @@ class VirtualDisk:
     def _begin_change(self, call: DiskCall) -> int:
         if call.name == "mmap":
             self._mapped_files[os.path.normpath(self._journal_path(call.path))] = None
-        elif call.name == "allocate" and call.flags not in (0, KEEP_SIZE):
-            return -errno.EOPNOTSUPP
-        elif call.name in _NEEDS_SPACE and self._draw_fault("write_error", self.rule.write_error):
-            # A full disk cannot fail a write to bytes that the file already has.
-            is_overwrite = (
-                call.name == "write" and call.offset + call.size <= self._real_path(call).stat().st_size
-            )
-            return -errno.EIO if is_overwrite else -errno.ENOSPC
-        else:
+            return 0
+        result = self._draw_write_error(call)
+        if result >= 0:
             self._writers.setdefault(self._source_of(call.path), set()).add(self._host.name)
             self._open_change.enter_context(self._recording(call))
-        return 0
+        return result
+
+    def _draw_write_error(self, call: DiskCall) -> int:
+        needs_space = call.name in ("write", "create") or (
+            call.name == "allocate" and not call.flags & FREES_SPACE
+        )
+        if not (needs_space and self._draw_fault("write_error", self.rule.write_error)):
+            return 0
+        if call.name != "write":
+            return -errno.ENOSPC
+        return faulty_write(self.rule, call.offset, call.size, self._real_path(call).stat().st_size)
 
     def _end_change(self, call: DiskCall) -> bool:
         """Complete the journal's record of a change; return whether the thread is held, because the disk is stalled."""
@@ -164,11 +167,11 @@ class VirtualDisk:
                 journal.writing(file, call.offset, call.size, lambda: self._change_result),
             ):
                 yield
-        elif call.name in ("truncate", "allocate") and self._real_path(call).is_file():
-            with (
-                self._opened(call) as file,
-                journal.resizing(file, call.size if call.name == "truncate" else None),
-            ):
+        elif call.name == "truncate" and self._real_path(call).is_file():
+            with self._opened(call) as file, journal.resizing(file, call.size):
+                yield
+        elif call.name == "allocate" and self._real_path(call).is_file():
+            with self._opened(call) as file, journal.allocating(file, call.flags, call.offset, call.size):
                 yield
         else:  # the kernel rejects it
             yield
@@ -224,20 +227,24 @@ class VirtualDisk:
         """
         status = os.fstat(file)
         fails = self._draw_fault("sync_error", self.rule.sync_error)
-        if fails and self._journal.fail_sync(file):
+        # The node may rewrite a mapped file unseen, and undoing its dropped writes would then destroy newer data.
+        is_mapped = os.path.normpath(self._journal_path(call.path)) in self._mapped_files
+        if fails and not is_mapped and self._journal.fail_sync(file):
             self._unreported_errors[status.st_ino] = set(self._descriptors_of(status))
-        # An earlier failure also fails this sync, if this descriptor has not reported it yet.
+        # An earlier failure also fails this sync, if this descriptor has not reported it yet. Linux still
+        # writes the newer pages then, so no later failure can drop them.
+        error = 0
         unreported = self._unreported_errors.get(status.st_ino)
         if unreported and (descriptor := self._descriptor_in(call)) in unreported:
             unreported.remove(descriptor)
-            fails = True
+            error = -errno.EIO
         if fails:
             return -errno.EIO, lambda: None
         if self._draw_fault("lying_sync", self.rule.lying_sync):  # reports success, but makes nothing durable
-            return 0, lambda: None
+            return error, lambda: None
         if stat.S_ISDIR(status.st_mode):
             return 0, functools.partial(self._journal.sync_directory, file)
-        return 0, functools.partial(self._journal.sync_file, file, until_ns=self._journal.last_change_ns)
+        return error, functools.partial(self._journal.sync_file, file, until_ns=self._journal.last_change_ns)
 
     def _descriptors_of(self, file: os.stat_result) -> Iterator[str]:
         """Yield each descriptor that the node has open for a file, as "PID/FD"."""
@@ -270,17 +277,19 @@ class VirtualDisk:
         """
 
         def finish() -> None:
-            if self._held_threads.get(tid) is not resources or self._is_blocked.is_set():
+            if resources not in self._holds or self._is_blocked.is_set():
                 return
             if self.rule.stalled:
                 self._loop.post(STALL_POLL_US, finish)
                 return
-            with self._held_threads.pop(tid):
+            del self._holds[resources]
+            with resources:
                 commit()
-            self._host.release(tid)
+            if tid not in self._holds.values():
+                self._host.release(tid)
 
         self.counts["stalled"] += self.rule.stalled
-        self._held_threads[tid] = resources
+        self._holds[resources] = tid
         self._loop.post(delay_us, finish)
 
     # -- the harness's commands; `nemesis.linux.fuse.server` has the same
@@ -313,8 +322,8 @@ class VirtualDisk:
 
         Also record its writable shared mappings, since the tracer misses those that `mprotect` has made writable.
         """
-        while self._held_threads:
-            _, resources = self._held_threads.popitem()
+        while self._holds:
+            resources, _ = self._holds.popitem()
             resources.close()
         if not self._host.is_running:
             return

@@ -189,14 +189,13 @@ class VirtualMachines(Machines):
         _, files_max = resource.getrlimit(resource.RLIMIT_NOFILE)  # the disk keeps each unsynced file open
         resource.setrlimit(resource.RLIMIT_NOFILE, (files_max, files_max))
         rng = self.links.streams.stream(f"virtual/disk/{node}")
-        is_strict = self.plan.config.crash_model == "strict"
         disk = self._disks[node] = VirtualDisk(
             self.hosts[node],
             root,
             directories,
             self._writers,
             rng,
-            is_strict=is_strict,
+            model=self.plan.config.crash_model,
             volatile_files=self.service.volatile_files,
         )
         self.hosts[node].on_disk_call = disk.perform

@@ -39,9 +39,8 @@ Theory of operation
     "inline", without a thread; its result is then delivered at `end_us`. For any other caller the disk calls
     `block_caller`, which suspends its thread or host.
 
-    There are two crash models. In the strict one, the default, a crash may keep later changes and lose earlier ones, a
-    failed sync drops the file's pending writes, and each directory is synced separately. The ordered one is milder, and
-    exists to replay older plans. `nemesis.crash_model` defines both.
+    In the strict crash model, the default, a crash may keep later changes and lose earlier ones, a failed sync drops
+    the file's pending writes, and each directory is synced separately. `nemesis.crash_model` defines all models.
 """
 
 from __future__ import annotations
@@ -64,7 +63,7 @@ from splitbrain.nemesis.crash_model import (
     surviving_changes,
     surviving_names,
 )
-from splitbrain.nemesis.discards import Discard, summarize
+from splitbrain.nemesis.discards import STRICT_ONLY, Discard, summarize
 from splitbrain.nemesis.target import HEALTHY_DISK, CrashPoint, Damage, DiskRule
 
 SYNC_MIN_US, SYNC_MEAN_US = 100, 400  # a sync takes the minimum plus a random delay with this mean
@@ -123,8 +122,8 @@ class SimFiles:
         failed_syncs: by inode, how often a failed sync has dropped its pending writes.
     """
 
-    def __init__(self, clock: HasTime, rng: HasRandom, *, is_strict: bool = True) -> None:
-        self._is_strict = is_strict  # the crash model: strict, or else ordered; see `nemesis.crash_model`
+    def __init__(self, clock: HasTime, rng: HasRandom, *, model: str = "strict") -> None:
+        self._model = model  # see `nemesis.crash_model`
         self._clock = clock
         self._rng = rng
         self.block_caller: Callable[[], None] = lambda: None
@@ -152,6 +151,7 @@ class SimFiles:
         self._pending: dict[int, list[Write | Truncate]] = {}  # by inode: completed, but not synced
         self._dropped: dict[int, DroppedWrites[None]] = {}  # by inode: dropped by a failed sync
         self._pending_names: list[_NameChange | _DirectoryMove] = []
+        self._ext4_durable_count = 0  # how many of the oldest of those ext4 would have made durable
         self._open_counts: dict[int, int] = {}  # how often each file is open
 
     # -- time -------------------------------------------------------------------------------------------------
@@ -256,7 +256,7 @@ class SimFiles:
         try:
             self._attempt_sync()
             if not self._sync_lies():
-                self._record(_SyncNames(directory if self._is_strict else None))
+                self._record(_SyncNames(directory if self._model == "strict" else None))
         finally:
             self._block_caller()
 
@@ -383,7 +383,7 @@ class SimFiles:
         self._spend(SYNC_MIN_US + int(skewed(self._rng, SYNC_MEAN_US)) + int(rule.sync_delay_ms * 1000))
         if rule.sync_error and self._rng.random() < rule.sync_error:
             self.troubles["sync_error"] += 1
-            if inode is not None and self._is_strict:
+            if inode is not None and self._model != "ordered":
                 self.failed_syncs[inode] += 1
                 self._record(_FailedSync(inode))
             raise eio("sync")
@@ -473,12 +473,23 @@ class SimFiles:
             case _Sync():
                 for change in self._pending.pop(operation.inode, ()):
                     self._make_durable(change)
+                self._ext4_durable_count = self._names_synced_with(operation.inode)
+                if self._model == "ext4" and self._ext4_durable_count:
+                    self._make_names_durable(range(self._ext4_durable_count))
             case _NameChange() | _DirectoryMove():
                 self._pending_names.append(operation)
             case _SyncNames(directory=str(directory)):  # one directory
+                self._ext4_durable_count = len(self._pending_names)
                 self._make_names_durable(crash_names.synced_with(directory, self._pending_paths()))
             case _SyncNames():  # all directories
                 self._make_names_durable(range(len(self._pending_names)))
+
+    def _names_synced_with(self, inode: int) -> int:
+        """Count the pending name changes that are durable on ext4 after a sync of this file."""
+        for count in range(len(self._pending_names), self._ext4_durable_count, -1):
+            if isinstance(change := self._pending_names[count - 1], _NameChange) and change.inode == inode:
+                return count
+        return self._ext4_durable_count
 
     def _drop_pending(self, inode: int) -> None:
         """Drop a file's pending writes after a failed sync, as Linux does. A truncation still becomes durable."""
@@ -508,10 +519,13 @@ class SimFiles:
     def _make_names_durable(self, positions: Container[int]) -> None:
         """Make the pending name changes at these indexes durable, then free the inodes that have no name left."""
         operations, self._pending_names = self._pending_names, []
+        ext4_durable_count, self._ext4_durable_count = self._ext4_durable_count, 0
         for position, operation in enumerate(operations):
             if position not in positions:
                 self._pending_names.append(operation)
+                self._ext4_durable_count += position < ext4_durable_count
                 continue
+            self._ext4_durable_count = len(self._pending_names)  # ext4 commits them in order
             if isinstance(operation, _DirectoryMove):
                 self._durable_names = _replace_prefix(self._durable_names, operation.old, operation.new)
                 continue
@@ -533,12 +547,14 @@ class SimFiles:
         self._journal.clear()
         self._stalled_journal.clear()
         discards = self._crash_contents()
-        # The strict model may keep name changes out of order; the ordered model keeps a prefix of them.
-        if self._is_strict and self._pending_names:
+        # The strict model may keep name changes out of order; the others keep a prefix of them.
+        if self._model == "strict" and self._pending_names:
             self._make_names_durable(crash_names.survivors(self._pending_paths(), self._rng))
         else:
             kept_count = surviving_names(len(self._pending_names), self._rng)
             self._make_names_durable(range(kept_count))
+        strict_only = {path for paths in self._pending_paths()[: self._ext4_durable_count] for path in paths}
+        self._ext4_durable_count = 0
         self._pending_names.clear()
         # Reset the view to the durable state. A file whose name survived without any contents is empty.
         self._names = dict(self._durable_names)
@@ -549,7 +565,7 @@ class SimFiles:
         self._end_us, self._stalled_work_us = 0, None
         self._waiters.clear()
         self._open_counts.clear()
-        return list(self._describe_losses(old_names, old_view, discards))
+        return list(self._describe_losses(old_names, old_view, discards, strict_only))
 
     def _crash_contents(self) -> dict[int, list[Discard]]:
         """Store the pending changes that survive, and return the others by inode."""
@@ -557,7 +573,7 @@ class SimFiles:
             PendingFile(len(self._durable.get(inode, b"")), changes)
             for inode, changes in self._pending.items()
         ]
-        if self._is_strict and self._rule.lose_unsynced:
+        if self._model != "ordered" and self._rule.lose_unsynced:
             # `atomic_bytes=1`: a torn append may end at any byte.
             survivors = crash_model.power_loss(files, self._rule, self._rng, atomic_bytes=1)
         else:
@@ -580,16 +596,18 @@ class SimFiles:
         old_names: Mapping[str, int],
         old_view: Mapping[int, bytearray],
         discards: Mapping[int, Sequence[Discard]],
+        strict_only: Container[str],
     ) -> Iterator[str]:
-        """Describe how the files differ from an earlier view."""
+        """Describe how the files differ from an earlier view. ext4 would have kept the changes to `strict_only`."""
         for name in sorted({*old_names, *self._names}):
             before, after = old_names.get(name), self._names.get(name)
+            remark = f" ({STRICT_ONLY})" if name.removesuffix("/") in strict_only else ""
             if after is None:
-                yield f"{name} is gone"
+                yield f"{name} is gone{remark}"
             elif before is None:
-                yield f"{name} is there again"
+                yield f"{name} is there again{remark}"
             elif before != after:
-                yield f"{name} is the older file"
+                yield f"{name} is the older file{remark}"
             elif old_view.get(before) != self._view[after]:
                 shown = "; ".join(map(str, summarize(discards.get(after, ()))[:DISCARDS_SHOWN]))
                 yield f"{name} lacks writes ({shown})" if shown else f"{name} lacks writes"

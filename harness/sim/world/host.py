@@ -257,7 +257,7 @@ class Host(NetHost):
         self.files = SimFiles(
             world.loop,
             world.streams.timed_stream(f"disk/{name}", world.loop),
-            is_strict=world.crash_model == "strict",
+            model=world.crash_model,
         )
         self.files.block_caller = self._wait_for_disk
         self.files.on_crash_point = self.reached

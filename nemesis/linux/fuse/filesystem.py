@@ -25,7 +25,7 @@ from collections.abc import Callable
 from typing import Any
 
 from splitbrain.nemesis.linux.fuse.gate import Gate
-from splitbrain.nemesis.linux.fuse.journal import RENAME_EXCHANGE, Journal, NameChange
+from splitbrain.nemesis.linux.fuse.journal import FREES_SPACE, RENAME_EXCHANGE, Journal, NameChange
 from splitbrain.nemesis.linux.fuse.sentinel import NAME as SENTINEL
 from splitbrain.nemesis.linux.fuse.sentinel import Sentinel
 
@@ -52,7 +52,6 @@ _STATVFS_FIELDS = (
     "f_namemax",
 )
 _UTIME_NOW, _UTIME_OMIT = (1 << 30) - 1, (1 << 30) - 2
-_KEEP_SIZE = 1  # a mode of fallocate
 _RENAME_NOREPLACE = 1  # the kernel enforces it
 
 
@@ -177,7 +176,7 @@ class FileSystem:
 
     def _make(self, path: str, make: Callable[[str], None]) -> None:
         """Create a directory entry by calling `make` with its real path, give it to the calling user, and record it."""
-        self._gate.before_write()
+        self._gate.before_change()
         uid, gid, _ = self._caller()
         with self.mutex:
             make(f".{path}")
@@ -268,14 +267,12 @@ class FileSystem:
         if info.fh == self._sentinel.descriptor:
             self._sentinel.note_write()
             return len(data)
-        self._gate.before_write(
-            needs_space=not info.writepage,  # a mapped page has its space already
-            is_overwrite=lambda: at + len(data) <= os.fstat(info.fh).st_size,
-        )
+        # A mapped page has its space already.
+        length = self._gate.before_write(info.fh, at, len(data), needs_space=not info.writepage)
         with self.mutex:
             if info.writepage:
                 self._sentinel.note_mapped_write()
-            return self._journal.write(info.fh, at, data)
+            return self._journal.write(info.fh, at, data[:length])
 
     def truncate(self, path: str | None, size: int, info: Any = None) -> None:
         descriptor = self._open(path, os.O_RDWR) if info is None else os.dup(info.fh)
@@ -285,24 +282,19 @@ class FileSystem:
             os.close(descriptor)
 
     def fallocate(self, _path: None, mode: int, at: int, length: int, info: Any) -> None:
-        """Extend the file if `mode` is 0. With `_KEEP_SIZE`, only check for disk faults; no space is reserved."""
-        if mode not in (0, _KEEP_SIZE):
-            raise OSError(errno.EOPNOTSUPP, os.strerror(errno.EOPNOTSUPP))
-        self._gate.before_write()
-        with self.mutex:
-            if mode == 0 and os.fstat(info.fh).st_size < at + length:
-                self._journal.truncate(info.fh, at + length)
+        self._gate.before_change(needs_space=not mode & FREES_SPACE)
+        self._locked(self._journal.allocate, info.fh, mode, at, length)
 
     def fsync(self, _path: None, _is_data_only: int, info: Any) -> None:
         self._gate.sync(info.fh, lambda: self._commit(info.fh), lambda: self._fail(info.fh))
 
     def _commit(self, handle: int) -> None:
-        """Make a file's changes durable, unless this handle still has to report an earlier failed sync."""
+        """Make a file's changes durable. Like Linux, then report an earlier failed sync if this handle has not yet."""
         with self.mutex:
+            self._journal.sync_file(handle)
             if handle in self._pending_sync_errors:
                 self._pending_sync_errors.remove(handle)
                 raise OSError(errno.EIO, os.strerror(errno.EIO))
-            self._journal.sync_file(handle)
 
     def _fail(self, handle: int) -> None:
         """Drop the file's pending writes. Like Linux, report that once to each handle that is open now."""

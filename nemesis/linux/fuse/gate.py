@@ -20,6 +20,7 @@ from collections.abc import Callable
 from pathlib import Path
 from random import Random
 
+from splitbrain.nemesis.crash_model import faulty_write
 from splitbrain.nemesis.linux.disk import MappedRule
 from splitbrain.nemesis.target import CrashPoint
 
@@ -47,14 +48,25 @@ class Gate:
         """Whether every write fails."""
         return self._rule.read().write_error >= 1
 
-    def before_write(self, *, needs_space: bool = True, is_overwrite: Callable[[], bool] = bool) -> None:
-        """Wait while the disk is stalled; if writes fail, raise ENOSPC, or EIO for an overwrite."""
+    def before_change(self, *, needs_space: bool = True) -> None:
+        """Wait while the disk is stalled; raise ENOSPC if it lacks the space."""
+        if self._fails(needs_space=needs_space):
+            raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC))
+
+    def before_write(self, descriptor: int, at: int, length: int, *, needs_space: bool) -> int:
+        """Like `before_change`, but return how many bytes fit, if any do. An overwrite fails with EIO."""
+        if not self._fails(needs_space=needs_space):
+            return length
+        result = faulty_write(self._rule.read(), at, length, os.fstat(descriptor).st_size)
+        if result < 0:
+            raise OSError(-result, os.strerror(-result))
+        return result
+
+    def _fails(self, *, needs_space: bool) -> bool:
         rule = self._rule.read()
         if rule.stalled:
             self._stall()
-        if needs_space and self._happens("write_error", rule.write_error):
-            code = errno.EIO if is_overwrite() else errno.ENOSPC
-            raise OSError(code, os.strerror(code))
+        return needs_space and self._happens("write_error", rule.write_error)
 
     def sync(
         self, descriptor: int, commit: Callable[[], None], fail: Callable[[], None] = lambda: None

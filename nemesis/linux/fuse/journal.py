@@ -2,19 +2,21 @@
 
 Changes are applied to the real files at once. The journal remembers how to undo each change while it is *pending*, and
 a change becomes *durable* simply by forgetting that. A *name change* is a creation, rename or removal. The journal
-follows either the strict or the older "ordered" model of `nemesis.crash_model`.
+follows one of the models of `nemesis.crash_model`.
 
 1. Syncing a file makes its contents durable, and syncing a directory its entries.
 2. Many systems rely on ext4, where syncing a file also commits the file's name and all earlier name changes. The strict
-   model does so too, but only `NAME_DELAY_NS` after the sync. The ordered model does so at once, and there syncing any
+   model does so too, but only `NAME_DELAY_NS` after the sync. The other models do so at once, and there syncing any
    directory makes all name changes durable.
 3. Owners, modes and times are durable at once.
 4. Beyond the limits below, the oldest changes become durable, as when a kernel writes back under memory pressure.
 5. The journal is not thread-safe; callers hold a lock.
 6. Methods such as `write` make a change and record it. The context managers, such as `writing`, only record the change
    that the caller makes in their block, unless the block raises `OSError`.
-7. In the strict model, a failed sync *drops* the pending writes of its file, as on Linux. Programs still read them, but
-   no later sync stores them. `evict` finally undoes them, as if their pages had left the cache.
+7. Except in the ordered model, a failed sync *drops* the pending writes of its file, as on Linux. Programs still read
+   them, but no later sync stores them. `evict` finally undoes them, as if their pages had left the cache.
+8. Punching a hole or zeroing a range is a write of zeros. Collapsing or inserting a range makes the file's contents
+   durable: Linux writes its pages back first, and moves its blocks atomically.
 """
 
 from __future__ import annotations
@@ -39,7 +41,7 @@ from splitbrain.nemesis.crash_model import (
     Truncate,
     Write,
 )
-from splitbrain.nemesis.discards import Discard, summarize
+from splitbrain.nemesis.discards import Discard, Kind, summarize
 from splitbrain.nemesis.target import DiskRule
 
 PENDING_BYTES_MAX = 256 << 20
@@ -48,6 +50,9 @@ RECORD_BYTES = 200  # the memory that a change takes beside its data
 COPY_BYTES = 1 << 30
 NAME_DELAY_NS = 1_000_000_000
 AT_FDCWD, RENAME_EXCHANGE = -100, 2
+# The modes of fallocate.
+KEEP_SIZE, PUNCH_HOLE, COLLAPSE_RANGE, ZERO_RANGE, INSERT_RANGE, WRITE_ZEROES = 1, 2, 8, 16, 32, 128
+FREES_SPACE = PUNCH_HOLE | COLLAPSE_RANGE
 
 
 class _Undo(NamedTuple):
@@ -97,6 +102,7 @@ class NameChange:
         removed: the entry that `path` named before, if any.
         is_exchange: whether `path` and `source` were swapped.
         durable_ns: once its file has been synced, the time at which this change becomes durable too (rule 2).
+        is_durable_on_ext4: whether only the strict model can still lose it.
     """
 
     path: str
@@ -106,6 +112,7 @@ class NameChange:
     is_exchange: bool = False
     at_ns: int = 0
     durable_ns: int | None = None
+    is_durable_on_ext4: bool = False
 
     @property
     def paths(self) -> crash_names.Paths:
@@ -115,9 +122,8 @@ class NameChange:
     def as_discard(self) -> Discard:
         """Describe it for a report."""
         names = " to ".join(path.removeprefix("./") for path in reversed(self.paths))
-        if self.source is not None:
-            return Discard(names, self.at_ns, kind="rename")
-        return Discard(names, self.at_ns, kind="removal" if self.inode is None else "creation")
+        kind: Kind = "rename" if self.source is not None else "removal" if self.inode is None else "creation"
+        return Discard(names, self.at_ns, kind=kind, is_strict_only=self.is_durable_on_ext4)
 
 
 class Discarded(NamedTuple):
@@ -133,14 +139,14 @@ class Journal:
 
     Attributes:
         write_backs: how often a limit made changes durable.
-        is_strict: whether it follows the strict crash model.
+        model: the name of its crash model.
     """
 
     def __init__(
-        self, *, is_strict: bool = True, root: str = ".", now_ns: Callable[[], int] = time.monotonic_ns
+        self, *, model: str = "strict", root: str = ".", now_ns: Callable[[], int] = time.monotonic_ns
     ) -> None:
         self._root, self._now_ns = root, now_ns
-        self.is_strict = is_strict
+        self.model = model
         self._failed: dict[int, _FailedFile] = {}  # by inode
         self._failed_bytes = 0
         self.last_change_ns = 0  # strictly increasing, so that a time identifies one change
@@ -187,6 +193,35 @@ class Journal:
             self.write_backs += 1
             self._forget_undo(status.st_ino)
 
+    def allocate(self, descriptor: int, mode: int, at: int, length: int) -> None:
+        """Perform a mode of `fallocate` that the kernel passes on to FUSE, without reserving space."""
+        with self.allocating(descriptor, mode, at, length):
+            if mode & (PUNCH_HOLE | ZERO_RANGE):  # more file systems can punch a hole than zero a range
+                _call_libc(
+                    "fallocate64", descriptor, PUNCH_HOLE | KEEP_SIZE, *map(ctypes.c_int64, (at, length))
+                )
+            if not mode & KEEP_SIZE and os.fstat(descriptor).st_size < at + length:
+                os.ftruncate(descriptor, at + length)
+
+    @contextmanager
+    def allocating(self, descriptor: int, mode: int, at: int, length: int) -> Iterator[None]:
+        """Record a call of `fallocate` in any mode (rule 8)."""
+        status = os.fstat(descriptor)
+        is_zeroing = mode & (PUNCH_HOLE | ZERO_RANGE | WRITE_ZEROES)
+        zeroed_bytes = max(0, min(length, status.st_size - at)) if is_zeroing else 0
+        if mode & (COLLAPSE_RANGE | INSERT_RANGE) or zeroed_bytes > PENDING_BYTES_MAX:
+            yield
+            self.write_backs += 1
+            self._forget_undo(status.st_ino)
+            if failed := self._failed.get(status.st_ino):  # its undo records no longer apply from `at` on
+                failed.dropped.revive(Truncate(status.st_ino, at))
+            return
+        with (
+            self.resizing(descriptor, None),
+            self.writing(descriptor, at, zeroed_bytes, lambda: zeroed_bytes),
+        ):
+            yield
+
     def sync_file(self, descriptor: int, until_ns: int | None = None) -> None:
         """Make a file's contents durable, and its name as rule 2 describes.
 
@@ -205,7 +240,8 @@ class Journal:
         # Find the latest pending change that gave this file a name.
         name_change = next((change for change in reversed(self._name_changes) if change.inode == inode), None)
         if name_change is not None and name_change.durable_ns is None:
-            name_change.durable_ns = self._now_ns() + (NAME_DELAY_NS if self.is_strict else 0)
+            name_change.durable_ns = self._now_ns() + (NAME_DELAY_NS if self.model == "strict" else 0)
+            self._note_ext4_commit(self._name_changes.index(name_change) + 1)
             self._commit_due_names()
 
     def fail_sync(self, descriptor: int) -> bool:
@@ -213,7 +249,7 @@ class Journal:
         inode = os.fstat(descriptor).st_ino
         file = self._files.get(inode)
         has_room = self._failed_bytes < PENDING_BYTES_MAX and len(self._failed) < PENDING_FILES_MAX
-        if file is None or not (self.is_strict and has_room):
+        if file is None or self.model == "ordered" or not has_room:
             return False
         if inode not in self._failed:
             self._failed[inode] = _FailedFile(os.dup(file.descriptor), DroppedWrites())
@@ -355,15 +391,21 @@ class Journal:
 
     def sync_directory(self, descriptor: int) -> None:
         """Make the entries of a directory durable."""
-        if not self.is_strict:
+        if self.model != "strict":
             self.sync_names()
             return
+        self._note_ext4_commit(len(self._name_changes))
         # Spell it like the paths of name changes: "./a/b", or "." for the root.
         directory = f"./{_name_of(descriptor, self._root)}".removesuffix("/.")
         self._commit_due_names()
         self._commit_names(
             crash_names.synced_with(directory, [change.paths for change in self._name_changes])
         )
+
+    def _note_ext4_commit(self, count: int) -> None:
+        """Note that ext4 would have made the oldest `count` pending name changes durable by now."""
+        for change in self._name_changes[:count]:
+            change.is_durable_on_ext4 = True
 
     def _commit_due_names(self) -> None:
         """Make durable the latest name change whose `durable_ns` has passed, and all name changes before it."""
@@ -414,7 +456,7 @@ class Journal:
         """
         # First the contents of the files.
         discards: list[Discard] = []
-        survivors = self._survivors(rule, rng, reorders=reorders and self.is_strict)
+        survivors = self._survivors(rule, rng, reorders=reorders and self.model != "ordered")
         for (inode, file), kept in zip(list(self._files.items()), survivors, strict=True):
             _roll_back(file, kept)
             discards += crash_model.discarded(_name_of(file.descriptor, self._root), file.changes, kept)
@@ -422,8 +464,10 @@ class Journal:
         discards += self.evict()
         # Then the names: make the survivors durable, and undo the rest, newest first.
         self._commit_due_names()
-        if self.is_strict:
-            self._commit_names(crash_names.survivors([change.paths for change in self._name_changes], rng))
+        if self.model == "strict":
+            kept_names = crash_names.survivors([change.paths for change in self._name_changes], rng)
+            self._note_ext4_commit(max(kept_names, default=0))
+            self._commit_names(kept_names)
         else:
             self._commit_names(range(crash_model.surviving_names(len(self._name_changes), rng)))
         lost_names = [change.as_discard() for change in self._name_changes]
@@ -467,8 +511,11 @@ def _name_of(descriptor: int, root: str) -> str:
 
 
 def _exchange(path: str, other: str) -> None:
-    libc = ctypes.CDLL(None, use_errno=True)
-    if libc.renameat2(AT_FDCWD, os.fsencode(path), AT_FDCWD, os.fsencode(other), RENAME_EXCHANGE):
+    _call_libc("renameat2", AT_FDCWD, os.fsencode(path), AT_FDCWD, os.fsencode(other), RENAME_EXCHANGE)
+
+
+def _call_libc(name: str, *arguments: object) -> None:
+    if getattr(ctypes.CDLL(None, use_errno=True), name)(*arguments):
         raise OSError(ctypes.get_errno(), os.strerror(ctypes.get_errno()))
 
 

@@ -3,8 +3,7 @@
     PID MOUNTPOINT DIRECTORY RULE_FILE SEED MODEL   serve DIRECTORY on MOUNTPOINT, in the mount namespace of PID
     --check                                         print what this machine lacks; nothing if a mount works
 
-RULE_FILE holds the desired disk faults (`nemesis.linux.disk`). MODEL selects a model of `nemesis.crash_model`: `strict`
-selects the strict one, and any other word the ordered one.
+RULE_FILE holds the desired disk faults (`nemesis.linux.disk`). MODEL names a model of `nemesis.crash_model`.
 
 The `FileSystem` serves the calls. On the way, the `Gate` delays or fails them, and the `Journal` records how to undo
 unsynced changes. The `Sentinel` detects `sync` and `syncfs`, which the kernel does not pass on to a FUSE server.
@@ -138,14 +137,14 @@ def _print(result: object) -> None:
     sys.stdout.flush()
 
 
-def serve(pid: int, mountpoint: str, directory: str, rule_file: Path, seed: str, *, is_strict: bool) -> None:
+def serve(pid: int, mountpoint: str, directory: str, rule_file: Path, seed: str, model: str) -> None:
     """Mount, and serve until standard input ends."""
     os.environ["FUSE_LIBRARY_NAME"] = mount.LIBRARY  # only libfuse 3 accepts a device that is already mounted
     binding = importlib.import_module(mount.BINDING)
     _, limit = resource.getrlimit(resource.RLIMIT_NOFILE)
     resource.setrlimit(resource.RLIMIT_NOFILE, (min(limit, DESCRIPTORS), limit))
     sentinel = Sentinel(f"/proc/{pid}/root{mountpoint}")
-    journal = Journal(is_strict=is_strict)
+    journal = Journal(model=model)
     # `fuse_get_context` returns the uid, gid and pid of the process that made the current call.
     gate = Gate(MappedRule(rule_file), Random(f"{seed}/gate"), lambda: binding.fuse_get_context()[2])
     # This opens the real directory, which the mount may hide afterwards.
@@ -175,7 +174,7 @@ def main(arguments: list[str]) -> None:
         sys.stdout.write(mount.why_impossible())
         return
     pid, mountpoint, directory, rule_file, seed, model = arguments
-    serve(int(pid), mountpoint, directory, Path(rule_file), seed, is_strict=model == "strict")
+    serve(int(pid), mountpoint, directory, Path(rule_file), seed, model)
 
 
 if __name__ == "__main__":

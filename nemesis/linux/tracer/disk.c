@@ -1,7 +1,7 @@
 /* Reports each change of a host's data directory or volumes to the simulator, which keeps the journal for a power loss.
  *
  * The simulator learns of a change before and after the kernel makes it, and no other thread runs in between. It may
- * fail the call, or hold the thread afterwards.
+ * fail the call, cut a write short, or hold the thread afterwards.
  */
 #include "sockets.h"
 
@@ -20,6 +20,9 @@ static struct {
   size_t length;
 } directories[DIRECTORIES_MAX];
 static int directory_count;
+
+/* The length in the program's vector that a short write has replaced until its call returns; or an address of 0. */
+static struct { uint64_t address, length; } cut_part;
 
 /* The path may have symbolic links, as /var/run in many images. */
 void add_disk_directory(const char *path) {
@@ -60,11 +63,23 @@ static bool describe_name(struct location at, bool follows_link, char path[PATH_
   return move_to_disk(path);
 }
 
+/* Programs often ask sendfile for far more than its input has. */
+static uint64_t size_of_sendfile(struct thread *thread) {
+  struct stat file = {0};
+  int input = copy_descriptor(thread, arg(thread, 2));
+  off_t offset = lseek(input, 0, SEEK_CUR);
+  if (arg(thread, 3) != 0) read_memory(thread->tid, arg(thread, 3), &offset, sizeof offset);
+  fstat(input, &file);
+  close(input);
+  uint64_t rest = offset >= 0 && offset < file.st_size ? (uint64_t)(file.st_size - offset) : UINT64_MAX;
+  return rest < arg(thread, 4) ? rest : arg(thread, 4);
+}
+
 static bool describe_write(struct thread *thread, struct disk_call *call) {
   const struct call_type *type = thread->call.type;
   struct buffers buffers;
   struct stat file;
-  if (type->perform == perform_sendfile) buffers.size = arg(thread, 4);
+  if (type->perform == perform_sendfile) buffers.size = size_of_sendfile(thread);
   else if (find_buffers(thread, &buffers) != 0) return false;
   int copy = copy_descriptor(thread, arg(thread, 1));
   bool is_file = fstat(copy, &file) == 0 && S_ISREG(file.st_mode);
@@ -89,11 +104,12 @@ static bool describe_change(struct thread *thread, const char *effect, struct di
   }
   if (type->number == SYS_fallocate) {
     call->flags = (int)arg(thread, 2);
-    call->size = arg(thread, 3) + arg(thread, 4);
+    call->offset = arg(thread, 3);
+    call->size = arg(thread, 4);
   } else if (type->leave == leave_resize) {
     call->size = arg(thread, 2);
   }
-  return strcmp(effect, "write") == 0 ? describe_write(thread, call) : call->size >= 0;
+  return strcmp(effect, "write") == 0 ? describe_write(thread, call) : call->offset >= 0 && call->size >= 0;
 }
 
 static int64_t consult(struct thread *thread, struct disk_call *call) {
@@ -104,19 +120,37 @@ static int64_t consult(struct thread *thread, struct disk_call *call) {
   return result;
 }
 
+/* Lets the kernel write only the first `size` bytes. A vector may be in read-only memory, which ptrace can change. */
+static void cut_write(struct thread *thread, uint64_t size) {
+  struct buffers buffers;
+  if (thread->call.type->perform == perform_sendfile) return replace_arg(thread, 4, size);
+  if (thread->call.type->layout == BUFFER) return replace_arg(thread, 3, size);
+  if (thread->call.type->layout != VECTOR || find_buffers(thread, &buffers) != 0 || size > buffers.size) return;
+  size_t last = 0;
+  while (size > buffers.parts[last].iov_len) size -= buffers.parts[last++].iov_len;
+  replace_arg(thread, 3, last + 1);
+  cut_part.address = arg(thread, 2) + last * sizeof(struct iovec) + offsetof(struct iovec, iov_len);
+  cut_part.length = buffers.parts[last].iov_len;
+  trace(PTRACE_POKEDATA, thread->tid, cut_part.address, size);
+}
+
 /* Before a call is performed. Returns whether the simulator has failed it. */
 bool begin_disk_change(struct thread *thread) {
   const char *effect = has_disk() && !thread->call.is_retry ? effect_of(thread) : NULL;
   if (effect == NULL || strcmp(effect, "sync") == 0) return false;
   struct disk_call call = {0};
   if (!describe_change(thread, effect, &call)) return false;
-  int64_t error = consult(thread, &call);
-  if (error != 0) complete_call(thread, error);
-  thread->call.changes_disk = error == 0;
-  return error != 0;
+  int64_t result = consult(thread, &call);
+  cut_part.address = 0;
+  if (result < 0) complete_call(thread, result);
+  if (result > 0) cut_write(thread, result);
+  thread->call.changes_disk = result >= 0;
+  return result < 0;
 }
 
 void end_disk_change(struct thread *thread, int64_t result) {
+  if (thread->call.changes_disk && cut_part.address != 0)
+    trace(PTRACE_POKEDATA, thread->tid, cut_part.address, cut_part.length);
   consult(thread, &(struct disk_call){.name = "end", .size = result});
 }
 
@@ -136,6 +170,30 @@ bool sync_disk(struct thread *thread, int64_t *result) {
   int64_t error = consult(thread, &call);
   if (error != 0) *result = error;
   return true;
+}
+
+/* Likewise for msync, which syncs each file in its range whose mapping has the flag "sh". A mapping has that if it is
+ * shared and its descriptor was open for writing, whatever its protection. */
+void sync_mappings(struct thread *thread, int64_t *result) {
+  char line[PATH_MAX + 128];
+  snprintf(line, sizeof line, "/proc/%d/smaps", thread->tid);
+  FILE *mappings = has_disk() && arg(thread, 2) != 0 ? fopen(line, "re") : NULL;
+  if (mappings == NULL) return;
+  struct disk_call call = {.name = "sync"};
+  bool is_concerned = false;
+  while (*result != -EIO && fgets(line, sizeof line, mappings) != NULL) {
+    unsigned long start, end;
+    int fields = sscanf(line, "%lx-%lx %*s %*s %*s %*s %4095[^\n]", &start, &end, call.path);
+    if (fields >= 2) {
+      if (start >= arg(thread, 1) + arg(thread, 2)) break;
+      is_concerned = fields == 3 && end > arg(thread, 1) && access(call.path, F_OK) == 0 && move_to_disk(call.path);
+    } else if (is_concerned && strncmp(line, "VmFlags:", 8) == 0 && strstr(line, " sh ") != NULL) {
+      call.size = draw_sync_ns();
+      int64_t error = consult(thread, &call);
+      if (error != 0) *result = error;
+    }
+  }
+  fclose(mappings);
 }
 
 /* Writes through a shared mapping cannot be followed. */

@@ -56,9 +56,15 @@ void perform_sync_file_range(struct thread *thread) {
   stop_after_call(thread, flags & waits ? await_disk : NULL);
 }
 
+/* If a part of the range is not mapped, Linux still syncs the rest. */
+static int64_t await_msync(struct thread *thread, int64_t result) {
+  if (result == 0 || result == -ENOMEM) sync_mappings(thread, &result);
+  return await_disk(thread, result);
+}
+
 void perform_msync(struct thread *thread) {
   int flags = arg(thread, 3);
   if (flags & MS_ASYNC) return;
   replace_arg(thread, 3, flags & ~MS_SYNC);
-  stop_after_call(thread, await_disk);
+  stop_after_call(thread, await_msync);
 }

@@ -9,7 +9,7 @@ import pytest
 
 from splitbrain.nemesis.crash_model import SECTOR_BYTES
 from splitbrain.nemesis.linux.fuse import journal as journals
-from splitbrain.nemesis.linux.fuse.journal import Journal
+from splitbrain.nemesis.linux.fuse.journal import COLLAPSE_RANGE, Journal
 from splitbrain.nemesis.target import DiskRule
 
 POWER_LOSS = DiskRule(lose_unsynced=True)
@@ -24,14 +24,14 @@ class Always:
 @pytest.fixture
 def journal(tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
-    journal = Journal(is_strict=False)
+    journal = Journal(model="ordered")
     yield journal
     journal.sync_all()
 
 
 @pytest.fixture
 def strict(journal):
-    journal.is_strict = True
+    journal.model = "strict"
     yield journal
     journal.evict()
 
@@ -215,3 +215,27 @@ def test_after_a_failed_sync_only_rewritten_sectors_are_stored(strict, later, le
     assert files()["log"].startswith(b"oNEWER")
     dropped = [(one.file, one.start, one.end) for one in strict.evict()]
     assert (files()["log"], dropped) == (left, [] if b"NEWER" in left else [("log", 1, 6)])
+
+
+@pytest.mark.parametrize("model", ["strict", "ext4"])
+@pytest.mark.parametrize("synced", ["a/log", "b", None])
+def test_strict_marks_the_lost_names_that_ext4_keeps(tmp_path, model, synced):
+    journal = Journal(model=model, root=str(tmp_path), now_ns=lambda: 0)
+    for name in "ab":
+        (tmp_path / name).mkdir()
+    (tmp_path / "a/log").touch()
+    journal.created("./a/log")
+    if synced:
+        on_file(tmp_path / synced, journal.sync_directory if synced == "b" else journal.sync_file)
+    lost = journal.lose_power(DiskRule(lose_unsynced=True), Always(0.0)).changes
+    assert [one.is_strict_only for one in lost] == ([] if synced and model == "ext4" else [bool(synced)])
+
+
+def test_a_power_loss_undoes_nothing_at_offsets_that_a_collapse_has_moved(strict, tmp_path):
+    (tmp_path / "log").write_bytes(b"aabb")
+    with (tmp_path / "log").open("r+b") as file:
+        strict.write(file.fileno(), 0, b"cc")
+        with strict.allocating(file.fileno(), COLLAPSE_RANGE, 0, 2):
+            (tmp_path / "log").write_bytes(b"bb")
+    strict.lose_power(DiskRule(lose_unsynced=True), Always(0.0))
+    assert (tmp_path / "log").read_bytes() == b"bb"

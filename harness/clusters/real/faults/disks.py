@@ -12,6 +12,7 @@ its log on; that may excuse a later panic or exit.
 
 from __future__ import annotations
 
+import dataclasses
 import signal
 from collections import Counter
 from collections.abc import Awaitable, Callable, Mapping
@@ -21,7 +22,9 @@ from msgspec.structs import replace
 
 from splitbrain.harness.clusters.real.machines import Machines
 from splitbrain.harness.clusters.real.node import RealNode
+from splitbrain.harness.config.seeds import Streams
 from splitbrain.harness.record.facts import DiskLoss
+from splitbrain.nemesis.draws import log_uniform
 from splitbrain.nemesis.linux import power
 from splitbrain.nemesis.target import (
     BYPASSED,
@@ -37,6 +40,10 @@ from splitbrain.nemesis.target import (
 # On a FUSE disk, most power losses wait for the node's next sync and block it. A node that wrongly acknowledges a write
 # before its sync returns does so in that moment, and then loses the write.
 DURING_SYNC_PROBABILITY = 0.75
+#: The range of times for which a node runs on a healthy disk, before it loses the writes that a failed sync dropped.
+EVICTION_DELAYS_S = (1.0, 5.0)
+#: If only some syncs failed, a retry may have done harm already, which later writes to the same sector would repair.
+PROMPT_EVICTION_PROBABILITY = 1 / 3
 
 
 class Disk:
@@ -51,6 +58,7 @@ class Disk:
         self._now_ns = now_ns
         self._machines, self._fuse, self._node, self._name = machines, machines.fuse, node, node.name
         self.rule = HEALTHY_DISK
+        self._eviction_rng = Streams(machines.plan.seed).stream(f"disk/eviction/{node.name}")
         self._is_loss_due = False  # the process ended during a power loss
         self._losses: list[power.Loss] = []
         # How many calls each fault had affected at the last `note_exposure`.
@@ -65,15 +73,21 @@ class Disk:
         if rule.before_sync and not was_power_loss:
             self._fuse.missed_sync.add(self._name)  # `block_sync` removes it when the node reaches that sync
         self._note_rule()
-        await self._machines.set_disk(self._name, rule)
+        short_writes = rule.write_error > 0 and self._machines.plan.has_gradual_disk_errors
+        await self._machines.set_disk(self._name, dataclasses.replace(rule, short_writes=short_writes))
         if rule.lose_unsynced and not was_power_loss and not await is_up(self._name):
             self._is_loss_due = True  # no kill will follow: another fault has stopped the node already
             await self.lose_if_due()
 
-    async def needs_restart(self, previous: DiskRule) -> bool:
-        """Whether syncs have just stopped failing, and the node must restart to see which writes they dropped."""
+    async def eviction_delay_s(self, previous: DiskRule) -> float | None:
+        """If syncs have just stopped failing and have dropped writes, draw how long the node may still read those."""
         has_healed = previous.sync_error > 0 and not self.rule.sync_error
-        return has_healed and await self._fuse.has_dropped_writes(self._name)
+        if not (has_healed and await self._fuse.has_dropped_writes(self._name)):
+            return None
+        is_prompt = previous.sync_error < 1 and self._eviction_rng.random() < PROMPT_EVICTION_PROBABILITY
+        if is_prompt or not self._machines.plan.has_gradual_disk_errors:
+            return 0.0
+        return log_uniform(self._eviction_rng, *EVICTION_DELAYS_S)
 
     def _note_rule(self) -> None:
         """Record the log offset at which the disk began to fail or to lie, if the present rule makes it do so."""

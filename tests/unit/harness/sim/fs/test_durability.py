@@ -78,3 +78,19 @@ def test_only_the_strict_model_finds(store, rule):
 
 def test_the_timeline_says_what_was_discarded():
     assert "bytes 0 to 2047 of log, written " in crash("NoSync", RULES[:1] * 3, "ordered")[1]
+
+
+@pytest.mark.integration
+@pytest.mark.parametrize(
+    ("store", "rule", "is_forgiven"),
+    [
+        ("NoBarrier", 0, False),
+        ("RetryFsync", 1, False),
+        ("WrongDirectory", 0, True),
+        ("CreateWithoutDirectorySync", 0, True),
+    ],
+)
+def test_ext4_forgives_only_names_and_strict_says_so(store, rule, is_forgiven):
+    rules = [RULES[rule]] * 20
+    assert bool(crash(store, rules, "ext4")[0]) is not is_forgiven
+    assert ("only --crash-model strict" in crash(store, rules)[1]) is is_forgiven
