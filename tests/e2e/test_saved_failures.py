@@ -337,5 +337,8 @@ def test_a_replay_on_real_nodes_injects_every_fault_in_order_or_is_unknown(cli, 
         return await inject(*arguments, **options)
 
     monkeypatch.setattr(Nemesis, "inject", inject_slowly)
+    cli("replay", "crowded.json")
+    assert [event["id"] for event in injected("store/latest")] == ["k0", "k1", "k2"], "a recording waits"
+    Path("crowded.json").write_text(json.dumps(plan | {"is_recording": False}))
     assert cli("replay", "crowded.json").returncode == 2
     assert "could not inject" in Path("store/latest/report.txt").read_text()

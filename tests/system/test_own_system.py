@@ -46,10 +46,11 @@ def test_a_run_stops_at_a_violation_and_keeps_the_evidence(run, tmp_path):
         splitbrain.read_history(run_dir / "history.jsonl").lines,
     )
     prefix, positions = performed(plan, run_dir), read_performance(run_dir).positions
-    assert 0 < len(positions) <= len(prefix.ops) < len(plan.ops)
-    for index, position in positions.items():
-        op, line = prefix.ops[position], lines[index]
-        assert (op.f, op.key, op.value) == (line.f, line.key, line.value)
+    assert 0 < len(prefix.ops) <= len(positions) < len(plan.ops)
+    assert len(prefix.ops) >= sum(index < results["failures"][0]["index"] for index in positions)
+    for op, index in zip(prefix.ops, sorted(positions), strict=False):
+        line = lines[index]
+        assert (op.f, op.key, op.value, op.at_us) == (line.f, line.key, line.value, line.time_ns // 1000)
 
     with browser.opened(tmp_path) as tab:
         tab.show((run_dir / "report.html").as_uri())

@@ -17,6 +17,8 @@ from splitbrain.checkers import Op
 from splitbrain.checkers.verdict.words import counted
 from splitbrain.harness import systems
 from splitbrain.harness.config import Config
+from splitbrain.harness.config.credentials.masking import mask
+from splitbrain.harness.config.credentials.settings import concealed
 from splitbrain.harness.config.own_code import short
 from splitbrain.harness.plan import Plan
 from splitbrain.harness.plan.liveness import LivenessRecord
@@ -144,9 +146,14 @@ class ClusterTimeline:
         # The first of a tunable option's values is its default.
         defaults = {name: values[0] for name, values in getattr(system, "tunables", {}).items()}
         defaults |= {name: getattr(Config(), name) for name in CLIENT_SETTINGS}
+        given = nondefault_settings(config)
+        # A secret is shown as its reference, and without its default, which may be a secret too.
         settings = [
-            f"{name} {value} (default {defaults[name]})" if name in defaults else f"{name} {value}"
-            for name, value in nondefault_settings(config).items()
+            mask(
+                f"{name} {value}"
+                + (f" (default {defaults[name]})" if name in defaults and value == given[name] else "")
+            )
+            for name, value in nondefault_settings(concealed(config)).items()
         ]
         return [*lines, *_wrap(f"non-default settings: {', '.join(settings)}")] if settings else lines
 

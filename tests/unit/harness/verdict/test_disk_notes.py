@@ -1,4 +1,4 @@
-"""What a verdict says about its crash model."""
+"""A verdict's notes on its crash model."""
 
 import pytest
 
