@@ -58,7 +58,7 @@ class CutShort(SplitbrainError):
 
 
 class RefusedCall(CutShort):
-    """A program needs a system call that the virtual cluster does not simulate."""
+    """A program needs a system call that the virtual cluster or the FUSE disk lacks."""
 
     code = "refused-call"
 

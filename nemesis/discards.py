@@ -27,7 +27,8 @@ class Discard(msgspec.Struct, frozen=True):
             anything but a write, `end` is 0.
         kind: a `dropped write` is one whose sync failed.
         span_ns: if adjacent writes were merged, the time from the first to the last.
-        is_strict_only: whether the crash model `ext4` would have kept it.
+        is_strict_only: whether the crash model `ext4` would have kept it, because of a sync or because a later
+            change has survived.
     """
 
     file: str

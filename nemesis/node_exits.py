@@ -98,6 +98,7 @@ class NodeExit(msgspec.Struct, frozen=True):
         function: where the exception was raised.
         is_failed_restart: it ended after a restart, before it was ever seen to be ready.
         signal: the signal with which the program crashed, such as SIGSEGV; empty for any other end.
+        refused_calls: the calls that the harness does not support, and whose error was the last message of the process.
     """
 
     node: str
@@ -111,6 +112,7 @@ class NodeExit(msgspec.Struct, frozen=True):
     function: str = ""
     is_failed_restart: bool = False
     signal: str = ""
+    refused_calls: tuple[str, ...] = ()
 
     @property
     def is_violation(self) -> bool:

@@ -83,8 +83,8 @@ REASONS = {
         "replace the call in the test, or use a cluster of real nodes",
     ),
     "refused-call": Reason(
-        "a program failed without a system call that the virtual cluster refuses",
-        "switch off the feature that needs the call, or use `--cluster local`",
+        "a program failed without a system call that the virtual cluster or the FUSE disk refuses",
+        "switch off the feature that needs the call, or use the cluster or disk backend that the message names",
     ),
     "not-isolated": Reason(
         "a test depends on state that separate processes would not share", "exchange that state in messages"

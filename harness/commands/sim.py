@@ -37,7 +37,6 @@ from splitbrain.harness.subjects.base import Result, Task
 from splitbrain.harness.subjects.prepare import prepare
 from splitbrain.harness.subjects.scenario import ScenarioSubject
 from splitbrain.harness.subjects.scenario_failure import SHRINK_S
-from splitbrain.harness.verdict.disk import model_limits
 
 SEEDS_SHOWN = 10
 
@@ -266,7 +265,7 @@ class _Command:
             shrink_s = 0.0 if tally.is_interrupted else self._args.budget / len(groups)
             reports = [self._explain(group, shrink_s) for group in groups]
         else:
-            for limit in model_limits(self._config.crash_model):
+            for limit in tally.exercise.disk_limits:
                 self._print(f"note: {limit}")
             reports = [self._overall()]
         for index, report in enumerate(reports):

@@ -28,11 +28,12 @@ from splitbrain.harness.config import Resolved, flags, overlay, seconds
 from splitbrain.harness.config.credentials.settings import concealed
 from splitbrain.harness.config.seeds import seed_range
 from splitbrain.harness.config.situations import NO_FAULTS_CHECK
-from splitbrain.harness.errors import ConfigError, CutShort, Interrupted, SplitbrainError
+from splitbrain.harness.errors import ConfigError, CutShort, Interrupted, RefusedCall, SplitbrainError
 from splitbrain.harness.subjects import settings, subject_of
-from splitbrain.harness.subjects.base import Task
+from splitbrain.harness.subjects.base import Task, result_of
 from splitbrain.harness.subjects.code_version import code_version
 from splitbrain.harness.subjects.prepare import Prepared, Variation, prepare
+from splitbrain.harness.verdict.checks import Check
 
 SEEDS_DEFAULT = "0:100"
 SEEDS_UNTIL = f"0:{10**9}"  # the practically endless range of a sweep with --until
@@ -269,7 +270,12 @@ def _sweep(
         run(seeds)
     except (KeyboardInterrupt, Interrupted):
         campaign.tally.is_interrupted = True
-    except (CutShort, SplitbrainError) as error:
+    except RefusedCall as error:  # a seed would have returned it as its result
+        check = Check("calibration", "unknown", (str(error),), code=error.code)
+        campaign.tally.add(
+            replace(result_of(header.first, [check], header.config.system), basic_check=check.name)
+        )
+    except SplitbrainError as error:
         # A measurement that fails must not hide a violation that the first check has found.
         if not isinstance(error, CutShort) and not (
             file.header.needs_calibration and campaign.tally.valid == "invalid"

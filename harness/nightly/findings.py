@@ -18,7 +18,7 @@ from typing import Literal
 from splitbrain.harness.campaign.tally import Tally
 from splitbrain.harness.config.credentials.masking import mask
 from splitbrain.harness.config.requirements import Requirements
-from splitbrain.harness.errors import Valid
+from splitbrain.harness.errors import RefusedCall, Valid
 from splitbrain.harness.nightly.settings import Suite
 from splitbrain.harness.reproduce.corpus import Saved
 from splitbrain.harness.reproduce.evidence import CONFIDENCE, Evidence
@@ -207,6 +207,7 @@ class Night:
         notes: messages for the report that do not affect the verdict.
         ended: whether the nightly run has ended, normally or by Ctrl-C.
         has_disagreement: two checkers disagreed on some run, which is an internal error.
+        has_refused_call: a suite could not be calibrated, because its system needs a call that the harness refuses.
         commit: the commit of the checkout that is tested.
         arguments: the command-line arguments that select the settings and the suites, for the rerun command.
     """
@@ -221,6 +222,7 @@ class Night:
     interrupted: bool = False
     ended: bool = False
     has_disagreement: bool = False
+    has_refused_call: bool = False
     commit: str | None = None
     arguments: tuple[str, ...] = ()
 
@@ -253,6 +255,8 @@ class Night:
             return ""
         if self.interrupted or not self.ended:
             return "interrupted"
+        if self.has_refused_call:
+            return RefusedCall.code
         codes = [campaign.tally.code for campaign in self.campaigns] + [
             "node-crashed" if finding.state in FAILING else "too-few-tries"
             for finding in self.findings

@@ -33,7 +33,7 @@ from msgspec.structs import replace
 import splitbrain
 from splitbrain.checkers.verdict.words import counted
 from splitbrain.harness.config import Resolved
-from splitbrain.harness.errors import SplitbrainError
+from splitbrain.harness.errors import RefusedCall, SplitbrainError
 from splitbrain.harness.nightly import schedule, suite_trials, tested_code
 from splitbrain.harness.nightly.context import Log, NightContext, Save, exact_suite
 from splitbrain.harness.nightly.examination import Examiner, story_of
@@ -162,6 +162,7 @@ class _NightRunner:
                 config = prepare(resolved, "campaign", log=partial(self._log_for_suite, suite)).config
             except SplitbrainError as error:
                 self._night.add_problem(f"suite {suite.name}: {error}")
+                self._night.has_refused_call |= isinstance(error, RefusedCall)
             else:
                 campaign.suite = self._suites[suite.name] = replace(suite, config=config)
 

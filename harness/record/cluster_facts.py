@@ -25,6 +25,7 @@ class Facts(msgspec.Struct, frozen=True, kw_only=True):
         programs, environment: digests or versions of all that a virtual run depends on, by name.
         refused_calls: see `harness.record.refused_calls`.
         is_exact: whether a second run had the same events; None if there was none. If not, `divergence` says where.
+        fails_on_ext4: whether a rerun with that crash model had the same failure, or else passed; None if neither.
         clock: "real" or "virtual" for Maelstrom nodes, to which the following fields belong.
     """
 
@@ -53,6 +54,7 @@ class Facts(msgspec.Struct, frozen=True, kw_only=True):
     debugger: tuple[str, ...] = ()
     is_exact: bool | None = None
     divergence: tuple[str, ...] = ()
+    fails_on_ext4: bool | None = None
 
     clock: str = ""
     clock_reason: str = ""

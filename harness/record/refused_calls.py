@@ -1,11 +1,19 @@
-"""The calls that a virtual cluster fails as a kernel without them would: which matter, and how their errors read."""
+"""The calls that fail only because of the harness: which matter, and how their errors read.
+
+A virtual cluster fails some calls as a kernel without them would, and records each. Linux rejects some calls on a FUSE
+disk before they reach the harness, so a node's error message is the only sign of those.
+"""
 
 from __future__ import annotations
 
 import re
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
+
+from splitbrain.harness.record.cluster_facts import Facts
 
 REMEDY = "which the virtual cluster cannot simulate; switch that feature off, or use --cluster local"
+FUSE_CALLS = "fallocate to collapse or insert a range, open with O_TMPFILE, or setxattr"
+_FUSE_REMEDY = "which the FUSE disk does not support; switch that feature off, or use --disk-backend shim"
 #: Programs use these to tune or inspect. With or without them, they store and send data by the same code.
 _PROBES = ("getsockopt", "setsockopt", "perf_event_open", "socket of another family", "fchmodat2", "cachestat",
            "statmount", "listmount", "mseal", "map_shadow_stack")  # fmt: skip
@@ -14,8 +22,19 @@ _ERRORS = {
     ("getsockopt", "setsockopt"): "ENOPROTOOPT|protocol not available",
     ("socket",): "EAFNOSUPPORT|EPROTONOSUPPORT|(protocol|family) not supported",
     ("clock_", "settimeofday", "adjtimex"): "EPERM|operation not permitted",
+    # Only as an errno: programs also use these words in sentences of their own.
+    (FUSE_CALLS,): r"\bE(OPNOTSUPP|NOTSUP)\b|(^|[:\]] |[\"'(])operation not supported(?! \w)",
 }
 _MISSING_CALL = "ENOSYS|function not implemented"
+#: A program goes on after such a line.
+_WARNING = re.compile(r"\bwarn(ing)?\b|falling back", re.IGNORECASE)
+#: The lines that the runtimes of Go, Java, Node and Rust print after a fatal error.
+_STACK_LINE = re.compile(r"$|\s|\}|goroutine \d|created by |\S+\(.*\)$|note: |stack backtrace:|Node\.js v")
+
+
+def possible_refusals(facts: Facts) -> tuple[str, ...]:
+    """Return the calls that were refused in a run, or may have been."""
+    return (FUSE_CALLS,) if facts.disk_backend == "fuse" else facts.refused_calls
 
 
 def without_probes(calls: Iterable[str]) -> list[str]:
@@ -24,16 +43,25 @@ def without_probes(calls: Iterable[str]) -> list[str]:
 
 
 def quoted_in(text: str, calls: Iterable[str]) -> list[str]:
-    """Return the calls whose error a message quotes.
+    """Return the calls whose error a message quotes, other than in a warning.
 
     >>> quoted_in("panic: function not implemented", ["io_setup", "settimeofday"])
     ['io_setup']
     """
-    return [call for call in calls if re.search(_error_of(call), text, re.IGNORECASE)]
+    # The end of a log is quoted with slashes between its lines.
+    errors = [line for line in re.split(r"\n| / ", text) if not _WARNING.search(line)]
+    return [call for call in calls if any(re.search(_error_of(call), line, re.IGNORECASE) for line in errors)]
 
 
-def explanation(calls: list[str], caller: str = "a node") -> str:
+def last_message(output: Sequence[str]) -> str:
+    """Return the last line of a program's output that is no part of a stack trace."""
+    return next((line for line in reversed(output) if not _STACK_LINE.match(line)), "")
+
+
+def explanation(calls: Sequence[str], caller: str = "a node") -> str:
     """Return the text that attributes an error to these calls. Probes are named only if there is no other call."""
+    if FUSE_CALLS in calls:
+        return f"{caller} got EOPNOTSUPP, so it probably called {FUSE_CALLS}, {_FUSE_REMEDY}"
     return f"{caller} called {' and '.join(without_probes(calls) or calls)}, {REMEDY}"
 
 

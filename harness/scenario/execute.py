@@ -385,6 +385,8 @@ def _run(
 def _record_of(world: World, faults: ScenarioFaults, exits: list[NodeExit]) -> RunRecord:
     record = RunRecord(exits=exits, is_test_driven=True, end_ns=world.now_ns(), nodes=tuple(world.nodes))
     record.stored_facts["messages_sent"] = world.network.sent
+    if any(host.files.has_crashed_with_data for host in world.hosts.values()):
+        record.stored_facts["disk_backend"] = "simulator"
     if faults.injector is not None:
         injected = (fault for fault in faults.injector.faults if fault.started_ns is not None)
         record.faults = sorted(injected, key=lambda fault: fault.event.start_ms)

@@ -126,11 +126,16 @@ class ClusterSubject:
             return execution
         from splitbrain.harness.subjects import exactness  # noqa: PLC0415 - only for a failure
 
-        def run_again(_plan: Plan, run_dir: Path, _quiet: Progress) -> Execution:
+        def run_again(again: Plan, run_dir: Path, _quiet: Progress) -> Execution:
+            model = again.config.crash_model
             if isinstance(progress, Announcer):
-                progress.announce("the run has failed; running it again, to check that it replays exactly")
+                is_same = model == plan.config.crash_model
+                purpose = "to check that it replays exactly" if is_same else f"with the crash model {model}"
+                progress.announce(f"the run has failed; running it again, {purpose}")
+            # The stored plan may list operations that the test chose, so only its model is taken.
+            again = replace(plan, config=replace(plan.config, crash_model=model))
             # The copy keeps the second run from overwriting what a subclass remembers of the first.
-            return copy.copy(self)._record(plan, run_dir, progress)  # noqa: SLF001
+            return copy.copy(self)._record(again, run_dir, progress)  # noqa: SLF001
 
         if self.original_sha256 is None:
             return exactness.check(execution, run_again)

@@ -41,6 +41,7 @@ from splitbrain.harness.subjects.scenario_failure import ExplainedRun, explain
 from splitbrain.harness.subjects.settings import load_test
 from splitbrain.harness.subjects.stored_failures import note_stored
 from splitbrain.harness.verdict.checks import Check
+from splitbrain.harness.verdict.disk import limits_of_run
 from splitbrain.harness.verdict.exercise import Exercise
 from splitbrain.nemesis.node_exits import count_excused
 
@@ -88,6 +89,7 @@ class ScenarioSubject:
             outcome = self._with_determinism_check(config, outcome)
         self.last = outcome
         excused_exits = count_excused(outcome.record.exits).total()  # exits of nodes that are not failures
+        exercise = Exercise(excused_exits=excused_exits, disk_limits=limits_of_run(config, outcome.record))
         needs_command = outcome.valid != "valid" and task.plan is None  # a seed cannot repeat a given plan
         result = replace(
             with_digest(result_of(outcome.seed, outcome.checks, config.system), outcome.ops),
@@ -96,7 +98,7 @@ class ScenarioSubject:
             faults=outcome.faults,
             sim_seconds=outcome.sim_seconds,
             effects=effects_of(fault_kinds(config), outcome.checks),
-            exercise=Exercise(excused_exits=excused_exits) if excused_exits else None,
+            exercise=exercise if excused_exits or exercise.disk_limits else None,
             properties=dict(outcome.reached),
             command=command_of(config, outcome.seed) if needs_command else "",
         )

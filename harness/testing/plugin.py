@@ -34,6 +34,7 @@ SEEDS_FILE = "splitbrain-seeds.txt"
 HEADER = (
     "# Seeds that failed, with their tests. pytest runs them first; keep this file under version control.\n"
 )
+LIMIT_PROPERTY = "splitbrain_limit"
 PROGRESS_DELAY_S = 2.0  # how long a test runs before its progress is shown
 SAVED_SEEDS_MAX = 50  # how many of a test's saved seeds are run, the latest first
 
@@ -124,6 +125,16 @@ def pytest_runtest_call(item: Any) -> Iterator[None]:
         session.reset(token)
     if test_session.failed_seed is not None:
         _report(item, test_session, test_session.failed_seed)
+    # Properties also reach the controller of xdist, and a JUnit report.
+    item.user_properties.extend((LIMIT_PROPERTY, limit) for limit in test_session.limits)
+
+
+def pytest_terminal_summary(terminalreporter: Any) -> None:
+    """Print what the tests that passed have left out, each limit once."""
+    reports = terminalreporter.stats.get("passed", ())
+    properties = (entry for report in reports for entry in getattr(report, "user_properties", ()))
+    for limit in sorted({entry[1] for entry in properties if entry[0] == LIMIT_PROPERTY}):
+        terminalreporter.write_line(f"splitbrain: {limit}")
 
 
 class _Progress:

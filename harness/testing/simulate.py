@@ -42,6 +42,7 @@ from splitbrain.harness.subjects.prepare import Prepared, prepare
 from splitbrain.harness.subjects.scenario import ScenarioSubject
 from splitbrain.harness.subjects.scenario_failure import SHRINK_S
 from splitbrain.harness.subjects.settings import Declaration, configure
+from splitbrain.harness.verdict import reach
 
 if TYPE_CHECKING:
     from splitbrain.harness.systems.contract import System
@@ -71,6 +72,7 @@ class Session:
         fixtures: sets up the test's fixtures for each run; None if they are set up once.
         failed_seed: the seed that failed.
         report_lines: the timeline of that seed, and notes about it.
+        limits: what a pass has left out.
         on_progress: called with the number of seeds that have run, and their total.
         make_error: makes the exception for a message that needs no traceback.
     """
@@ -85,6 +87,7 @@ class Session:
     report_lines: list[str] | None = None
     on_progress: Callable[[int, int], None] = lambda _done, _total: None
     make_error: Callable[[str], BaseException] = SimulationFailed
+    limits: Sequence[str] = ()
 
 
 session: ContextVar[Session | None] = ContextVar("splitbrain_session", default=None)
@@ -248,8 +251,10 @@ def _run_campaign(prepared: Prepared, seeds: int, work: Work) -> Campaign:
     )
     for _ in campaign.run(seeds_to_run, work=work):
         test_session.on_progress(campaign.tally.seeds, len(seeds_to_run))
-    for warning in campaign.tally.warnings if campaign.tally.valid == "valid" else ():
-        warnings.warn(warning, WeakPassWarning, stacklevel=1)
+    if (tally := campaign.tally).valid == "valid":
+        test_session.limits = (*tally.exercise.disk_limits, *reach.fallbacks(tally.exercise.refused_calls))
+        for warning in tally.warnings:
+            warnings.warn(warning, WeakPassWarning, stacklevel=1)
     return campaign
 
 

@@ -11,6 +11,7 @@ from collections.abc import Sequence
 
 import msgspec
 
+from splitbrain.harness.config import Config
 from splitbrain.harness.record.facts import MAPPED_FILE, DiskLoss, RunRecord
 from splitbrain.harness.verdict.checks import Check
 from splitbrain.nemesis.discards import STRICT_ONLY
@@ -25,21 +26,42 @@ _MODEL_LIMITS = {
     "ordered": "missing barriers, retried fsyncs or missing directory syncs that ext4 forgives; "
     "--crash-model ext4 finds the first two, and strict all",
 }
+_DAMAGE = (
+    "bugs that need a torn overwrite of a sector, garbage at the end of a file, or damage to synced data"
+)
+_STRICT_LIMITS: dict[str | None, str] = {
+    "simulator": _DAMAGE,
+    **dict.fromkeys(
+        ("fuse", "tracer"), f"a missing directory sync once its file has been synced for 1 s, or {_DAMAGE}"
+    ),
+}
 
 
-def model_limits(model: str) -> tuple[str, ...]:
-    """Return a note on the bugs that a pass under a mild crash model does not rule out."""
-    return (
-        (f"the crash model {model} does not find {_MODEL_LIMITS[model]}",) if model in _MODEL_LIMITS else ()
-    )
+def model_limits(model: str, backend: str | None = None) -> tuple[str, ...]:
+    """Return a note on the bugs that a pass does not rule out. Those of the strict model depend on the backend."""
+    if backend == "shim":
+        return (SHIM_LIMITS,)
+    limits = _MODEL_LIMITS.get(model) or _STRICT_LIMITS.get(backend)
+    return (f"the crash model {model} does not find {limits}",) if limits else ()
 
 
-def check_disk(record: RunRecord, *, has_failed: bool, model: str = "strict") -> tuple[Check, ...]:
+def limits_of_run(config: Config, record: RunRecord) -> tuple[str, ...]:
+    """Return the `model_limits` of a run; none if it had no disk that follows a crash model."""
+    backend = "simulator" if config.depth == "whole" else record.facts.disk_backend
+    return model_limits(config.crash_model, backend) if backend else ()
+
+
+def has_strict_only_loss(checks: Sequence[Check]) -> bool:
+    """Return whether a disk of the run has discarded a change that ext4 would have kept."""
+    losses = (loss for check in checks if check.name == "disk" for loss in check.details.get("losses", ()))
+    return any(discard["is_strict_only"] for loss in losses for discard in loss["discards"])
+
+
+def check_disk(record: RunRecord, *, has_failed: bool, limits: tuple[str, ...] = ()) -> tuple[Check, ...]:
     """Return the check, if it has anything to report. Only a run that has failed lists the losses in its lines."""
     losses = record.disk_losses
-    limits = () if has_failed else model_limits(model)
-    if record.facts.disk_backend == "shim":
-        limits = (SHIM_LIMITS,)
+    if has_failed:
+        limits = ()
     if not (losses or limits):
         return ()
     details = {"losses": msgspec.to_builtins(losses)}

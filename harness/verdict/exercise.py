@@ -57,6 +57,7 @@ class Exercise(msgspec.Struct, frozen=True, omit_defaults=True):
         armed, fired: by description, how many faults waited for an event, and how many of those were injected.
         service_faults: the kinds of fault that affected each service or role.
         refused_calls: the calls that a virtual cluster refused, other than harmless probes.
+        disk_limits: what the crash model leaves out (`harness.verdict.disk.model_limits`).
         name_words: of a single run; see `nemesis.live.site_names.SiteNames.words`.
     """
 
@@ -82,6 +83,7 @@ class Exercise(msgspec.Struct, frozen=True, omit_defaults=True):
     fired: dict[str, int] = {}
     service_faults: dict[str, list[str]] = {}
     refused_calls: list[str] = []
+    disk_limits: tuple[str, ...] = ()
     name_words: dict[str, list[str]] = {}
 
     def __add__(self, other: Exercise) -> Exercise:
@@ -94,6 +96,7 @@ class Exercise(msgspec.Struct, frozen=True, omit_defaults=True):
             profile=self.profile or other.profile,
             gaps=gaps,
             refused_calls=sorted({*self.refused_calls, *other.refused_calls}),
+            disk_limits=tuple(sorted({*self.disk_limits, *other.disk_limits})),
             failover_s=self.failover_s if other.failover_s is None else other.failover_s,
             leader_changes=sum(changes) if changes else None,
             leader_hits=self.leader_hits + other.leader_hits,

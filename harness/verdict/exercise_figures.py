@@ -19,6 +19,7 @@ from splitbrain.harness.systems import payloads
 from splitbrain.harness.systems.tuning import system_of
 from splitbrain.harness.verdict import reach
 from splitbrain.harness.verdict.availability import Availability
+from splitbrain.harness.verdict.disk import limits_of_run
 from splitbrain.harness.verdict.exercise import FIXED_PRIMARY_NOTE, Exercise
 from splitbrain.harness.verdict.situations import count_situations
 from splitbrain.nemesis.node_exits import count_excused
@@ -66,6 +67,7 @@ def exercise_of(ops: Sequence[Op], config: Config, record: RunRecord, availabili
         profile=f"{record.profile.name}, because {record.profile.reason}" if record.profile else "",
         gaps=gaps,
         refused_calls=without_probes(record.facts.refused_calls),
+        disk_limits=limits_of_run(config, record),
         name_words=record.name_words,
         situations=situations,
         armed=armed,

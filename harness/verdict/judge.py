@@ -45,16 +45,16 @@ from splitbrain.checkers.verdict import ConfirmationScope, Verdict
 from splitbrain.harness.config import Config
 from splitbrain.harness.config.credentials.masking import mask
 from splitbrain.harness.config.requirements import Requirements, fault_kinds
-from splitbrain.harness.errors import RefusedCall, Valid
+from splitbrain.harness.errors import Valid
 from splitbrain.harness.plan import liveness
 from splitbrain.harness.plan.components import Components, resolve
 from splitbrain.harness.plan.liveness import LivenessRecord
 from splitbrain.harness.record.facts import BARE_MAJORITY, EarlyStop, RunRecord
 from splitbrain.harness.record.recorder import Recorder
-from splitbrain.harness.record.refused_calls import explanation, quoted_in
+from splitbrain.harness.record.refused_calls import possible_refusals, quoted_in
 from splitbrain.harness.verdict import availability, effect, exercise
 from splitbrain.harness.verdict.checks import Check, anomaly_details, merged
-from splitbrain.harness.verdict.disk import check_disk
+from splitbrain.harness.verdict.disk import check_disk, limits_of_run
 from splitbrain.harness.verdict.effect import Span
 from splitbrain.harness.verdict.exercise_figures import exercise_of, untested
 from splitbrain.harness.verdict.findings import (
@@ -73,6 +73,7 @@ from splitbrain.harness.verdict.run_checks import (
     check_harness,
     check_operations,
     check_properties,
+    refusal_check,
 )
 from splitbrain.harness.verdict.signature import normalize
 
@@ -94,14 +95,14 @@ def check_run(
     config = components.config
     spans = effect.spans_of(ops)
     workload_checks = check_workload(ops, components, confirm=confirm)
-    stats = check_operations(ops, record.node_errors)
-    recovery_checks = check_recovery(record, stats.details.get("never_succeeded", ()))
+    stats = check_operations(ops, record.node_errors, possible_refusals(record.facts))
     checks = [
         *workload_checks,
         *check_invariants(record),
         *check_replicas(record),
         *check_node_logs(record),
-        *(_attribute_to_refusal(check, record) for check in (*recovery_checks, stats)),
+        *check_recovery(record, stats.details.get("never_succeeded", ())),
+        stats,
         check_harness(record),
         *check_online(recorder, config),
         *check_log(ops, components, record, confirm=confirm),
@@ -117,20 +118,11 @@ def check_run(
     if broken := record.facts.failed_assertions:
         checks.append(check_properties(broken))
     has_failed = merged(checks) == "invalid" or bool(record.crashes)
-    if record.facts.disk_backend or record.disk_losses or config.depth == "whole":
-        checks += check_disk(record, has_failed=has_failed, model=config.crash_model)
+    checks += check_disk(record, has_failed=has_failed, limits=limits_of_run(config, record))
     if config.faults or record.faults:
         checks.append(check_effect(spans, config, record))
     checks += _check_liveness_of(config, record)
     return tuple(checks) if record.early_stop is None else _adjust_for_early_stop(checks, record.early_stop)
-
-
-def _attribute_to_refusal(check: Check, record: RunRecord) -> Check:
-    """Make a failed check unknown if it quotes the error of a call that the cluster refused."""
-    if check.valid == "valid" or not (calls := quoted_in("\n".join(check.lines), record.facts.refused_calls)):
-        return check
-    details = {name: value for name, value in check.details.items() if name != "anomaly"}
-    return Check(check.name, "unknown", (explanation(calls), *check.lines), details, code=RefusedCall.code)
 
 
 def check_beside_workload(ops: Sequence[Op], components: Components, record: RunRecord) -> tuple[Check, ...]:
@@ -302,11 +294,11 @@ def check_node_logs(record: RunRecord) -> tuple[Check, ...]:
     if isinstance(matches, str):  # why the logs could not be searched
         return (Check("logs", "unknown", (matches, *exceptions), code="incomplete-log"),)
     panics = [match for match in matches if not match.is_excused]
-    refused = record.facts.refused_calls
+    refused = possible_refusals(record.facts)
     findings = [match for match in panics if not quoted_in(match.message, refused)]
     if panics and not findings:
-        panic = Check("logs", "invalid", (f"{panics[0].node} logged a panic: {panics[0].message}",))
-        return (_attribute_to_refusal(panic, record),)
+        line = f"{panics[0].node} logged a panic: {panics[0].message}"
+        return (refusal_check("logs", quoted_in(panics[0].message, refused), [line]),)
     if not findings:
         notes = {
             match.node: (

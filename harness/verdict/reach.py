@@ -68,8 +68,14 @@ def lines(figures: Exercise | None) -> list[str]:
         text.append(f"faults by service: {', '.join(services)}")
     if faults := [f"{name} ({remedy})" for name, remedy in gaps.items() if name not in _DESCRIPTIONS]:
         text.append(f"faults not tried: {', '.join(faults)}")
-    if calls := ", ".join(reach["refused_calls"]):
-        text.append(
-            f"not reached: the code that needs {calls}, which the virtual cluster refused; --cluster local tests it"
-        )
+    text += fallbacks(reach["refused_calls"])
     return text + [f"not reached: {gap}; {gaps[name]}" for name, gap in _DESCRIPTIONS.items() if name in gaps]
+
+
+def fallbacks(refused_calls: list[str]) -> list[str]:
+    """Return a line on the refused calls that the nodes went on without, if there are any."""
+    if not (calls := ", ".join(refused_calls)):
+        return []
+    return [
+        f"not reached: the code that needs {calls}, which the virtual cluster refused; --cluster local tests it"
+    ]

@@ -5,7 +5,9 @@ from __future__ import annotations
 from collections.abc import Collection
 
 from splitbrain.harness.record.facts import Recovery, RunRecord
+from splitbrain.harness.record.refused_calls import possible_refusals, quoted_in
 from splitbrain.harness.verdict.checks import Check
+from splitbrain.harness.verdict.run_checks import refusal_check
 
 CHECK = "recovery"
 REMEDY = "if the system only needs more time, raise ready_timeout_s in its adapter"
@@ -39,6 +41,10 @@ def check_recovery(record: RunRecord, never_succeeded: Collection[str] = ()) -> 
         return (Check(CHECK, "valid", (note,) if never_succeeded else ()),)
     if record.crashes or not recovery.is_healed:
         return ()
+    errors = [*unready.values()] or [recovery.read_error or recovery.write_error or ""]
+    calls_by_error = [quoted_in(error, possible_refusals(record.facts)) for error in errors]
+    if all(calls_by_error):
+        return (refusal_check(CHECK, calls_by_error[0], lines, nodes=[*unready]),)
     return (
         Check(
             CHECK, "invalid", (*lines, *recovery.stacks, REMEDY), {"anomaly": anomaly, "nodes": [*unready]}

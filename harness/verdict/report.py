@@ -216,7 +216,12 @@ def exactness(facts: Facts) -> list[str]:
     if facts.is_exact is None:
         return []
     if facts.is_exact:
-        return ["exact: two runs of this plan had the same history, byte for byte"]
+        lines = ["exact: two runs of this plan had the same history, byte for byte"]
+        if facts.fails_on_ext4:
+            lines.append("a rerun of this plan with --crash-model ext4 failed in the same way")
+        elif facts.fails_on_ext4 is not None:
+            lines.append("this plan fails only with --crash-model strict: a rerun with ext4 passed")
+        return lines
     return [
         "not exact: a second run of this plan differed, so a replay may need several tries, as on real nodes",
         *(f"  {line}" for line in facts.divergence),

@@ -3,28 +3,38 @@
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
+from typing import Any
 
 from splitbrain.checkers.history import History, Op
 from splitbrain.checkers.verdict.words import counted
-from splitbrain.checkers.workloads.stats import counts, explain_no_success, never_succeeded
+from splitbrain.checkers.workloads.stats import client_errors, counts, explain_no_success, never_succeeded
 from splitbrain.harness.config.credentials.masking import mask
-from splitbrain.harness.errors import Valid
+from splitbrain.harness.errors import RefusedCall, Valid
 from splitbrain.harness.record.facts import RunRecord
+from splitbrain.harness.record.refused_calls import explanation, quoted_in
 from splitbrain.harness.verdict.checks import Check, anomaly_details
 from splitbrain.harness.verdict.findings import FaultWithoutEffect, NodeCrashed, NoSuccess
 
 PROBLEMS_SHOWN = 10
 
 
-def check_operations(ops: Sequence[Op], node_errors: str = "") -> Check:
+def refusal_check(name: str, calls: Sequence[str], lines: Sequence[str], **details: Any) -> Check:
+    """Return the result of a check that fails because the harness has refused these calls."""
+    return Check(name, "unknown", (explanation(calls), *lines), details, code=RefusedCall.code)
+
+
+def check_operations(ops: Sequence[Op], node_errors: str = "", refused_calls: Sequence[str] = ()) -> Check:
     """Check that every kind of operation succeeded at least once."""
     history = History.of(ops)
     by_f = counts(history)
     cause = explain_no_success(history, by_f, node_errors, mask)
     if not cause:
         return Check("stats", "valid")
+    attempts = never_succeeded(by_f)
+    if calls := quoted_in(f"{client_errors(history, attempts)}\n{node_errors}", refused_calls):
+        return refusal_check("stats", calls, [cause], never_succeeded=attempts)
     finding = NoSuccess(sum(sum(outcomes.values()) for outcomes in by_f.values()), cause)
-    return Check.of("stats", "unknown", [finding], never_succeeded=never_succeeded(by_f))
+    return Check.of("stats", "unknown", [finding], never_succeeded=attempts)
 
 
 def check_faults(missing: Mapping[str, FaultWithoutEffect], *, is_required: bool) -> Check:
@@ -55,6 +65,10 @@ def check_harness(record: RunRecord) -> Check:
         )
     # An exit is a crash if no fault excuses it.
     unexcused = [node_exit for node_exit in record.exits if node_exit.excuse is None]
+    refused = [call for node_exit in unexcused for call in node_exit.refused_calls]
+    unexcused = [node_exit for node_exit in unexcused if not node_exit.refused_calls]
+    if refused and not unexcused:
+        return refusal_check("harness", refused, problems)
     unexcused.sort(key=lambda node_exit: not node_exit.is_violation)
     crashes = tuple(map(NodeCrashed.of, unexcused[:PROBLEMS_SHOWN])) if problems else ()
     details = anomaly_details(crash.anomaly() for crash in crashes)

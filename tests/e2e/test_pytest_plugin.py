@@ -120,6 +120,35 @@ def test_a_failing_seed_is_told_kept_and_run_first(tmp_path):
     assert "1 failed" in pytest_of(tmp_path, "test_store.py::test_later", f"--splitbrain-seed={seed}")
 
 
+WITH_DISK = """
+import asyncio
+import pathlib
+
+import splitbrain
+
+
+async def serve(host):
+    pathlib.Path("log").write_text("x")
+    await asyncio.sleep(100)
+
+
+@splitbrain.simulate(seeds=3, faults=["kill"])
+async def test_disk(sim):
+    sim.node("n1", serve)
+    await asyncio.sleep(1)
+"""
+
+
+def test_a_pass_names_what_its_crash_model_leaves_out(cli, tmp_path):
+    (tmp_path / "test_disk.py").write_text(WITH_DISK)
+    (tmp_path / "memory.py").write_text(WITH_DISK.replace('.write_text("x")', ""))
+    note = "the crash model strict does not find"
+    assert note in pytest_of(tmp_path)
+    for file, has_note in (("test_disk.py", True), ("memory.py", False)):
+        done = cli("sim", "run", f"{file}:test_disk", "--jobs", 1, cwd=tmp_path)
+        assert (done.returncode, note in done.stdout) == (0, has_note), done
+
+
 def test_a_senseless_option_is_refused(tmp_path):
     assert "--splitbrain-seeds is 0; give a number from 1 on" in pytest_of(tmp_path, "--splitbrain-seeds=0")
 

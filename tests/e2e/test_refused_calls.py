@@ -4,6 +4,8 @@ import json
 
 import pytest
 
+from splitbrain.harness.config.situations import NO_FAULTS_CHECK
+from splitbrain.harness.subjects.prepare import Prepared
 from tests.support import ring_store
 
 pytestmark = [pytest.mark.usefixtures("host_tracer", "inline_workers"), pytest.mark.integration]
@@ -35,3 +37,38 @@ def test_a_failure_without_the_call_is_unknown(cli, tmp_path, reaction):
 def test_a_crash_after_a_fallback_is_invalid(cli, tmp_path, reaction, evidence):
     done = cli("run", *STORE, *SHORT, "--seed", 1, "--system-option", f"reaction={reaction}", cwd=tmp_path)
     assert (done.returncode, evidence in done.stdout) == (1, True), done
+
+
+def test_a_refusal_during_the_calibration_of_a_sweep(cli, tmp_path, monkeypatch):
+    monkeypatch.setattr(
+        Prepared, "basic_checks", lambda _: {NO_FAULTS_CHECK: ""}
+    )  # as for a replicated system
+    system = f"{ring_store.__file__}:UnmeasuredRingStore"
+    done = cli(
+        "sweep",
+        *STORE,
+        "--system",
+        system,
+        "--time-limit",
+        1,
+        "--rate",
+        40,
+        "--jobs",
+        1,
+        "--json",
+        cwd=tmp_path,
+    )
+    assert done.stdout, done
+    summary = json.loads(done.stdout)
+    assert (done.returncode, summary["code"], summary["interrupted"]) == (2, "refused-call", False), done
+    assert "called io_uring_setup" in done.stderr
+
+
+def test_a_refusal_during_the_calibration_of_a_night(cli, tmp_path):
+    (tmp_path / "night.toml").write_text(
+        f'[suites.ring]\ncluster = "virtual"\nsystem = "{ring_store.__file__}:UnmeasuredRingStore"\n'
+        'workload = "set"\n'
+    )
+    done = cli("nightly", "night.toml", "--budget", "3s", "--jobs", 1, "--json", cwd=tmp_path)
+    assert (done.returncode, "called io_uring_setup" in done.stdout) == (2, True), done
+    assert json.loads(done.stdout)["code"] == "refused-call"

@@ -111,6 +111,23 @@ print(os.pread(file, 1, 0) + os.pread(source, 1, 0))
     assert on_virtual(script, DiskRule(sync_error=1.0)) == ["0", "-1", "EIO", "b'ab'"]
 
 
+def test_each_call_that_syncs_is_a_site(host_tracer, tmp_path):
+    script = """
+libc.mmap.restype = ctypes.c_void_p
+SHARED, PRIVATE, ANONYMOUS, ASYNC, SYNC = 1, 2, 32, 1, 4
+for descriptor, sharing, flags in (
+    (file, SHARED, SYNC), (source, SHARED, ASYNC), (source, PRIVATE, SYNC), (-1, SHARED | ANONYMOUS, SYNC),
+    (os.open("source", os.O_RDONLY), SHARED, SYNC),
+):
+    libc.msync(ctypes.c_void_p(libc.mmap(None, 4096, 1, sharing, descriptor, None)), 4096, flags)
+os.sync()
+"""
+    visits = []
+    command = [sys.executable, "-Sc", PRELUDE + script]
+    assert not output_as_node(host_tracer, tmp_path, command, on_site=visits.append)
+    assert [visit.call for visit in visits if visit.effect == "sync"] == ["sync(log)", "sync()"]
+
+
 def test_a_cut_keeps_the_alignment_and_leaves_no_room():
     rng = Random(1)
     for unit in (1, 64, 512, 4096) * 100:

@@ -16,6 +16,7 @@ FAULTS = {
     "failed-sync": {"fault": "disk", "sync_error": 1.0},
     "power-loss": {"fault": "power-loss"},
 }
+SHIFTING = ("InsertsRange", "LeavesInsertionUnsynced", "CollapsesRange", "LeavesCollapseUnsynced")
 CASES = [
     (fault, store, verdict)
     for fault, *pair in (
@@ -23,6 +24,8 @@ CASES = [
         ("failed-sync", "RewritesLater", "RetriesLater"),
         ("power-loss", "SyncsHole", "LeavesHoleUnsynced"),
         ("power-loss", "SyncsZeros", "LeavesZerosUnsynced"),
+        ("power-loss", *SHIFTING[:2]),
+        ("power-loss", *SHIFTING[2:]),
         ("power-loss", "SyncsMapping", "MapsReadOnlyDescriptor"),
     )
     for store, verdict in zip(pair, ("valid", "invalid"), strict=True)
@@ -42,21 +45,21 @@ def run(cli, tmp_path, monkeypatch):
     monkeypatch.setenv("PATH", str(Path(sys.executable).parent), prepend=os.pathsep)
     (tmp_path / "store_adapter.py").write_text((SUPPORT / "durable_set.py").read_text() + ADAPTER)
 
-    def run_store(fault, store, verdict, *options):
+    def run_store(fault, store, verdict, *options, **timing):
         event = {
             "id": "f",
             "start_ms": 1000,
             "stop_ms": 1400,
             "fault": FAULTS[fault] | {"aim": "all", "nodes": ["n1"]},
         }
-        (tmp_path / "faults.json").write_text(json.dumps([event]))
+        (tmp_path / "faults.json").write_text(json.dumps([event | timing]))
         done = cli(
             "run", "--system", "store_adapter.py:Stores", "--system-option", f"store={store}", "--workload", "set",
             "--fault-plan", "faults.json", "--time-limit", 3, "--rate", 25, "--concurrency", 2, "--recovery", 0,
             "--op-timeout", 2000, "--seed", 1, *options, cwd=tmp_path,
         )  # fmt: skip
-        assert done.returncode == ("valid", "invalid").index(verdict), done.stdout + done.stderr
-        assert ("lost" in done.stdout) or verdict == "valid", done.stdout
+        assert done.returncode == ("valid", "invalid", "unknown").index(verdict), done.stdout + done.stderr
+        assert ("lost" in done.stdout) or verdict != "invalid", done.stdout
         return done.stdout
 
     return run_store
@@ -89,6 +92,8 @@ def test_on_virtual(host_tracer, run, fault, store, verdict):
 def test_on_local(run, backend, fault, store, verdict):
     if backend == "fuse" and (why := fuse_disks.why_unavailable("local")):
         pytest.skip(why)
+    if backend == "fuse" and store in SHIFTING:
+        pytest.skip("Linux rejects these calls on FUSE")
     is_missed = (backend, fault) == ("shim", "failed-sync")
     run(fault, store, "valid" if is_missed else verdict, "--cluster", "local", "--disk-backend", backend)
 
@@ -119,3 +124,32 @@ def test_an_older_plan_keeps_its_disk_errors(host_tracer, run, cli, tmp_path, fa
 def test_dropped_writes_are_lost_before_the_final_reads(host_tracer, run, monkeypatch):
     monkeypatch.setattr(disks, "EVICTION_DELAYS_S", (100.0, 200.0))
     run("failed-sync", "RetriesLater", "invalid", "--cluster", "virtual")
+
+
+@pytest.mark.system
+@pytest.mark.parametrize("store", ["InsertsRange", "ShiftsAtStart"])
+def test_a_store_is_not_blamed_for_a_call_that_fuse_lacks(run, tmp_path, store):
+    if why := fuse_disks.why_unavailable("local"):
+        pytest.skip(why)
+    assert "fallocate" in run("power-loss", store, "unknown", "--cluster", "local", "--disk-backend", "fuse")
+    assert json.loads((tmp_path / "store/latest/results.json").read_text())["code"] == "refused-call"
+
+
+@pytest.mark.integration
+@pytest.mark.parametrize("fault", ["failed-sync", pytest.param("power-loss", marks=pytest.mark.long)])
+def test_a_failpoint_reaches_a_store_that_syncs_only_by_mapping(host_tracer, run, fault):
+    when = {"on": "site", "site": "sync(log)", "hold_ms": 100}
+    output = run(fault, "SyncsMapping", "valid", "--cluster", "virtual", when=when)
+    assert "the crash model strict does not find" in output
+
+
+@pytest.mark.integration
+@pytest.mark.parametrize(
+    ("store", "note"),
+    [
+        ("RenamesUnsynced", "ext4 passed"),
+        pytest.param("AlsoForgets", "ext4 failed in the same way", marks=pytest.mark.long),
+    ],
+)
+def test_a_failure_after_a_strict_loss_is_rerun_on_ext4(host_tracer, run, store, note):
+    assert note in run("power-loss", store, "invalid", "--cluster", "virtual")

@@ -20,7 +20,7 @@ os.execvp(sys.argv[1], sys.argv[1:])
 """
 
 
-def run_on_hosts(tracer, directory, commands, *, seed=1, limit_s=200, on_open=None):
+def run_on_hosts(tracer, directory, commands, *, seed=1, limit_s=200, on_open=None, on_site=None):
     """Run one command on each node until all have ended; return the machines, whose logs hold the output."""
     from splitbrain.harness.clusters.virtual.machines import VirtualMachines  # noqa: PLC0415 - only on Linux
 
@@ -28,7 +28,9 @@ def run_on_hosts(tracer, directory, commands, *, seed=1, limit_s=200, on_open=No
     plan = draw(Config(cluster="virtual", nodes=len(commands), faults=(), time_limit_s=1), seed)
     by_node, service = dict(zip(plan.nodes, commands, strict=True)), RaftService()
     service.argv = lambda _python, node, *_, **__: list(map(str, by_node[node]))
-    return _run_to_end(VirtualMachines(plan, service, directory, tracer), limit_s, on_open)
+    machines = VirtualMachines(plan, service, directory, tracer)
+    machines.site_listener = machines._on_site = on_site  # there is no supervisor to record incarnations
+    return _run_to_end(machines, limit_s, on_open)
 
 
 def output_in_image(tracer, directory, archive, command):

@@ -3,6 +3,7 @@
 import ctypes
 import os
 import sys
+from pathlib import Path
 
 import splitbrain
 
@@ -38,3 +39,15 @@ class RingStore(splitbrain.Embedded):
 
     def elements(self, db, key):
         return [element for name, element in db if name == key]
+
+
+class UnmeasuredRingStore(RingStore):
+    """Needs io_uring only to recover, which the measurement of its restart is the first to try."""
+
+    restart_s = None
+
+    def open(self, directory):
+        if (marker := Path(directory, "opened")).exists():
+            raise OSError(ring_error())
+        marker.touch()
+        return []

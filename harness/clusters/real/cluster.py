@@ -30,10 +30,11 @@ from splitbrain.harness.clusters.real.replicas import Write
 from splitbrain.harness.clusters.real.run_loop import RunLoop, cancel
 from splitbrain.harness.clusters.real.target import RealTarget
 from splitbrain.harness.config.credentials import masking
-from splitbrain.harness.errors import SetupError
+from splitbrain.harness.errors import RefusedCall, SetupError
 from splitbrain.harness.record.facts import LogMatch, Recovery
 from splitbrain.harness.record.files import portable_name
 from splitbrain.harness.record.node_events import NodeEvent, merge
+from splitbrain.harness.record.refused_calls import explanation
 from splitbrain.harness.record.replicas import Replicas
 from splitbrain.harness.systems.base import CommittedRequests
 from splitbrain.harness.systems.transport import Transport
@@ -90,6 +91,9 @@ class RealCluster(RealTarget, OptionalFeatures):
             self._server_version = await self.access.server_version()
         except BaseException as error:
             await self._close_after_failure()
+            refused = [call for node_exit in self.exits() for call in node_exit.refused_calls]
+            if refused and isinstance(error, SetupError):
+                raise RefusedCall(f"{error}\n{explanation(refused)}") from None
             if isinstance(error, OSError):
                 where = f"{error.filename}: " if error.filename else ""
                 raise SetupError(f"cluster {self.kind!r}: {where}{error.strerror or error}") from None

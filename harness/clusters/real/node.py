@@ -17,7 +17,7 @@ from splitbrain.nemesis.node_exits import Exposure
 
 TAIL_BYTES = 4096
 TAIL_LINES = 3
-#: How much of a log's end `has_logged` searches. The reason for an exit may be followed by the stacks of all threads.
+#: How much of a log's end `latest_output` reads. The reason for an exit may be followed by the stacks of all threads.
 EXIT_BYTES_MAX = 4 << 20
 
 
@@ -80,11 +80,14 @@ class RealNode:
         lines = read_tail(self.log, TAIL_BYTES)
         return " / ".join(line.strip() for line in lines[-TAIL_LINES:]) or "nothing"
 
+    def latest_output(self) -> list[str]:
+        """Return the lines near the end of the latest incarnation's output."""
+        return read_tail(self.log, min(self.log_size() - self.incarnations[-1].log_offset, EXIT_BYTES_MAX))
+
     def has_logged(self, text: str) -> bool:
-        """Return whether the text is near the end of the latest incarnation's output."""
-        size = min(self.log_size() - self.incarnations[-1].log_offset, EXIT_BYTES_MAX)
+        """Return whether the text is in `latest_output`."""
         masked = mask(text)  # as the lines are
-        return bool(text) and any(masked in line for line in read_tail(self.log, size))
+        return bool(text) and any(masked in line for line in self.latest_output())
 
     def begin_incarnation(self) -> None:
         """Note that a new process is about to start."""

@@ -79,6 +79,7 @@ def check(plan: Plan, system: Driver) -> None:
             )
     service.client_files()  # called only for the error that it raises if one is missing
     _check_roles(plan, service)
+    _check_search_path(plan, system)
     _check_binaries_directory(plan, system)
     skips_libc = _bypasses_libc(plan, system)
     for event in plan.faults:
@@ -172,6 +173,24 @@ def _why_no_upgrade(plan: Plan, system: Driver) -> str:
     ):
         return f"{directory} has no program {' or '.join(commands) or 'that it starts by name'}; fix --upgrade-to"
     return ""
+
+
+def _check_search_path(plan: Plan, system: Driver) -> None:
+    """Reject a directory that must be on the nodes' PATH, if a PATH cannot express it."""
+    config = plan.config
+    directories = [config.binaries, config.upgrade_to]
+    if config.cluster_kind.programs == "machine":  # elsewhere, they are copied
+        directories += (
+            str(program.parent)
+            for program in _service_of(system).programs
+            if str(program) not in system.commands(plan.nodes)
+        )
+    for directory in filter(None, directories):
+        if os.pathsep in directory:
+            raise ConfigError(
+                f"the directory {directory} has a colon in its path, so nodes cannot have it on their PATH; rename "
+                "it, or move the system's programs"
+            )
 
 
 def _check_binaries_directory(plan: Plan, system: Driver) -> None:

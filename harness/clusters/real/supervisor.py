@@ -24,6 +24,7 @@ from splitbrain.harness.clusters.real.host.process import crash_signal, describe
 from splitbrain.harness.clusters.real.machines import Machines
 from splitbrain.harness.clusters.real.restarts import Restarts
 from splitbrain.harness.errors import SplitbrainError
+from splitbrain.harness.record.refused_calls import FUSE_CALLS, last_message, quoted_in
 from splitbrain.nemesis.linux.network import NetworkError
 from splitbrain.nemesis.node_exits import Cause, CrashStack, NodeExit, describe_stack, unexcused
 from splitbrain.nemesis.plan import faults
@@ -111,6 +112,7 @@ class Supervisor:
                 function=crash.function if is_named_by_signal else "",
                 signal=crash.signal,
                 is_failed_restart=failed_to_come_back and not will_restart,
+                refused_calls=() if cause == "signal" else self._refused_by_fuse(name),
             )
         )
         if self.exits[-1].excuse == "clock-skew" and not will_restart:
@@ -119,6 +121,11 @@ class Supervisor:
             self._stopped_by_disk.add(name)
         if self.exits[-1].excuse == "dependency":
             self.restarts.note_excused_exit(name)
+
+    def _refused_by_fuse(self, name: str) -> tuple[str, ...]:
+        if name not in self._machines.fuse or self._machines.plan.config.cluster_kind.is_traced:
+            return ()
+        return tuple(quoted_in(last_message(self._nodes[name].latest_output()), [FUSE_CALLS]))
 
     async def watch_restarted_nodes(self) -> None:
         """After the faults, wait until each node has passed its probation (see `restarts`), or one has crashed."""

@@ -119,6 +119,7 @@ class SimFiles:
         on_crash_point: the host's callback at each point where the nemesis can make the process crash. It is given the
             name of the point, and raises `Crashed` if a crash is armed there.
         troubles: how often each fault took effect, by the name of its field in `DiskRule`.
+        has_crashed_with_data: whether the crash model has ever been applied to a file that is not empty.
         failed_syncs: by inode, how often a failed sync has dropped its pending writes.
     """
 
@@ -132,6 +133,7 @@ class SimFiles:
         self.took_time = False
         self.bytes_written = 0
         self.syncs = 0
+        self.has_crashed_with_data = False
         self.troubles = Counter[str]()
         self.failed_syncs = Counter[int]()
         self._end_us = 0  # when the disk finishes the work that it has accepted
@@ -543,6 +545,7 @@ class SimFiles:
     def crash(self, at_us: int | None = None) -> list[str]:
         """Cut the power, now or at `at_us`; describe each file that differs from what programs have seen."""
         old_names, old_view = self._names, self._view
+        self.has_crashed_with_data |= any(old_view.values())
         self._complete_due(at_us)
         self._journal.clear()
         self._stalled_journal.clear()
@@ -553,7 +556,8 @@ class SimFiles:
         else:
             kept_count = surviving_names(len(self._pending_names), self._rng)
             self._make_names_durable(range(kept_count))
-        strict_only = {path for paths in self._pending_paths()[: self._ext4_durable_count] for path in paths}
+        kept_on_ext4 = self._pending_paths()[: self._ext4_durable_count] if self._model == "strict" else ()
+        strict_only = {path for paths in kept_on_ext4 for path in paths}
         self._ext4_durable_count = 0
         self._pending_names.clear()
         # Reset the view to the durable state. A file whose name survived without any contents is empty.
@@ -598,10 +602,15 @@ class SimFiles:
         discards: Mapping[int, Sequence[Discard]],
         strict_only: Container[str],
     ) -> Iterator[str]:
-        """Describe how the files differ from an earlier view. ext4 would have kept the changes to `strict_only`."""
-        for name in sorted({*old_names, *self._names}):
+        """Describe how the files differ from an earlier view.
+
+        ext4 would have kept the changes to `strict_only`. They come first, since a timeline shows only a few losses.
+        """
+        names = {*old_names, *self._names}
+        marked = {name for name in names if name.removesuffix("/") in strict_only}
+        for name in (*sorted(marked), *sorted(names - marked)):
             before, after = old_names.get(name), self._names.get(name)
-            remark = f" ({STRICT_ONLY})" if name.removesuffix("/") in strict_only else ""
+            remark = f" ({STRICT_ONLY})" if name in marked else ""
             if after is None:
                 yield f"{name} is gone{remark}"
             elif before is None:

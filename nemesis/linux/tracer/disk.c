@@ -172,26 +172,49 @@ bool sync_disk(struct thread *thread, int64_t *result) {
   return true;
 }
 
-/* Likewise for msync, which syncs each file in its range whose mapping has the flag "sh". A mapping has that if it is
- * shared and its descriptor was open for writing, whatever its protection. */
-void sync_mappings(struct thread *thread, int64_t *result) {
+/* Opens the list of mappings for a call of msync; NULL if its range is empty. */
+static FILE *open_mappings(struct thread *thread) {
+  char path[64];
+  snprintf(path, sizeof path, "/proc/%d/smaps", thread->tid);
+  return arg(thread, 2) != 0 ? fopen(path, "re") : NULL;
+}
+
+/* msync syncs each file in its range whose mapping has the flag "sh". A mapping has that if it is shared and its
+ * descriptor was open for writing, whatever its protection. */
+static bool next_synced_file(struct thread *thread, FILE *mappings, char path[PATH_MAX]) {
   char line[PATH_MAX + 128];
-  snprintf(line, sizeof line, "/proc/%d/smaps", thread->tid);
-  FILE *mappings = has_disk() && arg(thread, 2) != 0 ? fopen(line, "re") : NULL;
-  if (mappings == NULL) return;
-  struct disk_call call = {.name = "sync"};
   bool is_concerned = false;
-  while (*result != -EIO && fgets(line, sizeof line, mappings) != NULL) {
+  while (fgets(line, sizeof line, mappings) != NULL) {
     unsigned long start, end;
-    int fields = sscanf(line, "%lx-%lx %*s %*s %*s %*s %4095[^\n]", &start, &end, call.path);
+    int fields = sscanf(line, "%lx-%lx %*s %*s %*s %*s %4095[^\n]", &start, &end, path);
     if (fields >= 2) {
       if (start >= arg(thread, 1) + arg(thread, 2)) break;
-      is_concerned = fields == 3 && end > arg(thread, 1) && access(call.path, F_OK) == 0 && move_to_disk(call.path);
+      is_concerned = fields == 3 && end > arg(thread, 1) && access(path, F_OK) == 0;
     } else if (is_concerned && strncmp(line, "VmFlags:", 8) == 0 && strstr(line, " sh ") != NULL) {
-      call.size = draw_sync_ns();
-      int64_t error = consult(thread, &call);
-      if (error != 0) *result = error;
+      return true;
     }
+  }
+  return false;
+}
+
+bool first_synced_file(struct thread *thread, char path[PATH_MAX]) {
+  FILE *mappings = open_mappings(thread);
+  if (mappings == NULL) return false;
+  bool is_found = next_synced_file(thread, mappings, path);
+  fclose(mappings);
+  return is_found;
+}
+
+/* Like `sync_disk`, for each file of an msync. */
+void sync_mappings(struct thread *thread, int64_t *result) {
+  FILE *mappings = has_disk() ? open_mappings(thread) : NULL;
+  if (mappings == NULL) return;
+  struct disk_call call = {.name = "sync"};
+  while (*result != -EIO && next_synced_file(thread, mappings, call.path)) {
+    if (!move_to_disk(call.path)) continue;
+    call.size = draw_sync_ns();
+    int64_t error = consult(thread, &call);
+    if (error != 0) *result = error;
   }
   fclose(mappings);
 }

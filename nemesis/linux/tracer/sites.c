@@ -4,6 +4,7 @@
 #include <fcntl.h>
 #include <stdio.h>
 #include <string.h>
+#include <sys/mman.h>
 
 #define FRAMES_MAX 10
 #define FIXED_CODE_START 0x400000
@@ -13,11 +14,14 @@
 
 bool has_sites;
 
+bool first_synced_file(struct thread *thread, char path[PATH_MAX]); /* disk.c */
+
 /* Returns what a call does to its file or socket, or NULL if it changes nothing. */
 const char *effect_of(struct thread *thread) {
   const struct call_type *type = thread->call.type;
   if ((type->perform == perform_transfer && !type->is_input) || type->perform == perform_sendfile) return "write";
-  if (type->perform == perform_fsync || type->perform == perform_syncfs) return "sync";
+  if (type->perform == perform_fsync || type->perform == perform_syncfs || type->perform == perform_sync) return "sync";
+  if (type->perform == perform_msync) return arg(thread, 3) & MS_SYNC ? "sync" : NULL;
   if (type->leave == leave_resize) return type->number == SYS_fallocate ? "allocate" : "truncate";
   if (type->leave == leave_link) return type->old_path != 0 ? "rename" : "link";
   if (type->leave != leave_remove && type->leave != leave_create && type->leave != leave_open) return NULL;
@@ -60,6 +64,16 @@ static bool add_descriptor(struct site *site, struct thread *thread) {
          add_name(site, path);
 }
 
+/* Adds the files or the socket of a call, and returns whether that makes it a site. */
+static bool add_targets(struct site *site, struct thread *thread) {
+  const struct call_type *type = thread->call.type;
+  char path[PATH_MAX];
+  if (type->perform == perform_sync) return true;
+  if (type->perform == perform_msync) return first_synced_file(thread, path) && add_name(site, path);
+  if (type->old_path != 0) add_path(site, thread, type->old_path);
+  return type->path != 0 ? add_path(site, thread, type->path) : add_descriptor(site, thread);
+}
+
 static bool is_fixed_code(uint64_t address) { return address >= FIXED_CODE_START && address < FIXED_CODE_END; }
 
 static uint64_t digest_of_callers(const struct thread *thread) {
@@ -85,8 +99,7 @@ bool hold_at_site(struct thread *thread) {
   if (effect == NULL) return false;
   struct site site = {.tid = thread->tid};
   strcpy(site.text, effect);
-  if (call->type->old_path != 0) add_path(&site, thread, call->type->old_path);
-  if (call->type->path != 0 ? !add_path(&site, thread, call->type->path) : !add_descriptor(&site, thread)) return false;
+  if (!add_targets(&site, thread)) return false;
   site.callers = digest_of_callers(thread);
   if (!report_site(&site)) return false;
   send_stack(thread, HELD_THREAD);

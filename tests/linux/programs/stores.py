@@ -13,7 +13,7 @@ from pathlib import Path
 sys.path.append(str(Path(__file__).resolve().parent / "../../support"))
 from durability import PAGE, Fsync, libc, open_durably, serve
 
-PAGES, PUNCH_HOLE, ZERO_RANGE = 128, 3, 16
+PAGES, PUNCH_HOLE, COLLAPSE_RANGE, ZERO_RANGE, INSERT_RANGE = 128, 3, 8, 16, 32
 
 
 class Rejected(Exception):
@@ -120,6 +120,53 @@ class LeavesZerosUnsynced(LeavesHoleUnsynced):
     mode = ZERO_RANGE
 
 
+class InsertsRange:
+    """A page for each item, the newest first. Inserting a range writes the older pages back."""
+
+    def __init__(self):
+        self.log = filled("log", b"\0")
+        self.items = [json.loads(line) for line in Path("log").read_bytes().split(b"\0")[::-1] if line]
+
+    def add(self, item):
+        self.make_room()
+        os.pwrite(self.log, json.dumps(item).encode(), 0)
+        self.commit()
+
+    def make_room(self):
+        self.shift(INSERT_RANGE, 1)
+
+    def shift(self, mode, pages):
+        try:
+            libc("fallocate", self.log, mode, *map(ctypes.c_int64, (0, pages * PAGE)))
+        except OSError as error:
+            print("cannot shift the log:", os.strerror(error.errno), file=sys.stderr)
+            os.abort()
+
+    def commit(self):
+        os.fsync(self.log)
+
+
+class LeavesInsertionUnsynced(InsertsRange):
+    def commit(self):
+        pass
+
+
+class CollapsesRange(InsertsRange):
+    def make_room(self):
+        self.shift(INSERT_RANGE, 2)
+        self.shift(COLLAPSE_RANGE, 1)
+
+
+class LeavesCollapseUnsynced(CollapsesRange, LeavesInsertionUnsynced):
+    pass
+
+
+class ShiftsAtStart(InsertsRange):
+    def __init__(self):
+        super().__init__()
+        self.make_room()
+
+
 class SyncsMapping(Fsync):
     """Syncs through a read-only mapping."""
 
@@ -141,6 +188,25 @@ class MapsReadOnlyDescriptor(SyncsMapping):
     """Linux does not sync such a mapping."""
 
     access = os.O_RDONLY
+
+
+class RenamesUnsynced:
+    """Syncs its file after the rename, and never the directory, which is enough on ext4."""
+
+    def __init__(self):
+        self.items = json.loads(Path("state").read_text()) if Path("state").exists() else []
+
+    def add(self, item):
+        with Path("new").open("wb", buffering=0) as file:
+            file.write(json.dumps([*self.items, item]).encode())
+            os.fsync(file)
+            Path("new").rename("state")
+            os.fsync(file)
+
+
+class AlsoForgets(RenamesUnsynced):
+    def __init__(self):
+        self.items = []
 
 
 if __name__ == "__main__":

@@ -94,3 +94,9 @@ def test_ext4_forgives_only_names_and_strict_says_so(store, rule, is_forgiven):
     rules = [RULES[rule]] * 20
     assert bool(crash(store, rules, "ext4")[0]) is not is_forgiven
     assert ("only --crash-model strict" in crash(store, rules)[1]) is is_forgiven
+
+
+def test_a_loss_under_another_model_is_not_called_strict_only():
+    lost, timeline = crash("CreateWithoutDirectorySync", RULES[:1] * 20, "ordered")
+    assert lost
+    assert "strict" not in timeline
