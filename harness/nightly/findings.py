@@ -13,12 +13,13 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from dataclasses import dataclass, field
-from typing import Literal
+from typing import Literal, NamedTuple
 
 from splitbrain.harness.campaign.tally import Tally
 from splitbrain.harness.config.credentials.masking import mask
 from splitbrain.harness.config.requirements import Requirements
 from splitbrain.harness.errors import RefusedCall, Valid
+from splitbrain.harness.nightly import quotas
 from splitbrain.harness.nightly.settings import Suite
 from splitbrain.harness.reproduce.corpus import Saved
 from splitbrain.harness.reproduce.evidence import CONFIDENCE, Evidence
@@ -29,6 +30,13 @@ PROBLEMS_MAX = 100
 
 State = Literal["new", "known", "back", "not-reproduced", "unclear", "fixed", "passes"]
 FAILING: tuple[State, ...] = ("new", "known", "back")
+
+
+class Uncovered(NamedTuple):
+    """Why a kind of trial was given up, and whether the failure can count as fixed without it."""
+
+    why: str
+    is_excused: bool = False
 
 
 @dataclass(slots=True, eq=False)
@@ -52,8 +60,8 @@ class Finding:
         server_version: as the last recheck reported it.
         real_cluster: for a failure of the virtual cluster, whether a real one agrees, or why that is not known.
         exact_form: for a failure of a real cluster, whether it recurs on virtual time, or why that is not known.
-        kinds, quotas: the kinds of trial that must pass, and how many of each.
-        uncovered: the kinds of trial that were given up, each with the reason.
+        all_kinds: the kinds of trial of its saved plans and of its suite.
+        uncovered: the kinds of trial that were given up, by name.
         notes: what has changed since it was measured.
     """
 
@@ -74,9 +82,8 @@ class Finding:
     server_version: str | None = None
     real_cluster: str = ""
     exact_form: str = ""
-    kinds: Sequence[Kind] = ()
-    quotas: dict[str, int] = field(default_factory=dict)
-    uncovered: dict[str, str] = field(default_factory=dict)
+    all_kinds: Sequence[Kind] = ()
+    uncovered: dict[str, Uncovered] = field(default_factory=dict)
     notes: list[str] = field(default_factory=list)
 
     @property
@@ -90,6 +97,19 @@ class Finding:
     def evidence(self) -> Evidence:
         """The counts of its trials, over all nightly runs."""
         return self.saved.failure.evidence if self.saved is not None else Evidence()
+
+    @property
+    def kinds(self) -> list[Kind]:
+        """The kinds of trial that must pass. A saved plan without a weight has no trials."""
+        excused = {name for name, gap in self.uncovered.items() if gap.is_excused}
+        return [
+            kind for kind in self.all_kinds if (kind.weight or kind.plan is None) and kind.name not in excused
+        ]
+
+    @property
+    def quotas(self) -> dict[str, int]:
+        """How many trials of each of `kinds` must pass."""
+        return quotas.needed(self.saved.failure, self.kinds) if self.saved is not None else {}
 
     def passed(self, kind: Kind) -> int:
         """Return how many trials of a kind have passed on the current code."""
@@ -120,7 +140,7 @@ class Finding:
         return [
             *self.notes,
             *(f"passed {title}: {', '.join(parts)}" for title, parts in counts.items()),
-            *(f"not covered: {name} ({why})" for name, why in self.uncovered.items()),
+            *(f"not covered: {name} ({gap.why})" for name, gap in self.uncovered.items()),
         ]
 
     @property

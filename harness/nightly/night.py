@@ -37,7 +37,7 @@ from splitbrain.harness.errors import RefusedCall, SplitbrainError
 from splitbrain.harness.nightly import schedule, suite_trials, tested_code
 from splitbrain.harness.nightly.context import Log, NightContext, Save, exact_suite
 from splitbrain.harness.nightly.examination import Examiner, story_of
-from splitbrain.harness.nightly.findings import FAILING, Finding, Night, SuiteCampaign
+from splitbrain.harness.nightly.findings import FAILING, Finding, Night, SuiteCampaign, Uncovered
 from splitbrain.harness.nightly.recheck import Recheck
 from splitbrain.harness.nightly.reports import sites_file
 from splitbrain.harness.nightly.settings import Settings, Suite
@@ -208,7 +208,7 @@ class _NightRunner:
                 subject_of(exact.config).validate(exact)
                 finding.saved = finding.saved._replace(exact=exact)
             except SplitbrainError as error:
-                finding.uncovered[trials.EXACT] = str(error)
+                finding.uncovered[trials.EXACT] = Uncovered(str(error))
         finding.accepted = self._settings.reason_to_accept(finding.name, finding.signature)
         if suite.name not in self._suite_trials:
             code = tested_code.digest(self._settings, suite, finding.saved.plan)
@@ -240,7 +240,10 @@ class _NightRunner:
         """Run the plans of each failure as they are, the cheapest first, until one fails."""
         if rechecks:
             self._log(f"rechecking {counted(len(rechecks), 'saved failure')}")
-        queues = [[(recheck, kind, kind.plan) for kind in recheck.kinds if kind.plan] for recheck in rechecks]
+        queues = [
+            [(recheck, kind, kind.plan) for kind in recheck.finding.all_kinds if kind.plan]
+            for recheck in rechecks
+        ]
         for turn, is_parallel in itertools.product(itertools.zip_longest(*queues), (True, False)):
             jobs = [
                 (((recheck,), kind), trials.task_of(plan))
@@ -325,7 +328,9 @@ class _NightRunner:
             self._night.findings.append(finding)
         finding.story = story_of(result)
         known = {
-            kind.name for kind in recheck.kinds if kind.plan and task.plan == trials.task_of(kind.plan).plan
+            kind.name
+            for kind in recheck.finding.all_kinds
+            if kind.plan and task.plan == trials.task_of(kind.plan).plan
         }
         is_exact_form = trials.is_parallel(task.config) and not trials.is_parallel(saved.plan.config)
         if self._context.confirmation:

@@ -10,6 +10,7 @@ suite          Half a fix can pass all of those, and leaves a bug of an unknown 
 
 from __future__ import annotations
 
+import functools
 import math
 from collections.abc import Iterable, Sequence
 
@@ -58,9 +59,15 @@ def _by_rate(failure: FailureRecord, kinds: Sequence[Kind]) -> dict[str, int]:
 
 
 def _by_weight(kinds: Sequence[Kind], total: float) -> dict[str, int]:
+    counts = _apportion(tuple(kind.weight for kind in kinds), math.ceil(total))
+    return {kind.name: count for kind, count in zip(kinds, counts, strict=True)}
+
+
+@functools.lru_cache(maxsize=1024)  # quotas are read before each trial
+def _apportion(weights: tuple[float, ...], total: int) -> tuple[int, ...]:
     """Give each kind one trial, and the rest of the total to those that are furthest below their weight."""
-    quotas = {kind.name: 1 for kind in kinds}
-    weighted = [kind for kind in kinds if kind.weight]
-    for _ in range(math.ceil(total) - len(weighted) if weighted else 0):
-        quotas[min(weighted, key=lambda kind: quotas[kind.name] / kind.weight).name] += 1
-    return quotas
+    counts = [1] * len(weights)
+    weighted = [index for index, weight in enumerate(weights) if weight]
+    for _ in range(total - len(weighted) if weighted else 0):
+        counts[min(weighted, key=lambda index: counts[index] / weights[index])] += 1
+    return tuple(counts)

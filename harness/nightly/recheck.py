@@ -20,7 +20,7 @@ from collections.abc import Sequence
 from msgspec.structs import replace
 
 from splitbrain.harness.nightly import quotas, real_cluster
-from splitbrain.harness.nightly.findings import FAILING, Finding
+from splitbrain.harness.nightly.findings import FAILING, Finding, Uncovered
 from splitbrain.harness.reproduce import failpoints, trials
 from splitbrain.harness.reproduce.corpus import VERSION, FailureRecord, Saved
 from splitbrain.harness.reproduce.evidence import Evidence
@@ -67,7 +67,6 @@ class Recheck:
             {name: counts.clean + counts.trials for name, counts in self.failure.by_kind.items()}
         )
         self._useless_in_a_row: Counter[str] = Counter()
-        self._excused: set[str] = set()  # the kinds that were given up, and that "fixed" can do without
         self._unfired: list[str] | None = None  # see `trials.kinds_of`
         self._measured_s = 0.0  # spent on trials after the failure had shown
         if finding.state in FAILING:
@@ -96,7 +95,7 @@ class Recheck:
 
     def replace_plans(self, saved: Saved) -> None:
         """Continue with other plans, and forget the rates that were measured on those that they replace."""
-        old = {kind.name: kind.plan for kind in self.kinds}
+        old = {kind.name: kind.plan for kind in self.finding.all_kinds}
         self.finding.saved, self._unfired = saved, None
         changed = {kind.name for kind in trials.kinds_of(saved) if kind.plan != old.get(kind.name)}
         self.update_record(
@@ -105,14 +104,7 @@ class Recheck:
         self._plan_trials()
 
     def _plan_trials(self) -> None:
-        self.kinds = [*trials.kinds_of(self.saved, self._unfired), *self._suite_kinds]
-        # A saved plan without a weight has no trials.
-        kinds = [
-            kind
-            for kind in self.kinds
-            if (kind.weight or kind.plan is None) and kind.name not in self._excused
-        ]
-        self.finding.kinds, self.finding.quotas = kinds, quotas.needed(self.failure, kinds)
+        self.finding.all_kinds = [*trials.kinds_of(self.saved, self._unfired), *self._suite_kinds]
 
     def next_kind(self, *, is_parallel: bool) -> Kind | None:
         """Return the kind of the trial that would add most to what is known; None if none would."""
@@ -132,8 +124,10 @@ class Recheck:
                     (self.failure.of_kind(kind.name).trials + self._in_flight[kind.name] + 1) / kind.weight
                 ),
             )
+        needed = finding.quotas
         shares_left = {
-            kind.name: (finding.missing(kind) - self._in_flight[kind.name]) / finding.quotas[kind.name]
+            kind.name: (needed[kind.name] - finding.passed(kind) - self._in_flight[kind.name])
+            / needed[kind.name]
             for kind in kinds
         }
         wanted = (kind for kind in kinds if kind.is_parallel is is_parallel and shares_left[kind.name] > 0)
@@ -184,7 +178,6 @@ class Recheck:
                 in_suite=Evidence(before.reproduced + self.seeds_failed, before.trials + seeds),
                 trial_seconds=self.failure.trial_seconds | {"suite": round(seconds / seeds, 2)},
             )
-            self._plan_trials()
 
     def add(self, kind: Kind, task: Task, result: Result, *, is_trial: bool) -> bool:
         """Take the result of a saved plan or of a trial; return whether it shows this failure."""
@@ -247,11 +240,11 @@ class Recheck:
         failure, why = self.failure, f"the runs failed in a different way: {result.signature}"
         is_alike = kind.name.startswith((trials.BEST, trials.EXACT)) and failure.check == "linearizable"
         if is_alike and failure.check in result.broken and self.finding.state not in FAILING:
-            self.finding.uncovered[kind.name] = why
+            self.finding.uncovered[kind.name] = Uncovered(why)
             self.update_record(
                 by_kind=failure.by_kind | {kind.name: replace(failure.of_kind(kind.name), clean=0)}
             )
-        self._record_useless(kind, why, is_excused=kind.name not in self.finding.uncovered)
+        self._record_useless(kind, why, is_excused=True)
 
     def _record_useless(self, kind: Kind, why: str, *, is_excused: bool) -> None:
         """Record a run that neither showed the failure nor was clean."""
@@ -259,12 +252,8 @@ class Recheck:
         if finding.state == "unclear":
             finding.why = finding.why or (why,)
         self._useless_in_a_row[kind.name] += 1
-        if self._useless_in_a_row[kind.name] < USELESS_MAX[kind.config.repeatability]:
-            return
-        finding.uncovered[kind.name] = why
-        if is_excused:
-            self._excused.add(kind.name)
-            self._plan_trials()
+        if self._useless_in_a_row[kind.name] >= USELESS_MAX[kind.config.repeatability]:
+            finding.uncovered.setdefault(kind.name, Uncovered(why, is_excused))
 
     def _record_clean(self, kind: Kind | None) -> None:
         """Record a run in which the check passed; with a kind, it counts as a trial.
@@ -291,7 +280,6 @@ class Recheck:
         self.update_record(
             evidence=failure.evidence.after_sighting(is_trial=failed is not None), by_kind=by_kind
         )
-        self._plan_trials()
 
     def record_sighting(self, result: Result, signature: str, kind: Kind | None = None) -> None:
         """Record that a run shows this failure; with a kind, it counts as a trial."""
@@ -312,6 +300,8 @@ class Recheck:
         finding.count += 1
         finding.signature = signature
         self.update_record(signature=signature, version=VERSION, code=self._code, failing_code=self._code)
+        if self.failure.check != failure.check:  # an old record has got its signature
+            self._plan_trials()
         self._end_clean_streak(kind)
 
     def add_real_tries(self, results: Sequence[Result]) -> None:

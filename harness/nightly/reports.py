@@ -417,7 +417,7 @@ def to_json(night: Night) -> dict[str, Any]:
                     }
                     for kind in finding.kinds
                 ],
-                "not_covered": finding.uncovered,
+                "not_covered": {name: gap.why for name, gap in finding.uncovered.items()},
                 "notes": finding.notes,
                 "accepted": finding.accepted,
                 "evidence": msgspec.to_builtins(finding.evidence) | {"needed": finding.needed},

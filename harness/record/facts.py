@@ -17,7 +17,7 @@ from splitbrain.harness.systems.invariants import InvariantViolation
 from splitbrain.nemesis.discards import Discard
 from splitbrain.nemesis.live.proof import NOTHING, Evidence
 from splitbrain.nemesis.node_exits import NodeExit, unexcused
-from splitbrain.nemesis.plan.schedule import FaultEvent, kind_of
+from splitbrain.nemesis.plan.schedule import FaultEvent, kind_of, reactive_id
 from splitbrain.nemesis.sites import SiteFaults
 
 if TYPE_CHECKING:  # a scenario loads none of these
@@ -75,6 +75,11 @@ class FaultRecord:
     def kind(self) -> str:
         """The kind of the fault, as `--fault` names it."""
         return kind_of(self.event)
+
+
+def triggered_ids(faults: Sequence[FaultRecord]) -> set[str]:
+    """Return the ids of the reactive faults that were injected at least once."""
+    return {reactive_id(fault.event.id) for fault in faults if fault.started_ns is not None}
 
 
 class LogMatch(NamedTuple):

@@ -29,7 +29,7 @@ from splitbrain.harness.plan.documents import PLAN_BYTES_MAX, read_json
 from splitbrain.harness.plan.operations import PlannedOp, keys_of
 from splitbrain.harness.record import files, node_events
 from splitbrain.harness.record.results import Results, StoredFault, read_results
-from splitbrain.nemesis.plan.schedule import FaultEvent
+from splitbrain.nemesis.plan.schedule import FaultEvent, reactive_id
 
 AFTERMATH_MS = 1_000  # how long a recording continues after the violation
 #: A fault that follows an election within this time keeps its trigger. A later one gets its recorded time.
@@ -59,8 +59,11 @@ def read_performance(run_dir: Path) -> Performance:
     return Performance()
 
 
-def performed(plan: Plan, run_dir: Path) -> Plan:
-    """Return the plan for a replay of a stored run. A simulated run follows its plan exactly, and needs no change."""
+def performed(plan: Plan, run_dir: Path, history: Sequence[Op] | None = None) -> Plan:
+    """Return the plan for a replay of a stored run. A simulated run follows its plan exactly, and needs no change.
+
+    `history` is that of the run, if the caller has read it already.
+    """
     if plan.config.cluster_kind.is_simulated:
         return plan
     try:
@@ -72,13 +75,14 @@ def performed(plan: Plan, run_dir: Path) -> Plan:
     performance = read_performance(run_dir)
     if performance.positions and (plan.is_recording or not plan.config.cluster_kind.is_traced):
         with contextlib.suppress(OSError, HistoryError):  # the history may have been removed
-            return _recording(plan, run_dir, results, performance)
+            history = history or read_history(run_dir / files.HISTORY).lines
+            return _recording(plan, run_dir, history, results, performance)
     stopped_ms = performance.stopped_ms
     if stopped_ms is not None:
         # An operation may have begun within the millisecond of the stop, so end after the last one that began.
         begun = plan.ops[: max(performance.positions.values(), default=-1) + 1]
         stopped_ms = max([stopped_ms, *(op.at_us // 1000 + 1 for op in begun[-1:])])
-        plan = _prefix(plan, stopped_ms)
+        plan = _prefix(plan, plan.ops, stopped_ms)
     faults = _pinned_faults(records.values(), stopped_ms, has_leader=has_leader)
     for event in plan.faults:
         # A fault that the results lack gets a blank record.
@@ -100,9 +104,11 @@ def performed(plan: Plan, run_dir: Path) -> Plan:
     return replace(plan, faults=tuple(sorted(faults, key=lambda event: event.start_ms)), is_replay=True)
 
 
-def _recording(plan: Plan, run_dir: Path, results: Results, performance: Performance) -> Plan:
+def _recording(
+    plan: Plan, run_dir: Path, history: Sequence[Op], results: Results, performance: Performance
+) -> Plan:
     end_ms = performance.stopped_ms or round(1000 * plan.config.time_limit_s) + performance.waited_ms
-    ops = tuple(as_invoked(plan, read_history(run_dir / files.HISTORY).lines, performance.positions).values())
+    ops = tuple(as_invoked(plan, history, performance.positions).values())
     # An operation may have begun within the millisecond of the stop.
     end_ms = max([end_ms, *(op.at_us // 1000 + 1 for op in ops[-1:])])
     if first_of_check := {failure.check: failure.time_ns for failure in reversed(results.failures or ())}:
@@ -110,8 +116,7 @@ def _recording(plan: Plan, run_dir: Path, results: Results, performance: Perform
     if plan.liveness is not None and end_ms >= round(1000 * plan.config.time_limit_s):
         recorded = replace(plan, ops=ops)  # the liveness phase begins at the planned time limit
     else:
-        recorded = _prefix(replace(plan, ops=ops), end_ms)
-        recorded = replace(recorded, final=final_of_used_keys(plan, recorded.ops))
+        recorded = _prefix(plan, ops, end_ms)
     leaderships = node_events.leaderships(node_events.read(run_dir / files.EVENTS))
     faults = [
         replace(
@@ -142,11 +147,11 @@ def as_invoked(plan: Plan, history: Iterable[Op], positions: Mapping[int, int]) 
 def _injected(
     plan: Plan, records: Sequence[StoredFault], leaderships: Sequence[node_events.Leadership]
 ) -> Iterator[FaultEvent]:
-    """Yield the faults that took effect. The ID of a triggered injection is that of its fault, a dot and a number."""
+    """Yield the faults that took effect."""
     planned = {event.id: event for event in plan.faults}
-    triggered = {record.id.rpartition(".")[0] for record in records if record.start_s is not None}
+    triggered = {reactive_id(record.id) for record in records if record.start_s is not None}
     for record in records:
-        event = planned.get(record.id) or planned.get(record.id.rpartition(".")[0])
+        event = planned.get(record.id) or planned.get(reactive_id(record.id))
         if event is None:  # a fault of the phases after the load
             continue
         if event.when is not None and (event.when.on != "leader" or event.when.delay_ms <= PROMPT_MS_MAX):
@@ -199,9 +204,9 @@ def _pinned_faults(
     ]
 
 
-def _prefix(plan: Plan, end_ms: int) -> Plan:
-    """End the load at this time, and leave out the final operations on keys that only the rest of it used."""
-    ops = tuple(itertools.takewhile(lambda op: op.at_us < 1000 * end_ms, plan.ops))
+def _prefix(plan: Plan, load: Sequence[PlannedOp], end_ms: int) -> Plan:
+    """Give the plan this load up to a time, and leave out the final operations on keys that are then unused."""
+    ops = tuple(itertools.takewhile(lambda op: op.at_us < 1000 * end_ms, load))
     config = replace(plan.config, time_limit_s=end_ms / 1000, liveness=False)
     return replace(plan, config=config, ops=ops, final=final_of_used_keys(plan, ops), liveness=None)
 

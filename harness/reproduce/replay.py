@@ -60,6 +60,7 @@ class Replay:
         image: an image or an archive in place of the plan's.
         debugged_node: the node to debug at `until_s`.
         is_exact_form: replay the exact form of a saved failure.
+        saved: the failure in the folder `source`, if the caller has read it already.
 
     Attributes:
         is_moved: it runs on another kind of cluster than the source did.
@@ -75,7 +76,7 @@ class Replay:
         SplitbrainError: the source cannot be read, or its plan cannot run here.
     """
 
-    def __init__(
+    def __init__(  # noqa: PLR0913 - the options of the command
         self,
         source: Path,
         tries: int | None = None,
@@ -86,9 +87,10 @@ class Replay:
         debugged_node: str | None = None,
         *,
         is_exact_form: bool = False,
+        saved: Saved | None = None,
     ) -> None:
         self.is_run = source.is_dir() and not (source / files.FAILURE).exists()
-        plan, self.saved = _read_run(source, cluster) if self.is_run else _read_plan(source)
+        plan, self.saved = _read_run(source, cluster) if self.is_run else _read_plan(source, saved)
         plan = _with_options(plan, system_options, image)
         if self.saved is not None:
             self.saved = self.saved.with_plans(lambda other: _with_options(other, system_options, image))
@@ -135,8 +137,7 @@ class Replay:
         unknown_in_a_row = 0
         while self.tries < self.tries_max and not self._is_interrupted:
             self.tries += 1
-            result = self._try(execute)
-            outcome = self._judge(result)
+            result, outcome = self._try(execute)
             self.clean += outcome is Outcome.PASSED
             self.reproduced += outcome is Outcome.REPRODUCED
             self._has_failed_first |= self.reproduced == self.tries
@@ -146,7 +147,7 @@ class Replay:
             if self._stops_early and (self.reproduced or is_hopeless):
                 return
 
-    def _try(self, execute: Callable[[Plan], Execution]) -> Result:
+    def _try(self, execute: Callable[[Plan], Execution]) -> tuple[Result, Outcome]:
         """Make try number `self.tries`, which the caller has already counted."""
         plan = self._next_plan
         earlier_tries = self.tries - 1
@@ -156,24 +157,26 @@ class Replay:
             if self._is_deterministic and self._shown is not None:
                 # Most of them pass, so run without storing. Only a failure that outranks `shown` is run again below.
                 result = run_task(replace(task, keep=False))
-                if self._judge(result) <= max(self._shown[0], Outcome.UNDECIDED):
-                    return result
+                outcome = self._judge(task.plan, result)
+                if outcome <= max(self._shown[0], Outcome.UNDECIDED):
+                    return result, outcome
             plan = task.draw()
         execution = execute(plan)
         result = summarize(execution)
         self._is_interrupted = execution.results.interrupted
-        self._keep(self._judge(result), execution)
+        outcome = self._judge(plan, result)
+        self._keep(outcome, execution)
         # After a miss on the virtual cluster, change the seed and the times.
-        if plan.config.repeatability == "checked" and self._judge(result) is not Outcome.REPRODUCED:
+        if plan.config.repeatability == "checked" and outcome is not Outcome.REPRODUCED:
             if self.tries == 1 and self.tries_max > 1 and (unfired := failpoints.unfired(plan, result)):
                 self._unfired = unfired
                 self.notes.append(
                     f"the failpoint at {unfired[0]} no longer fires; later tries aimed at nearby calls"
                 )
             rng = Streams(self.plan.seed).stream(f"replay/{self.tries}")
-            aimed = failpoints.aimed_again(self.plan, rng, self._unfired) if self._unfired else self.plan
-            self._next_plan = trials.nearby(aimed, below(rng, trials.SEED_MAX), rng)
-        return result
+            seed = below(rng, trials.SEED_MAX)
+            self._next_plan = trials.varied(self.plan, seed, self.tries, rng, unfired=self._unfired).draw()
+        return result, outcome
 
     def _later_task(self, saved: Saved) -> Task:
         """Return each of the other saved plans as it is, and then trials of each kind in turn."""
@@ -185,8 +188,17 @@ class Replay:
         turn, position = divmod(self.tries - len(saved_plans) - 1, len(rotation))
         return rotation[position].trial(saved, self.tries, turn + position)
 
-    def _judge(self, result: Result) -> Outcome:
-        return trials.outcome_of(result, self.saved.failure if self.saved else None)
+    def _judge(self, plan: Plan | None, result: Result) -> Outcome:
+        """Judge a try. A pass that could not have shown an open failure is no evidence against it."""
+        failure = self.saved.failure if self.saved else None
+        outcome = trials.outcome_of(result, failure)
+        if outcome is not Outcome.PASSED or plan is None or failure is None or failure.state == "fixed":
+            return outcome
+        if not (why := trials.why_harmless(plan, result)):
+            return outcome
+        if (note := f"a try does not count if {why}") not in self.notes:
+            self.notes.append(note)
+        return Outcome.UNDECIDED
 
     def _keep(self, rank: Outcome, execution: Execution) -> None:
         """Let `shown` be the more relevant of this run and the previous `shown`; delete the other unless it failed."""
@@ -194,7 +206,8 @@ class Replay:
             self._shown = rank, execution
             return
         shown_rank, _ = self._shown
-        if rank >= shown_rank:  # of two equally relevant runs, the later is shown
+        # A pass must not hide a run without a verdict. Of two equally relevant runs, the later is shown.
+        if (rank, execution.results.valid is not True) >= (shown_rank, self.shown.results.valid is not True):
             other_rank, other = self._shown
             self._shown = rank, execution
         else:
@@ -211,13 +224,16 @@ class Replay:
 
     @property
     def valid(self) -> Valid:
-        """The verdict of the replay, which is that of `shown` with two exceptions.
+        """The verdict of the replay, which is that of `shown` with three exceptions.
 
-        Too few tries on the virtual cluster make a pass unknown. And a shrunk plan from the corpus is often too small
-        for every check to reach a verdict, so it is valid if the check that had failed passes in most tries.
+        Too few tries on the virtual cluster make a pass unknown, and so do too many that could not have shown the
+        failure. A shrunk plan from the corpus is often too small for every check to reach a verdict, so it is valid if
+        the check that had failed passes in most tries.
         """
         verdict = self.shown.results.verdict
         if self._needs_more_tries and verdict != "invalid":
+            return "unknown"
+        if verdict == "valid" and not self._is_clean:
             return "unknown"
         is_from_corpus = self.saved is not None and not self.is_run
         return "valid" if verdict == "unknown" and is_from_corpus and self._is_clean else verdict
@@ -262,8 +278,9 @@ def forms_of(
 
     The arguments are those of `Replay`. `tries`, `cluster` and `until_s` each select one form.
     """
-    replay = partial(Replay, source, tries, cluster, until_s, **options)
-    if not (source / files.EXACT).exists() or (exact := corpus.read(source).exact) is None:
+    saved = corpus.read(source) if (source / files.EXACT).exists() else None
+    replay = partial(Replay, source, tries, cluster, until_s, saved=saved, **options)
+    if saved is None or (exact := saved.exact) is None:
         return [replay()], []
     if (tries, cluster, until_s) != (None, None, None):
         return [replay(is_exact_form=cluster == exact.config.cluster if cluster else until_s is not None)], []
@@ -297,12 +314,12 @@ def _with_options(plan: Plan, options: Mapping[str, Any] | None, image: str | No
     )
 
 
-def _read_plan(source: Path) -> tuple[Plan, Saved | None]:
+def _read_plan(source: Path, saved: Saved | None) -> tuple[Plan, Saved | None]:
     """Read a plan file or a saved failure's folder; return the plan, and the failure to look for if there is one."""
     folder = source if source.is_dir() else source.parent
     if not (folder / files.FAILURE).exists():
         return plans.read(source, allow_code=True), None
-    saved = corpus.read(folder)
+    saved = saved or corpus.read(folder)
     plan = saved.plan if source.is_dir() else plans.read(source, allow_code=True)
     if not source.is_dir() and plan.config.repeatability == "exact":  # that very plan was asked for
         return plan, None

@@ -118,7 +118,7 @@ def kinds_of(saved: Saved, unfired: Collection[str] | None = None) -> list[Kind]
     if (exact := saved.exact) is not None:
         new = new_exact_plans(original, exact.config)
         kinds.append(
-            Kind(EXACT, "exact", exact.config, partial(_varied, _with_final_read(exact, saved)), 3, exact)
+            Kind(EXACT, "exact", exact.config, partial(varied, _with_final_read(exact, saved)), 3, exact)
         )
         kinds.append(Kind("new exact plans", "exact", new.config, partial(_with_seed, new)))
     is_virtual_application = plan.is_application and plan.config.cluster_kind.is_traced
@@ -129,7 +129,7 @@ def kinds_of(saved: Saved, unfired: Collection[str] | None = None) -> list[Kind]
             name,
             "saved",
             plan.config,
-            partial(_varied, _with_final_read(plan, saved), load=load, unfired=unfired),
+            partial(varied, _with_final_read(plan, saved), load=load, unfired=unfired),
             2,
             plan,
         )
@@ -140,7 +140,7 @@ def kinds_of(saved: Saved, unfired: Collection[str] | None = None) -> list[Kind]
         ("first plan", original, int(not is_too_long)),
     ):
         if other is not None and other != plan:
-            kinds.append(Kind(name, "saved", other.config, partial(_varied, other), weight, other))
+            kinds.append(Kind(name, "saved", other.config, partial(varied, other), weight, other))
     if not is_too_long:
         new = _new_plans(original, original.config)
         kinds.append(Kind("new plans", "saved", new.config, partial(_with_seed, new)))
@@ -157,7 +157,7 @@ def _with_final_read(plan: Plan, saved: Saved) -> Plan:
     return replace(plan, final=tuple(replace(op, at_us=0) for op in plan.ops if op.is_read)[-1:])
 
 
-def _varied(
+def varied(
     plan: Plan,
     seed: int,
     turn: int,
@@ -165,6 +165,7 @@ def _varied(
     load: Config | None = None,
     unfired: Collection[str] | None = None,
 ) -> Task:
+    """Return the trial of a plan that follows `turn` others. See `_with_full_load` and `kinds_of` for the rest."""
     if unfired is not None:
         plan = failpoints.aimed_again(plan, rng, unfired)
     # On real time every run differs anyway, and a failpoint with a new aim needs the old times.

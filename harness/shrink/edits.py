@@ -32,7 +32,7 @@ from splitbrain.harness.config import Config
 from splitbrain.harness.plan import Plan
 from splitbrain.harness.plan.operations import PlannedOp
 from splitbrain.harness.plan.search import CLIENT_SETTINGS
-from splitbrain.harness.record.facts import FaultRecord
+from splitbrain.harness.record.facts import FaultRecord, triggered_ids
 from splitbrain.harness.record.failure import Failure
 from splitbrain.harness.record.performed import final_of_used_keys
 from splitbrain.harness.workloads import checkers_of
@@ -225,8 +225,7 @@ def without_failed(plan: Plan, history: Sequence[Op]) -> Plan:
 
 def without_untriggered(plan: Plan, records: Sequence[FaultRecord]) -> Plan:
     """Remove the reactive faults that were not triggered in the plan's run."""
-    # Each injection of a reactive fault has the fault's id, followed by a dot and a suffix.
-    injected = {record.event.id.rpartition(".")[0] for record in records if record.started_ns is not None}
+    injected = triggered_ids(records)
     return keep_faults(
         plan, [event.id for event in plan.faults if event.when is None or event.id in injected]
     )

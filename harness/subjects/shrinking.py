@@ -63,11 +63,9 @@ def shrink(plan: Plan, seconds: float | None, stored: StoredRun | None) -> Reduc
     # The search on real nodes starts from a history, which may be compressed. A saved failure has none.
     if not unpack.stored(stored.run_dir / files.HISTORY).exists():
         return _after_replay(plan, seconds, stored)
-    if not plan.config.cluster_kind.is_simulated:
-        plan = performed(plan, stored.run_dir)  # the plan as the run really carried it out
-    original = FailingRun.find(
-        plan, read_history(stored.run_dir / files.HISTORY).lines, results, run_dir=stored.run_dir
-    )
+    history = read_history(stored.run_dir / files.HISTORY).lines
+    plan = performed(plan, stored.run_dir, history)  # the plan as the run really carried it out
+    original = FailingRun.find(plan, history, results, run_dir=stored.run_dir)
     if original is None:
         return None
     positions = read_performance(stored.run_dir).positions

@@ -12,7 +12,7 @@ from splitbrain.harness.config.system_profiles import DISK_ERROR, POWER_LOSS
 from splitbrain.harness.plan import replication
 from splitbrain.harness.plan.operations import keys_of
 from splitbrain.harness.plan.profiles import TIMED_DISK_FAULTS
-from splitbrain.harness.record.facts import RunRecord
+from splitbrain.harness.record.facts import RunRecord, triggered_ids
 from splitbrain.harness.record.node_events import has_election
 from splitbrain.harness.record.refused_calls import without_probes
 from splitbrain.harness.systems import payloads
@@ -152,8 +152,7 @@ def _replication_gaps(config: Config, record: RunRecord, situations: Mapping[str
 
 def _armed_faults(record: RunRecord) -> tuple[dict[str, int], dict[str, int]]:
     """Count the reactive faults that were armed, and those that were injected, by description."""
-    # Each injection has the id of its planned fault, followed by a dot and a number.
-    injected = {fault.event.id.rpartition(".")[0] for fault in record.faults if fault.started_ns is not None}
+    injected = triggered_ids(record.faults)
     armed = {
         fault.event.id: _describe_armed(fault.event.fault, fault.event.when)
         for fault in record.faults

@@ -156,6 +156,11 @@ def kind_of(event: FaultEvent) -> str:
     )
 
 
+def reactive_id(injection_id: str) -> str:
+    """Return the id of the reactive fault that made an injection, whose own id adds a dot and a number."""
+    return injection_id.rpartition(".")[0]
+
+
 def kind_in(name: str) -> str | None:
     """Extract the kind from the id of a drawn event, for stored plans and results that have no `kind` field.
 
