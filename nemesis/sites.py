@@ -7,6 +7,7 @@ its programs reports each *visit* of a site before the call is made, and can *ho
 from __future__ import annotations
 
 import asyncio
+import functools
 import re
 from collections import Counter
 from collections.abc import Callable
@@ -26,6 +27,7 @@ _FALLIBLE_CALLS = ("write(", "create(", "allocate(", "sync(")
 _NUMBER = re.compile(r"(?<![a-z])[0-9a-f]*\d[0-9a-f]*(?![a-z])|\d+", re.IGNORECASE)
 
 
+@functools.lru_cache(SITES_MAX)
 def without_numbers(call: str) -> str:
     """Replace the numbers in file names, which differ from visit to visit.
 

@@ -358,6 +358,7 @@ class Server:
         self._unchecked_program = program  # None once `_check_program` has started to check it
         # The client program finds the leader, unless the adapter overrides `leads`.
         self._leads = program.leads if program and type(system).leads is System.leads else system.leads
+        self._has_async_polls = any(map(inspect.iscoroutinefunction, (self._leads, system.digests)))
         self._system = system
         self._loop, self._receiving = asyncio.get_running_loop(), threading.Lock()
         self._answers, self._writing = answers, threading.Lock()
@@ -412,7 +413,11 @@ class Server:
         elif kind in ("tap", "arm", "stall", "untap", "seen", "fault"):
             self._run_on_loop(self._answer(number, getattr(self, f"_{kind}")(*fields)))
         elif kind in ("look", "digests", "version"):
-            self._run_on_loop(self._answer(number, getattr(self, f"_{kind}")(Node(*fields[0]))))
+            work = self._answer(number, getattr(self, f"_{kind}")(Node(*fields[0])))
+            if self._is_formed and not self._has_async_polls:
+                self._run_on_thread(self._poll_threads, work)
+            else:
+                self._run_on_loop(work)
         else:  # "do"
             name, *operation = fields
             client = self._clients[name]
@@ -420,7 +425,10 @@ class Server:
             if client.is_async:
                 self._run_on_loop(work)
             else:
-                client.threads.submit(contextvars.Context().run, run_blocking, work, self._loop)
+                self._run_on_thread(client.threads, work)
+
+    def _run_on_thread(self, threads: ThreadPoolExecutor, work: Coroutine[Any, Any, None]) -> None:
+        threads.submit(contextvars.Context().run, run_blocking, work, self._loop)
 
     def _run_on_loop(self, work: Any) -> None:
         self._loop.call_soon_threadsafe(self._create_task, work)
@@ -483,17 +491,21 @@ class Server:
 
     async def _poll_status(self, node: Node) -> dict[str, Any]:
         try:
-            async with self._forming:
-                await self._check_program(node)
-                if not self._is_formed:
-                    await call(self._poll_threads, self._system.form, first_node_of(node))
-                    self._is_formed = True
+            if not self._is_formed:
+                await self._form(node)
             leads = await call(self._poll_threads, self._leads, node)
         except Exception as error:  # noqa: BLE001 - it is not ready
             return {"error": self._errors.short(error)}
         if leads is False or leads is None:
             return {"term": None}
         return {"term": True if leads is True else int(leads)}  # True: a leader that reports no term
+
+    async def _form(self, node: Node) -> None:
+        async with self._forming:
+            await self._check_program(node)
+            if not self._is_formed:
+                await call(self._poll_threads, self._system.form, first_node_of(node))
+                self._is_formed = True
 
     async def _check_program(self, node: Node) -> None:
         """End the run before it starts if the client program does not follow the protocol."""

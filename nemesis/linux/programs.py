@@ -27,6 +27,7 @@ import subprocess
 import sys
 import time
 from base64 import urlsafe_b64decode, urlsafe_b64encode
+from collections.abc import Iterable
 from dataclasses import asdict, dataclass, field
 from pathlib import Path
 
@@ -112,9 +113,7 @@ def run(order: Order) -> int:
         _exec_one_off(order.commands[0], order.timeout_s)  # does not return
     if not Path(PREPARED).exists():
         _prepare(order)
-    for file in map(Path, order.remove_if_empty):
-        if file.is_file() and not file.stat().st_size:
-            file.unlink()
+    remove_empty_files(map(Path, order.remove_if_empty))
     os.chdir(order.working_directory)
     os.environ[FELT_VARIABLE] = "1"  # only now, so that the `prepare` commands do not count
     if CLOCK_VARIABLE in os.environ:
@@ -122,6 +121,13 @@ def run(order: Order) -> int:
     if len(order.commands) == 1:
         os.execvp(order.commands[0][0], order.commands[0])  # noqa: S606 - the system's own command line
     return _run_group(order.commands)
+
+
+def remove_empty_files(files: Iterable[Path]) -> None:
+    """Remove those of these files that exist and are empty."""
+    for file in files:
+        if file.is_file() and not file.stat().st_size:
+            file.unlink()
 
 
 def _exec_one_off(command: list[str], timeout_s: float) -> None:

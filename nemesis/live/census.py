@@ -77,11 +77,15 @@ class Census:
         return True
 
     def _note_recent(self, key: tuple[str, int], effect: str, now_ms: float) -> None:
-        """Move a site to the end of the recent ones, and drop those that have expired."""
-        is_new = self._recent.pop(key, None) is None
-        self._sites_by_effect[effect] += is_new
+        if key in self._recent:
+            self._recent.move_to_end(key)
+        else:
+            self._sites_by_effect[effect] += 1
         self._recent[key] = now_ms, effect
-        while next(iter(self._recent.values()))[0] < now_ms - RECENT_MS:  # the oldest site has expired
+
+    def _expire(self, now_ms: float) -> None:
+        """Drop the sites that are no longer recent; the last one to be visited always is."""
+        while len(self._recent) > 1 and next(iter(self._recent.values()))[0] < now_ms - RECENT_MS:
             _, (_, expired_effect) = self._recent.popitem(last=False)
             self._sites_by_effect[expired_effect] -= 1
 
@@ -93,6 +97,7 @@ class Census:
             return self._recovery_chance(visit, when) if weight == 1 else weight * NEW_RECOVERY_SITE_CHANCE
         if when.rare and self._is_frequent(visit):
             return 0.0
+        self._expire(now_ms)
         # Count the recent sites that the trigger can match. Without `effects` it matches all.
         sites = sum(self._sites_by_effect[effect] for effect in when.effects or self._sites_by_effect)
         # Each of the sites should trigger `rate_hz / sites` faults per second, and this one is visited once per

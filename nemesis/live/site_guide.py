@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import functools
 from collections import Counter
 
 from splitbrain.nemesis.live.site_names import SiteNames
@@ -34,11 +35,12 @@ class SiteGuide:
 
     def name_of(self, visit: Visit) -> str:
         """Return the name of a visit's site, without random file names."""
-        return " after ".join(map(self.names.of, filter(None, (visit.call, visit.previous_call))))
+        name = self.names.of(visit.call)
+        return f"{name} after {self.names.of(visit.previous_call)}" if visit.previous_call else name
 
     def add(self, visit: Visit) -> None:
         """Note a visit."""
-        if (key := _key(visit.site, visit)) not in self._faults and len(self._faults) < SITES_MAX:
+        if (key := _key(visit.site, visit.callers)) not in self._faults and len(self._faults) < SITES_MAX:
             self._first_visits[key], self._faults[key] = visit, Counter()
         if not visit.is_recovering and visit.call.startswith(("truncate(", "rename(", "remove(")):
             last_file = self.names.of(visit.call).rpartition(", ")[2]
@@ -46,20 +48,21 @@ class SiteGuide:
 
     def is_new(self, kind: str, visit: Visit) -> bool:
         """Return whether the site still lacks this kind of fault."""
-        key = _key(visit.site, visit)
+        key = _key(visit.site, visit.callers)
         return key in self._faults and not self._faults[key][kind] and (kind, key) not in self._covered
 
     def count(self, kind: str, visit: Visit) -> None:
         """Note a fault at a visit."""
-        self._faults.get(_key(visit.site, visit), Counter())[kind] += 1
+        self._faults.get(_key(visit.site, visit.callers), Counter())[kind] += 1
 
     def site_faults(self) -> SiteFaults:
         """Return the counts. Sites whose file names have since turned out to be random are merged."""
         merged: dict[str, Counter[str]] = {}
         for key, visit in self._first_visits.items():
-            merged.setdefault(_key(self.name_of(visit), visit), Counter()).update(self._faults[key])
+            merged.setdefault(_key(self.name_of(visit), visit.callers), Counter()).update(self._faults[key])
         return {key: dict(counts) for key, counts in sorted(merged.items())}
 
 
-def _key(name: str, visit: Visit) -> str:
-    return f"{name} from stack {visit.callers & 0xFFFFFF:06x}" if visit.callers else name
+@functools.lru_cache(SITES_MAX)
+def _key(name: str, callers: int) -> str:
+    return f"{name} from stack {callers & 0xFFFFFF:06x}" if callers else name

@@ -32,13 +32,23 @@ class SiteNames:
         self._random_places = frozenset(random_places)
         # By the text before, the length and the text after.
         self._words: dict[tuple[str, int, str], set[str]] = {}
+        self._version = 0  # changes with each new word
+        self._names: dict[str, str] = {}  # the results of `of` since then
 
     def of(self, call: str) -> str:
         """Return a call without the numbers and random words in its file names."""
+        if (known := self._names.get(call)) is not None:
+            return known
         name, _, files = call.partition("(")
         if name == "send":
             return call
-        return f"{name}({', '.join(map(self._of_file, files[:-1].split(', ')))})"
+        version = self._version
+        result = f"{name}({', '.join(map(self._of_file, files[:-1].split(', ')))})"
+        if version != self._version or len(self._names) >= SITES_MAX:
+            self._names.clear()
+        else:
+            self._names[call] = result
+        return result
 
     def words(self) -> dict[str, list[str]]:
         """Return the words that have stood in each place, by its digest, for `merged_words`."""
@@ -53,8 +63,9 @@ class SiteNames:
         words = self._words.get(place, set())
         if len(words) >= WORDS_MAX or (not words and _digest(place) in self._random_places):
             return "*"
-        if len(self._words) < SITES_MAX:
-            self._words[place] = words | {without_numbers(match[0])}
+        if len(self._words) < SITES_MAX and (word := without_numbers(match[0])) not in words:
+            self._words[place] = words | {word}
+            self._version += 1
         return match[0]
 
 

@@ -58,6 +58,14 @@ def test_trapped_instructions_leave_sigsegv_as_it_was(tracer, tmp_path):
     assert output_as_node(tracer, tmp_path, [program]).splitlines() == native
 
 
+@pytest.mark.integration
+def test_the_tracer_keeps_no_closed_descriptor_open(tracer, tmp_path):
+    command = [sys.executable, "-S", PROGRAMS / "descriptors.py"]
+    native = native_output(tmp_path / "native", command).splitlines()
+    assert native[-1] == "end"
+    assert output_as_node(tracer, tmp_path, command).splitlines() == native
+
+
 def build_go(directory):
     sources = shutil.copytree(PROGRAMS / "masked", directory / "masked")
     subprocess.run(["go", "mod", "init", "masked"], cwd=sources, check=True)

@@ -201,7 +201,7 @@ class Monitor:
         interval_s, plan = self.readiness.leader_poll_s, self._machines.plan
         follows_elections = plan.follows_elections and any(event.when for event in plan.faults)
         while True:
-            status = await self._status(name)
+            status = await self._status(name) if node.is_up else None
             self._loop_statuses[name] = status if node.is_up else None
             if self._loop_statuses[name] is not None:
                 term = self._service.leader_term(status)

@@ -126,6 +126,7 @@ class VirtualCluster(RealCluster):
         # Read a node's log whenever the node has run. Polling would give the lines of different nodes the same time.
         for name in self.machines.nodes:
             self.machines.hosts[name].on_output = functools.partial(self.events.note_output, name)
+        self.events.is_notified = True
         self.machines.finish_installation()
         # A plan may switch to another random seed at a given time, to explore variations of a run.
         self.machines.links.streams.schedule(self.machines.plan.reseed, self.machines.loop.post)

@@ -84,6 +84,8 @@ class Commands:
         """Record the exit that the tracer has reported (command 0 for none), and kill commands that wrote too much."""
         if ended_command:
             self._finish(ended_command, os.waitstatus_to_exitcode(wait_status))
+        if not self._captured:
+            return
         for number in sorted(self._captured):
             with contextlib.suppress(OSError):
                 if any(file.stat().st_size > OUTPUT_BYTES_MAX for file in self._output_files(number)):

@@ -78,9 +78,7 @@ class ContainerMachines(VirtualMachines):
     ) -> None:
         """Start a container, which runs `preparations` first and then `commands`."""
         view = self.containers[name].view
-        for file in (view.real_path(DATA / path) for path in self.service.remove_if_empty):
-            if file.is_file() and not file.stat().st_size:
-                file.unlink()
+        programs.remove_empty_files(view.real_path(DATA / path) for path in self.service.remove_if_empty)
         # Only nodes report their *sites*, the system calls before which a fault can be injected.
         has_sites = self.site_listener is not None and name in self.nodes
         self.containers[name].start(

@@ -73,6 +73,7 @@ class VirtualDisk:
         self._volatile_files = volatile_files
         self.directories, self._writers = directories, writers
         self._sources = list(directories.values())
+        self._journal_roots = {source: os.path.relpath(source, data) for source in self._sources}
         self.rule = HEALTHY_DISK
         self.counts: Counter[str] = Counter()
         self._host, self._data, self._rng, self._loop = host, data, rng, host.interface.internet.loop
@@ -98,7 +99,7 @@ class VirtualDisk:
 
     def _journal_path(self, path: str) -> str:
         """Convert the path of a `DiskCall` into the journal's form, which is relative to `data`."""
-        return f"{self._source_of(path).relative_to(self._data)}{path[1:]}"
+        return self._journal_roots[self._source_of(path)] + path[1:]
 
     # -- the node's calls
 

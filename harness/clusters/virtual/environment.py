@@ -14,6 +14,7 @@ import site
 import sys
 from collections.abc import Sequence
 from pathlib import Path
+from typing import NamedTuple
 
 import splitbrain
 from splitbrain.harness.clusters.virtual.file_view import DATA, PRIVATE, TEMPORARY, FileView
@@ -53,18 +54,40 @@ def fingerprints(files: Sequence[Path], project: Path | None) -> dict[str, str]:
     return {name: hashlib.sha256(os.fsencode(value)).hexdigest()[:8] for name, value in values.items()}
 
 
-def node_launch(argv: Sequence[str], view: FileView) -> tuple[list[str], dict[str, str]]:
-    """Return the command line and the variables of a node, and make the files that they name visible in its `view`."""
-    values = inherited()
+class NodeLaunch(NamedTuple):
+    """The command line and the variables of a node's first process.
+
+    Attributes:
+        order: what that process does, if it is the launcher `nemesis.linux.programs`.
+    """
+
+    argv: list[str]
+    variables: dict[str, str]
+    order: programs.Order | None
+
+
+def node_launch(argv: Sequence[str], view: FileView) -> NodeLaunch:
+    """Adapt a node's command line to its `view`, and make the files that it names visible there."""
+    values, order = inherited(), None
     view.reveal([*argv, *values.values(), *sys.path, sys.base_prefix, programs.__file__])
     # The module `programs` starts a user's servers; its last argument is an `Order`, which lists their commands.
     if programs.__name__ in argv:
         order = programs.order_of(argv[-1])
-        values["PATH"] = order.search_path()
+        values["PATH"], order = order.search_path(), _translate_order(order, view)
         # Without `site` and our packages, Python starts in half the time.
-        argv = [argv[0], "-SP", programs.__file__, _translate_order(order, view).encode()]
+        argv = [argv[0], "-SP", programs.__file__, order.encode()]
     variables = dict(_padded(name, view.translate(value)) for name, value in values.items())
-    return list(argv), variables | _FIXED_VARIABLES | {"HOME": str(DATA)}
+    return NodeLaunch(list(argv), variables | _FIXED_VARIABLES | {"HOME": str(DATA)}, order)
+
+
+def needs_launcher(order: programs.Order, data: Path) -> bool:
+    """Return whether a node with this real data directory needs more than the start of one program.
+
+    Under the tracer, the launcher's Python costs ten times as much as the start of a small server.
+    """
+    needs_setup = (order.prepare or order.files or order.copies) and not (data / programs.PREPARED).exists()
+    affects_tracer = any(name.startswith("LD_") for name in order.environment)
+    return bool(needs_setup or affects_tracer or order.user or len(order.commands) > 1)
 
 
 def _translate_order(order: programs.Order, view: FileView) -> programs.Order:

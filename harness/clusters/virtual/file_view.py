@@ -81,6 +81,7 @@ class FileView:
         self._project: Path | None = None
         self._sources: dict[Path, Path] = {}  # the source of each bind mount, by its target
         self._own_tmp_directories: dict[Path, Path] = {}  # the host's own replacements for /tmp and /var/tmp
+        self._revealed: set[str] = set()  # the texts that `reveal` has examined
         self._backing_path(TEMPORARY).mkdir(parents=True)
         self._backing_path(PRELOAD).touch()
         self._sources[self._backing_path(PRELOAD)] = preload
@@ -154,7 +155,9 @@ class FileView:
 
         For example, the argument "--config=/tmp/build/a.conf" reveals all of /tmp/build.
         """
-        for text, shared in itertools.product(texts, self._own_tmp_directories):
+        new_texts = [text for text in texts if text not in self._revealed]
+        self._revealed.update(new_texts)
+        for text, shared in itertools.product(new_texts, self._own_tmp_directories):
             # A text may contain paths, or be a list of them like PATH, whose entries may be links into `shared`.
             embedded_paths = re.findall(f"{_PATH_START}{shared}{_PATH_TAIL}", text)
             entries = [entry for entry in text.split(os.pathsep) if entry.startswith("/")]

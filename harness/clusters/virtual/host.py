@@ -43,6 +43,8 @@ from splitbrain.nemesis.sites import SiteListener
 
 #: The mean duration of a sync; each incarnation draws one.
 SYNC_LATENCIES_NS = (100_000, 500_000, 500_000, 3_000_000)
+#: How late a program may be woken by input; each incarnation draws one. All that arrives meanwhile needs one step.
+INPUT_LATENCIES_US = (0, 500, 1000, 1000)
 #: If a program crashes within this time of an unavailable call, that call is suspected, and not a bug of the program.
 SUSPECT_US = 3_000_000
 BAD_ACCESS_SUSPECT_US = 10_000  # the same for a bad memory access, which would follow such a call at once
@@ -84,7 +86,7 @@ class Host:
         refused_calls: the unavailable calls of all incarnations, by name.
         root: the path at which the harness sees the host's file system, while a program runs.
         after_step: called after each step, to exchange data through the program's pipes.
-        on_output: called after each step, to read the program's log.
+        on_output: called after a step in which the program's log has grown.
         on_exit: called when the program has exited by itself.
         has_disk_error: whether a disk error was injected into this incarnation.
         exposures: returns the other faults that have reached this incarnation.
@@ -109,7 +111,7 @@ class Host:
         self.exit_code: int | None = None
         self.preemptions = 0
         self.crash: CrashStack | None = None
-        self.cpu_model = ""
+        self.cpu_model = self._program = ""
         self._crashed_us = 0
         self.after_step: Callable[[], None] = lambda: None
         self.on_output: Callable[[], object] = lambda: None
@@ -117,9 +119,9 @@ class Host:
         self.has_disk_error = False
         self.exposures: Callable[[], Iterable[Exposure]] = tuple
         self._loop, self._tracer, self._streams, self._log = internet.loop, tracer, streams, log
-        self._sockets = SocketTable(interface, functools.partial(self.wake, 0), self._note_unavailable)
+        self._sockets = SocketTable(interface, self._on_input, self._note_unavailable)
         self._running: tuple[TracedProcess, subprocess.Popen[bytes]] | None = None
-        self._incarnation = self._pid_index = 0
+        self._incarnation = self._pid_index = self._log_bytes = self._input_latency_us = 0
         self.on_disk_call: DiskHandler | None = None
         self._threads_to_release: list[int] = []  # the held threads that are to continue, one in each step
         self._sites: HostSites | None = None
@@ -155,12 +157,13 @@ class Host:
             for refusal in self.refused_calls.values():
                 refusal.first_us = -SUSPECT_US
         self._incarnation += 1
-        self.has_disk_error = False
+        self.has_disk_error, self._program = False, argv[0] if argv else ""
         rng = self._streams.stream(f"virtual/process/{self.name}/{self._incarnation}")
         tracee = TracedProcess(self._tracer, self.clock, rng, self._streams, self._sockets)
         # The first incarnation's process IDs begin anywhere in `PIDS`. Each later one's begin one to two gaps further.
         self._pid_index += PID_GAP + below(rng, PID_GAP if self._incarnation > 1 else len(PIDS))
         last_pid = PIDS[self._pid_index % len(PIDS)]
+        self._input_latency_us = pick(rng, INPUT_LATENCIES_US)
         host_options = [] if argv else ["--container"]
         host_options += [
             "--host",
@@ -286,6 +289,9 @@ class Host:
                 self._scheduled_us.add(due_us)
                 self._loop.post(delay_us, self._on_due)
 
+    def _on_input(self) -> None:
+        self.wake(self._input_latency_us)
+
     def _on_due(self) -> None:
         self._scheduled_us.discard(self._loop.now_us)
         if self._due_us > self._loop.now_us:  # an obsolete timer: an earlier step has replaced this one
@@ -312,9 +318,14 @@ class Host:
         if reply.unavailable[0]:
             for name in call_name(reply.unavailable).splitlines():
                 self._note_unavailable(name)
-        self.on_output()
+        if reply.log_bytes != self._log_bytes:
+            self._log_bytes = reply.log_bytes
+            self.on_output()
         self.after_step()
         if reply.exit_status != RUNNING:
+            if reply.exec_errno:
+                with self._log.open("a", encoding="utf-8") as log:
+                    log.write(f"{self._program}: {os.strerror(reply.exec_errno)}\n")
             self._handle_exit(os.waitstatus_to_exitcode(reply.exit_status))
             return
         self.commands.after_step(reply.ended_command, reply.command_status)

@@ -58,7 +58,7 @@ from splitbrain.harness.sim.kernel.network import SimNetwork
 from splitbrain.harness.sim.properties import SDK_OUTPUT_VARIABLE
 from splitbrain.harness.systems.base import Service
 from splitbrain.harness.systems.node_commands import CommandResult
-from splitbrain.nemesis.linux import backend
+from splitbrain.nemesis.linux import backend, programs
 from splitbrain.nemesis.linux.damage import inflict
 from splitbrain.nemesis.linux.tracer import preload_of
 from splitbrain.nemesis.linux.tracer.control import Command
@@ -265,10 +265,14 @@ class VirtualMachines(Machines):
 
     async def start(self, node: str) -> None:
         view = self._file_view(node)
-        argv, variables = environment.node_launch(self._argv(sys.executable, node, DATA), view)
+        argv, variables, order = environment.node_launch(self._argv(sys.executable, node, DATA), view)
+        variables |= self.fuse.environment(DATA) | self._node_variables(node, DATA)
+        if order is not None and not environment.needs_launcher(order, self._data_of(node)):
+            programs.remove_empty_files(view.real_path(DATA / name) for name in order.remove_if_empty)
+            argv, variables = order.commands[0], variables | order.environment
         self.hosts[node].start(
             argv,
-            variables | self.fuse.environment(DATA) | self._node_variables(node, DATA),
+            variables,
             [*view.options(), *self._disk_options(node), "--directory", str(DATA)],
             on_site=self._on_site if self.site_listener else None,
         )
@@ -291,7 +295,8 @@ class VirtualMachines(Machines):
     def _command_beside(self, node: str, arguments: Sequence[str], timeout_s: float) -> Command:
         """Return a command that runs next to a node's server, with the same user, directory and variables."""
         argv = command_as_node(self._argv(sys.executable, node, DATA), arguments, timeout_s)
-        return Command(*environment.node_launch(argv, self._file_view(node)), str(DATA))
+        launch = environment.node_launch(argv, self._file_view(node))
+        return Command(launch.argv, launch.variables, str(DATA))
 
     async def read_assertions(self, node: str) -> bytes | None:
         return read_local_assertions(self._views[node].real_path(self._assertion_files[node]))

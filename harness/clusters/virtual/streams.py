@@ -126,5 +126,6 @@ class HostProcess:
         self._flush()
         while data := self._output.read(1 << 16):
             self.stdout.feed_data(data)
-            if len(data) > select.PIPE_BUF:  # the program may have been waiting for room in the pipe
-                self._host.wake(0)
+            if len(data) <= select.PIPE_BUF:
+                break
+            self._host.wake(0)  # the program may have been waiting for room in the pipe

@@ -22,6 +22,7 @@ follows one of the models of `nemesis.crash_model`.
 from __future__ import annotations
 
 import ctypes
+import errno
 import os
 import stat
 import time
@@ -185,7 +186,7 @@ class Journal:
         status = os.fstat(descriptor)
         cut_bytes = 0 if size is None else max(0, status.st_size - size)
         # Trailing zeros need not be kept: the undo extends the file to its old size, which fills it with zeros.
-        old = os.pread(descriptor, min(cut_bytes, PENDING_BYTES_MAX), size or 0).rstrip(b"\0")
+        old = _read_to_last_data(descriptor, size or 0, min(cut_bytes, PENDING_BYTES_MAX)).rstrip(b"\0")
         yield
         if (size := os.fstat(descriptor).st_size) != status.st_size:
             self._record(descriptor, Truncate(status.st_ino, size), _Undo(size, old, status.st_size))
@@ -489,6 +490,18 @@ class Journal:
 
 def _size_of(change: Change, undo: _Undo) -> int:
     return RECORD_BYTES + len(undo.data) + (len(change.data) if isinstance(change, Write) else 0)
+
+
+def _read_to_last_data(descriptor: int, start: int, size: int) -> bytes:
+    """Read a range of a file, except for a hole at its end. Logs are often preallocated."""
+    end = start
+    try:
+        while end < start + size:
+            end = os.lseek(descriptor, os.lseek(descriptor, end, os.SEEK_DATA), os.SEEK_HOLE)
+    except OSError as error:
+        if error.errno != errno.ENXIO:  # which means that no data follows
+            end = start + size
+    return os.pread(descriptor, min(size, end - start), start)
 
 
 def _roll_back(file: _DirtyFile, kept: list[Change]) -> None:

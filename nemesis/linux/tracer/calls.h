@@ -182,6 +182,7 @@ bool begin_disk_change(struct thread *thread);
 void end_disk_change(struct thread *thread, int64_t result);
 void report_creation(struct thread *thread, struct location at);
 bool sync_disk(struct thread *thread, int64_t *result);
+bool first_synced_file(struct thread *thread, char path[PATH_MAX]);
 void sync_mappings(struct thread *thread, int64_t *result);
 call_handler perform_mmap;
 

@@ -9,9 +9,6 @@
 #include <sys/mman.h>
 
 #define COMMANDS_MAX 256
-#ifndef SYS_close_range
-#define SYS_close_range 436
-#endif
 
 const char *command_directory;
 
@@ -21,6 +18,7 @@ static struct command {
   int status;
   bool is_process_one; /* Linux spares the first process of a container the signals that it does not handle */
 } commands[COMMANDS_MAX];
+static int ended_count; /* of those that are not reported yet */
 
 /* The command that is being started. In its file, each of these texts ends with a zero byte. */
 static struct {
@@ -112,19 +110,23 @@ void signal_command(int64_t number, int signal) {
 }
 
 void note_exit(pid_t pid, int status) {
-  for (struct command *one = commands; one < commands + COMMANDS_MAX; one++)
-    if (one->pid == pid) *one = (struct command){one->number, .status = status};
+  for (struct command *one = commands; one < commands + COMMANDS_MAX; one++) {
+    if (one->pid != pid) continue;
+    *one = (struct command){one->number, .status = status};
+    ended_count++;
+  }
 }
 
 /* A reply has room for one command that has ended, so it asks for another step. */
 void report_ended_command(void) {
   reply.ended_command = 0;
-  for (struct command *one = commands; command_directory != NULL && one < commands + COMMANDS_MAX; one++) {
+  for (struct command *one = commands; ended_count > 0 && one < commands + COMMANDS_MAX; one++) {
     if (one->number == 0 || one->pid != 0) continue;
     reply.ended_command = one->number;
     reply.command_status = one->status;
     reply.deadline_ns = clocks->now_ns;
     one->number = 0;
+    ended_count--;
     return;
   }
 }

@@ -6,7 +6,10 @@
 #include <string.h>
 #include <sys/time.h>
 
-#define WATCH_US 4000 /* how often a running thread is checked for an untraced blocking call, and for spinning */
+/* How often a running thread is checked for an untraced blocking call, and for spinning: at first, and once the
+ * program has done either. */
+#define WATCH_US 32000
+#define CLOSE_WATCH_US 4000
 #define CHANGES_BYTES_MAX 65536
 
 enum outgoing { REPLY, SOCKET_CALL, DEFERRED_CALL, SITE, STACK, DISK_CALL };
@@ -31,6 +34,7 @@ static char outgoing[DEFERRED_BYTES_MAX + 2 * CHUNK_BYTES];
 static size_t outgoing_size;
 
 static int control;
+static long watch_us = WATCH_US;
 static volatile sig_atomic_t is_watch_due;
 
 static void on_watch(int signal) {
@@ -40,10 +44,15 @@ static void on_watch(int signal) {
 
 /* Setting a timer is slow in a virtual machine, so it keeps running between steps that follow each other closely. */
 static void set_watch(bool is_wanted) {
-  static bool is_set;
-  long interval_us = is_wanted ? WATCH_US : 0;
-  if (is_set != is_wanted) setitimer(ITIMER_REAL, &(struct itimerval){{0, interval_us}, {0, interval_us}}, NULL);
-  is_set = is_wanted;
+  static long set_us;
+  long interval_us = is_wanted ? watch_us : 0;
+  if (set_us != interval_us) setitimer(ITIMER_REAL, &(struct itimerval){{0, interval_us}, {0, interval_us}}, NULL);
+  set_us = interval_us;
+}
+
+void watch_closely(void) {
+  watch_us = CLOSE_WATCH_US;
+  set_watch(true);
 }
 
 void open_control(int descriptor) {

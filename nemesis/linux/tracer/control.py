@@ -27,21 +27,19 @@ import msgspec
 WAIT_US = 50_000  # the interval at which `Control.step` calls `on_wait`
 CHUNK_BYTES = 65_536  # the most data in one socket call
 DEFERRED_BYTES_MAX = 16_384  # the most bytes of deferred calls in one message
-PREVIEW_BYTES_MAX = 4096  # the most of a socket's input that the tracer gets before the program asks for it
+PREVIEW_BYTES_MAX = 60_000  # the most of a socket's input that the tracer gets before the program asks for it
 CHANGES_BYTES_MAX = 65_536  # the most bytes of changes in one message
 MESSAGE_BYTES_MAX = DEFERRED_BYTES_MAX + 2 * CHUNK_BYTES
 NEVER_NS = 1 << 62  # as `Reply.deadline_ns`: no timeout is pending
 RUNNING = -1  # as `Reply.exit_status`: the program has not exited
 # Flags in the state of a socket, beside its poll events; see `sockets.h`.
-IS_STEADY = 0x1000  # it is connected to another host, and has room for `DEFERRED_BYTES_MAX` of output
-IS_EMPTY = 0x4000  # a receive would wait, without a timeout
-LINGERS = 0x8000  # a close may wait
+IS_EMPTY, LINGERS, IS_REMOTE, IS_STEADY, IS_AT_END, LISTENS = (1 << bit for bit in range(16, 22))
 #: One change: the inode of a socket, its state, its new poll events, and the size of the input that follows.
-CHANGE = struct.Struct("=IHHI")
+CHANGE = struct.Struct("=IIHH")
 #: A message to the tracer: the size of its changes, whether more changes follow, and seven fields of request or result.
 _HEADER = struct.Struct("=9q")
 # The items in a message from the tracer. Each begins with its type, in 8 bytes that these layouts skip.
-_REPLY = struct.Struct("=8x7q64s256s")
+_REPLY = struct.Struct("=8x8q64s256s")
 _SOCKET_CALL = struct.Struct("=8x9q")
 _SITE = struct.Struct("=8x3q")
 _DISK_CALL = struct.Struct("=8x4q16s")
@@ -58,7 +56,7 @@ class Action(enum.IntEnum):
     REPORT_STACKS = 2  # of all threads
 
 
-class Reply(NamedTuple):
+class Reply(msgspec.Struct, gc=False):
     """The state of a program after a step; this is `struct reply`.
 
     Attributes:
@@ -68,6 +66,7 @@ class Reply(NamedTuple):
         connections: how often it has connected a real socket, whose other end does not run on virtual time.
         preemptions: how often a thread was switched at a point that the seed did not determine.
         ended_command, command_status: the number of a `Command` that has ended (or 0), and its exit status.
+        log_bytes: on a host, the size of its output so far.
         unsupported: the name of a call that cannot be simulated.
         unavailable: a line for each call that failed in this step as on a kernel without it.
     """
@@ -79,6 +78,7 @@ class Reply(NamedTuple):
     preemptions: int
     ended_command: int
     command_status: int
+    log_bytes: int
     unsupported: bytes
     unavailable: bytes
 
@@ -112,6 +112,7 @@ class SocketCall(msgspec.Struct, gc=False):
         address: a `sockaddr`.
         control: the control messages of a send.
         payload: the data of a send, or the value of an option.
+        is_deferred: the tracer has already completed it.
     """
 
     operation: int
@@ -123,6 +124,7 @@ class SocketCall(msgspec.Struct, gc=False):
     address: bytes
     control: bytes
     payload: bytes
+    is_deferred: bool = False
 
 
 class SocketResult(msgspec.Struct, gc=False):
@@ -159,7 +161,7 @@ def call_name(field: bytes) -> str:
     return field.partition(b"\0")[0].decode()
 
 
-class SiteCall(NamedTuple):
+class SiteCall(msgspec.Struct, gc=False):
     """A call with an effect outside its process, which a thread is about to make; this is `struct site`.
 
     Attributes:
@@ -318,7 +320,7 @@ class Control:
         while (kind := message[at]) == _IS_DEFERRED_CALL:
             _, at = self._perform(message, at)
         if kind == _IS_REPLY:
-            return Reply._make(_REPLY.unpack_from(message, at))
+            return Reply(*_REPLY.unpack_from(message, at))
         if kind == _IS_SOCKET_CALL:
             result, _ = self._perform(message, at)
         elif kind == _IS_DISK_CALL:
@@ -335,6 +337,7 @@ class Control:
     def _perform(self, message: bytes, at: int) -> tuple[SocketResult, int]:
         """Perform the socket call at the offset `at` of a message; return its result and the next item's offset."""
         assert self._sockets is not None, "only a host has simulated sockets"
+        kind = message[at]
         (
             operation,
             inode,
@@ -349,17 +352,12 @@ class Control:
         at += _SOCKET_CALL.size
         control_at = at + address_size
         payload_at = control_at + control_size
-        parts = (
-            message[at:control_at],
-            message[control_at:payload_at],
-            message[payload_at : payload_at + payload_size],
-        )
-        return (
-            self._sockets.perform(
-                SocketCall(operation, inode, first, second, done_bytes, control_space, *parts)
-            ),
-            payload_at + payload_size,
-        )
+        end = payload_at + payload_size
+        call = SocketCall(
+            operation, inode, first, second, done_bytes, control_space,
+            message[at:control_at], message[control_at:payload_at], message[payload_at:end], kind == _IS_DEFERRED_CALL,
+        )  # fmt: skip
+        return self._sockets.perform(call), end
 
     def _report_disk_call(self, item: bytes) -> SocketResult:
         assert self.on_disk_call is not None, "the tracer was asked for them"
@@ -373,7 +371,8 @@ class Control:
         """Pass on a site or a stack. Return whether to hold a thread at the site."""
         if item[0] == _IS_SITE:
             assert self.sites is not None, "the tracer was asked for sites"
-            return self.sites.visit(SiteCall._make((*_SITE.unpack_from(item), item[_SITE.size :])))
+            tid, callers, inode = _SITE.unpack_from(item)
+            return self.sites.visit(SiteCall(tid, callers, inode, item[_SITE.size :]))
         reason, *registers, size = _STACK.unpack_from(item)
         end = _STACK.size + size
         stack = Stack._make((*registers, item[_STACK.size : end], item[end:]))

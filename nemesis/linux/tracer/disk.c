@@ -138,6 +138,9 @@ static void cut_write(struct thread *thread, uint64_t size) {
 bool begin_disk_change(struct thread *thread) {
   const char *effect = has_disk() && !thread->call.is_retry ? effect_of(thread) : NULL;
   if (effect == NULL || strcmp(effect, "sync") == 0) return false;
+  struct stat file;
+  if (strcmp(effect, "write") == 0 && stat_descriptor(thread, arg(thread, 1), &file) && !S_ISREG(file.st_mode))
+    return false;
   struct disk_call call = {0};
   if (!describe_change(thread, effect, &call)) return false;
   int64_t result = consult(thread, &call);

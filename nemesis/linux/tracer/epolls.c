@@ -28,7 +28,7 @@ struct interest {
 
 static struct interest *by_eventfd[INTERESTS_MAX];
 
-static uint32_t requested(const struct interest *interest, uint16_t events) {
+static uint32_t requested(const struct interest *interest, uint32_t events) {
   return events & (interest->request.events | EPOLLERR | EPOLLHUP) & ~SOCKET_FLAGS;
 }
 
@@ -111,10 +111,9 @@ static int control_entry(struct thread *thread, int epoll) {
 void perform_epoll_ctl(struct thread *thread) {
   thread->call.is_file_access = !find_socket(thread, arg(thread, 3)); /* Go tries to add every file that it opens */
   if (thread->call.is_file_access) return;
-  int epoll = copy_descriptor(thread, arg(thread, 1));
-  if (epoll < 0) return complete_call(thread, -EBADF);
-  complete_call(thread, control_entry(thread, epoll));
-  close(epoll);
+  struct duplicate *epoll = share_descriptor(thread, arg(thread, 1));
+  complete_call(thread, epoll != NULL ? control_entry(thread, epoll->copy) : -EBADF);
+  release_duplicate(epoll);
 }
 
 static struct epoll_event events[EVENTS_MAX];
@@ -139,7 +138,7 @@ enum wait await_epoll(struct thread *thread) {
   collect_closed_sockets();
   const struct watch *epoll = signalfd_pending(thread) == 0 ? watch(thread, arg(thread, 1), POLLIN) : NULL;
   if (epoll == NULL) return WAIT_IN_KERNEL;
-  int count = epoll_wait(epoll->copy, events, space < EVENTS_MAX ? space : EVENTS_MAX, 0);
+  int count = epoll_wait(epoll->duplicate->copy, events, space < EVENTS_MAX ? space : EVENTS_MAX, 0);
   if (count == 0) return park(thread);
   complete_call(thread, count < 0 ? -errno : return_events(thread, count));
   return WAIT_OVER;

@@ -13,7 +13,8 @@
 static int poll_descriptor(struct thread *thread, int descriptor, short events, uint64_t pending_signals) {
   const struct watch *watched = watch(thread, descriptor, events | POLLNVAL);
   if (watched == NULL) return errno == EBADF ? POLLNVAL : OUT_OF_REACH;
-  if (pending_signals != 0 && pending_signals & descriptor_field(watched->copy, "sigmask:", 16)) return events & POLLIN;
+  if (pending_signals != 0 && pending_signals & descriptor_field(watched->duplicate->copy, "sigmask:", 16))
+    return events & POLLIN;
   return ready_events(watched);
 }
 

@@ -49,6 +49,7 @@ static void forget(struct thread *thread) {
   if (current == thread) current = NULL;
   if (thread->tid == thread->pid) {
     forget_timers(thread->pid, false);
+    evict_descriptors_of(thread->pid);
     expect_signal(0, SIGCHLD);
   }
   remove_thread(thread);
@@ -114,6 +115,7 @@ static void on_exec(struct thread *thread) {
   struct thread *caller = find_thread(event_tid(thread->tid)); /* any thread that calls exec becomes the main thread */
   if (caller != NULL && caller != thread) forget(caller);
   clear_call(thread);
+  evict_descriptors_of(thread->pid);
   forget_timers(thread->pid, true);
   reset_identity_at_exec(&thread->identity);
   thread->deadline_ns = NEVER;
@@ -274,6 +276,7 @@ static void adopt_untraced_call(void) {
 
 static void preempt_current(void) {
   reply.preemptions++;
+  watch_closely();
   stop_current();
   if (current == NULL || current->state != READY || current->call.is_pending) return;
   current->is_spinning = true;
@@ -285,6 +288,7 @@ static void preempt_if_waiting(void) {
   stop_current();
   if (current == NULL || current->state != READY || !current->is_interrupted) return;
   if (sample_spin(current)) {
+    watch_closely();
     throttle(current, SPIN_PAUSE_NS);
     extend_spin_pause(current);
   } else {
@@ -308,6 +312,7 @@ static void await_stop(void) {
     if (handle_event(current->tid, 0)) continue;
     char state = kernel_state(current);
     if (state == 'D' && reap_dead()) continue;
+    if (state == 'S' || state == 'Z') watch_closely();
     bool is_first = first_ticks < 0;
     if (is_first) first_ticks = cpu_ticks(current);
     if (state == 'Z' && current->tid == current->pid) {
@@ -339,6 +344,7 @@ static void run(struct thread *thread) {
       if (!call->is_file_access) is_last_turn = clocks->now_ns > step_end_ns || draw_choice(SWITCH_ODDS) == 0;
       if (thread->state != READY) return;
     }
+    if (call->closes_descriptors) evict_closing_descriptors(thread);
     long signal = thread->pending_signal;
     thread->pending_signal = 0;
     thread->state = call->is_in_kernel && !call->is_prompt ? IN_KERNEL : RUNNING;
@@ -387,7 +393,6 @@ static void expire(struct thread *thread) {
 /* Runs one thread, or expires one timeout that is due by `horizon_ns`; returns whether there was any. */
 static bool advance(int64_t horizon_ns) {
   settle();
-  if (ready_count() == 0) expect_close();
   collect_closed_sockets();
   continue_suspended();
   if (clocks->now_ns > step_end_ns || reply.unsupported[0] != '\0') {
@@ -446,6 +451,7 @@ void step(const struct request *request) {
   while (next_timer_ns() < request->monotonic_ns) fire_next_timer(); /* the kernel's timers ran during a pause */
   while (advance(request->monotonic_ns + LEAD_NS)) {}
   report_ended_command();
+  if (is_host) reply.log_bytes = lseek(STDERR_FILENO, 0, SEEK_END);
 }
 
 /* No thread gets further than the end of its call, and a pending call is not made. */

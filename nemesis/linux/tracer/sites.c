@@ -14,8 +14,6 @@
 
 bool has_sites;
 
-bool first_synced_file(struct thread *thread, char path[PATH_MAX]); /* disk.c */
-
 /* Returns what a call does to its file or socket, or NULL if it changes nothing. */
 const char *effect_of(struct thread *thread) {
   const struct call_type *type = thread->call.type;
@@ -76,14 +74,34 @@ static bool add_targets(struct site *site, struct thread *thread) {
 
 static bool is_fixed_code(uint64_t address) { return address >= FIXED_CODE_START && address < FIXED_CODE_END; }
 
+struct frame {
+  uint64_t next, caller;
+};
+
+/* The rest of one page of a stack, which usually holds several frames. */
+struct stack_part {
+  uint64_t start, size;
+  char bytes[PAGE_SIZE + sizeof(struct frame)];
+};
+
+static bool read_next_frame(pid_t tid, struct stack_part *part, struct frame *frame) {
+  uint64_t address = frame->next;
+  if (part->size == 0 || address - part->start > part->size - sizeof *frame) {
+    part->start = address;
+    part->size = sizeof *frame + -(address + sizeof *frame) % PAGE_SIZE;
+    if (!read_memory(tid, address, part->bytes, part->size)) return false;
+  }
+  memcpy(frame, part->bytes + (address - part->start), sizeof *frame);
+  return true;
+}
+
 static uint64_t digest_of_callers(const struct thread *thread) {
-  struct {
-    uint64_t next, caller;
-  } frame = {thread->call.regs.rbp, thread->call.regs.rip};
-  uint64_t callers[FRAMES_MAX], count = 0;
+  static struct stack_part part;
+  struct frame frame = {thread->call.regs.rbp, thread->call.regs.rip};
+  uint64_t callers[FRAMES_MAX], count = part.size = 0;
   while (count < FRAMES_MAX && is_fixed_code(frame.caller)) {
     callers[count++] = frame.caller;
-    if (!read_memory(thread->tid, frame.next, &frame, sizeof frame)) break;
+    if (!read_next_frame(thread->tid, &part, &frame)) break;
   }
   return count > 2 ? hash(callers, count * sizeof *callers) : 0;
 }

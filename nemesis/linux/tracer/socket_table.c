@@ -31,16 +31,16 @@ static struct socket **link_of(uint32_t inode) {
 /* Makes a new Unix socket of the program a placeholder. */
 struct socket *add_socket(struct thread *thread, int descriptor) {
   static uint64_t serial;
-  struct stat file;
-  int copy = copy_descriptor(thread, descriptor);
-  if (copy < 0 || fstat(copy, &file) != 0) fail("reach a socket with pidfd_getfd, which needs Linux 5.6");
+  struct duplicate *placeholder = share_descriptor(thread, descriptor);
+  if (placeholder == NULL) fail("reach a socket with pidfd_getfd, which needs Linux 5.6");
   struct socket *socket = malloc(sizeof *socket);
   errno = EMFILE;
   if (socket == NULL || ++socket_count > SOCKETS_MAX ||
-      connect(copy, (const void *)&listener_name, sizeof listener_name) != 0)
+      connect(placeholder->copy, (const void *)&listener_name, sizeof listener_name) != 0)
     fail("follow more sockets");
-  close(copy);
-  *socket = (struct socket){.inode = file.st_ino, .serial = serial++, .our_end = accept(listener, NULL, NULL)};
+  *socket =
+      (struct socket){.inode = placeholder->file.st_ino, .serial = serial++, .our_end = accept(listener, NULL, NULL)};
+  release_duplicate(placeholder);
   if (socket->our_end < 0 ||
       epoll_ctl(hangups, EPOLL_CTL_ADD, socket->our_end, &(struct epoll_event){.data.ptr = socket}) != 0)
     fail("follow more sockets");
@@ -51,37 +51,36 @@ struct socket *socket_of(const struct stat *file) {
   return S_ISSOCK(file->st_mode) ? *link_of(file->st_ino) : NULL;
 }
 
-struct socket *socket_of_copy(int copy) {
-  struct stat file;
-  return socket_count > 0 && fstat(copy, &file) == 0 ? socket_of(&file) : NULL;
-}
-
-/* Makes a socket that of the thread's call, which takes over the copy. Earlier closes take effect first. */
-void hold_socket(struct thread *thread, struct socket *socket, int copy) {
-  thread->call.socket = socket;
-  thread->call.socket_copy = copy;
+/* Makes a socket that of the thread's call, which takes over the duplicate. Earlier closes take effect first. */
+void hold_socket(struct thread *thread, struct duplicate *duplicate) {
+  thread->call.socket = socket_of(&duplicate->file);
+  thread->call.duplicate = duplicate;
   collect_closed_sockets();
 }
 
 /* Returns whether a descriptor is a simulated socket, and if so holds it. */
 bool find_socket(struct thread *thread, int descriptor) {
   if (thread->call.socket != NULL) return true;
-  int copy = socket_count > 0 ? copy_descriptor(thread, descriptor) : -1;
-  if (copy < 0) return false;
-  struct socket *socket = socket_of_copy(copy);
-  if (socket != NULL) hold_socket(thread, socket, copy);
-  else close(copy);
-  return socket != NULL;
+  struct duplicate *duplicate = socket_count > 0 ? share_descriptor(thread, descriptor) : NULL;
+  if (duplicate != NULL && socket_of(&duplicate->file) != NULL) hold_socket(thread, duplicate);
+  else release_duplicate(duplicate);
+  return thread->call.socket != NULL;
 }
 
 void release_socket(struct thread *thread) {
-  if (thread->call.socket != NULL) close(thread->call.socket_copy);
+  if (thread->call.socket != NULL) release_duplicate(thread->call.duplicate);
   thread->call.socket = NULL;
 }
 
-static void set_state(struct socket *socket, uint16_t state) {
+static void set_state(struct socket *socket, uint32_t state) {
   lingering_count += !!(state & SOCKET_LINGERS) - !!(socket->state & SOCKET_LINGERS);
   socket->state = state;
+}
+
+static void set_preview(struct socket *socket, const char *preview, size_t size) {
+  if ((socket->unread_size = size) == 0) return;
+  if ((socket->preview = realloc(socket->preview, size)) == NULL) fail("follow more sockets");
+  socket->unread = memcpy(socket->preview, preview, size);
 }
 
 /* The only change of a closed socket is the end of its lingering. */
@@ -89,7 +88,7 @@ void apply_change(const struct socket_change *change, const char *preview) {
   struct socket *socket = *link_of(change->inode);
   if (socket != NULL) {
     set_state(socket, change->state);
-    socket->unread = memcpy(socket->preview, preview, socket->unread_size = change->preview_size);
+    set_preview(socket, preview, change->preview_size);
     update_interests(socket, change->edges);
   }
   for (int i = 0; i < thread_count && change->edges != 0; i++) {
@@ -101,14 +100,15 @@ void apply_change(const struct socket_change *change, const char *preview) {
 
 static void remove_socket(struct socket *socket) {
   uint32_t inode = socket->inode;
-  bool is_steady = socket->state & SOCKET_IS_STEADY;
+  bool can_defer = socket->state & SOCKET_IS_REMOTE && !(socket->state & SOCKET_LINGERS);
   *link_of(inode) = socket->next;
   socket_count--;
   set_state(socket, 0);
   remove_interests(socket);
   close(socket->our_end);
+  free(socket->preview);
   free(socket);
-  if (is_steady && defer_call(inode, (struct socket_call){.operation = CLOSE})) return;
+  if (can_defer && defer_call(inode, (struct socket_call){.operation = CLOSE})) return;
   int64_t linger_ns = call_simulator(inode, (struct socket_call){.operation = CLOSE}).timeout_ns;
   for (int i = 0; i < thread_count && linger_ns > 0; i++)
     if (threads[i]->call.lingering == inode) throttle(threads[i], linger_ns);
@@ -120,13 +120,10 @@ static int by_serial(const void *left, const void *right) {
   return (first->serial > second->serial) - (first->serial < second->serial);
 }
 
-/* Notes that a descriptor is being closed. Any other close is noticed when the program is idle. */
+/* Notes that a socket may be losing its last descriptor. */
 void expect_close(void) { may_have_closed = true; }
 
-void perform_dup(struct thread *thread) {
-  thread->call.is_file_access = true;
-  expect_close();
-}
+void perform_closing(struct thread *thread) { thread->call.is_file_access = thread->call.closes_descriptors = true; }
 
 /* Reports the sockets without any descriptor to the simulator. Dying processes close theirs in no fixed order. */
 void collect_closed_sockets(void) {
@@ -147,7 +144,7 @@ void perform_close(struct thread *thread) {
   struct call *call = &thread->call;
   collect_closed_sockets();
   call->is_file_access = lingering_count == 0 || !find_socket(thread, arg(thread, 1));
-  expect_close();
+  call->closes_descriptors = true;
   if (call->is_file_access) return;
   call->lingering = call->socket->inode;
   release_socket(thread);

@@ -9,6 +9,7 @@ static struct socket_result failure(int error) { return (struct socket_result){.
 static struct socket_result transfer_part(struct thread *thread, struct socket_call call) {
   struct socket *socket = thread->call.socket;
   bool is_plain = !(call.first & ~(MSG_DONTWAIT | MSG_NOSIGNAL)) && call.done_bytes == 0;
+  if (is_plain && call.operation == RECEIVE && socket->state & SOCKET_IS_AT_END) return (struct socket_result){0};
   bool is_known = is_plain && (call.operation == SEND ? socket->state & SOCKET_IS_STEADY : socket->unread_size > 0);
   if (!is_known || !defer_call(socket->inode, call)) return forward(thread, call);
   if (call.operation == SEND) return (struct socket_result){.value = call.payload.iov_len};
@@ -124,7 +125,8 @@ static void transfer_messages(struct thread *thread, int flags) {
 void transfer_on_socket(struct thread *thread) {
   const struct call_type *type = thread->call.type;
   int flags = arg(thread, type->flags) | (arg(thread, type->file_flags) & RWF_NOWAIT ? MSG_DONTWAIT : 0);
-  if (!thread->call.is_retry && is_nonblocking(thread->call.socket_copy)) flags |= MSG_DONTWAIT;
+  bool can_ask_later = thread->call.socket->state & SOCKET_IS_STEADY; /* in `await_socket`, which is seldom reached */
+  if (!can_ask_later && !thread->call.is_retry && is_nonblocking(thread->call.duplicate->copy)) flags |= MSG_DONTWAIT;
   if (type->layout == MESSAGES) transfer_messages(thread, flags);
   else finish_transfer(thread, transfer_message(thread, flags), flags);
 }

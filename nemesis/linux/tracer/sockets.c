@@ -6,10 +6,13 @@
 #include <linux/netlink.h>
 #include <linux/sockios.h>
 #include <netinet/in.h>
+#include <netinet/tcp.h>
+#include <string.h>
 #include <sys/ioctl.h>
 
 #define TYPE_FLAGS (SOCK_NONBLOCK | SOCK_CLOEXEC)
 #define OPTION_BYTES_MAX 256
+#define KEEPALIVE_S_MAX 32767
 
 /* Passes a call on the socket that the thread holds to the simulator. */
 struct socket_result forward(struct thread *thread, struct socket_call call) {
@@ -54,7 +57,7 @@ bool wait_or_interrupt(struct thread *thread) {
 /* Likewise, until the next event of the call's socket, if that is a blocking one. A timeout of 0 is none. */
 bool await_socket(struct thread *thread, int64_t timeout_ns) {
   if (!thread->call.is_retry) {
-    if (is_nonblocking(thread->call.socket_copy)) return false;
+    if (is_nonblocking(thread->call.duplicate->copy)) return false;
     if (timeout_ns > 0) set_deadline(thread, clocks->now_ns + timeout_ns);
   }
   return wait_or_interrupt(thread);
@@ -63,17 +66,22 @@ bool await_socket(struct thread *thread, int64_t timeout_ns) {
 /* -- new sockets -------------------------------------------------------------------------------------------------- */
 
 static void create_placeholder(struct thread *thread, int flags, leave_handler *on_leave) {
-  replace_call(thread, SYS_socket);
-  replace_arg(thread, 1, AF_UNIX);
-  replace_arg(thread, 2, SOCK_STREAM | (flags & TYPE_FLAGS));
-  replace_arg(thread, 3, 0);
+  registers regs = thread->call.regs;
+  regs.orig_rax = SYS_socket;
+  *argument(&regs, 1) = AF_UNIX;
+  *argument(&regs, 2) = SOCK_STREAM | (flags & TYPE_FLAGS);
+  *argument(&regs, 3) = 0;
+  trace(PTRACE_SETREGS, thread->tid, 0, &regs);
   stop_after_call(thread, on_leave);
 }
 
 static int64_t leave_socket(struct thread *thread, int64_t result) {
   int family = arg(thread, 1), type = arg(thread, 2) & ~TYPE_FLAGS;
-  if (result >= 0)
-    call_simulator(add_socket(thread, result)->inode, (struct socket_call){OPEN, .first = family, .second = type});
+  if (result < 0) return result;
+  struct socket *socket = add_socket(thread, result);
+  struct socket_call call = {OPEN, .first = family, .second = type};
+  if (type == SOCK_STREAM && defer_call(socket->inode, call)) socket->state = NEW_STREAM_STATE;
+  else call_simulator(socket->inode, call);
   return result;
 }
 
@@ -113,7 +121,9 @@ void perform_accept(struct thread *thread) {
     close(copy);
     return;
   }
-  struct socket_result queued = forward(thread, (struct socket_call){.operation = ACCEPT});
+  uint32_t state = thread->call.socket->state;
+  struct socket_result queued = {.value = state & POLLIN ? 0 : -EAGAIN};
+  if (!(state & SOCKET_LISTENS)) queued = forward(thread, (struct socket_call){.operation = ACCEPT});
   if (queued.value == 0) create_placeholder(thread, flags, leave_accept);
   else finish_transfer(thread, queued, 0);
 }
@@ -140,7 +150,7 @@ static int64_t count_connection(struct thread *thread, int64_t result) {
 
 void perform_connect(struct thread *thread) {
   if (!find_socket(thread, arg(thread, 1))) return block_in_kernel(thread, count_connection);
-  bool is_blocking = !is_nonblocking(thread->call.socket_copy);
+  bool is_blocking = !is_nonblocking(thread->call.duplicate->copy);
   struct socket_result result = forward_with_address(
       thread, (struct socket_call){CONNECT, .first = is_blocking, .second = thread->call.is_retry});
   if ((result.value == -EINPROGRESS || result.value == -EALREADY) && await_socket(thread, result.timeout_ns)) return;
@@ -178,10 +188,21 @@ void perform_getsockopt(struct thread *thread) {
     return;
   }
   if (!read_memory(thread->tid, size_address, &space, sizeof space)) return complete_call(thread, -EFAULT);
-  struct socket_result option = forward(thread, (struct socket_call){GET_OPTION, .first = level, .second = name});
+  struct socket_result option = {.payload = {&(int){0}, sizeof(int)}};
+  if (level != SOL_SOCKET || name != SO_ERROR || !(thread->call.socket->state & SOCKET_IS_STEADY))
+    option = forward(thread, (struct socket_call){GET_OPTION, .first = level, .second = name});
   if (option.payload.iov_len > space) option.payload.iov_len = space;
   complete_call(thread,
                 option.value < 0 ? option.value : write_address(thread->tid, output, size_address, option.payload));
+}
+
+/* Runtimes set these on every connection. They succeed, and leave its state as it is. */
+static bool is_routine_option(const struct socket_call *call) {
+  int value = 0, level = call->first, name = call->second;
+  if (call->payload.iov_len == sizeof value) memcpy(&value, call->payload.iov_base, sizeof value);
+  if (value < 1 || value > KEEPALIVE_S_MAX) return false;
+  if (level == SOL_SOCKET) return name == SO_KEEPALIVE;
+  return level == IPPROTO_TCP && (name == TCP_NODELAY || name == TCP_KEEPIDLE || name == TCP_KEEPINTVL);
 }
 
 void perform_setsockopt(struct thread *thread) {
@@ -190,7 +211,10 @@ void perform_setsockopt(struct thread *thread) {
   if (!find_socket(thread, descriptor)) return;
   struct socket_call call = {SET_OPTION, .first = level, .second = name, .payload = {value, sizeof value}};
   int error = read_input(thread->tid, arg(thread, 4), size < OPTION_BYTES_MAX ? size : OPTION_BYTES_MAX, &call.payload);
-  complete_call(thread, error != 0 ? error : forward(thread, call).value);
+  const struct socket *socket = thread->call.socket;
+  if (error == 0 && !(socket->state & SOCKET_IS_STEADY && is_routine_option(&call) && defer_call(socket->inode, call)))
+    error = forward(thread, call).value;
+  complete_call(thread, error);
 }
 
 void perform_ioctl(struct thread *thread) {

@@ -7,8 +7,9 @@
  * Every message from the simulator lists the sockets whose state has changed. That lets the tracer answer poll, select
  * and epoll by itself.
  *
- * A switch to the simulator costs more than all the rest of a call. So the tracer itself completes a short send on a
- * steady socket, and a receive of input that it has a copy of. It reports them in order with its next message.
+ * A switch to the simulator costs more than all the rest of a call. So the tracer itself completes a call whose
+ * result follows from that state, such as a short send on a steady socket, or a receive of input that it has a copy of.
+ * It reports those with an effect in order, with its next message.
  */
 #pragma once
 #include "calls.h"
@@ -18,12 +19,15 @@
 #define ADDRESS_BYTES_MAX 128
 
 /* The state of a socket is its poll events, and these. */
-#define SOCKET_IS_EMPTY 0x4000  /* a receive would wait, without a timeout */
-#define SOCKET_LINGERS 0x8000   /* a close may wait */
-#define SOCKET_IS_STEADY 0x1000 /* it is connected to another host, and has room for DEFERRED_BYTES_MAX */
-#define SOCKET_FLAGS (SOCKET_IS_EMPTY | SOCKET_LINGERS | SOCKET_IS_STEADY)
+#define SOCKET_IS_EMPTY 0x10000   /* a receive would wait, without a timeout */
+#define SOCKET_LINGERS 0x20000    /* a close may wait */
+#define SOCKET_IS_REMOTE 0x40000  /* its peer is on another host, so a close changes no other socket here */
+#define SOCKET_IS_STEADY 0x80000  /* it is also connected, has no error, and has room for DEFERRED_BYTES_MAX */
+#define SOCKET_IS_AT_END 0x100000 /* a receive would return 0 */
+#define SOCKET_LISTENS 0x200000   /* with no timeout for an accept */
+#define SOCKET_FLAGS 0xffff0000
+#define NEW_STREAM_STATE (POLLOUT | POLLWRNORM | POLLHUP)
 #define DEFERRED_BYTES_MAX 16384
-#define PREVIEW_BYTES_MAX 4096
 
 enum operation {
   OPEN,
@@ -46,19 +50,19 @@ struct socket {
   uint32_t inode;  /* of the placeholder; the simulator knows the socket by it */
   uint64_t serial; /* unlike the inode, it is the same in every run */
   int our_end;
-  uint16_t state;
+  uint32_t state;
   struct interest *interests;
   struct socket *next; /* in its bucket */
   char *unread;        /* may point to a copy of all its input */
   size_t unread_size;
-  char preview[PREVIEW_BYTES_MAX];
+  char *preview; /* the memory of that copy */
 };
 
 struct socket_change {
   uint32_t inode;
-  uint16_t state;
+  uint32_t state;
   uint16_t edges;        /* the events that have occurred anew */
-  uint32_t preview_size; /* of the data that follows */
+  uint16_t preview_size; /* of the data that follows */
 };
 
 /* control.py explains the fields of these two. */
@@ -83,14 +87,13 @@ bool defer_call(uint32_t inode, struct socket_call call);
 void open_socket_table(void);
 struct socket *add_socket(struct thread *thread, int descriptor);
 struct socket *socket_of(const struct stat *file);
-struct socket *socket_of_copy(int copy);
-void hold_socket(struct thread *thread, struct socket *socket, int copy);
+void hold_socket(struct thread *thread, struct duplicate *duplicate);
 bool find_socket(struct thread *thread, int descriptor);
 void release_socket(struct thread *thread);
 void apply_change(const struct socket_change *change, const char *preview);
 void collect_closed_sockets(void);
 void expect_close(void);
-call_handler perform_close, perform_dup;
+call_handler perform_close, perform_closing;
 
 /* sockets.c */
 struct socket_result forward(struct thread *thread, struct socket_call call);

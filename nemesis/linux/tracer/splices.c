@@ -47,12 +47,13 @@ static struct socket_result send_file(struct thread *thread, int file) {
 }
 
 void perform_sendfile(struct thread *thread) {
-  int output = arg(thread, 1), input = copy_descriptor(thread, arg(thread, 2));
-  if (input < 0) return;
-  if (socket_of_copy(input) != NULL) complete_call(thread, -EINVAL); /* as before Linux 5.12 */
-  else if (find_socket(thread, output)) finish_transfer(thread, send_file(thread, input), 0);
+  int output = arg(thread, 1);
+  struct duplicate *input = share_descriptor(thread, arg(thread, 2));
+  if (input == NULL) return;
+  if (socket_of(&input->file) != NULL) complete_call(thread, -EINVAL); /* as before Linux 5.12 */
+  else if (find_socket(thread, output)) finish_transfer(thread, send_file(thread, input->copy), 0);
   else leave_to_kernel(thread, output);
-  close(input);
+  release_duplicate(input);
 }
 
 /* A splice looks at its input, and consumes only what the output has taken. `staging` is an empty pipe of the tracer,
@@ -84,15 +85,16 @@ void perform_splice(struct thread *thread) {
   bool is_send = find_socket(thread, output);
   if (!is_send && !find_socket(thread, input)) return leave_to_kernel(thread, output);
   const struct watch *pipe = watch(thread, is_send ? input : output, is_send ? POLLIN | POLLHUP : POLLOUT | POLLERR);
-  if (pipe == NULL || size == 0 || has_offset || fcntl(pipe->copy, F_GETPIPE_SZ) < 0)
+  if (pipe == NULL || size == 0 || has_offset || fcntl(pipe->duplicate->copy, F_GETPIPE_SZ) < 0)
     return unpark(thread); /* the kernel moves nothing */
   if (ready_events(pipe) == 0) {
-    if (!(flags & SPLICE_F_NONBLOCK) && !is_nonblocking(pipe->copy) && wait_or_interrupt(thread)) return;
+    if (!(flags & SPLICE_F_NONBLOCK) && !is_nonblocking(pipe->duplicate->copy) && wait_or_interrupt(thread)) return;
     unpark(thread);
     return finish_transfer(thread, (struct socket_result){.value = -EAGAIN}, MSG_DONTWAIT);
   }
   if (pipe2(staging, O_NONBLOCK) != 0) fail("create a pipe");
-  struct socket_result result = (is_send ? splice_to_socket : splice_from_socket)(thread, pipe->copy, staging, size);
+  struct socket_result result =
+      (is_send ? splice_to_socket : splice_from_socket)(thread, pipe->duplicate->copy, staging, size);
   close(staging[0]);
   close(staging[1]);
   unpark(thread);

@@ -139,19 +139,3 @@ uint64_t descriptor_field(int copy, const char *label, int base) {
   snprintf(path, sizeof path, "/proc/self/fdinfo/%d", copy);
   return number_after(read_text(path), label, base);
 }
-
-/* Returns a duplicate of a thread's descriptor, or -1. That needs Linux 5.6, and containers may forbid it. */
-int copy_descriptor(struct thread *thread, int descriptor) {
-  if (thread->pid_fd < 0 && (thread->pid_fd = syscall(SYS_pidfd_open, thread->pid, 0)) < 0) return -1;
-  int copy = syscall(SYS_pidfd_getfd, thread->pid_fd, descriptor, 0);
-  if (copy >= 0 || errno != ESRCH) return copy;
-  close(thread->pid_fd); /* the main thread has ended; Linux 6.9 can open any other */
-  thread->pid_fd = syscall(SYS_pidfd_open, thread->tid, O_EXCL /* PIDFD_THREAD */);
-  return syscall(SYS_pidfd_getfd, thread->pid_fd, descriptor, 0);
-}
-
-bool stat_descriptor(const struct thread *thread, int descriptor, struct stat *status) {
-  char path[64];
-  snprintf(path, sizeof path, "/proc/%d/fd/%d", thread->tid, descriptor);
-  return stat(path, status) == 0;
-}

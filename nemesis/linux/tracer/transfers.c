@@ -84,8 +84,10 @@ void perform_transfer(struct thread *thread) {
   if (thread->call.socket != NULL) return transfer_on_socket(thread);
   bool is_input = thread->call.type->is_input;
   struct stat file = {0};
-  int descriptor = arg(thread, 1), copy = copy_descriptor(thread, descriptor);
-  if (copy >= 0) fstat(copy, &file);
+  int descriptor = arg(thread, 1);
+  struct duplicate *duplicate = share_descriptor(thread, descriptor);
+  int copy = duplicate != NULL ? duplicate->copy : -1;
+  if (duplicate != NULL) file = duplicate->file;
   else stat_descriptor(thread, descriptor, &file);
 
   if (S_ISREG(file.st_mode)) {
@@ -95,10 +97,11 @@ void perform_transfer(struct thread *thread) {
   } else if (copy < 0 || moves_nothing(thread)) {
     perform_blocking(thread);
   } else if (socket_of(&file) != NULL) {
-    hold_socket(thread, socket_of(&file), copy);
+    hold_socket(thread, duplicate);
     return transfer_on_socket(thread);
   } else {
+    if (is_input && S_ISSOCK(file.st_mode)) expect_close(); /* it may discard descriptors that were passed */
     (is_input ? await_input : await_output)(thread, copy);
   }
-  if (copy >= 0) close(copy);
+  release_duplicate(duplicate);
 }

@@ -34,6 +34,9 @@
 #define ALL_CPUS 0x3 /* runtimes size their thread pools by this, so it must be the same on every machine */
 #define SYSCALL_INSTRUCTION 0x050f
 #define SIGNAL_BIT(signal) (1ULL << ((signal)-1))
+#ifndef SYS_close_range
+#define SYS_close_range 436
+#endif
 
 /* -- the control socket; control.py is its other end -------------------------------------------------------------- */
 
@@ -70,6 +73,7 @@ struct reply {
   int64_t connections; /* how often it connected a real socket: whatever it talks to runs on real time */
   int64_t preemptions; /* how often a thread was switched at a point that the seed did not determine */
   int64_t ended_command, command_status; /* a command that has ended, or 0 */
+  int64_t log_bytes;                     /* on a host, the size of its output so far */
   char unsupported[64];                  /* a call that cannot be simulated */
   char unavailable[256];                 /* a line for each call that failed as on a kernel without it */
 };
@@ -87,6 +91,12 @@ enum state {
   ZOMBIE,    /* a main thread that ended before the other threads */
 };
 
+/* The tracer's duplicate of a descriptor. `file` identifies it; the size and times there may be outdated. */
+struct duplicate {
+  int copy, users;
+  struct stat file;
+};
+
 struct thread;
 /* Runs when a call returns from the kernel, and returns the result that the program gets. */
 typedef int64_t leave_handler(struct thread *thread, int64_t result);
@@ -99,22 +109,23 @@ struct call {
   bool is_pending; /* it has been neither emulated nor started */
   bool is_retry;   /* it has been parked, and has its deadline */
   bool has_reported_site;
-  bool changes_disk;      /* the simulator awaits its result */
-  bool is_in_kernel;      /* the thread must stop when it returns */
-  bool is_prompt;         /* it is known not to block there */
-  bool is_emulated;       /* the kernel skips it */
-  bool is_file_access;    /* their number depends on caches, so they must not influence the schedule */
-  bool is_poll;           /* its timeout is zero */
-  bool has_wall_deadline; /* its deadline moves when the wall clock is set */
-  bool has_expired;       /* its deadline has passed */
-  bool is_woken;          /* by a wake of its futex */
-  uint64_t futex;         /* the address at which it waits, or 0 */
-  uint64_t done_bytes;    /* that a transfer has moved so far */
-  unsigned done_messages; /* likewise, for sendmmsg and recvmmsg */
-  struct socket *socket;  /* the simulated socket that it uses, or NULL */
-  int socket_copy;        /* keeps that socket open, even if another thread closes it */
-  uint32_t lingering;     /* the inode of the socket for whose data `close` waits, or 0 */
-  struct stat file;       /* the file that its path named before the call; st_mode is 0 if there was none */
+  bool closes_descriptors;
+  bool changes_disk;           /* the simulator awaits its result */
+  bool is_in_kernel;           /* the thread must stop when it returns */
+  bool is_prompt;              /* it is known not to block there */
+  bool is_emulated;            /* the kernel skips it */
+  bool is_file_access;         /* their number depends on caches, so they must not influence the schedule */
+  bool is_poll;                /* its timeout is zero */
+  bool has_wall_deadline;      /* its deadline moves when the wall clock is set */
+  bool has_expired;            /* its deadline has passed */
+  bool is_woken;               /* by a wake of its futex */
+  uint64_t futex;              /* the address at which it waits, or 0 */
+  uint64_t done_bytes;         /* that a transfer has moved so far */
+  unsigned done_messages;      /* likewise, for sendmmsg and recvmmsg */
+  struct socket *socket;       /* the simulated socket that it uses, or NULL */
+  struct duplicate *duplicate; /* keeps that socket open, even if another thread closes it */
+  uint32_t lingering;          /* the inode of the socket for whose data `close` waits, or 0 */
+  struct stat file;            /* the file that its path named before the call; st_mode is 0 if there was none */
 };
 
 /* The states in which a thread was sampled since its last traced call. */
@@ -133,7 +144,7 @@ struct activity {
 
 /* A descriptor for which a thread is parked. */
 struct watch {
-  int copy;
+  struct duplicate *duplicate;
   short events;
   struct socket *socket; /* if it is a simulated one */
 };
@@ -183,7 +194,7 @@ struct thread {
   int64_t ended_cpu_ns;        /* in a main thread: that of the threads that have ended */
   uint64_t affinity;
   struct watch *watched;
-  size_t watched_count;
+  size_t watched_count, watched_capacity;
 };
 
 /* main.c */
@@ -212,6 +223,7 @@ void detach_machine(void);
 extern struct reply reply;
 void open_control(int descriptor);
 void check_control(void);
+void watch_closely(void);
 bool receive_request(struct request *request);
 bool send_reply(void);
 void report_unsupported(const char *name);
@@ -247,9 +259,15 @@ long cpu_ticks(const struct thread *thread);
 bool has_handler(const struct thread *thread, int signal);
 struct signal_sets read_signal_sets(const struct thread *thread);
 int descriptor_table_size(const struct thread *thread);
-int copy_descriptor(struct thread *thread, int descriptor);
-bool stat_descriptor(const struct thread *thread, int descriptor, struct stat *status);
 uint64_t descriptor_field(int copy, const char *label, int base);
+
+/* descriptors.c */
+int copy_descriptor(struct thread *thread, int descriptor);
+struct duplicate *share_descriptor(struct thread *thread, unsigned descriptor);
+void release_duplicate(struct duplicate *duplicate);
+bool stat_descriptor(struct thread *thread, int descriptor, struct stat *status);
+void evict_descriptors_of(pid_t pid);
+void evict_closing_descriptors(struct thread *thread);
 
 /* scheduler.c */
 void step(const struct request *request);

@@ -7,27 +7,29 @@
 
 /* Adds a descriptor to those for which a thread waits. Returns NULL and sets errno if it cannot be copied. */
 struct watch *watch(struct thread *thread, int descriptor, short events) {
-  int copy = copy_descriptor(thread, descriptor);
-  if (copy < 0 && errno == EMFILE) fail("watch more descriptors");
-  if (copy < 0) return NULL;
-  thread->watched = reallocarray(thread->watched, thread->watched_count + 1, sizeof *thread->watched);
-  if (thread->watched == NULL) fail("watch more descriptors");
-  struct socket *socket = thread->call.type->await == await_epoll ? NULL : socket_of_copy(copy);
-  thread->watched[thread->watched_count] = (struct watch){copy, events, socket};
+  struct duplicate *duplicate = share_descriptor(thread, descriptor);
+  if (duplicate == NULL && errno == EMFILE) fail("watch more descriptors");
+  if (duplicate == NULL) return NULL;
+  if (thread->watched_count == thread->watched_capacity) {
+    thread->watched_capacity = 2 * thread->watched_capacity + 1;
+    thread->watched = reallocarray(thread->watched, thread->watched_capacity, sizeof *thread->watched);
+    if (thread->watched == NULL) fail("watch more descriptors");
+  }
+  thread->watched[thread->watched_count] = (struct watch){duplicate, events, socket_of(&duplicate->file)};
   return thread->watched + thread->watched_count++;
 }
 
 /* Returns those of the watched events that are present. Errors and hang-ups count only if they are watched. */
 short ready_events(const struct watch *watched) {
   if (watched->socket != NULL) return watched->socket->state & watched->events & ~SOCKET_FLAGS;
-  struct pollfd state = {watched->copy, watched->events, 0};
+  struct pollfd state = {watched->duplicate->copy, watched->events, 0};
   TEMP_FAILURE_RETRY(poll(&state, 1, 0));
   return state.revents & watched->events;
 }
 
 /* Makes a parked thread ready to evaluate its call again. */
 void unpark(struct thread *thread) {
-  while (thread->watched_count > 0) close(thread->watched[--thread->watched_count].copy);
+  while (thread->watched_count > 0) release_duplicate(thread->watched[--thread->watched_count].duplicate);
   if (thread->state == PARKED) thread->state = READY;
 }
 
@@ -40,7 +42,7 @@ void unpark_ready(void) {
       const struct watch *watched = threads[i]->watched + j;
       if (count == capacity && (all = reallocarray(all, capacity += GROWTH, sizeof *all)) == NULL)
         fail("watch more descriptors");
-      if (watched->socket == NULL) all[count++] = (struct pollfd){watched->copy, watched->events, 0};
+      if (watched->socket == NULL) all[count++] = (struct pollfd){watched->duplicate->copy, watched->events, 0};
     }
   }
   if (count > 0 && TEMP_FAILURE_RETRY(poll(all, count, 0)) < 0) fail("poll descriptors");

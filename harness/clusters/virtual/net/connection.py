@@ -51,6 +51,7 @@ class Connection:
         host: the name of the simulated machine that it is on.
         error: the errno that the program has not yet seen, or 0.
         has_peer_finished: whether the peer's FIN has arrived.
+        is_remote: whether the peer is on another host.
         unread: the receive buffer.
         sender: its output; None before the handshake has completed.
         on_events: called with the poll events that have just occurred.
@@ -65,7 +66,7 @@ class Connection:
         self.interface, self.host, self.options = interface, interface.name, options
         self.state = CLOSED
         self.error = 0
-        self.is_read_shut = self.is_write_shut = self.has_peer_finished = False
+        self.is_read_shut = self.is_write_shut = self.has_peer_finished = self.is_remote = False
         self.unread = bytearray()
         self.sender: Sender | None = None
         self.on_events: Callable[[int], None] = ignore_events
@@ -81,7 +82,7 @@ class Connection:
     def connect(self, target: Interface, local: Address, remote: Address) -> None:
         """Start the handshake."""
         self._bind(local, remote)
-        self.state = SYN_SENT
+        self.state, self.is_remote = SYN_SENT, target is not self.interface
         if self.options.user_timeout_ms:
             self._loop.post(1000 * self.options.user_timeout_ms, self._time_out_handshake)
         self._send_syn(target, 0)
@@ -135,6 +136,7 @@ class Connection:
     def answer(self, client: Connection) -> None:
         """Become the server's end of a connection."""
         self._bind(client.remote, client.local)
+        self.is_remote = client.is_remote
         _, server_port = self.local
         self.establish(client, server_port)
         client.establish(self, server_port)
@@ -150,11 +152,14 @@ class Connection:
 
     def capacity(self) -> int:
         """Return the size of the receive buffer."""
+        if self.options.receive_low_water == 1:
+            return self.options.receive_buffer or self._capacity
         return self.options.receive_buffer or max(self._capacity, 2 * self.low_water())
 
     def low_water(self) -> int:
         """Return the number of bytes that make the socket readable."""
-        return min(self.options.receive_low_water, (self.options.receive_buffer or BUFFER_BYTES_MAX) // 2)
+        size = self.options.receive_low_water
+        return 1 if size == 1 else min(size, (self.options.receive_buffer or BUFFER_BYTES_MAX) // 2)
 
     def window(self) -> int:
         """Return how many more bytes the peer may send. A closed end has room, so that it can answer with a reset."""

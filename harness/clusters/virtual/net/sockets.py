@@ -10,6 +10,7 @@ from __future__ import annotations
 import errno
 import functools
 import socket
+import sys
 from collections.abc import Callable
 
 from splitbrain.harness.clusters.virtual.net.abi import READABLE, Address
@@ -21,7 +22,8 @@ from splitbrain.harness.sim.kernel.failures import os_error
 from splitbrain.nemesis.linux.tracer.control import CHANGE, Operation, SocketCall, SocketResult
 
 #: The socket method that performs each operation, such as `bind` for BIND. The table itself opens, closes and accepts.
-_METHODS = {operation.value: operation.name.lower() for operation in Operation}
+_METHODS = {operation.value: sys.intern(operation.name.lower()) for operation in Operation}
+_SEND = Operation.SEND.value
 
 
 class SocketTable:
@@ -55,8 +57,10 @@ class SocketTable:
         handler = self._handlers.get(call.operation) or getattr(
             self._sockets[call.inode], _METHODS[call.operation], _not_supported
         )
-        self._events.setdefault(call.inode, 0)
-        if call.operation == Operation.SEND and (peer := self._sockets[call.inode].peer()):
+        is_send = call.operation == _SEND
+        if is_send or not call.is_deferred:  # the tracer knows the state after any other deferred call
+            self._events.setdefault(call.inode, 0)
+        if is_send and (peer := self._sockets[call.inode].peer()):
             self.responses += peer[0] == CLIENTS_ADDRESS
         self._is_in_call = True
         try:

@@ -4,11 +4,8 @@ The protocol itself is in `Connection` and its `Sender`. The *tracer*, the ptrac
 each call as a `SocketCall`, whose integer arguments are `first` and `second`. It splits a long send or receive into
 parts, and repeats a blocking call that returned `would_block`. `DONE` is the result of a call that returns 0.
 
-To save round trips, the tracer answers some calls by itself. `TcpSocket.state` tells it when that is safe:
-
-    IS_STEADY  a short send and a close will succeed at once
-    IS_EMPTY   a receive would wait, without a timeout
-    LINGERS    a close may wait
+To save round trips, the tracer answers some calls by itself. `TcpSocket.state` tells it when that is safe, with
+the flags of its `sockets.h`.
 """
 
 from __future__ import annotations
@@ -50,9 +47,12 @@ from splitbrain.harness.sim.net.pipe import RETRY_US_MIN
 from splitbrain.nemesis.linux.tracer.control import (
     CHUNK_BYTES,
     DEFERRED_BYTES_MAX,
+    IS_AT_END,
     IS_EMPTY,
+    IS_REMOTE,
     IS_STEADY,
     LINGERS,
+    LISTENS,
     PREVIEW_BYTES_MAX,
     SocketCall,
     SocketResult,
@@ -65,6 +65,8 @@ INITIAL_SEND_BUFFER, INITIAL_SEGMENT_BYTES = 16_384, 536
 #: the state, the retransmission timeout, both segment sizes, and the unacknowledged segments.
 TCP_INFO = struct.Struct("=B7xI4x3I204x")
 _AWAITING_ACK_OF_FIN = (FIN_WAIT1, CLOSING, LAST_ACK)
+_STEADY_WITH_INPUT = IS_REMOTE | IS_STEADY | WRITABLE | READABLE
+_STEADY_AND_EMPTY = IS_REMOTE | IS_STEADY | WRITABLE | IS_EMPTY
 
 
 class Listener:
@@ -127,12 +129,14 @@ class TcpSocket(IpSocket):
         self._is_connected = accepted is not None  # remains true after the connection has ended
 
     def state(self) -> int:
-        """Return the poll events that hold now, combined with the hints for the tracer that the module lists."""
+        """Return the poll events that hold now, combined with the flags for the tracer."""
         if self._listener is not None:
-            return READABLE if self._listener.queue else 0
+            return (READABLE if self._listener.queue else 0) | (
+                0 if self.options.receive_timeout_us else LISTENS
+            )
         connection = self._connection
         if self._is_steady():
-            return IS_STEADY | WRITABLE | (READABLE if connection.unread else IS_EMPTY)
+            return _STEADY_WITH_INPUT if connection.unread else _STEADY_AND_EMPTY
         # The general case: first errors and hangups, then the input side, then the output side.
         state = ERROR if connection.error else 0
         if connection.state == CLOSED or (connection.is_read_shut and connection.is_write_shut):
@@ -148,6 +152,10 @@ class TcpSocket(IpSocket):
             connection.is_write_shut or connection.sender is None or connection.sender.is_writable()
         ):
             state |= WRITABLE
+        if connection.is_remote:
+            state |= IS_REMOTE
+        if connection.has_peer_finished and not connection.unread:
+            state |= IS_AT_END
         return (state | LINGERS) if self.options.lingers and self.options.linger_s else state
 
     def _has_default_blocking(self) -> bool:
@@ -175,9 +183,10 @@ class TcpSocket(IpSocket):
         Return b"" if the input is long, or if reading it could unblock the peer.
         """
         unread = self._connection.unread
-        # The input is short, and the window is still open by more than that limit, so the peer is not blocked.
+        # The buffer is less than half full, so the peer is not blocked.
         can_preview = (
-            0 < len(unread) <= PREVIEW_BYTES_MAX < self._connection.window() and self._has_default_blocking()
+            0 < len(unread) < min(PREVIEW_BYTES_MAX, self._connection.window())
+            and self._has_default_blocking()
         )
         return bytes(unread) if can_preview else b""
 

@@ -1,0 +1,94 @@
+"""What does a seed of a default sweep on `virtual` cost, compared with 0.6.0 (3b43b6ff)?
+
+    python benchmarks/seed_cost.py DIR SYSTEM --baseline PYTHON [--seeds 10]
+
+PYTHON has 0.6.0 installed. It draws the plans of a default sweep and stores them in DIR, since both versions can read
+those. Then each version gets one process, which runs and checks the plans as the worker of a sweep does. The two take
+turns, plan by plan. Times are CPU seconds of the whole process tree, with its start, but without compiling the tracer.
+"""
+
+from __future__ import annotations
+
+import argparse
+import subprocess
+import sys
+from pathlib import Path
+
+from timed_sweep import adopt_orphans, descendants_cpu_s
+
+DRAW = """
+import pathlib, sys, splitbrain
+from splitbrain.harness import plan
+from splitbrain.harness.plan.profiles import profiled
+from splitbrain.harness.subjects.fitting import fitted
+from splitbrain.harness.config.requirements import for_campaign
+stated = ("cluster", "system")
+config = for_campaign(fitted(splitbrain.Config(cluster="virtual", system=sys.argv[1]), stated))
+for seed, file in enumerate(sys.argv[2:]):
+    pathlib.Path(file).write_bytes(plan.encode(plan.draw(profiled(config, seed, stated), seed)))
+"""
+COMPILE = "from splitbrain.harness.clusters.virtual.provider import require_tracer; require_tracer()"
+WORK = """
+import sys, splitbrain
+from splitbrain.harness.subjects import base, run_task
+for file in sys.stdin:
+    plan = splitbrain.read_plan(file.strip(), allow_code=True)
+    settings = base.Prepared(plan.config) if hasattr(base, "Prepared") else plan.config
+    result = run_task(base.Task(settings, plan.seed, keep=False, plan=plan))
+    print(f"{result.valid}, {result.answered} answers, {result.faults} faults", flush=True)
+"""
+
+
+class Worker:
+    """The process of one version, which starts with its first plan."""
+
+    def __init__(self, python: str, folder: Path) -> None:
+        subprocess.run([python, "-c", COMPILE], cwd=folder, check=True)
+        self._python, self._folder = python, folder
+        self._process: subprocess.Popen[str] | None = None
+        self.cpu_s = 0.0
+
+    def run(self, plan: Path) -> str:
+        """Run a plan, and describe its cost and its result."""
+        before_s = descendants_cpu_s()
+        self._process = self._process or subprocess.Popen(
+            [self._python, "-c", WORK],
+            cwd=self._folder,
+            stdin=subprocess.PIPE,
+            stdout=subprocess.PIPE,
+            text=True,
+        )
+        print(plan, file=self._process.stdin, flush=True)
+        if not (result := self._process.stdout.readline().strip()):
+            sys.exit(f"{self._python} could not run {plan}")
+        cost_s = descendants_cpu_s() - before_s
+        self.cpu_s += cost_s
+        return f"{cost_s:.1f} s ({result})"
+
+
+def main() -> None:
+    """Draw the plans that are missing, and print the cost of each and the ratio."""
+    parser = argparse.ArgumentParser(
+        description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
+    )
+    parser.add_argument("folder", type=Path, metavar="DIR")
+    parser.add_argument("system", help="a name, or an adapter with an absolute path")
+    parser.add_argument("--baseline", metavar="PYTHON", required=True)
+    parser.add_argument("--seeds", type=int, default=10)
+    args = parser.parse_args()
+    folder = args.folder.resolve()
+    folder.mkdir(parents=True, exist_ok=True)
+    plans = [folder / f"{args.system.rpartition(':')[2]}-{seed}.json" for seed in range(args.seeds)]
+    if not all(map(Path.exists, plans)):
+        subprocess.run([args.baseline, "-c", DRAW, args.system, *plans], cwd=folder, check=True)
+    adopt_orphans()
+    before, now = Worker(args.baseline, folder), Worker(sys.executable, folder)
+    for plan in plans:
+        print(f"{plan.stem}: 0.6.0 {before.run(plan)}; now {now.run(plan)}", flush=True)
+    print(
+        f"{now.cpu_s:.1f} s against {before.cpu_s:.1f} s: {now.cpu_s / before.cpu_s:.2f} times the CPU time"
+    )
+
+
+if __name__ == "__main__":
+    main()
