@@ -32,7 +32,6 @@ from splitbrain.harness.config.requirements import Requirements, fault_kinds
 from splitbrain.harness.errors import EXIT_CODES, EXIT_INTERNAL, Valid
 from splitbrain.harness.subjects.base import DISAGREEMENT, Result
 from splitbrain.harness.verdict import reach
-from splitbrain.harness.verdict.disk import model_limits
 from splitbrain.harness.verdict.exercise import Exercise
 
 GIVEN_UP_AFTER = 5  # seeds
@@ -84,7 +83,6 @@ class Tally:
         checklist: the basic checks, which count towards the verdict and the reach, but not as seeds.
         warnings: the warnings of a weak pass that all valid seeds have.
         why_given_up: why no further seeds are started, if that is so.
-        crash_model: the setting of that name.
     """
 
     required_faults: tuple[str, ...] = ()
@@ -112,7 +110,6 @@ class Tally:
     checklist: Checklist = field(default_factory=Checklist)
     warnings: tuple[str, ...] = ()
     why_given_up: str = ""
-    crash_model: str = "strict"
     _failed_starts: int = 0  # seeds in a row that ended in the same way before any operation
     _last_signature: str = ""
     _never_succeeded: dict[str, int] = field(default_factory=dict)  # attempts, by kind of operation
@@ -124,7 +121,6 @@ class Tally:
         return cls(
             required_faults=fault_kinds(config) if required.each_fault else (),
             requires_failover=required.failover,
-            crash_model=config.crash_model,
         )
 
     def add(self, result: Result) -> Result:
@@ -275,7 +271,7 @@ class Tally:
         """Return lines on what was tested: the basic checks, the server's versions, and what the runs exercised."""
         versions = f"server version: {', '.join(self.server_versions)}" if self.server_versions else ""
         lines = (*self.checklist.lines(), versions, self.exercise.summary(), *reach.lines(self.exercise))
-        lines += tuple(f"note: {limit}" for limit in model_limits(self.crash_model))
+        lines += tuple(f"note: {limit}" for limit in self.exercise.disk_limits)
         return [line for line in lines if line] + [f"warning: {warning}" for warning in self.warnings]
 
     @property
