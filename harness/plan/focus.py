@@ -298,6 +298,19 @@ PERIODIC: Mapping[int, Focus] = {6: COMMANDS, 10: FILES}
 #: Three real servers cost about half as much as five, and their majorities always barely overlap.
 _SMALL_LOGS = replace(LOGS, nodes=(3,))
 LEADER_ROUND = (_SMALL_LOGS, SNAPSHOTS, _SMALL_LOGS, VOTES, LOGS, _SMALL_LOGS, READS)
+#: Guarantee: a retried request takes effect once, also on a node that was restored from a snapshot.
+_RETRIES = replace(
+    _SMALL_LOGS,
+    mixes={("succession-retry",): 1},
+    vias=("leader",),
+    timeout_failovers=5.0,
+    has_low_thresholds=True,
+    needs="kill",
+)
+#: Guarantee: a vote counts only in its own term.
+_LATE_VOTES = replace(_SMALL_LOGS, mixes={("succession-late-vote",): 1})
+#: On real time, runs are too few for more kinds, and not every machine can drop the responses to clients.
+VIRTUAL_LEADER_ROUND = (*LEADER_ROUND, _RETRIES, _LATE_VOTES)
 
 #: Guarantee: a crash between any two system calls loses nothing. Each operation costs CPU time. Races and snapshots
 #: need many; a crash needs few, which leaves time for more crashes.

@@ -34,6 +34,7 @@ from splitbrain.harness.plan.focus import (
     FULL_RUN,
     LEADER_ROUND,
     TIMED_ROUND,
+    VIRTUAL_LEADER_ROUND,
     Focus,
 )
 from splitbrain.harness.plan.model import catalogue_of, profile_of, timing_of
@@ -121,7 +122,8 @@ def focus_of(config: Config, seed: int, explicit: Collection[str]) -> Focus:
     half, is_odd = divmod(seed, 2)
     if replication.changes_leaders(config, explicit):
         if not is_odd:
-            usable = [focus for focus in LEADER_ROUND if focus.needs in config.faults]
+            leader_round = VIRTUAL_LEADER_ROUND if is_virtual else LEADER_ROUND
+            usable = [focus for focus in leader_round if focus.needs in config.faults]
             return usable[half % len(usable)]
         seed = half
     elif profile.has_dependent_roles and is_virtual:

@@ -18,7 +18,7 @@ from splitbrain.harness.plan.model import has_several_roles, profile_of, turn_s
 from splitbrain.harness.plan.search import WORKLOAD_OPS_MIN, weighted
 from splitbrain.harness.systems.tuning import system_of
 from splitbrain.nemesis.plan.failovers import WINDOW
-from splitbrain.nemesis.plan.kinds import FAULTS
+from splitbrain.nemesis.plan.kinds import kind
 from splitbrain.nemesis.plan.timing import REFERENCE_FAILOVER_MS
 
 VIRTUAL_WINDOWS = 2  # the length of a run with changes of leader on virtual time
@@ -69,11 +69,9 @@ def _has_rare_operations(config: Config) -> bool:
 
 def with_leader_changes(config: Config, focus: Focus, seed: int, explicit: Collection[str]) -> Config:
     """Return a run with those of the focus's faults that scale to any system."""
-    mixes = {
-        mix: weight for mix, weight in focus.mixes.items() if any(FAULTS[name].draw_steps for name in mix)
-    }
+    mixes = {mix: weight for mix, weight in focus.mixes.items() if any(kind(name).draw_steps for name in mix)}
     mix = weighted(Streams(seed).stream("search/faults"), mixes)
-    config = replace(config, faults=tuple(name for name in mix if FAULTS[name].draw_steps))
+    config = replace(config, faults=tuple(name for name in mix if kind(name).draw_steps))
     if config.cluster_kind.is_traced and "time_limit_s" not in explicit:
         length_s = math.ceil(VIRTUAL_WINDOWS * WINDOW * turn_s(config))
         config = replace(config, time_limit_s=min(VIRTUAL_S_MAX, length_s))

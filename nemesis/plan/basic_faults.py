@@ -10,10 +10,9 @@ from random import Random
 
 from splitbrain.nemesis.draws import shuffled
 from splitbrain.nemesis.plan.failovers import Step, Turn
-from splitbrain.nemesis.plan.faults import Kill, Loss, Partition
+from splitbrain.nemesis.plan.faults import Kill, Partition
 from splitbrain.nemesis.plan.grudges import majority
 from splitbrain.nemesis.plan.variants import Nodes
-from splitbrain.nemesis.target import CLIENTS
 
 TURNS = 3  # if the run has time for them
 SERVING = 1.0  # the time without a fault before each turn
@@ -41,8 +40,7 @@ def pending_writes(nodes: Nodes, random: Random, span_ms: float, failover_ms: fl
 def lost_response(nodes: Nodes, random: Random, span_ms: float, failover_ms: float) -> Iterator[Step]:
     """Drop the leader's responses to clients while it still commits, and then cut it off."""
     turn = Turn(0, shuffled(random, nodes), failover_ms, tenure=3.5, linger=0.5)
-    loss = Loss(aim="trigger", nodes=turn.order[:1], probability=1.0, direction="out", peers=(CLIENTS,))
-    yield Step(0, span_ms, loss, turn.lasting(4.2, earlier=1.5))
+    yield Step(0, span_ms, turn.response_loss(), turn.lasting(4.2, earlier=1.5))
     yield Step(0, span_ms, turn.cut(), turn.until_replaced())
 
 

@@ -12,16 +12,17 @@ leader of a window, and most others, have time to commit writes.
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from itertools import chain, islice, pairwise
 from random import Random
 from typing import NamedTuple
 
 from splitbrain.nemesis.draws import chance, deck, log_uniform, pick, shuffled, uniform
-from splitbrain.nemesis.plan.faults import Direction, Fault, Hearing, Kill, Latency, Partition, Pause
+from splitbrain.nemesis.plan.faults import Direction, Fault, Hearing, Kill, Latency, Loss, Partition, Pause
 from splitbrain.nemesis.plan.grudges import majority
 from splitbrain.nemesis.plan.trigger import Trigger
 from splitbrain.nemesis.plan.variants import Nodes
+from splitbrain.nemesis.target import CLIENTS
 
 FAILOVER_MS_MIN = 500.0  # injections and polls are too slow for shorter turns
 WINDOW, WINDOW_GAP = 18.0, 0.3
@@ -96,6 +97,16 @@ class Turn:
         size = len(self.order) - majority(len(self.order))
         return Partition(topology="trigger", nodes=self.order[:size], hearing=hearing)
 
+    def delay(self, group: tuple[str, ...], direction: Direction, length: float) -> Latency:
+        """Return a delay of the messages between the leader's group and all other nodes."""
+        return Latency(
+            aim="trigger", nodes=group, is_between=True, direction=direction, delay_ms=self.ms(length)
+        )
+
+    def response_loss(self) -> Loss:
+        """Return a fault that drops all that the leader sends to clients."""
+        return Loss(aim="trigger", nodes=self.order[:1], probability=1.0, direction="out", peers=(CLIENTS,))
+
 
 Faults = Iterator[tuple[Fault, Trigger]]
 Action = Callable[[Turn, Random], Faults]
@@ -117,13 +128,7 @@ def drop_acknowledgements(turn: Turn, random: Random) -> Faults:
 def hold_leader_traffic(turn: Turn, random: Random) -> Faults:
     """Delay all that the leader receives and sends until after the next election."""
     for direction, earlier in zip(_DIRECTIONS, (uniform(random, 0.1, 0.5), 0.0), strict=True):
-        delay = Latency(
-            aim="trigger",
-            nodes=turn.cut().nodes,
-            is_between=True,
-            direction=direction,
-            delay_ms=turn.ms(uniform(random, 1.3, 2.2)),
-        )
+        delay = turn.delay(turn.cut().nodes, direction, uniform(random, 1.3, 2.2))
         yield delay, turn.lasting(earlier + 1.3, earlier=earlier)
 
 
@@ -139,6 +144,19 @@ def hold_voter_traffic(turn: Turn, random: Random) -> Faults:
     yield from swap(turn, random)
 
 
+def hold_votes(turn: Turn, random: Random) -> Faults:
+    """Start an election in which one node gets its responses only after the others have elected a leader without it.
+
+    They need the old leader for that, so it returns soon. If that prevents an election, it is cut off again.
+    """
+    turn = replace(turn, tenure=turn.tenure + 1)  # the previous turn's responses are still on their way
+    asking, length = uniform(random, 0.9, 1.2), uniform(random, 2.0, 2.6)
+    yield turn.cut(), turn.lasting(asking)
+    yield turn.delay(turn.order[:-1], "out", length), turn.lasting(length)
+    yield turn.delay(turn.order[:-1], "in", length - asking), turn.lasting(length - asking, earlier=-asking)
+    yield from swap(replace(turn, tenure=turn.tenure + length + 1), random)
+
+
 def pause(turn: Turn, _random: Random) -> Faults:
     """Suspend the leader, so that it wakes with old requests and an old term."""
     yield Pause(aim="trigger", nodes=turn.order[:1]), turn.until_replaced()
@@ -148,6 +166,14 @@ def restart_voters(turn: Turn, random: Random) -> Faults:
     """Cut off the leader, and restart all other nodes, which must remember their votes and entries."""
     yield from swap(turn, random)
     yield Kill(aim="others", nodes=turn.order[1:]), turn.lasting(0.01)
+
+
+def lose_responses(turn: Turn, random: Random) -> Faults:
+    """Let the leader commit writes whose responses are lost, and restart a majority before the clients can retry."""
+    length = uniform(random, 0.7, 1.2)
+    yield turn.response_loss(), turn.lasting(length + 0.5)
+    victims = turn.order[: majority(len(turn.order))]
+    yield Kill(aim="trigger", nodes=victims), turn.lasting(0.01, earlier=-length)
 
 
 _DIRECTIONS: tuple[Direction, ...] = ("in", "out")
@@ -187,4 +213,6 @@ def _script(actions: Sequence[Action], sequences: Sequence[Sequence[str]] = SEQU
 
 cuts = _script((swap, swap, drop_acknowledgements))
 restarts = _script((restart_voters, swap, hold_voter_traffic))
+late_votes = _script((hold_votes,), [[COMMITS]])
+retries = _script((lose_responses,), [[COMMITS]])
 unnoticed = _script((pause, hold_leader_traffic, hold_leader_traffic, drop_acknowledgements), [[COMMITS]])
