@@ -73,7 +73,6 @@ from splitbrain.harness.systems.contract import (
     current_client,
     operation_of,
 )
-from splitbrain.harness.systems.custom_faults import faults_of
 from splitbrain.harness.systems.damaged_values import damaged_result, is_payload, undecodable_text
 from splitbrain.harness.systems.embedded.connection import HostConnection
 from splitbrain.harness.systems.endless_loops import EndlessLoop, interrupt_if_looping
@@ -537,6 +536,8 @@ class Server:
 
         Steps of one fault on one node never overlap: an injection that timed out must not take effect after its undo.
         """
+        from splitbrain.harness.systems.custom_faults import faults_of  # noqa: PLC0415 - a sixth of the start-up time
+
         # `node` lists the fields of a `Node`, of which the first is its name.
         fault_and_node = (name, node[0])
         if fault_and_node in self._fault_calls_in_flight:

@@ -80,6 +80,7 @@ class Monitor:
         self._published_leader: str | None = None  # the leader that listeners were last told about
         self._is_sharded = False  # the healthy cluster had several leaders, and followers
         self._poll_timer = PollTimer(events.has_output, turn_s(machines.plan.config))
+        self._polls_are_costly = machines.poll_s_min > 0
         self._log_follower: LogFollower | None = None
         self._tasks: dict[str, asyncio.Task[None]] = {}
         self._latest_statuses: dict[str, Any] = {}  # the last result of `statuses`
@@ -130,7 +131,9 @@ class Monitor:
                 names,
                 self._digests,
                 self._now_ns,
-                config.failover_s,
+                config.failover_s
+                if self._machines.plan.follows_elections or not self._polls_are_costly
+                else None,
                 lambda: self._supervisor.restarts.has_active_fault,
             )
             jobs["replicas"] = self.replicas.watch()
@@ -245,8 +248,7 @@ class Monitor:
             while True:
                 at_s = round(self._now_ns() / 1e9, 3)
                 # Where polls are costly, reuse the results of `_poll_leadership` instead of polling again.
-                polls_are_costly = self._machines.poll_s_min > 0
-                reuses_polls = polls_are_costly and self._loop_statuses and self._events.listeners
+                reuses_polls = self._polls_are_costly and self._loop_statuses and self._events.listeners
                 statuses = dict(self._loop_statuses) if reuses_polls else await self.statuses()
                 for name, status in statuses.items():
                     samples.write(json.dumps({"at_s": at_s, "node": name, "status": status}) + "\n")

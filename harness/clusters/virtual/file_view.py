@@ -164,8 +164,8 @@ class FileView:
             # Unlike `Path.exists`, this accepts overlong names.
             existing = list(filter(os.path.exists, entries))
             paths = [*map(os.path.normpath, [*embedded_paths, *existing]), *map(os.path.realpath, existing)]
-            for path in map(Path, paths):
-                if shared in path.parents and os.path.isdir(path.parent):  # noqa: PTH112 - must accept overlong names
+            for path in (Path(path) for path in dict.fromkeys(paths) if path.startswith(f"{shared}/")):
+                if os.path.isdir(path.parent):  # noqa: PTH112 - must accept overlong names
                     with contextlib.suppress(OSError):  # the node could not read it either
                         self._reveal_entry(shared, path.parts[len(shared.parts)])
 

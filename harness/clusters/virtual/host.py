@@ -43,7 +43,7 @@ from splitbrain.nemesis.sites import SiteListener
 
 #: The mean duration of a sync; each incarnation draws one.
 SYNC_LATENCIES_NS = (100_000, 500_000, 500_000, 3_000_000)
-#: How late a program may be woken by input; each incarnation draws one. All that arrives meanwhile needs one step.
+#: How late a program may be woken by input; a server draws one. All that arrives meanwhile needs only one step.
 INPUT_LATENCIES_US = (0, 500, 1000, 1000)
 #: If a program crashes within this time of an unavailable call, that call is suspected, and not a bug of the program.
 SUSPECT_US = 3_000_000
@@ -163,7 +163,7 @@ class Host:
         # The first incarnation's process IDs begin anywhere in `PIDS`. Each later one's begin one to two gaps further.
         self._pid_index += PID_GAP + below(rng, PID_GAP if self._incarnation > 1 else len(PIDS))
         last_pid = PIDS[self._pid_index % len(PIDS)]
-        self._input_latency_us = pick(rng, INPUT_LATENCIES_US)
+        self._input_latency_us = max(INPUT_LATENCIES_US) if has_pipes else pick(rng, INPUT_LATENCIES_US)
         host_options = [] if argv else ["--container"]
         host_options += [
             "--host",
