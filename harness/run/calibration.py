@@ -41,6 +41,7 @@ from splitbrain.harness.run.progress import waiting
 from splitbrain.harness.systems.base import Client, ClientOptions
 from splitbrain.harness.systems.contract import System
 from splitbrain.harness.verdict.checks import Check
+from splitbrain.nemesis.node_exits import unexcused
 from splitbrain.nemesis.plan.faults import Fault, Kill, Pause
 from splitbrain.nemesis.plan.schedule import FaultEvent
 from splitbrain.nemesis.plan.timing import Timing
@@ -203,6 +204,9 @@ class _Calibration:
         cluster, limit_s = self._cluster, self._limit_s
         with waiting(self._log, "every node to be ready", limit_s):
             await cluster.recover()
+        if crashes := unexcused(cluster.exits()):  # with the leader paused too, no majority might be left
+            self.failure = f"{self._adapter.name} lost a node before its failover was measured: {crashes[0]}"
+            return None
         # The nodes have no single leader, so there is nothing to fail over.
         if self._has_dependent_roles and cluster.monitor.claims.is_leaderless:
             return 0.0

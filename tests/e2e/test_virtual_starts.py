@@ -1,0 +1,70 @@
+"""How the servers of a virtual cluster are started, and what a user learns if one does not come back."""
+
+import json
+import shutil
+from pathlib import Path
+
+import pytest
+
+pytestmark = [pytest.mark.usefixtures("host_tracer"), pytest.mark.integration]
+
+ADAPTER = """
+from adapter import RaftKv
+
+class Logged(RaftKv):
+    environment = {"GREETING": "hello"}
+    remove_if_empty = ("lock",)
+    script = 'echo "$GREETING" $(cat settings) $(ls lock 2>/dev/null); : > lock'
+
+    def files(self, node):
+        return {"settings": "world"}
+
+    def start(self, node):
+        return ["sh", "-c", self.script + '; exec "$@"', "sh", *super().start(node)]
+
+class DiesAtRestart(Logged):
+    failover_s = restart_s = None
+    script = 'if [ $2 = 0 -a -e log ]; then echo cannot recover; exit 1; fi'
+
+class NoProgram(RaftKv):
+    def start(self, node):
+        return [__file__.replace("db.py", "server")]
+"""
+KILL = {
+    "id": "a",
+    "start_ms": 100,
+    "stop_ms": 200,
+    "fault": {"fault": "kill", "aim": "named", "nodes": ["n1"]},
+}
+
+
+@pytest.fixture
+def project(tmp_path):
+    folder = shutil.copytree(Path(__file__).parents[2] / "benchmarks/raftkv", tmp_path / "benchmarks/raftkv")
+    (folder / "db.py").write_text(ADAPTER)
+    return folder
+
+
+@pytest.fixture
+def run(cli, project):
+    common = ("run", "--cluster", "virtual", "--nodes", 3, "--seed", 1, "--rate", 20, "--recovery", 0)
+    return lambda adapter, *options: cli(*common, "--system", f"db.py:{adapter}", *options, cwd=project)
+
+
+def test_a_restart_without_the_launcher_sees_what_the_first_start_saw(run, project):
+    (project / "kill.json").write_text(json.dumps([KILL]))
+    run("Logged", "--fault-plan", "kill.json", "--time-limit", 1)
+    assert (project / "store/latest/nodes/n1.log").read_text().count("hello world\n") == 2
+
+
+def test_a_program_that_cannot_be_executed_is_named(run, project):
+    (project / "server").write_bytes(b"\0")
+    (project / "server").chmod(0o755)
+    assert "server: Exec format error" in run("NoProgram", "--fault", "none").stderr
+
+
+def test_a_node_that_dies_in_the_calibration_is_not_taken_for_a_missing_failover(run):
+    done = run("DiesAtRestart", "--fault", "partition", "--time-limit", 3)
+    assert "lost a node before its failover was measured" in done.stderr
+    assert "cannot recover" in done.stderr
+    assert "did not fail over" not in done.stderr
