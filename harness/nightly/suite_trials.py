@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 from collections import defaultdict
 from collections.abc import Sequence
 from functools import partial
@@ -11,14 +12,15 @@ from msgspec.structs import replace
 
 from splitbrain.harness.nightly import schedule
 from splitbrain.harness.nightly.settings import Suite
-from splitbrain.harness.plan.focus import FULL_RUN, ROUND, Focus
-from splitbrain.harness.plan.profiles import focus_of
+from splitbrain.harness.plan.focus import FULL_RUN, PERIOD, ROUND, Focus
+from splitbrain.harness.plan.profiles import cycle_of, focus_of
 from splitbrain.harness.reproduce.trials import Kind
 from splitbrain.harness.subjects.base import Task
 
-#: The kinds of run on real servers repeat after so many seeds, and those of every cluster after `PERIOD`.
-CYCLE = 840
-PERIOD = CYCLE * len(ROUND)
+
+def _cycle(template: Task) -> int:
+    """Return a number of seeds after which the kinds of run repeat, except for the simulator's `ROUND`."""
+    return math.lcm(cycle_of(template.config), PERIOD)
 
 
 def kinds_of(suite: Suite) -> list[Kind]:
@@ -31,13 +33,13 @@ def kinds_of(suite: Suite) -> list[Kind]:
             "suite",
             short.config,
             partial(_seed_of, short, seeds),
-            (1 - long_share) * len(seeds) / CYCLE,
+            (1 - long_share) * len(seeds) / _cycle(short),
         )
         for name, seeds in _seeds_by_kind(short).items()
     ]
     if long_share:
         kinds.append(
-            Kind("long runs", "suite", long.config, partial(_seed_of, long, range(CYCLE)), long_share)
+            Kind("long runs", "suite", long.config, partial(_seed_of, long, range(_cycle(long))), long_share)
         )
     for name, why_skipped in long.prepared.basic_checks().items():
         if not why_skipped:
@@ -49,10 +51,10 @@ def kinds_of(suite: Suite) -> list[Kind]:
 def _seeds_by_kind(template: Task) -> dict[str, list[int]]:
     config = template.config
     if config.cluster_kind.is_simulated or config.scenario is not None:
-        return {"all profiles" if config.scenario is None else "the test": list(range(CYCLE))}
+        return {"all profiles" if config.scenario is None else "the test": list(range(_cycle(template)))}
     names: dict[str, str] = {}
     seeds = defaultdict(list)
-    for seed in range(CYCLE):
+    for seed in range(_cycle(template)):
         focus = focus_of(config, seed, template.prepared.explicit)
         if (key := repr(focus)) not in names:
             names[key] = _name_of(template, focus, seed)
@@ -73,7 +75,7 @@ def _name_of(template: Task, focus: Focus, seed: int) -> str:
 
 def _seed_of(template: Task, seeds: Sequence[int], seed: int, turn: int, _rng: Random) -> Task:
     """Take the kind's places in the cycle in turn, so that a few trials have all its loads and profiles."""
-    return replace(template, seed=seed - seed % PERIOD + seeds[turn % len(seeds)])
+    return replace(template, seed=seed - seed % (_cycle(template) * len(ROUND)) + seeds[turn % len(seeds)])
 
 
 def _basic_check(template: Task, name: str, seed: int, _turn: int, _rng: Random) -> Task:

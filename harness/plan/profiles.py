@@ -122,8 +122,7 @@ def focus_of(config: Config, seed: int, explicit: Collection[str]) -> Focus:
     half, is_odd = divmod(seed, 2)
     if replication.changes_leaders(config, explicit):
         if not is_odd:
-            leader_round = VIRTUAL_LEADER_ROUND if is_virtual else LEADER_ROUND
-            usable = [focus for focus in leader_round if focus.needs in config.faults]
+            usable = _leader_round(config)
             return usable[half % len(usable)]
         seed = half
     elif profile.has_dependent_roles and is_virtual:
@@ -137,6 +136,16 @@ def focus_of(config: Config, seed: int, explicit: Collection[str]) -> Focus:
         faults=() if profile.has_dependent_roles else focus.faults,
         load=focus.load if profile.varies_load else None,
     )
+
+
+def cycle_of(config: Config) -> int:
+    """Return a number of seeds after which `focus_of` repeats."""
+    return 2 * math.lcm(len(_leader_round(config)) or 1, len(FAILPOINT_ROUND), len(TIMED_ROUND))
+
+
+def _leader_round(config: Config) -> list[Focus]:
+    whole = VIRTUAL_LEADER_ROUND if config.cluster_kind.is_traced else LEADER_ROUND
+    return [focus for focus in whole if focus.needs in config.faults]
 
 
 def _with_options(config: Config, seed: int) -> Config:
