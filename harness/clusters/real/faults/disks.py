@@ -58,6 +58,7 @@ class Disk:
         self._now_ns = now_ns
         self._machines, self._fuse, self._node, self._name = machines, machines.fuse, node, node.name
         self.rule = HEALTHY_DISK
+        self._was_eviction_delayed = False
         self._eviction_rng = Streams(machines.plan.seed).stream(f"disk/eviction/{node.name}")
         self._is_loss_due = False  # the process ended during a power loss
         self._losses: list[power.Loss] = []
@@ -84,7 +85,11 @@ class Disk:
         has_healed = previous.sync_error > 0 and not self.rule.sync_error
         if not (has_healed and await self._fuse.has_dropped_writes(self._name)):
             return None
-        is_prompt = previous.sync_error < 1 and self._eviction_rng.random() < PROMPT_EVICTION_PROBABILITY
+        is_prompt = self._was_eviction_delayed or (
+            previous.sync_error < 1 and self._eviction_rng.random() < PROMPT_EVICTION_PROBABILITY
+        )
+        # Delays alternate with prompt restarts, because a later checkpoint may also save a commit that failed.
+        self._was_eviction_delayed = not is_prompt
         if is_prompt or not self._machines.plan.has_gradual_disk_errors:
             return 0.0
         return log_uniform(self._eviction_rng, *EVICTION_DELAYS_S)
