@@ -3,15 +3,12 @@
     python benchmarks/virtual_cluster.py DIR replay SYSTEM [--seeds 0:20] [OPTION ...]
     python benchmarks/virtual_cluster.py DIR run SYSTEM [--seeds 0:20] [OPTION ...]
     python benchmarks/virtual_cluster.py DIR shrink SYSTEM [--seeds 0:20] [OPTION ...]
-    python benchmarks/virtual_cluster.py DIR cost SYSTEM --baseline PYTHON [--seeds 0:20] [OPTION ...]
 
-cost     runs each seed without faults for 30 s, with this version and with the one that PYTHON has installed
 replay   runs each seed for 30 s, and replays it from another directory, with another environment
 run      only runs the seeds, to count false alarms
 shrink   sweeps seeds until one fails, shrinks it for at most 10 minutes, and replays the result 10 times
 
-The others use the default faults.
-All use three nodes and 50 operations a second. Further options go to `splitbrain run`, such as
+All use the default faults, three nodes and 50 operations a second. Further options go to `splitbrain run`, such as
 --binaries and --workload. The speed is the simulated time of a run for each CPU second of the whole command, which
 includes starting the servers and checking the history. DIR holds the runs and `results.jsonl`; seeds that are in it
 are not run again. Run this as a user other than root, on a busy machine.
@@ -37,13 +34,13 @@ COMMAND_TIMEOUT_S = 3_600
 REPLAYS = 10
 
 
-def splitbrain(directory: Path, *words: str, python: str = sys.executable) -> dict[str, Any]:
+def splitbrain(directory: Path, *words: str) -> dict[str, Any]:
     """Run a command in a directory, and return its JSON summary with its CPU time."""
     directory.mkdir(parents=True, exist_ok=True)
     environment = os.environ | {"PATH": f"{os.environ['PATH']}:{directory}", "PWD": str(directory)}
     before_s = sum(os.times()[2:4])
     done = subprocess.run(
-        [python, "-m", "splitbrain", *words, "--json"],
+        [sys.executable, "-m", "splitbrain", *words, "--json"],
         cwd=directory, env=environment, capture_output=True, text=True, timeout=COMMAND_TIMEOUT_S, check=False,
     )  # fmt: skip
     if not done.stdout:
@@ -71,10 +68,6 @@ def measure(args: argparse.Namespace, options: list[str], seed: int) -> dict[str
     """Return the figures of one seed."""
     folder = args.folder.resolve()
     words = ("--system", args.system, *LOAD, *options, "--store", str(folder / "store"))
-    if args.mode == "cost":
-        words = ("run", "--time-limit", "30", "--fault", "none", *words, "--seed", str(seed))
-        before, now = splitbrain(folder, *words, python=args.baseline), splitbrain(folder, *words)
-        return {"seed": seed, "valid": now["valid"], "baseline_cpu_s": before["cpu_s"], "cpu_s": now["cpu_s"]}
     if args.mode == "shrink":
         sweep = splitbrain(folder, "sweep", *words, "--seeds", f"{seed}:{seed + 1}")
         if sweep["valid"] is not False:
@@ -106,8 +99,7 @@ def main() -> None:
         description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
     )
     parser.add_argument("folder", type=Path, metavar="DIR")
-    parser.add_argument("mode", choices=("replay", "run", "shrink", "cost"))
-    parser.add_argument("--baseline", metavar="PYTHON", default=sys.executable)
+    parser.add_argument("mode", choices=("replay", "run", "shrink"))
     parser.add_argument("system")
     parser.add_argument("--seeds", default="0:20")
     parser.add_argument("--budget", default="9m", help="for shrinking; the last attempt may exceed it")
@@ -124,9 +116,6 @@ def main() -> None:
     print(f"{row}: valid {dict(Counter(result['valid'] for result in results))}")
     if args.mode == "replay":
         print(f"identical histories: {sum(result['identical'] for result in results)} of {len(results)}")
-    if args.mode == "cost":
-        before_s, now_s = (sum(result[name] for result in results) for name in ("baseline_cpu_s", "cpu_s"))
-        print(f"CPU time: {now_s:.1f} s, {now_s / before_s:.2f} times the baseline's")
     if speeds := [result["speed"] for result in results if "speed" in result]:
         print(f"simulated seconds for each CPU second, median: {statistics.median(speeds):.2f}")
 

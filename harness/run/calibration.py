@@ -204,9 +204,6 @@ class _Calibration:
         cluster, limit_s = self._cluster, self._limit_s
         with waiting(self._log, "every node to be ready", limit_s):
             await cluster.recover()
-        if crashes := unexcused(cluster.exits()):  # with the leader paused too, no majority might be left
-            self.failure = f"{self._adapter.name} lost a node before its failover was measured: {crashes[0]}"
-            return None
         # The nodes have no single leader, so there is nothing to fail over.
         if self._has_dependent_roles and cluster.monitor.claims.is_leaderless:
             return 0.0
@@ -215,7 +212,13 @@ class _Calibration:
             with waiting(self._log, "the cluster to settle", settle_s):
                 await asyncio.sleep(settle_s)
         leader = await cluster.leader()
-        if leader is None or await self._served_within(cluster.client_nodes, self._first_answer_s) is None:
+        if crashes := unexcused(cluster.exits()):  # with the leader paused too, no majority might be left
+            self.failure = f"{self._adapter.name} lost a node before its failover was measured: {crashes[0]}"
+        if (
+            crashes
+            or leader is None
+            or await self._served_within(cluster.client_nodes, self._first_answer_s) is None
+        ):
             return None
         if not (others := [node for node in cluster.client_nodes if node != leader]):
             return 0.0
