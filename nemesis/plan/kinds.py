@@ -676,11 +676,14 @@ _SERVER_KINDS = (
     ),
     FaultKind("late-response", "what a node sends, also to clients, takes 1 to 8 s", draw_late_responses),
     FaultKind(
-        "succession-retry", "each new leader's responses to clients are dropped, and then a majority is restarted",
+        "succession-retry",
+        "each new leader's responses to clients are dropped, and then a majority is restarted; without a failover "
+        "time, like lost-response",
         draw_lost_responses, nodes_min=3, draw_steps=failovers.retries,
     ),
     FaultKind(
-        "succession-late-vote", "in each election, one node gets its responses only after the others have a leader",
+        "succession-late-vote",
+        "a candidate gets its votes only after the others have a leader; without a failover time, like stragglers",
         draw_stragglers, nodes_min=3, draw_steps=failovers.late_votes,
     ),
 )  # fmt: skip
