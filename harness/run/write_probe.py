@@ -45,7 +45,10 @@ def _is_write(op: Op) -> bool:
 async def probe(
     writes: Iterable[Op | PlannedOp], connect: Callable[[int], Client], timeout_s: float
 ) -> str | None:
-    """Repeat the writes, each with a new client, until one succeeds. Return the last error if none does in time."""
+    """Repeat the writes, each with a new client, until one succeeds. Return the last error if none does in time.
+
+    One request that is lost in an election can outlast `timeout_s`. So there are at least two, unless that is 0.
+    """
     loop = asyncio.get_running_loop()
     deadline_s = loop.time() + timeout_s
     for attempt, op in enumerate(itertools.cycle(writes)):
@@ -56,7 +59,8 @@ async def probe(
             await client.close()
         if outcome.type == "ok":
             break
-        if loop.time() >= deadline_s:
+        has_tried_enough = attempt > 0 or timeout_s == 0
+        if has_tried_enough and loop.time() >= deadline_s:
             return outcome.error or outcome.type
         await asyncio.sleep(PAUSE_S)
     return None
