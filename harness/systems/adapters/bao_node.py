@@ -2,15 +2,22 @@
 
 from __future__ import annotations
 
-from splitbrain.harness.systems.adapters.http import Http
+import threading
+import time
+
+from splitbrain.harness.systems.adapters.http import BadStatus, Http, NotConnected
 from splitbrain.harness.systems.contract import Node, Refused
 
 
-def config_file(node: Node, extra_lines: str) -> str:
+def config_file(node: Node, extra_lines: str, snapshot_entries: int = 0) -> str:
     """Return the configuration file of a node that joins the others by itself; `extra_lines` are added to it."""
     retry_joins = "".join(
         f'  retry_join {{ leader_api_addr = "http://{address}:8200" }}\n' for address in node.nodes.values()
     )
+    snapshots = f"""  snapshot_threshold = {snapshot_entries}
+  trailing_logs = {snapshot_entries}
+  snapshot_interval = "1s"
+"""
     return f"""disable_mlock = true
 {extra_lines}
 api_addr = "http://{node.address}:8200"
@@ -20,7 +27,7 @@ storage "raft" {{
   node_id = "{node.name}"
   performance_multiplier = 1
   autopilot_reconcile_interval = "3s"
-{retry_joins}}}
+{snapshots if snapshot_entries else ""}{retry_joins}}}
 listener "tcp" {{
   address = "{node.address}:8200"
   tls_disable = true
@@ -28,13 +35,41 @@ listener "tcp" {{
 """
 
 
-def unseal_and_check_leader(bao: Http, key: str) -> bool:
-    """Unseal the node if it is sealed, and return whether it is the leader; raise `Refused` if it knows no leader.
+class Unsealer:
+    """Gives nodes the unseal key. A node starts *sealed*: it cannot read its encrypted storage without that key.
 
-    A node starts *sealed*: it cannot read its encrypted storage until it is given the unseal key.
+    A node that is joining stays sealed for a moment after it has accepted the key. If Vault gets the key again then, it
+    unseals twice, and can later miss that it is deposed. So the key is repeated only after a pause.
     """
-    if bao.ask("GET", "/v1/sys/seal-status")["sealed"]:
-        bao.ask("PUT", "/v1/sys/unseal", {"key": key})
+
+    def __init__(self, key: str, pause_s: float) -> None:
+        self._key = key
+        self._pause_s = pause_s
+        self._not_before_s: dict[str, float] = {}  # by node
+        self._lock = threading.Lock()
+
+    def unseal(self, bao: Http, name: str) -> None:
+        """Send the key if the node is sealed, and is not busy with an earlier request."""
+        try:
+            if not bao.ask("GET", "/v1/sys/seal-status")["sealed"]:
+                self._not_before_s.pop(name, None)
+            elif self._reserve(name):
+                bao.ask("PUT", "/v1/sys/unseal", {"key": self._key})
+        except (BadStatus, NotConnected, ConnectionError):  # the node has rejected the key, or is down
+            self._not_before_s.pop(name, None)
+            raise
+
+    def _reserve(self, name: str) -> bool:
+        with self._lock:
+            now_s = time.monotonic()
+            if now_s < self._not_before_s.get(name, now_s):
+                return False
+            self._not_before_s[name] = now_s + self._pause_s
+            return True
+
+
+def is_active(bao: Http) -> bool:
+    """Return whether the node is the leader; raise if it is sealed, or knows no leader."""
     status = bao.ask("GET", "/v1/sys/leader")
     if not status["leader_address"]:
         raise Refused("it knows no leader")

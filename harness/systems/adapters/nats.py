@@ -44,6 +44,7 @@ class Nats(System):
         direct: whether replicas answer reads of the bucket.
         sync_interval: how often JetStream syncs its files; `always` is on every write, and "" is NATS's default.
         is_encrypted: whether JetStream encrypts its files, with a fixed test key.
+        is_verbose: whether the server logs debug messages, which include the decisions of Raft.
     """
 
     port = 4222
@@ -56,6 +57,7 @@ class Nats(System):
     direct = True
     sync_interval = ""
     is_encrypted = False
+    is_verbose = False
 
     @property
     def survives(self) -> Sequence[str]:  # type: ignore[override]
@@ -73,6 +75,7 @@ class Nats(System):
         server = [
             "nats-server",
             *(["-c=nats.conf"] if self.sync_interval or self.is_encrypted else []),
+            *(["-D"] if self.is_verbose else []),
             "-js",
             "-sd=js",
             f"-n={node.name}",
@@ -111,11 +114,14 @@ class Nats(System):
 
         That is the log's stream if it has messages, and otherwise the bucket, which JetStream also stores as a stream.
         """
-        accounts = self._monitoring(node, "/jsz?accounts=1&streams=1").get("account_details") or ()
-        streams = [stream for account in accounts for stream in account.get("stream_detail") or ()]
+        streams = self._streams(node)
         logs = [stream for stream in streams if stream["name"] == STREAM and stream["state"]["messages"]]
         used = logs or [stream for stream in streams if stream["name"] != STREAM]
         return len(node.nodes) == 1 or any(stream["cluster"].get("leader") == node.name for stream in used)
+
+    def _streams(self, node: Node) -> list[Any]:
+        accounts = self._monitoring(node, "/jsz?accounts=1&streams=1").get("account_details") or ()
+        return [stream for account in accounts for stream in account.get("stream_detail") or ()]
 
     def _monitoring(self, node: Node, path: str) -> Any:
         return Http(node.address, MONITORING_PORT, self.status_timeout_s).ask("GET", path)
@@ -189,6 +195,22 @@ class LeaderReads(Nats):
     """Only the leader of the bucket answers reads."""
 
     direct = False
+
+
+class Durable(Nats):
+    """Every write is synced, and the replicas of each stream are compared. Needs NATS 2.10 or later."""
+
+    sync_interval = "always"
+    takes_payloads = True
+    survives: Sequence[str] = ("power-loss",)
+
+    def digests(self, node: Node) -> dict[str, str]:
+        """Return the time of each stream's last message. The leader assigns it, so it identifies the message."""
+        return {
+            f"{stream['name']} {state['last_seq']}": state["last_ts"]
+            for stream in self._streams(node)
+            if (state := stream["state"])["messages"]
+        }
 
 
 class Encrypted(Nats):

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import json
+from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import Any
 
@@ -10,7 +12,11 @@ from splitbrain.harness.systems.contract import Node, System
 
 
 class PySyncObj(System):
-    """Nodes run the version of the library that splitbrain's own Python imports; PYTHONPATH selects another."""
+    """Nodes run the version of the library that splitbrain's own Python imports; PYTHONPATH selects another.
+
+    Attributes:
+        snapshot_entries: the length of the log at which a node takes a snapshot; 0 for the library's default.
+    """
 
     port = 8080
     takes_payloads = True
@@ -18,9 +24,13 @@ class PySyncObj(System):
     has_unique_terms = True
     packages = ("python3-pysyncobj",)
     refusals = (NotConnected,)
+    snapshot_entries = 0
+    option_values: Mapping[str, Sequence[Any]] = {"snapshot_entries": (0, 5, 30)}
 
     def files(self, _node: Node) -> dict[str, str]:
-        return {"node.py": Path(__file__).with_name("pysyncobj_node.py").read_text(encoding="utf-8")}
+        program = Path(__file__).with_name("pysyncobj_node.py").read_text(encoding="utf-8")
+        settings = {"logCompactionMinEntries": self.snapshot_entries} if self.snapshot_entries else {}
+        return {"node.py": program, "settings.json": json.dumps(settings)}
 
     def start(self, node: Node) -> list[str]:
         others = [address for address in node.nodes.values() if address != node.address]
@@ -33,6 +43,10 @@ class PySyncObj(System):
 
     def server_version(self, node: Node) -> str:
         return str(Http(node.address, self.port, self.status_timeout_s).ask("POST", "/", [])["version"])
+
+    def digests(self, node: Node) -> dict[int, int]:
+        """Return checksums of all commands that the node has applied, and of their results, by their number."""
+        return dict(Http(node.address, self.port, self.status_timeout_s).ask("GET", "/"))
 
     def connect(self, node: Node, timeout_s: float) -> Http:
         return Http(node.address, 8080, timeout_s)

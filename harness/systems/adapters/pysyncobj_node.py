@@ -1,11 +1,16 @@
-"""A node of the system `pysyncobj`: a replicated dictionary behind HTTP. Arguments: its address, then the others'."""
+"""A node of the system `pysyncobj`: a replicated dictionary behind HTTP.
+
+Arguments: its address, then the others'. The file `settings.json` has further options of the library.
+"""
 
 from __future__ import annotations
 
 import json
 import os
 import sys
+import zlib
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
+from pathlib import Path
 from typing import Any
 
 if __name__ == "__main__":
@@ -15,6 +20,7 @@ from pysyncobj import SyncObj, SyncObjConf, SyncObjConsumer, replicated
 
 RAFT_PORT, CLIENT_PORT = 4321, 8080
 COMMAND_TIMEOUT_S = 10
+CHECKSUMS_KEPT = 20  # under load, nodes are a few commands apart
 
 
 class Registers(SyncObjConsumer):  # type: ignore[misc]
@@ -24,6 +30,7 @@ class Registers(SyncObjConsumer):  # type: ignore[misc]
         super().__init__()
         # Snapshots hold only the attributes that are set after `super().__init__()`.
         self.values: dict[str, Any] = {}
+        self.checksums = [(0, 0)]  # the latest pairs of a number of applied commands, and their CRC
 
     @replicated  # type: ignore[untyped-decorator]
     def apply(self, f: str, key: str, *arguments: Any) -> Any:
@@ -31,16 +38,28 @@ class Registers(SyncObjConsumer):  # type: ignore[misc]
         previous = self.values.get(key)
         if f == "write" or (f == "cas" and previous == arguments[0]):
             self.values[key] = arguments[-1]
+        count, checksum = self.checksums[-1]
+        checksum = zlib.crc32(json.dumps([f, key, arguments, previous]).encode(), checksum)
+        self.checksums = [*self.checksums, (count + 1, checksum)][-CHECKSUMS_KEPT:]
         return previous
+
+    def _deserialize(self, data: dict[str, Any]) -> None:
+        """Log a snapshot from the leader, which the library does not. A node loads its own before any command."""
+        if len(self.checksums) > 1:
+            sys.stderr.write("installing snapshot\n")
+        super()._deserialize(data)
 
 
 class Handler(BaseHTTPRequestHandler):
-    """Answers a POST of `[f, key, ...]` with the result, and one of `[]` with the node's status."""
+    """Answers a POST of `[f, key, ...]` with the result, one of `[]` with the status, and a GET with the checksums."""
 
     protocol_version = "HTTP/1.1"
     disable_nagle_algorithm = True
     registers: Registers
     raft: SyncObj
+
+    def do_GET(self) -> None:
+        self._respond(self.registers.checksums)
 
     def do_POST(self) -> None:
         request = json.loads(self.rfile.read(int(self.headers["Content-Length"])))
@@ -48,6 +67,9 @@ class Handler(BaseHTTPRequestHandler):
             result = self.registers.apply(*request, sync=True, timeout=COMMAND_TIMEOUT_S)
         else:
             result = self.raft.getStatus()
+        self._respond(result)
+
+    def _respond(self, result: Any) -> None:
         body = json.dumps(result, default=str).encode()
         self.send_response(200)
         self.send_header("Content-Length", str(len(body)))
@@ -60,7 +82,8 @@ class Handler(BaseHTTPRequestHandler):
 
 if __name__ == "__main__":
     own_address, *others = (f"{address}:{RAFT_PORT}" for address in sys.argv[1:])
-    settings = SyncObjConf(journalFile="journal", fullDumpFile="snapshot")
+    options = json.loads(Path("settings.json").read_bytes())
+    settings = SyncObjConf(journalFile="journal", fullDumpFile="snapshot", **options)
     Handler.registers = Registers()
     Handler.raft = SyncObj(own_address, others, settings, consumers=[Handler.registers])
     # The library cannot open a journal that a power loss has left empty. This is the only sync that the node adds.

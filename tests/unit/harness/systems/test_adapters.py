@@ -1,5 +1,6 @@
 """The adapters of `harness.systems.adapters`: what is there, and what is said where something is missing."""
 
+import contextlib
 import importlib
 import os
 import subprocess
@@ -12,7 +13,8 @@ from splitbrain.harness.commands.measure import Cell, is_served, measure
 from splitbrain.harness.config import Config
 from splitbrain.harness.errors import SetupError
 from splitbrain.harness.systems import adapters, by_name
-from splitbrain.harness.systems.adapters.http import BadStatus, Http
+from splitbrain.harness.systems.adapters.bao_node import Unsealer
+from splitbrain.harness.systems.adapters.http import BadStatus, Http, NotConnected
 from splitbrain.harness.systems.contract import Aborted, Node, Refused
 
 HIDDEN = """
@@ -150,7 +152,51 @@ def test_a_mongodb_cas_that_matches_nothing_is_a_mismatch_only_if_a_read_confirm
 def test_a_pysyncobj_snapshot_holds_the_values():
     registers = importlib.import_module(f"{adapters.__name__}.pysyncobj_node").Registers()
     registers.values["k"] = 1
-    assert registers._serialize() == {"values": {"k": 1}}
+    assert registers._serialize() == {"values": {"k": 1}, "checksums": [(0, 0)]}
+
+
+def test_pysyncobj_checksums_remember_an_overwritten_command():
+    def checksums(*values):
+        registers = importlib.import_module(f"{adapters.__name__}.pysyncobj_node").Registers()
+        for value in values:
+            registers.apply("write", "k", value, _doApply=True)
+        return dict(registers.checksums)
+
+    assert checksums(1, 2, 3)[3] == checksums(1, 2, 3, 4)[3] != checksums(9, 2, 3)[3]
+
+
+def test_nats_digests_leave_out_empty_streams(monkeypatch):
+    streams = [
+        {"name": "log", "state": {"messages": 2, "last_seq": 7, "last_ts": "noon"}},
+        {"name": "KV_kv", "state": {"messages": 0, "last_seq": 0, "last_ts": "never"}},
+    ]
+    monkeypatch.setattr(Http, "ask", lambda *_: {"account_details": [{"stream_detail": streams}]})
+    node = Node("n1", "127.0.0.1", "/data", {})
+    assert adapters.system_at("nats:Durable").digests(node) == {"log 7": "noon"}
+
+
+SEALED = {"sealed": True}
+
+
+@pytest.mark.parametrize(
+    ("pause_s", "responses", "requests"),
+    [
+        pytest.param(60, [SEALED, {}], 1, id="joining"),
+        pytest.param(60, [SEALED, TimeoutError()], 1, id="slow"),
+        pytest.param(0, [SEALED, {}], 2, id="pause over"),
+        pytest.param(60, [SEALED, BadStatus(400, b"")], 2, id="rejected"),
+        pytest.param(60, [SEALED, {}, NotConnected()], 2, id="killed"),
+        pytest.param(60, [SEALED, {}, {"sealed": False}], 2, id="restarted"),
+    ],
+)
+def test_vault_gets_no_second_key_while_it_unseals(pause_s, responses, requests):
+    bao = mock.Mock()
+    bao.ask.side_effect = [*responses, SEALED, {}]
+    unsealer = Unsealer("key", pause_s)
+    while bao.ask.call_count <= len(responses):
+        with contextlib.suppress(OSError, BadStatus):
+            unsealer.unseal(bao, "n2")
+    assert [call.args[0] for call in bao.ask.call_args_list].count("PUT") == requests
 
 
 @pytest.mark.parametrize(
