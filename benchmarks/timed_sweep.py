@@ -48,7 +48,7 @@ def descendants_cpu_s() -> float:
 
 
 class TimedSweep:
-    """One sweep with one worker, whose seeds learn from each other. A process can time only one at once.
+    """One sweep, by default with one worker, whose seeds learn from each other. A process can time only one at once.
 
     Its cache is a copy of `folder/cache`, which holds the compiled tracer but no measurement, so calibration counts.
     """
@@ -58,8 +58,8 @@ class TimedSweep:
         self._cache = Path(tempfile.mkdtemp(prefix="cache-", dir=folder))
         shutil.copytree(folder / "cache", self._cache, dirs_exist_ok=True)
         self._environment = environment | {"XDG_CACHE_HOME": str(self._cache)}
-        self._command = [sys.executable, "-m", "splitbrain", "sweep", "--cluster", "local", *options]
-        self._command += ["--jobs", "1", "--seeds", f"{seeds.start}:{seeds.stop}", "--store", str(self.store)]
+        self._command = [sys.executable, "-m", "splitbrain", "sweep", "--cluster", "local", "--jobs", "1"]
+        self._command += [*options, "--seeds", f"{seeds.start}:{seeds.stop}", "--store", str(self.store)]
         self._output = self.store / "output.txt"
 
     def __enter__(self) -> Self:

@@ -78,3 +78,16 @@ def test_turso_fails_as_the_readme_shows(tmp_path, monkeypatch, host_tracer):
     (shown,) = (block.splitlines() for block in manual.blocks("README.md", "text") if "turso" in block)
     reports = [file.read_text() for file in tmp_path.glob("store/*/report.txt")]
     assert any(all(line in report for line in shown) for report in reports)
+
+
+@pytest.mark.long
+def test_raftos_commits_nothing_after_a_restart(tmp_path, monkeypatch, host_tracer):
+    install(tmp_path / "site-packages", "--no-deps", "msgpack", "raftos==0.2.6")
+    monkeypatch.setenv("PYTHONPATH", str(tmp_path / "site-packages"), prepend=os.pathsep)
+    command = "splitbrain run --cluster virtual --system examples/stores/raftos_kv.py:Raftos --nodes 3"
+    command += " --seed 0 --rate 5 --time-limit 9 --fault basic-restart"
+    run = subprocess.run(
+        [sys.executable, "-m", *command.split(), "--store", tmp_path / "store"],
+        cwd=ROOT, capture_output=True, text=True, check=False, timeout=300,
+    )  # fmt: skip
+    assert "recovery check failed" in run.stdout, run.stdout + run.stderr
