@@ -1,4 +1,4 @@
-"""What does a seed of a default sweep on `virtual` cost, compared with 0.6.0 (3b43b6ff)?
+"""Measures the CPU time of the seeds of a default sweep on `virtual`, beside 0.6.0 (3b43b6ff).
 
     python benchmarks/seed_cost.py DIR SYSTEM --baseline PYTHON [--seeds 10]
 
@@ -14,7 +14,7 @@ import subprocess
 import sys
 from pathlib import Path
 
-from timed_sweep import adopt_orphans, descendants_cpu_s
+from timed_sweep import adopt_orphans, compile_tracer, descendants_cpu_s
 
 DRAW = """
 import pathlib, sys, splitbrain
@@ -27,7 +27,6 @@ config = for_campaign(fitted(splitbrain.Config(cluster="virtual", system=sys.arg
 for seed, file in enumerate(sys.argv[2:]):
     pathlib.Path(file).write_bytes(plan.encode(plan.draw(profiled(config, seed, stated), seed)))
 """
-COMPILE = "from splitbrain.harness.clusters.virtual.provider import require_tracer; require_tracer()"
 WORK = """
 import sys, splitbrain
 from splitbrain.harness.subjects import base, run_task
@@ -43,7 +42,7 @@ class Worker:
     """The process of one version, which starts with its first plan."""
 
     def __init__(self, python: str, folder: Path) -> None:
-        subprocess.run([python, "-c", COMPILE], cwd=folder, check=True)
+        compile_tracer(python)
         self._python, self._folder = python, folder
         self._process: subprocess.Popen[str] | None = None
         self.cpu_s = 0.0

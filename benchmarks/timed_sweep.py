@@ -26,6 +26,12 @@ EXIT_TIMEOUT_S = 60
 READINGS_MAX = 10
 
 
+def compile_tracer(python: str, environment: dict[str, str] | None = None) -> None:
+    """Put the tracer of the splitbrain that a Python has installed into the cache."""
+    code = "from splitbrain.harness.clusters.virtual.provider import require_tracer; require_tracer()"
+    subprocess.run([python, "-Pc", code], env=environment, check=True)
+
+
 def adopt_orphans() -> None:
     """Keep descendants in this process's tree when their parents exit, so that their CPU time is not lost."""
     ctypes.CDLL(None).prctl(PR_SET_CHILD_SUBREAPER, 1)
@@ -53,12 +59,14 @@ class TimedSweep:
     Its cache is a copy of `folder/cache`, which holds the compiled tracer but no measurement, so calibration counts.
     """
 
-    def __init__(self, options: list[str], environment: dict[str, str], seeds: range, folder: Path) -> None:
+    def __init__(
+        self, options: list[str], environment: dict[str, str], seeds: range, folder: Path, python: str
+    ) -> None:
         self.store = Path(tempfile.mkdtemp(prefix="store-", dir=folder))
         self._cache = Path(tempfile.mkdtemp(prefix="cache-", dir=folder))
         shutil.copytree(folder / "cache", self._cache, dirs_exist_ok=True)
         self._environment = environment | {"XDG_CACHE_HOME": str(self._cache)}
-        self._command = [sys.executable, "-m", "splitbrain", "sweep", "--cluster", "local", "--jobs", "1"]
+        self._command = [python, "-Pm", "splitbrain", "sweep", "--cluster", "local", "--jobs", "1"]
         self._command += [*options, "--seeds", f"{seeds.start}:{seeds.stop}", "--store", str(self.store)]
         self._output = self.store / "output.txt"
 
