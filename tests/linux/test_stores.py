@@ -87,13 +87,14 @@ def test_on_virtual(host_tracer, run, fault, store, verdict):
 
 @pytest.mark.system
 @pytest.mark.long
-@pytest.mark.parametrize("backend", ["fuse", "shim"])
-@pytest.mark.parametrize(("fault", "store", "verdict"), CASES)
+@pytest.mark.parametrize(
+    ("backend", "fault", "store", "verdict"),
+    # On FUSE, Linux rejects the calls that shift a range.
+    [("fuse", *case) for case in CASES if case[1] not in SHIFTING] + [("shim", *case) for case in CASES],
+)
 def test_on_local(run, backend, fault, store, verdict):
     if backend == "fuse" and (why := fuse_disks.why_unavailable("local")):
         pytest.skip(why)
-    if backend == "fuse" and store in SHIFTING:
-        pytest.skip("Linux rejects these calls on FUSE")
     is_missed = (backend, fault) == ("shim", "failed-sync")
     run(fault, store, "valid" if is_missed else verdict, "--cluster", "local", "--disk-backend", backend)
 
