@@ -92,6 +92,7 @@ ERROR_CHARS = 120
 LOGGED_MAX = 200  # distinct errors that are logged with their traceback
 REMOTE_ADDRESS_COLUMN, STATE_COLUMN, INODE_COLUMN = 2, 3, 9  # in /proc/net/tcp
 ESTABLISHED = "01"  # a value in the state column
+LONG_TEXT_CHARS = 256  # a longer text is hashed once, instead of being encoded at each level of its state
 MEMORY_ADDRESS = re.compile(r" at 0x[0-9a-f]+")  # in the default `repr` of an object
 
 
@@ -611,6 +612,8 @@ def digest_of(held: Any) -> Digest:
     True
     >>> digest_of(b"state") == digest_of("state")
     False
+    >>> len({digest_of(["x" * 1000 + end]) for end in ("a", "b", "\\ud800")})
+    3
     """
     if isinstance(held, Mapping):
         return {str(name): _short_digest(value) for name, value in held.items()}
@@ -618,7 +621,11 @@ def digest_of(held: Any) -> Digest:
 
 
 def _short_digest(value: Any) -> str:
-    return hashlib.blake2b(json.dumps(_canonical(value)).encode(), digest_size=8).hexdigest()
+    return _hash(json.dumps(_canonical(value)).encode())
+
+
+def _hash(data: bytes | bytearray) -> str:
+    return hashlib.blake2b(data, digest_size=8).hexdigest()
 
 
 def _canonical(value: Any) -> Any:
@@ -630,6 +637,8 @@ def _canonical(value: Any) -> Any:
     Raises:
         TypeError: the value has the default `repr`, which contains its memory address.
     """
+    if isinstance(value, str) and len(value) > LONG_TEXT_CHARS:
+        return {"text": _hash(value.encode(errors="surrogatepass"))}
     if value is None or isinstance(value, (str, int, float)):
         return value
     if isinstance(value, Mapping):
@@ -639,7 +648,7 @@ def _canonical(value: Any) -> Any:
     if isinstance(value, (list, tuple)):
         return [_canonical(item) for item in value]
     if isinstance(value, (bytes, bytearray)):
-        return {"bytes": value.hex()}
+        return {"bytes": _hash(value)}
     text = repr(value)
     if MEMORY_ADDRESS.search(text):
         raise TypeError(

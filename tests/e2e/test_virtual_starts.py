@@ -2,9 +2,12 @@
 
 import json
 import shutil
+import tempfile
 from pathlib import Path
 
 import pytest
+
+from splitbrain.harness.clusters.virtual.file_view import FileView
 
 pytestmark = [pytest.mark.usefixtures("host_tracer"), pytest.mark.integration]
 
@@ -29,6 +32,12 @@ class DiesAtRestart(Logged):
 class NoProgram(RaftKv):
     def start(self, node):
         return [__file__.replace("db.py", "server")]
+
+class NoProgramOnPath(RaftKv):
+    programs = ()
+
+    def start(self, node):
+        return ["server"]
 """
 KILL = {
     "id": "a",
@@ -61,6 +70,27 @@ def test_a_program_that_cannot_be_executed_is_named(run, project):
     (project / "server").write_bytes(b"\0")
     (project / "server").chmod(0o755)
     assert "server: Exec format error" in run("NoProgram", "--fault", "none").stderr
+
+
+def test_a_script_without_an_interpreter_is_not_passed_to_the_shell(run, project, monkeypatch):
+    (project / "server").write_text("sleep 100\n")
+    (project / "server").chmod(0o755)
+    monkeypatch.setenv("PATH", str(project), prepend=":")
+    assert "server: Exec format error" in run("NoProgramOnPath", "--fault", "none").stderr
+
+
+def test_a_file_that_appears_in_tmp_is_revealed_at_the_next_start(tmp_path):
+    view = FileView(tmp_path / "host", tmp_path / "preload")
+    view.add_node(tmp_path, None)
+    with tempfile.NamedTemporaryFile(dir="/tmp") as file:
+        late = Path(f"{file.name}.late")
+        view.reveal([f"--config={late}"])
+        try:
+            late.write_text("late")
+            view.reveal([f"--config={late}"])
+        finally:
+            late.unlink()
+    assert view.real_path(late).read_text() == "late"
 
 
 def test_a_node_that_dies_in_the_calibration_is_not_taken_for_a_missing_failover(run):

@@ -103,8 +103,10 @@ class RealCluster(RealTarget, OptionalFeatures):
         self._loop.start_clock()
         self.supervisor.restarts.note_ready()
         self.monitor.start()
-        self._tasks.append(asyncio.create_task(self.events.follow_logs(self._on_membership_change)))
-        if not machines.plan.config.cluster_kind.has_virtual_time:  # there the tracer prevents overwrites
+        has_virtual_time = machines.plan.config.cluster_kind.has_virtual_time
+        if machines.service.logs_events or not has_virtual_time:  # there the tracer reports new output
+            self._tasks.append(asyncio.create_task(self.events.follow_logs(self._on_membership_change)))
+        if not has_virtual_time:  # there the tracer prevents overwrites
             self._tasks.append(asyncio.create_task(self.supervisor.assertions.follow()))
         if machines.network is not None and machines.plan.faults:
             self._tasks.append(asyncio.create_task(machines.network.prepare_to_probe()))

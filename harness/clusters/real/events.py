@@ -52,14 +52,12 @@ class EventStream:
     Attributes:
         role_changes: the latest events that begin, confirm or end a leadership, with the time when they were seen.
         has_output: for each node, an event that is set when its log grows.
-        is_notified: whether the cluster calls `note_output` whenever a log grows, so that none needs to be polled.
     """
 
     def __init__(self, service: Service, nodes: Mapping[str, RealNode], loop: RunLoop) -> None:
         self.listeners: list[Listener] = []
         self.role_changes: deque[NodeEvent] = deque(maxlen=ROLE_CHANGES_MAX)
         self.has_output = {name: asyncio.Event() for name in nodes}
-        self.is_notified = False
         self._snapshot_patterns = [
             re.compile(text, re.MULTILINE) for text in service.snapshot_patterns if len(nodes) > 1
         ]
@@ -112,21 +110,19 @@ class EventStream:
                         await on_configured(name)
                     self._note_role(name, event, fields)
                     self.publish(name, event, fields)
-            if self.is_notified and not self._service.logs_events:
-                return
             await asyncio.sleep(INTERVAL_S)
 
-    def note_output(self, node: str) -> None:
-        """Sample the length of a node's log, so that its new output is dated to the present time."""
+    def note_output(self, node: str) -> bool:
+        """Date the next part of a node's new output to the present time; return whether more may follow."""
         growth = self._growth[node]
-        while len(growth) < EVENTS_MAX and (data := _read_from(self._nodes[node].log, growth[-1].size)):
-            size, _, line_count = growth[-1]
-            growth.append(_LogSample(size + len(data), self._loop.now_ns(), line_count + data.count(b"\n")))
-            self.has_output[node].set()
-            if any(pattern.search(data.decode(errors="replace")) for pattern in self._snapshot_patterns):
-                self.record(node, RESTORED)
-            if len(data) < READ_BYTES_MAX or not self.is_notified:
-                break
+        size, _, line_count = growth[-1]
+        if len(growth) >= EVENTS_MAX or not (data := _read_from(self._nodes[node].log, size)):
+            return False
+        growth.append(_LogSample(size + len(data), self._loop.now_ns(), line_count + data.count(b"\n")))
+        self.has_output[node].set()
+        if any(pattern.search(data.decode(errors="replace")) for pattern in self._snapshot_patterns):
+            self.record(node, RESTORED)
+        return len(data) == READ_BYTES_MAX
 
     def time_of(self, node: str, offset: int) -> float:
         """Return when this byte offset of a node's log was first seen, in seconds of the run."""

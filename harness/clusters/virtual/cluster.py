@@ -125,8 +125,8 @@ class VirtualCluster(RealCluster):
         self._is_open = True
         # Read a node's log whenever the node has run. Polling would give the lines of different nodes the same time.
         for name in self.machines.nodes:
-            self.machines.hosts[name].on_output = functools.partial(self.events.note_output, name)
-        self.events.is_notified = True
+            self.machines.hosts[name].on_output = functools.partial(self._note_output, name)
+            self._note_output(name)
         self.machines.finish_installation()
         # A plan may switch to another random seed at a given time, to explore variations of a run.
         self.machines.links.streams.schedule(self.machines.plan.reseed, self.machines.loop.post)
@@ -135,6 +135,10 @@ class VirtualCluster(RealCluster):
             self._until_us = loop.now_us + round(until_s * 1e6)
             # One microsecond later, so that everything that is due at `until_s` still happens.
             loop.post(self._until_us + 1 - loop.now_us, self._stop)
+
+    def _note_output(self, node: str) -> None:
+        while self.events.note_output(node):
+            pass
 
     def _stop(self) -> None:
         """End the run at `Plan.until_s`. If the plan names a node to debug, first hand that node to gdb."""

@@ -81,7 +81,7 @@ class FileView:
         self._project: Path | None = None
         self._sources: dict[Path, Path] = {}  # the source of each bind mount, by its target
         self._own_tmp_directories: dict[Path, Path] = {}  # the host's own replacements for /tmp and /var/tmp
-        self._revealed: set[str] = set()  # the texts that `reveal` has examined
+        self._examined: set[str] = set()  # the texts of `reveal` that name neither of those
         self._backing_path(TEMPORARY).mkdir(parents=True)
         self._backing_path(PRELOAD).touch()
         self._sources[self._backing_path(PRELOAD)] = preload
@@ -155,8 +155,11 @@ class FileView:
 
         For example, the argument "--config=/tmp/build/a.conf" reveals all of /tmp/build.
         """
-        new_texts = [text for text in texts if text not in self._revealed]
-        self._revealed.update(new_texts)
+        new_texts = [text for text in texts if text not in self._examined]
+        # An entry that a text names may appear later, so such a text is examined at each start.
+        self._examined.update(
+            text for text in new_texts if not any(str(shared) in text for shared in SHARED_TEMPORARIES)
+        )
         for text, shared in itertools.product(new_texts, self._own_tmp_directories):
             # A text may contain paths, or be a list of them like PATH, whose entries may be links into `shared`.
             embedded_paths = re.findall(f"{_PATH_START}{shared}{_PATH_TAIL}", text)

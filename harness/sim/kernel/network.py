@@ -74,8 +74,7 @@ class _Link:
         own_loss, own_duplicate, own_rate_kbit: its properties without a fault.
         loss, duplicate, rate_kbit: its properties with the current fault; a rate of 0 is unlimited.
         has_fast_path: whether `send` and `launch` may draw all their random numbers in one call. The link must have no
-            fault and no rate limit. It must also be able to duplicate: the fast path always draws a number for that,
-            and the slow path, which has to stay in step with it, draws one only if the probability is above 0.
+            fault and no rate limit.
         busy_until_us: when a rate-limited link has sent all that is queued.
         healed_us: when it was unblocked, while its slow start lasts.
         last_jitter, was_lost: the previous message's jitter and loss, for correlated faults.
@@ -108,7 +107,7 @@ class _Link:
     def set_rule(self, rule: LinkRule | None) -> None:
         """Set the link's fault, and derive the effective loss, duplication and rate."""
         self.rule = rule
-        self.has_fast_path = rule is None and not self.own_rate_kbit and self.own_duplicate > 0
+        self.has_fast_path = rule is None and not self.own_rate_kbit
         self.loss, self.duplicate, self.rate_kbit = self.own_loss, self.own_duplicate, self.own_rate_kbit
         if rule is not None:
             # A corrupted message fails its checksum: for the receiver it is a lost one.
@@ -252,7 +251,9 @@ class SimNetwork:
         if self.wire is not None:
             self.wire.sent(src, dst, message)
         link = self._links.get((src, dst)) or self._link(src, dst)
-        if link.has_fast_path and link.healed_us is None and not (self.control.cut or self._adds_delays):
+        # The fast path always draws a number for duplication. The slow path does so only if the link can duplicate.
+        is_plain = link.duplicate and link.healed_us is None and not (self.control.cut or self._adds_delays)
+        if link.has_fast_path and is_plain:
             # Draw loss, delay and duplication in one call. The result is the delay above the link's minimum, or None if
             # the message is lost or duplicated, which the slow path handles.
             delay_us = link.rng.passage(link.loss, link.delay_mean_us, link.duplicate)

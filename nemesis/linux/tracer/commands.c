@@ -58,7 +58,8 @@ static void execute_order(void) {
   if (chdir(order.directory) == 0) {
     environ = order.variables;
     prepare_program();
-    execvp(failed = order.words[0], order.words);
+    failed = order.words[0];
+    execute(order.words);
   }
   dprintf(STDERR_FILENO, "%s: %s\n", failed, strerror(errno));
   _exit(EXIT_CANNOT_EXECUTE);

@@ -321,12 +321,19 @@ class Control:
             _, at = self._perform(message, at)
         if kind == _IS_REPLY:
             return Reply(*_REPLY.unpack_from(message, at))
+        if kind == _IS_SITE:  # half of all messages
+            assert self.sites is not None, "the tracer was asked for sites"
+            tid, callers, inode = _SITE.unpack_from(message, at)
+            is_held = self.sites.visit(SiteCall(tid, callers, inode, message[at + _SITE.size :]))
+            self._send((is_held, 0, 0, 0, 0, 0, 0))
+            return None
         if kind == _IS_SOCKET_CALL:
             result, _ = self._perform(message, at)
         elif kind == _IS_DISK_CALL:
             result = self._report_disk_call(message[at:])
-        else:  # the result's value says whether to hold the thread
-            result = SocketResult(self._report_site_or_stack(message[at:]))
+        else:
+            self._report_stack(message[at:])
+            result = SocketResult()
         address, control = result.address, result.control
         self._send(
             (result.value, result.timeout_ns, result.flags, result.is_partial, len(address), len(control), 0),
@@ -367,12 +374,7 @@ class Control:
         # All results share one layout. For a disk call, the field `is_partial` means that the thread is held.
         return SocketResult(error, is_partial=is_held)
 
-    def _report_site_or_stack(self, item: bytes) -> bool:
-        """Pass on a site or a stack. Return whether to hold a thread at the site."""
-        if item[0] == _IS_SITE:
-            assert self.sites is not None, "the tracer was asked for sites"
-            tid, callers, inode = _SITE.unpack_from(item)
-            return self.sites.visit(SiteCall(tid, callers, inode, item[_SITE.size :]))
+    def _report_stack(self, item: bytes) -> None:
         reason, *registers, size = _STACK.unpack_from(item)
         end = _STACK.size + size
         stack = Stack._make((*registers, item[_STACK.size : end], item[end:]))
@@ -380,7 +382,6 @@ class Control:
             self.sites.on_held(stack)
         else:
             self.on_stack(stack, reason)
-        return False
 
     def _send(self, fields: tuple[int, ...], data: bytes = b"") -> None:
         """Send a request or a result, preceded by the changes of sockets. Many changes take extra messages."""

@@ -66,11 +66,12 @@ static bool describe_name(struct location at, bool follows_link, char path[PATH_
 /* Programs often ask sendfile for far more than its input has. */
 static uint64_t size_of_sendfile(struct thread *thread) {
   struct stat file = {0};
-  int input = copy_descriptor(thread, arg(thread, 2));
-  off_t offset = lseek(input, 0, SEEK_CUR);
+  struct duplicate *input = share_descriptor(thread, arg(thread, 2));
+  if (input == NULL) return arg(thread, 4);
+  off_t offset = lseek(input->copy, 0, SEEK_CUR);
   if (arg(thread, 3) != 0) read_memory(thread->tid, arg(thread, 3), &offset, sizeof offset);
-  fstat(input, &file);
-  close(input);
+  fstat(input->copy, &file);
+  release_duplicate(input);
   uint64_t rest = offset >= 0 && offset < file.st_size ? (uint64_t)(file.st_size - offset) : UINT64_MAX;
   return rest < arg(thread, 4) ? rest : arg(thread, 4);
 }
@@ -81,13 +82,15 @@ static bool describe_write(struct thread *thread, struct disk_call *call) {
   struct stat file;
   if (type->perform == perform_sendfile) buffers.size = size_of_sendfile(thread);
   else if (find_buffers(thread, &buffers) != 0) return false;
-  int copy = copy_descriptor(thread, arg(thread, 1));
+  struct duplicate *output = share_descriptor(thread, arg(thread, 1));
+  if (output == NULL) return false;
+  int copy = output->copy;
   bool is_file = fstat(copy, &file) == 0 && S_ISREG(file.st_mode);
   bool has_offset = type->offset != 0 && (int64_t)arg(thread, type->offset) != -1;
   bool appends = fcntl(copy, F_GETFL) & O_APPEND || arg(thread, type->file_flags) & RWF_APPEND;
   call->offset = appends ? file.st_size : has_offset ? (int64_t)arg(thread, type->offset) : lseek(copy, 0, SEEK_CUR);
   call->size = buffers.size;
-  close(copy);
+  release_duplicate(output);
   return is_file && call->size > 0 && call->offset >= 0;
 }
 

@@ -101,10 +101,9 @@ static bool is_assertions(const struct stat *file) {
 static bool skip_truncation(struct thread *thread) {
   if (thread->call.type->number != SYS_ftruncate || assertions.st_mode == 0) return false;
   struct stat file = named_file(thread);
-  int copy = is_assertions(&file) ? copy_descriptor(thread, arg(thread, 1)) : -1;
-  if (copy < 0) return false;
-  bool is_written = write(copy, "\n", 1) == 1;
-  close(copy);
+  struct duplicate *output = is_assertions(&file) ? share_descriptor(thread, arg(thread, 1)) : NULL;
+  bool is_written = output != NULL && write(output->copy, "\n", 1) == 1;
+  release_duplicate(output);
   if (is_written) complete_call(thread, 0);
   return is_written;
 }

@@ -115,11 +115,10 @@ void perform_accept(struct thread *thread) {
   int descriptor = arg(thread, 1), flags = thread->call.type->number == SYS_accept4 ? arg(thread, 4) : 0;
   if (flags & ~TYPE_FLAGS) return;
   if (!find_socket(thread, descriptor)) {
-    int copy = copy_descriptor(thread, descriptor);
-    if (copy < 0) return perform_blocking(thread);
-    await_input(thread, copy);
-    close(copy);
-    return;
+    struct duplicate *listener = share_descriptor(thread, descriptor);
+    if (listener == NULL) return perform_blocking(thread);
+    await_input(thread, listener->copy);
+    return release_duplicate(listener);
   }
   uint32_t state = thread->call.socket->state;
   struct socket_result queued = {.value = state & POLLIN ? 0 : -EAGAIN};

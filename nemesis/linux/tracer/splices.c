@@ -9,14 +9,13 @@ static size_t at_most_a_chunk(uint64_t size) { return size < sizeof chunk ? size
 
 /* For a call without a simulated socket. */
 static void leave_to_kernel(struct thread *thread, int output) {
-  struct stat file;
-  int copy = copy_descriptor(thread, output);
-  if (copy < 0) return;
+  struct duplicate *target = share_descriptor(thread, output);
+  if (target == NULL) return;
   const struct call_type *type = thread->call.type;
-  if (fstat(copy, &file) != 0 || !S_ISREG(file.st_mode)) perform_blocking(thread);
-  else if (!has_disk() || type->number == SYS_sendfile) perform_file_write(thread, copy, &file);
+  if (!S_ISREG(target->file.st_mode)) perform_blocking(thread);
+  else if (!has_disk() || type->number == SYS_sendfile) perform_file_write(thread, target->copy, &target->file);
   else fail_as_unavailable(thread, type->name, type->number == SYS_splice ? EINVAL : ENOSYS); /* disk.c cannot follow */
-  close(copy);
+  release_duplicate(target);
 }
 
 void perform_copy_file_range(struct thread *thread) { leave_to_kernel(thread, arg(thread, 3)); }

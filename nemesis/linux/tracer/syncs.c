@@ -29,12 +29,10 @@ void perform_file_write(struct thread *thread, int copy, const struct stat *file
 
 /* Returns the mode of the call's file, or 0 if its descriptor allows no I/O. */
 static mode_t mode_of_file(struct thread *thread) {
-  struct stat file = {0};
-  int copy = copy_descriptor(thread, arg(thread, 1));
-  if (copy < 0) return 0;
-  if (!(fcntl(copy, F_GETFL) & O_PATH)) fstat(copy, &file);
-  close(copy);
-  return file.st_mode;
+  struct duplicate *duplicate = share_descriptor(thread, arg(thread, 1));
+  mode_t mode = duplicate != NULL && !(fcntl(duplicate->copy, F_GETFL) & O_PATH) ? duplicate->file.st_mode : 0;
+  release_duplicate(duplicate);
+  return mode;
 }
 
 /* The real disk is not synced. A call with invalid arguments goes to the kernel, for its error. */

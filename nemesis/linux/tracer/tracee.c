@@ -3,7 +3,9 @@
 #include <elf.h>
 #include <errno.h>
 #include <fcntl.h>
+#include <limits.h>
 #include <linux/audit.h>
+#include <paths.h>
 #include <signal.h>
 #include <stdio.h>
 #include <stdlib.h>
@@ -50,6 +52,21 @@ void attach(pid_t pid, int extra_options) {
   if (ptrace(PTRACE_SEIZE, pid, 0, options) != 0) fail("use ptrace");
 }
 
+/* Like execvp, which however passes a file without a #! line to the shell. An untraced start does not do that. */
+void execute(char **argv) {
+  if (strchr(argv[0], '/') != NULL) return (void)execv(argv[0], argv);
+  const char *entry = getenv("PATH") != NULL ? getenv("PATH") : _PATH_DEFPATH;
+  int error = ENOENT;
+  for (const char *end; argv[0][0] != '\0'; entry = end + 1) {
+    char path[PATH_MAX];
+    end = strchrnul(entry, ':');
+    int size = snprintf(path, sizeof path, "%.*s%s%s", (int)(end - entry), entry, end > entry ? "/" : "", argv[0]);
+    if (size < (int)sizeof path && execv(path, argv) != 0 && errno != ENOENT && errno != ENOTDIR) error = errno;
+    if (*end == '\0' || (error != ENOENT && error != EACCES)) break;
+  }
+  errno = error;
+}
+
 pid_t start_traced(char **argv, void (*prepare)(void), int extra_options) {
   int attached[2];
   if (exec_errno == NULL)
@@ -62,8 +79,7 @@ pid_t start_traced(char **argv, void (*prepare)(void), int extra_options) {
     close(attached[1]);
     if (read(attached[0], &byte, 1) != 1) _exit(EXIT_CANNOT_TRACE);
     prepare();
-    /* execvp would pass a file without a #! line to the shell, which an untraced start does not do. */
-    (strchr(argv[0], '/') ? execv : execvp)(argv[0], argv);
+    execute(argv);
     *exec_errno = errno;
     _exit(EXIT_CANNOT_EXECUTE);
   }

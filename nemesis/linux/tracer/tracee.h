@@ -46,6 +46,8 @@ void install_filter(const struct sock_filter *rules, size_t rule_count);
 /* Traces a process with all its future threads and children; they are killed if the tracer ends. */
 void attach(pid_t pid, int extra_options);
 
+/* Returns only if the program cannot be executed, and then sets errno. */
+void execute(char **argv);
 /* Starts the program and returns its process ID. If it cannot be executed, `exec_errno` is not zero when it has ended.
  */
 pid_t start_traced(char **argv, void (*prepare)(void), int extra_options);

@@ -247,7 +247,7 @@ class Connection:
         """Send a reset after the data in flight. If a partition drops it, the peer gets another when it next sends."""
         if self.sender is None:
             return
-        if self.sender.is_local:
+        if not self.is_remote:
             self._peer.on_reset()
         else:
             delay_us = transit_us(self._internet, self.host, self._peer.host)

@@ -34,6 +34,7 @@ class End(Protocol):
     """One end of a connection, as its senders see it."""
 
     host: str
+    is_remote: bool
     options: Options
 
     def window(self) -> int:
@@ -55,7 +56,6 @@ class Sender:
     Its `Pipe` calls it back in both roles: as the sending end (`delivered`, `reset`) and the receiving end (`receive`).
 
     Attributes:
-        is_local: whether both ends are on the same host.
         unacknowledged: the number of bytes that have been sent and not acknowledged.
         is_full: the program waits for room, and gets a poll event when there is enough.
     """
@@ -64,19 +64,19 @@ class Sender:
     readable = True
 
     def __init__(self, internet: Internet, owner: End, peer: End, server_port: int) -> None:
-        self.host, self.is_local = owner.host, owner.host == peer.host
+        self.host = owner.host
         self.unsent = bytearray()
         self.unacknowledged = 0
         self.is_full = False
         # The smallest of the link's limit and both ends' TCP_MAXSEG options, where 0 means that one is not set.
-        largest = LOOPBACK_SEGMENT_BYTES if self.is_local else SEGMENT_BYTES
+        largest = SEGMENT_BYTES if owner.is_remote else LOOPBACK_SEGMENT_BYTES
         self.segment_bytes = min(
             filter(None, (largest, owner.options.segment_bytes, peer.options.segment_bytes))
         )
         self._internet, self._loop, self._owner, self._peer = internet, internet.loop, owner, peer
         self._label = f"tcp {server_port}"
         self._pipe = Pipe(internet, self, self, dst=peer.host, retry_us_max=RETRANSMIT_US_MAX)
-        self._capacity = LOOPBACK_BUFFER_BYTES if self.is_local else BUFFER_BYTES
+        self._capacity = BUFFER_BYTES if owner.is_remote else LOOPBACK_BUFFER_BYTES
         self._in_flight: deque[tuple[int, bytes]] = deque()  # the time of sending, and the data
         # The sizes of the segments that have arrived, but whose acknowledgements have not come back yet.
         self._pending_acks: list[int] = []
@@ -178,12 +178,12 @@ class Sender:
         size = len(segment or b"")
         self.unacknowledged += size
         self._small_segments += size < self.segment_bytes  # 1 for a partial segment, else 0
-        if self.is_local:
-            self._acknowledge(size)
-            self._peer.receive(segment)
-        else:
+        if self._owner.is_remote:
             self._in_flight.append((self._loop.now_us, segment or b""))
             self._pipe.push(segment)
+        else:
+            self._acknowledge(size)
+            self._peer.receive(segment)
 
     def _acknowledge(self, size: int) -> None:
         """Apply the acknowledgement of one segment; a size of 0 stands for the FIN."""

@@ -172,7 +172,7 @@ class TcpSocket(IpSocket):
     def _is_steady(self) -> bool:
         """Return whether a short send and a close cannot wait, fail, or affect this host's other sockets."""
         sender = self._connection.sender
-        if sender is None or sender.is_local or not self._has_default_blocking():
+        if sender is None or not self._connection.is_remote or not self._has_default_blocking():
             return False
         # The tracer may accept `DEFERRED_BYTES_MAX` by itself. Even then, the send buffer must be at most half full.
         return 2 * (sender.queued() + DEFERRED_BYTES_MAX) <= sender.capacity()
