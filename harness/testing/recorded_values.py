@@ -21,10 +21,10 @@ _encoder = msgspec.json.Encoder(decimal_format="number")
 _decoder = msgspec.json.Decoder(float_hook=number)
 
 
-def as_json(value: Any) -> msgspec.Raw | None:
-    """Encode a value now, since the caller may change it later."""
-    if value is None:
-        return None
+def as_json(value: Any) -> Any:
+    """Encode a value now, since the caller may change it later. The simplest values stay as they are."""
+    if value is None or type(value) is int or (type(value) is str and value.isascii()):
+        return value
     try:
         return msgspec.Raw(_encoder.encode(_plain(value)))
     except (TypeError, ValueError, RecursionError) as error:

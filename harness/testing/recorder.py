@@ -5,7 +5,6 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import heapq
-import os
 import sys
 import threading
 import weakref
@@ -16,17 +15,19 @@ from typing import Any
 import msgspec
 from msgspec.structs import replace
 
-from splitbrain.checkers import Budget, History, HistoryError, Model, Op, Verdict, encode_header, encode_op
+from splitbrain.checkers import Budget, History, HistoryError, Model, Op, Verdict, encode_header
 from splitbrain.checkers.check import call_of, check
 from splitbrain.checkers.history import READS, OpType, is_transaction
 from splitbrain.checkers.interpret.files import parse_history
 from splitbrain.checkers.judge.decision import loaded
 from splitbrain.checkers.verdict.unchecked import RECORDER_ERROR
+from splitbrain.harness.testing.forks import reset_after_fork
 from splitbrain.harness.testing.recorded_errors import exception_text, short_and_masked, with_origin
 from splitbrain.harness.testing.recorded_values import as_json
-from splitbrain.harness.testing.shared_history import SharedHistory
+from splitbrain.harness.testing.shared_history import SharedHistory, encode_event
 
 Exceptions = type[BaseException] | tuple[type[BaseException], ...]
+_SEQUENCES = (list, tuple)
 
 
 class PendingOperation:
@@ -52,22 +53,24 @@ class PendingOperation:
         """Record that the outcome is unknown, for a client that reports a timeout without an exception."""
         self._failure = ("info", error)
 
-    def _completion(self, invocation: Op, fields: Sequence[str], *, needs_result: bool) -> Op:
-        completion = replace(invocation, type="ok", revision=self.revision)
+    def _completion(self, request: Op, fields: Sequence[str], *, needs_result: bool) -> Op:
+        outcome: OpType = "ok"
+        value, text = request.value, None
         if self._failure is not None:
             outcome, error = self._failure
             text = short_and_masked(str(error))
             if isinstance(error, BaseException):
                 text = with_origin(text, error, fields, is_definite=outcome == "fail")
-            return replace(completion, type=outcome, error=text)
-        if self.result is not msgspec.UNSET:
-            return replace(completion, value=as_json(self.result))
-        if needs_result:
+        elif self.result is not msgspec.UNSET:
+            value = as_json(self.result)
+        elif needs_result:
             raise HistoryError(
-                f"the operation {invocation.f!r} has no result; in `with recorder.operation(...) as op`, "
+                f"the operation {request.f!r} has no result; in `with recorder.operation(...) as op`, "
                 "assign the response to `op.result`"
             )
-        return completion
+        return Op(
+            0, 0, 0, outcome, request.f, request.key, value, text, request.node, self.revision, request.final
+        )
 
 
 class Recorder:
@@ -151,18 +154,24 @@ class Recorder:
             HistoryError: the file cannot be written, a value has no JSON form, or a read has no result. The last two
                 are also recorded, so the check fails even if the exception is lost.
         """
-        needs_result = f in READS or is_transaction(value)
+        needs_result = f in READS or (isinstance(value, _SEQUENCES) and is_transaction(value))
         try:
-            definite = (*self._definite, *_as_tuple(definite))
-            request = Op(0, 0, 0, "invoke", f, as_json(key), as_json(value), node=node, final=final)
-            encode_op(request)  # may reject `f` or `node`
+            definite = self._definite if definite == () else (*self._definite, *_as_tuple(definite))
+            request = Op(0, 0, 0, "invoke", f, as_json(key), as_json(value), None, node, None, final)
+            event = encode_event(request)  # may reject `f` or `node`
             idle_processes = self._clients.idle_processes(client)
         except (TypeError, ValueError) as error:
             placeholder = None if value is None else ()  # readers need a value, and a list for a transaction
-            unsent = self._append(Op(0, 0, 0, "invoke", short_and_masked(str(f)), value=placeholder), None)
-            self._append(_own_failure(unsent, "fail", error), unsent.process)
+            request = Op(0, 0, 0, "invoke", short_and_masked(str(f)), value=placeholder)
+            process = self._file.append(encode_event(request), None)
+            self._file.append(encode_event(_own_failure(request, "fail", error)), process)
             raise
-        invocation = self._append(request, _take(idle_processes))
+        try:
+            # The oldest process, so that a client whose operations overlapped returns to its first one.
+            idle_process = heapq.heappop(idle_processes)
+        except IndexError:
+            idle_process = None
+        process = self._file.append(event, idle_process)
         pending = PendingOperation()
         handled = sys.exception()
         try:
@@ -179,25 +188,18 @@ class Recorder:
         finally:
             own_error = None
             try:
-                completion = pending._completion(invocation, self._fields, needs_result=needs_result)  # noqa: SLF001 - not for users
-                encode_op(completion)  # may reject the revision
+                completion = pending._completion(request, self._fields, needs_result=needs_result)  # noqa: SLF001 - not for users
+                event = encode_event(completion)  # may reject the revision
             except Exception as error:  # noqa: BLE001 - raised again once it is recorded
-                completion, own_error = _own_failure(invocation, "info", error), error
-            self._append(completion, invocation.process)
+                completion, own_error = _own_failure(request, "info", error), error
+                event = encode_event(completion)
+            self._file.append(event, process)
             # An `info` operation precedes nothing, not even in its process. A thread or task may have reconnected
             # after it, so only a name says that the session goes on.
             if completion.type != "info" or client is not None:
-                heapq.heappush(idle_processes, invocation.process)
+                heapq.heappush(idle_processes, process)
             if own_error is not None:
                 raise own_error
-
-    def _append(self, event: Op, process: int | str | None) -> Op:
-        """Write an event. A new process is numbered by the index of its first event, which no other writer can have."""
-        return self._file.append(
-            lambda index, time_ns: replace(
-                event, index=index, time_ns=time_ns, process=index if process is None else process
-            )
-        )
 
     def history(self) -> History:
         """Return the operations so far. Those that are still running have an unknown outcome."""
@@ -226,42 +228,37 @@ class Recorder:
         return page.write(source, self.path.with_suffix(".report.html"))
 
 
+class _Thread(threading.local):
+    def __init__(self) -> None:
+        self.idle_processes: list[int] = []
+
+
 class _Clients:
     """The process numbers that each client may use again. A copy in another OS process starts with none."""
 
     def __init__(self) -> None:
-        self._named: dict[Hashable, dict[int, list[int | str]]] = {}
-        self._unnamed = weakref.WeakKeyDictionary[object, dict[int, list[int | str]]]()
+        self.reset()
+        reset_after_fork(self)
 
     def __reduce__(self) -> tuple[type[_Clients], tuple[()]]:
         return _Clients, ()
 
-    def idle_processes(self, client: Hashable) -> list[int | str]:
+    def reset(self) -> None:
+        self._named: dict[Hashable, list[int]] = {}
+        self._tasks = weakref.WeakKeyDictionary[object, list[int]]()
+        self._thread = _Thread()
+
+    def idle_processes(self, client: Hashable) -> list[int]:
         """Return the heap for a named client, or else for the current task or thread."""
-        if client is None:
-            by_pid = self._unnamed.setdefault(_current_task() or threading.current_thread(), {})
-        else:
-            by_pid = self._named.setdefault(client, {})
-        return by_pid.setdefault(os.getpid(), [])
+        if client is not None:
+            return self._named.setdefault(client, [])
+        if (loop := asyncio._get_running_loop()) and (task := asyncio.current_task(loop)):  # noqa: SLF001 - it is exported
+            return self._tasks.setdefault(task, [])
+        return self._thread.idle_processes
 
 
 def _own_failure(invocation: Op, outcome: OpType, error: Exception) -> Op:
     return replace(invocation, type=outcome, error=short_and_masked(f"{RECORDER_ERROR}: {error}"))
-
-
-def _current_task() -> asyncio.Task[Any] | None:
-    try:
-        return asyncio.current_task()
-    except RuntimeError:
-        return None
-
-
-def _take(processes: list[int | str]) -> int | str | None:
-    """Take the oldest process, so that a client whose operations overlapped returns to its first one."""
-    try:
-        return heapq.heappop(processes)
-    except IndexError:
-        return None
 
 
 def _as_tuple(definite: Exceptions) -> tuple[type[BaseException], ...]:

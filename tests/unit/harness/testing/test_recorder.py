@@ -3,6 +3,9 @@
 import asyncio
 import enum
 import fcntl
+import itertools
+import json
+import os
 import pickle
 import re
 import struct
@@ -201,6 +204,43 @@ def test_a_second_recorder_cannot_hide_operations(recorder, path):
         recorder.check()
     with pytest.raises(HistoryError, match="other settings"):
         Recorder(path, "counter", append=True)
+
+
+def test_a_replaced_file_is_noticed_at_the_next_operation(recorder, path):
+    write(recorder, 1)
+    Recorder(path, "kv")
+    with pytest.raises(HistoryError, match="was replaced"):
+        write(recorder, 2)
+
+
+def test_recorders_of_one_file_continue_each_others_indexes(recorder, path):
+    other = Recorder(path, "kv", append=True)
+    for value in range(9):
+        write(other if value % 3 else recorder, value)
+    events = [json.loads(line) for line in path.read_text().splitlines()[1:]]
+    assert [event["index"] for event in events] == list(range(18))
+    assert all(one["time_ns"] < later["time_ns"] for one, later in itertools.pairwise(events))
+
+
+@pytest.mark.filterwarnings("ignore:.*multi-threaded:DeprecationWarning")
+def test_a_forked_child_does_not_keep_the_lock_of_its_parent(recorder, path):
+    write(recorder, 1)
+    (descriptor,) = recorder._file._idle
+    fcntl.flock(descriptor.number, fcntl.LOCK_EX)
+    started, may_end = os.pipe(), os.pipe()
+    if not (child := os.fork()):
+        os.write(started[1], b".")
+        os._exit(len(os.read(may_end[0], 1)))
+    os.read(started[0], 1)
+    descriptor.reset()  # as the death of the parent would
+    try:
+        with path.open() as file:
+            fcntl.flock(file, fcntl.LOCK_EX | fcntl.LOCK_NB)
+    finally:
+        os.write(may_end[1], b".")
+        assert os.waitstatus_to_exitcode(os.waitpid(child, 0)[1]) == 1
+        for end in (*started, *may_end):
+            os.close(end)
 
 
 def test_another_file_is_not_replaced(path):
