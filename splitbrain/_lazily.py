@@ -1,10 +1,11 @@
-"""Imports the names of a package on first use, for its module-level `__getattr__`."""
+"""Defers work until its first use, which shortens the start of a command."""
 
 from __future__ import annotations
 
 import importlib
+import re
 from collections.abc import Mapping
-from typing import Any
+from typing import Any, AnyStr, cast
 
 
 def found_at(package: str, places: Mapping[str, str], name: str) -> Any:
@@ -22,3 +23,17 @@ def found_at(package: str, places: Mapping[str, str], name: str) -> Any:
     module_name, colon, attribute = source.partition(":")
     module = importlib.import_module(f"splitbrain.{module_name}")
     return module if colon and not attribute else getattr(module, attribute or name)
+
+
+class _LazyPattern:
+    def __init__(self, pattern: str | bytes, flags: int) -> None:
+        self.pattern, self._flags = pattern, flags
+
+    def __getattr__(self, name: str) -> Any:
+        value = vars(self)[name] = getattr(re.compile(self.pattern, self._flags), name)
+        return value
+
+
+def lazy_pattern(pattern: AnyStr, flags: int = 0) -> re.Pattern[AnyStr]:
+    """Like `re.compile`, but compile at the first use of a method. The functions of `re` do not accept the result."""
+    return cast("re.Pattern[AnyStr]", _LazyPattern(pattern, flags))

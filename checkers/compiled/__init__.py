@@ -38,6 +38,7 @@ MODULES = (
     "writers",
     "zones",
     "intervals",
+    "revision_order",
     "texts",
     "quick_search",
     "configurations",

@@ -363,6 +363,15 @@ class EventTable:
             return self._numbers[-1 - (code >> 3)]
         return None if code == NIL else code == TRUE
 
+    def frozen_value(self, code: int, freeze: Any) -> Any:
+        """Return ``freeze(self.decode_value(code))``, with fewer calls."""
+        if code & 3 == LIST:
+            elements: Any = []
+            for n in range(self.length(code)):
+                elements.append(self.frozen_value(self.element(code, n), freeze))
+            return tuple(elements)
+        return self.decode_value(code) if code & 3 != 0 or code == NIL else freeze(self.decode_value(code))
+
     def decode(self, place: int, make_op: Any) -> Any:
         """Return an event that is not `ENCODED` as an `Op`."""
         label = self.label.items[place]

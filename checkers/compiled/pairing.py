@@ -10,6 +10,8 @@ number* or *rank* is an event's position in real time: its place, except that in
 
 from __future__ import annotations
 
+from typing import Any
+
 from splitbrain.checkers.compiled import use_compiled
 from splitbrain.checkers.compiled.arrays import Column, Ints, Numbering, Vector, column_of, full, is_rising
 from splitbrain.checkers.compiled.events import (
@@ -17,6 +19,7 @@ from splitbrain.checkers.compiled.events import (
     ERROR_SHIFT,
     F_SHIFT,
     FAIL,
+    HAS_REVISION,
     INFO,
     INTEGER,
     INVOKE,
@@ -36,12 +39,14 @@ from splitbrain.checkers.compiled.events import (
 #: The completion of an operation that never returns.
 NEVER = 1 << 62
 #: The *forms* (types) of operations; `DIFFERS` is a cas that found another value.
-#: `OperationColumns` turns `DELETE` into `WRITE`, and `SUBTRACT` into `ADD`.
+#: `OperationColumns` turns `DELETE` into `WRITE`, `SUBTRACT` into `ADD`, and an addition with a result into `CAS`.
 READ, WRITE, CAS, DIFFERS, ADD, APPEND, DELETE, SUBTRACT = 0, 1, 2, 3, 4, 5, 6, 7
 #: The kinds of objects.
 REGISTERS, COUNTERS, STRINGS = 0, 1, 2
 #: When a failed cas is `DIFFERS`: never, if its error is a mismatch, or also if it has no error.
 NO_MISMATCH, NAMED_MISMATCH, BARE_MISMATCH = 0, 1, 2
+#: The result of a counter's addition: nothing, the new value, or the old one.
+RETURNS_NOTHING, RETURNS_NEW, RETURNS_OLD = 0, 1, 2
 #: The state of a counter that is 0, so that no state is negative.
 COUNTER_ZERO = 1 << 61
 _AMOUNTS_MAX = 1 << 60  # the bound on a counter's values, and on the sum of its absolute updates
@@ -184,6 +189,30 @@ class Pairs:
                 break
         return places.column()
 
+    def decode(self, operation: int, is_timed: bool, make_operation: Any, freeze: Any) -> Any:
+        """Return an `Operation` whose events are not `ENCODED`. If it has failed, it counts as a mismatch."""
+        table: EventTable = self.table
+        call, end = self.invocation.items[operation], self.completion.items[operation]
+        outcome = self.outcome(operation)
+        has_returned: bool = outcome != INFO
+        return make_operation(
+            table.process.items[call],
+            table.words.text((table.label.items[call] >> F_SHIFT) & WORD_MASK),
+            table.frozen_value(table.key.items[call], freeze),
+            table.frozen_value(table.value.items[call], freeze),
+            table.frozen_value(table.value.items[end] if outcome == OK else NIL, freeze),
+            "ok" if outcome == OK else "mismatch" if has_returned else "info",
+            self.rank(call),
+            self.rank(end) if has_returned else None,
+            table.index.items[call],
+            table.index.items[end] if end >= 0 else None,
+            table.time.items[call] if is_timed else None,
+            table.time.items[end] if is_timed and has_returned else None,
+            table.revision.items[end]
+            if has_returned and table.label.items[end] & HAS_REVISION != 0
+            else None,
+        )
+
     def outcome(self, operation: int) -> int:
         """Return `OK`, `FAIL` or `INFO`."""
         end = self.completion.items[operation]
@@ -217,14 +246,15 @@ class OperationColumns:
     values: Numbering
     _table: EventTable
     _object_kind: int
+    _returned: int
     _amount_sum: int  # the sum of the absolute amounts, to rule out an overflow
 
-    def __init__(self, table: EventTable, kind: int) -> None:
+    def __init__(self, table: EventTable, kind: int, returned: int) -> None:
         self.form, self.a, self.b, self.call = Vector(), Vector(), Vector(), Vector()
         self.ret, self.key, self.origin, self.initial = Vector(), Vector(), Vector(), Vector()
         self.keys, self.values = Numbering(), Numbering()
         self._table = table
-        self._object_kind = kind
+        self._object_kind, self._returned = kind, returned
         self._amount_sum = 0
 
     def fill(self, pairs: Pairs, forms: Ints, initial: int, mismatches: int, is_nil_silent: bool) -> bool:
@@ -266,6 +296,16 @@ class OperationColumns:
                     return False
                 form, a = ADD, a if form == ADD else -a
                 only_grows = only_grows and a > 0
+                if (
+                    self._returned != RETURNS_NOTHING
+                    and outcome == OK
+                    and table.value.items[completed_at] != NIL
+                ):
+                    result = self._state(key, table.value.items[completed_at])
+                    if result < 0:
+                        return False
+                    b = result if self._returned == RETURNS_NEW else result + a
+                    form, a = CAS, b - a
             # A write, delete or append, or a read whose result constrains the state.
             elif form != READ or (outcome == OK and not (is_nil_silent and code == NIL)):
                 a = self._state(key, NIL if form == DELETE else code)

@@ -8,7 +8,7 @@ state, and two words with a bit for each slot: the linearized operations and the
 returns keeps its slot. The values of a register that no operation reads or expects are merged into one state. Counters
 and strings have three more reductions. A string is `DEAD` if it is a prefix of no read (`checkers.compiled.texts`).
 
-    R9  Additions commute, so one precedes the returning operation only if a pending read may see it.
+    R9  Additions commute, so one precedes the returning operation only if a pending observer may see it.
     R10 A dead string stays dead until it is overwritten, so only the returning operation may make it dead.
     R11 A configuration with a dead string fails if a read must come before the next overwrite.
 
@@ -252,7 +252,9 @@ class QuickSearch:
             self._a[x] = (
                 merged_value if merged_value > 0 and form == WRITE and not self._is_read_or_expected[a] else a
             )
-            self._b[x] = merged_value if form == CAS and not self._is_read_or_expected[b] else b
+            self._b[x] = (
+                merged_value if merged_value > 0 and form == CAS and not self._is_read_or_expected[b] else b
+            )
             self._effect[x] = PURE if form in (READ, DIFFERS) else OVERWRITE if form == WRITE else GENERAL
             self._bit[x] = ~taken_slots & (taken_slots + 1)  # the lowest free slot
             taken_slots |= self._bit[x]
@@ -477,7 +479,7 @@ class QuickSearch:
             return False
         # R5: an overwrite or indeterminate operation goes before its return only if another one can observe it.
         must_be_seen = is_early and (overwrites or self._ret[x] == NEVER)
-        is_seen = has_open_read = False
+        is_seen = has_observer = False
         optional = self._optional
         for p in range(self._start[self._level], self._start[self._level + 1]):
             y = self._pending.items[p]
@@ -487,12 +489,12 @@ class QuickSearch:
                 return False
             if must_be_seen and not is_seen and self._effect[y] != OVERWRITE:  # R5
                 is_seen = self._after(y, next_state) != _ILLEGAL
-            has_open_read = has_open_read or self._effect[y] == PURE
+            has_observer = has_observer or self._effect[y] == PURE or self._form[y] == CAS
             if overwrites and self._ret[y] != NEVER and self._is_hidden_by_overwrite(y):  # R3
                 optional |= self._bit[y]
         if must_be_seen and (not is_seen or (next_state == self._state and optional == self._optional)):
             return False
-        if is_early and self._form[x] == ADD and not has_open_read:
+        if is_early and self._form[x] == ADD and not has_observer:
             return False
         self._chosen, self._state, self._flags = x, next_state, _UNSEEN if overwrites else 0
         self._used |= self._bit[x]

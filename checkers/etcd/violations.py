@@ -8,7 +8,7 @@ from typing import NamedTuple
 
 from splitbrain.checkers.etcd.operations import Operation, Watch
 from splitbrain.checkers.history import History
-from splitbrain.checkers.verdict.drawing import Arrow, Box, Figure
+from splitbrain.checkers.verdict.figures import Arrow, Box, Figure
 
 _TEXT_CHARS = 300  # the most characters in the description of an operation
 

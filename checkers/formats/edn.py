@@ -22,10 +22,11 @@ from collections.abc import Iterator
 from functools import lru_cache
 from typing import Any
 
+from splitbrain._lazily import lazy_pattern
 from splitbrain.checkers.formats.nesting import DEPTH_MAX
 from splitbrain.checkers.history.values import freeze, number
 
-_TOKEN = re.compile(
+_TOKEN = lazy_pattern(
     r"""[\s,]*+(?:;[^\n]*+[\s,]*+)*+     # blanks and comments
         (?: (?P<string>"(?:[^"\\]++|\\.)*+")
           | (?P<open>\#\{|[\[({])
@@ -41,12 +42,12 @@ _TOKEN = re.compile(
     re.VERBOSE | re.DOTALL,
 )
 #: A keyword, symbol or number.
-_ATOM = re.compile(r"[\s,]*([^\s,;\"\[\](){}\\#^][^\s,;\"\[\](){}\\]*)")
-_BLANK = re.compile(r"[\s,]*+(?:;[^\n]*+[\s,]*+)*+")
+_ATOM = lazy_pattern(r"[\s,]*([^\s,;\"\[\](){}\\#^][^\s,;\"\[\](){}\\]*)")
+_BLANK = lazy_pattern(r"[\s,]*+(?:;[^\n]*+[\s,]*+)*+")
 #: The start of a list or vector.
-_LIST = re.compile(_BLANK.pattern + r"[\[(]")
-_NUMBER = re.compile(r"[-+]?[0-9]+(?:N|(?:\.[0-9]*)?(?:[eE][-+]?[0-9]+)?M?)\Z")
-_HEXADECIMAL = re.compile(r"[-+]?0[xX][0-9A-Fa-f]{1,1000}N?\Z")
+_LIST = lazy_pattern(_BLANK.pattern + r"[\[(]")
+_NUMBER = lazy_pattern(r"[-+]?[0-9]+(?:N|(?:\.[0-9]*)?(?:[eE][-+]?[0-9]+)?M?)\Z")
+_HEXADECIMAL = lazy_pattern(r"[-+]?0[xX][0-9A-Fa-f]{1,1000}N?\Z")
 _CONSTANTS: dict[str, Any] = {"nil": None, "true": True, "false": False}
 _CLOSERS = {"[": "]", "(": ")", "{": "}", "#{": "}"}
 _ESCAPES = {"n": "\n", "t": "\t", "r": "\r", '"': '"', "\\": "\\", "b": "\b", "f": "\f"}

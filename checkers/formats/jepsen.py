@@ -18,6 +18,7 @@ from functools import cache, partial
 from sys import intern
 from typing import Any, NamedTuple
 
+from splitbrain._lazily import lazy_pattern
 from splitbrain.checkers.formats import nesting
 from splitbrain.checkers.formats.edn import (
     EdnDepthError,
@@ -35,17 +36,17 @@ from splitbrain.checkers.history import TYPES, HistoryError
 from splitbrain.checkers.verdict.words import counted
 
 #: The groups: the logger's prefix, the process, the type, f, and the rest of the line (the value and the error).
-_LOG_LINE = re.compile(
+_LOG_LINE = lazy_pattern(
     r"(?:^|(\bjepsen\.util(?: -|:)?[ \t]+))(\d+|:[\w-]+)[ \t]+(:\w+)[ \t]+(:\S+)(?:[ \t]+([^\n]*))?",
     re.MULTILINE,
 )
-_LIKE_AN_OPERATION = re.compile(r"\t:(?:invoke|ok)\t:")
+_LIKE_AN_OPERATION = lazy_pattern(r"\t:(?:invoke|ok)\t:")
 #: Knossos once wrote an operation as ``[process :type :f value]``.
-_VECTOR_EVENT = re.compile(r"\s*+[\[(]?\s*+\[\s*+(?:\d+|:[\w-]+)[\s,]++:(?:invoke|ok|fail|info)[\s,]++:")
+_VECTOR_EVENT = lazy_pattern(r"\s*+[\[(]?\s*+\[\s*+(?:\d+|:[\w-]+)[\s,]++:(?:invoke|ok|fail|info)[\s,]++:")
 #: The fields of an event, in the order in which a log line or a vector has them.
 COLUMNS = ("process", "type", "f", "value", "error")
 #: The unquoted tokens of a value, which truncation could shorten without a syntax error.
-_WORDS = re.compile(r"[^\s,;\"\[\](){}]+")
+_WORDS = lazy_pattern(r"[^\s,;\"\[\](){}]+")
 
 
 def is_old_edn(text: str) -> bool:

@@ -7,13 +7,14 @@ from collections.abc import Callable, Iterable, Iterator, Sequence
 from itertools import islice
 from typing import NamedTuple
 
+from splitbrain._lazily import lazy_pattern
 from splitbrain.checkers.history import Op
 
 #: Names the record with the given number, counted from 0: ``line 7``.
 Where = Callable[[int], str]
 
-_JSON_TOKEN = re.compile(r'"(?:[^"\\]++|\\.)*+"|[\[\]{}]|[^\s,:"\[\]{}]++', re.DOTALL)
-_BEFORE_FIRST_RECORD = re.compile(r"[\s,\[(]*+(?:#[\w.:]++\s*+)?")
+_JSON_TOKEN = lazy_pattern(r'"(?:[^"\\]++|\\.)*+"|[\[\]{}]|[^\s,:"\[\]{}]++', re.DOTALL)
+_BEFORE_FIRST_RECORD = lazy_pattern(r"[\s,\[(]*+(?:#[\w.:]++\s*+)?")
 
 
 class Position(NamedTuple):

@@ -379,6 +379,14 @@ class History:
 
 def pair(history: History) -> tuple[Operation, ...]:
     """Pair the events of a history into operations. `History.operations` caches the result."""
+    from_columns = getattr(history.lines, "operations", None)  # see `checkers.history.events`
+    operations = (from_columns and from_columns(history)) or _pair_objects(history)
+    if len({operation.invoke_index for operation in operations}) < len(operations):
+        raise _duplicate_index(history, operations)
+    return tuple(operations)
+
+
+def _pair_objects(history: History) -> list[Operation]:
     order = order_numbers(history)
     operations: list[Operation] = []
     for call_position, completion_position in paired_places(history):
@@ -389,9 +397,7 @@ def pair(history: History) -> tuple[Operation, ...]:
         if operation is not None:
             operations.append(operation)
     operations.sort(key=lambda operation: operation.call)
-    if len({operation.invoke_index for operation in operations}) < len(operations):
-        raise _duplicate_index(history, operations)
-    return tuple(operations)
+    return operations
 
 
 def paired_places(history: History) -> Iterator[tuple[int, int | None]]:

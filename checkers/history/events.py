@@ -19,9 +19,9 @@ from typing import Any, overload
 
 from splitbrain.checkers.compiled import IS_COMPILED
 from splitbrain.checkers.compiled.arrays import first_of_each, is_rising
-from splitbrain.checkers.compiled.events import EventTable
+from splitbrain.checkers.compiled.events import FAIL, EventTable
 from splitbrain.checkers.compiled.pairing import Pairs
-from splitbrain.checkers.history import History, Op, collector_paused
+from splitbrain.checkers.history import History, Op, Operation, collector_paused, is_mismatch
 from splitbrain.checkers.history.values import KEY_CHARS, freeze, show
 
 #: The least number of events for which extracting a part of a history is faster than processing all of it.
@@ -52,6 +52,23 @@ class Events(Sequence[Op]):
     def one_of_each_label(self) -> list[Op]:
         """Return an event for each *label*: a combination of type, operation name, error and node."""
         return [*map(self._decode, first_of_each(self.table.label.column())), *self.encoded.values()]
+
+    @property
+    def has_all_fields(self) -> bool:
+        """Whether the columns have all fields of the clients' events."""
+        return not any(type(op.process) is int for op in self.encoded.values())
+
+    def operations(self, history: History) -> list[Operation] | None:
+        """Return the operations of a history with these events, without decoding those; None if it is unusual."""
+        pairs = pairs_of(history, needs_indexes=False) if self.has_all_fields else None
+        if pairs is None:
+            return None
+        completions, is_timed = pairs.completion.column(), history.timed
+        return [
+            pairs.decode(number, is_timed, Operation, freeze)
+            for number, outcome in enumerate(map(pairs.outcome, range(len(completions))))
+            if outcome != FAIL or is_mismatch(self[completions[number]], bare=history.bare_mismatch)
+        ]
 
     def __len__(self) -> int:
         return self.table.label.size

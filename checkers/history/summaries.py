@@ -8,11 +8,11 @@ from itertools import compress
 from typing import NamedTuple
 
 from splitbrain.checkers.compiled.arrays import count_of, first_of_each, take
-from splitbrain.checkers.compiled.events import ENCODED
+from splitbrain.checkers.compiled.events import ENCODED, LIST
 from splitbrain.checkers.history import History, Op
 from splitbrain.checkers.history.calls import hashable
 from splitbrain.checkers.history.events import Events, pairs_of
-from splitbrain.checkers.history.values import same
+from splitbrain.checkers.history.values import freeze, same
 
 #: Up to this many labels, a compiled pass for each is faster than counting all in Python.
 _FEW_LABELS = 100
@@ -91,15 +91,20 @@ def event_counts(
     yield from ((op, 1) for op in others if op.value is not None or not with_value)
 
 
-def distinct_values(history: History, type_: str, fs: Collection[str]) -> set[Hashable]:
-    """Return the values of the clients' events that have this type and one of these names, in canonical form."""
+def distinct_values(
+    history: History, type_: str, fs: Collection[str], *, needs_lists: bool = True
+) -> set[Hashable]:
+    """Return the values of the clients' events that have this type and one of these names, in canonical form.
+
+    Without `needs_lists`, lists may be left out.
+    """
     examples, others = _labelled(history)
     values = {hashable(op.value) for op in others if op.type == type_ and op.f in fs}
     labels = {label for label, op in examples.items() if op.type == type_ and op.f in fs}
     if labels and isinstance(history.lines, Events):
         table = history.lines.table
         codes = set(compress(table.value.column(), map(labels.__contains__, table.label.column())))
-        values.update(map(hashable, map(table.decode_value, codes)))
+        values.update(table.frozen_value(code, freeze) for code in codes if needs_lists or code & 3 != LIST)
     return values
 
 

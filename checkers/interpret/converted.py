@@ -2,45 +2,73 @@
 
 from __future__ import annotations
 
+from array import array
 from collections.abc import Iterator, Mapping, Sequence
-from itertools import groupby
-from typing import NamedTuple
-
-from msgspec.structs import replace
+from functools import partial
+from itertools import chain, repeat
+from operator import attrgetter
+from typing import Any, NamedTuple
 
 from splitbrain.checkers.formats.positions import Position
 from splitbrain.checkers.formats.raw_records import RawRecords
 from splitbrain.checkers.history import History, HistoryError, NoHistoryError, Op, collector_paused
+from splitbrain.checkers.history.values import are_json
 from splitbrain.checkers.interpret.fields import FieldMapping
 from splitbrain.checkers.interpret.fields.errors import with_stated_meanings
 from splitbrain.checkers.interpret.keyed_values import PAIRS
 from splitbrain.checkers.interpret.order.times import NoTimeError, moments
-from splitbrain.checkers.interpret.spans import Span, client_of, ordered_events
+from splitbrain.checkers.interpret.scanning import in_columns
+from splitbrain.checkers.interpret.spans import client_of, scheduled_events
 from splitbrain.checkers.plugins.converter import (
     Converted,
+    ConvertedEvent,
     ConvertedOperation,
     Converter,
-    convert_record,
+    convert_records,
     load_converter,
 )
 from splitbrain.checkers.verdict.words import counted
 
 
-class _Item(NamedTuple):
-    """An operation or event, its number among all of them, and the position of its record."""
+class _Items:
+    """The operations and events that a converter has returned for some files. An item's *number* is its index here.
 
-    fields: Converted
-    number: int
-    position: Position
+    Attributes:
+        numbers_by_file: the numbers of each file's items.
+        note: counts the records.
+    """
+
+    def __init__(self, files: Mapping[str, RawRecords], function: Converter) -> None:
+        self.fields: list[Converted] = []
+        self.numbers_by_file: dict[str, range] = {}
+        self._wheres = {name: file.where for name, file in files.items()}
+        self._record_numbers = array("q")
+        record_count = used_count = 0
+        for name, file in files.items():
+            fields, numbers = convert_records(function, file.records, partial(Position, name, file.where))
+            self.numbers_by_file[name] = range(len(self.fields), len(self.fields) + len(fields))
+            self.fields += fields
+            self._record_numbers.fromlist(numbers)
+            record_count += len(file.records)
+            used_count += len(set(numbers))
+        self.note = (
+            f"the converter read {counted(record_count, 'record')} in {counted(len(files), 'file')}, and skipped "
+            f"{record_count - used_count}"
+        )
+
+    def position(self, number: int) -> Position:
+        """Return the position of an item's record."""
+        name = next(name for name, numbers in self.numbers_by_file.items() if number in numbers)
+        return Position(name, self._wheres[name], self._record_numbers[number])
 
 
-class _Call(NamedTuple):
-    """The items that begin and end an operation, and their times. `end` is None if it never returned."""
+class _Calls(NamedTuple):
+    """For each operation, the numbers of the items that begin and end it, and its times; None if it never returned."""
 
-    first: _Item
-    last: _Item
-    start: int
-    end: int | None
+    firsts: Sequence[int]
+    lasts: Sequence[int]
+    starts: Sequence[int]
+    ends: Sequence[int | None]
 
 
 @collector_paused()
@@ -57,54 +85,36 @@ def converted_history(
         raise HistoryError(
             f"--field {role} cannot be combined with --convert; let the function read that field"
         )
-    items, note = _convert_files(files, load_converter(convert))
+    items = _Items(files, load_converter(convert))
     truncations = [file.truncation for file in files.values() if file.truncation]
-    if not items:
+    if not items.fields:
         problem = f"{source}: the converter returned no operation for any record; see docs/convert.md"
         raise HistoryError(truncations[0]) if truncations else NoHistoryError(problem)
-    is_timed = _uses_times(items, source, order, is_joined=len(files) > 1)
-    times = _times(items) if is_timed else [(item.number, item.number) for item in items]
-    positions = [item.position for item in items]
+    is_timed = _uses_times(items.fields, source, order, is_joined=len(files) > 1)
+    lines = _events(items, _calls(items, is_timed=is_timed), is_timed=is_timed)
+    names_processes = None not in map(attrgetter("process"), items.fields)
+    items.fields.clear()  # `locate` keeps the rest
 
     def locate(index: int, _type: str) -> str:
-        name, where, number = positions[index]
+        name, where, number = items.position(index)
         return where(number) if name == source else f"{where(number)} of {name}"
 
     history = History(
-        with_stated_meanings(list(_events(list(_calls(items, times)), is_timed=is_timed)), mapping),
+        with_stated_meanings(lines, mapping),
         source=source,
         timed=is_timed,
-        notes=(note, *truncations),
+        notes=(items.note, *truncations),
         truncated=bool(truncations),
         locate=locate,
     )
     history.ignored = mapping.ignored | {PAIRS}
-    history.names_processes = all(item.fields.process is not None for item in items)
+    history.names_processes = names_processes
     return history
 
 
-def _convert_files(files: Mapping[str, RawRecords], function: Converter) -> tuple[list[_Item], str]:
-    """Return the items of clients, and a note that counts the records."""
-    items: list[_Item] = []
-    skipped_count = 0
-    for name, file in files.items():
-        for number, record in enumerate(file.records):
-            position = Position(name, file.where, number)
-            count_before = len(items)
-            for fields in convert_record(function, record, position):
-                if fields.process != "nemesis":
-                    items.append(_Item(fields, len(items), position))
-            skipped_count += len(items) == count_before
-    records = counted(sum(len(file.records) for file in files.values()), "record")
-    return (
-        items,
-        f"the converter read {records} in {counted(len(files), 'file')}, and skipped {skipped_count}",
-    )
-
-
-def _uses_times(items: Sequence[_Item], source: str, order: str, *, is_joined: bool) -> bool:
+def _uses_times(items: Sequence[Converted], source: str, order: str, *, is_joined: bool) -> bool:
     """Whether the times order the items, rather than their lines. A time of 0 on every event stands for none."""
-    event_times = [item.fields.time for item in items if not isinstance(item.fields, ConvertedOperation)]
+    event_times = [item.time for item in items if type(item) is ConvertedEvent]
     has_operations = len(event_times) < len(items)
     if order == "lines" and not has_operations:
         return False
@@ -121,88 +131,123 @@ def _uses_times(items: Sequence[_Item], source: str, order: str, *, is_joined: b
     return has_times
 
 
-def _times(items: Sequence[_Item]) -> list[tuple[int, int]]:
+def _times(items: _Items) -> tuple[list[int], list[int]]:
     """Return the start and end of each item on one scale. They are equal for an item with only one time."""
-    written = []
-    for fields, _, position in items:
+    written: list[Any] = []
+    for number, fields in enumerate(items.fields):
         if isinstance(fields, ConvertedOperation):
-            written += [fields.start, fields.start if fields.end is None else fields.end]
+            written += fields.start, fields.start if fields.end is None else fields.end
         elif fields.time is None:
-            raise HistoryError(f"{position}: the converter returned no `time`; give all events one, or none")
+            raise HistoryError(
+                f"{items.position(number)}: the converter returned no `time`; give all events one, or none"
+            )
         else:
-            written += [fields.time, fields.time]
+            written += fields.time, fields.time
     try:
         times = [time or 0 for time in moments(written)]
     except NoTimeError as error:
         raise HistoryError(
-            f"{items[error.place // 2].position} {error}; return all times in one form"
+            f"{items.position(error.place // 2)} {error}; return all times in one form"
         ) from None
-    return list(zip(times[::2], times[1::2], strict=True))
+    return times[::2], times[1::2]
 
 
-def _calls(items: Sequence[_Item], times: Sequence[tuple[int, int]]) -> Iterator[_Call]:
+def _calls(items: _Items, *, is_timed: bool) -> _Calls:
+    """Return the operations, each file's in the order of time."""
+    all_numbers = range(len(items.fields))
+    starts, ends = _times(items) if is_timed else (all_numbers, all_numbers)
+    times = list(zip(starts, ends, strict=True))
+    in_order = [sorted(numbers, key=times.__getitem__) for numbers in items.numbers_by_file.values()]
+    firsts, lasts = _paired(items, in_order)
+    calls = _Calls(firsts, lasts, list(map(starts.__getitem__, firsts)), list(map(ends.__getitem__, lasts)))
+    return calls._replace(ends=list(_checked_ends(items, calls)))
+
+
+def _paired(items: _Items, files: Sequence[Sequence[int]]) -> tuple[list[int], list[int]]:
     """Pair the events by process, one file after another, so that files may reuse processes."""
-    pending: dict[object, _Call] = {}
-    for name, in_file in groupby(items, key=lambda item: item.position.source):
-        for item in sorted(in_file, key=lambda item: times[item.number]):
-            fields = item.fields
-            start, end = times[item.number]
-            if isinstance(fields, ConvertedOperation):
-                yield _Call(item, item, start, None if fields.end is None else end)
+    firsts, lasts = list[int](), list[int]()
+    pending: dict[object, int] = {}  # the invocation of each process
+    for numbers in files:
+        first_of_file = min(numbers, default=0)
+        for number in numbers:
+            fields = items.fields[number]
+            if type(fields) is ConvertedOperation:
+                firsts.append(number)
+                lasts.append(number)
                 continue
             earlier = pending.pop(fields.process, None)
             if fields.type != "invoke":
-                yield _completed(earlier, item, end)
+                firsts.append(_invocation_of(items, number, earlier))
+                lasts.append(number)
                 continue
-            if earlier is not None and earlier.first.position.source == name:
+            if earlier is not None and earlier >= first_of_file:
                 raise HistoryError(
-                    f"{item.position}: process {fields.process} invokes {fields.f} while its operation from "
-                    f"{earlier.first.position} is pending; return a completion for that, or another process"
+                    f"{items.position(number)}: process {fields.process} invokes {fields.f} while its operation from "
+                    f"{items.position(earlier)} is pending; return a completion for that, or another process"
                 )
             if earlier is not None:
-                yield earlier
-            pending[fields.process] = _Call(item, item, start, None)
-    yield from pending.values()
+                firsts.append(earlier)
+                lasts.append(earlier)
+            pending[fields.process] = number
+    return [*firsts, *pending.values()], [*lasts, *pending.values()]
 
 
-def _completed(call: _Call | None, completion: _Item, time: int) -> _Call:
-    fields = completion.fields
-    if call is None:
+def _invocation_of(items: _Items, completion: int, pending: int | None) -> int:
+    fields = items.fields[completion]
+    if pending is None:
         raise HistoryError(
-            f"{completion.position}: process {fields.process} has no pending invocation to complete; return one "
-            "before it, or return a whole operation with `start` and `end`"
+            f"{items.position(completion)}: process {fields.process} has no pending invocation to complete; return "
+            "one before it, or return a whole operation with `start` and `end`"
         )
-    invoked = call.first.fields
+    invoked = items.fields[pending]
     if fields.f not in (None, invoked.f) or fields.key not in (None, invoked.key):
         raise HistoryError(
-            f"{completion.position}: the `f` or `key` differs from that of the invocation at {call.first.position}; "
-            "give concurrent operations different processes"
+            f"{items.position(completion)}: the `f` or `key` differs from that of the invocation at "
+            f"{items.position(pending)}; give concurrent operations different processes"
         )
-    return call._replace(last=completion, end=time)
+    return pending
 
 
-def _span(call: _Call) -> Span:
-    if call.end is not None and call.end < call.start:
-        raise HistoryError(
-            f"{call.last.position}: the operation ends before it starts; correct its times, or give None as the "
-            "`end` if it never returned"
-        )
-    first, last = call.first.fields, call.last.fields
-    result = last.result if isinstance(last, ConvertedOperation) else last.value
-    return Span(str(first.f), first.key, first.value, result, last.type, last.error or None, last.revision)
+def _checked_ends(items: _Items, calls: _Calls) -> Iterator[int | None]:
+    """Yield the end of each operation, or None if it never returned."""
+    for last, start, end in zip(calls.lasts, calls.starts, calls.ends, strict=True):
+        fields = items.fields[last]
+        if fields.end is None if type(fields) is ConvertedOperation else fields.type == "invoke":
+            yield None
+        elif end is not None and end < start:
+            raise HistoryError(
+                f"{items.position(last)}: the operation ends before it starts; correct its times, or give None as the "
+                "`end` if it never returned"
+            )
+        else:
+            yield end
 
 
-def _events(calls: Sequence[_Call], *, is_timed: bool) -> Iterator[Op]:
-    """Yield the events in order. The index of each is the number of its item."""
-    clients = [client_of(call.first.fields.process) for call in calls]
-    starts, ends = [call.start for call in calls], [call.end for call in calls]
-    for op in ordered_events(clients, list(map(_span, calls)), starts, ends):
-        first, last, _, _ = calls[op.index]
-        item = first if op.type == "invoke" else last
-        yield replace(
-            op,
-            index=item.number,
-            time_ns=op.time_ns if is_timed else 0,
-            node=item.fields.node,
-            final=first.fields.final or last.fields.final,
-        )
+def _events(items: _Items, calls: _Calls, *, is_timed: bool) -> Sequence[Op]:
+    """Return the events in order. The index of each is the number of its item."""
+    firsts, lasts = (list(map(items.fields.__getitem__, numbers)) for numbers in (calls.firsts, calls.lasts))
+    names = list(map(attrgetter("process"), firsts))
+    clients = {name: client_of(name) for name in set(names)}
+    events, times, processes = scheduled_events(
+        map(clients.__getitem__, names), calls.starts, calls.ends, [last.type == "info" for last in lasts]
+    )
+
+    def lines() -> Iterator[Op]:
+        for event, time in zip(events, times if is_timed else repeat(0), strict=False):
+            call = event >> 1
+            first: Any = firsts[call]
+            last = lasts[call]
+            final = first.final or last.final
+            if event & 1:
+                yield Op(
+                    calls.lasts[call], time, processes[call], "info" if last.type == "invoke" else last.type,
+                    first.f, first.key, last.result, last.error or None, last.node, last.revision, final,
+                )  # fmt: skip
+            else:
+                yield Op(
+                    calls.firsts[call], time, processes[call], "invoke",
+                    first.f, first.key, first.value, None, first.node, None, final,
+                )  # fmt: skip
+
+    values = [map(attrgetter(name), items.fields) for name in ("key", "value", "result")]
+    return (in_columns(lines()) if are_json(chain(*values)) else None) or list(lines())

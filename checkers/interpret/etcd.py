@@ -18,6 +18,7 @@ from typing import Any, NamedTuple, TypeVar
 
 import msgspec
 
+from splitbrain._lazily import lazy_pattern
 from splitbrain.checkers.etcd import schema
 from splitbrain.checkers.etcd.schema import OperationRecord, WatchRecord
 from splitbrain.checkers.history import CheckerCall, HistoryError, Op, OpType
@@ -30,11 +31,11 @@ WATCH_FILE = "watch.json"
 _HEAD_BYTES = 65_536
 #: The return time of an operation that never returned.
 _NEVER = (1 << 63) - 1
-_REQUEST = re.compile(
+_REQUEST = lazy_pattern(
     rb'"Input"\s*:\s*\{.*?"Type"\s*:\s*"(?:%b)"' % "|".join(schema.OPERATIONS).encode(), re.DOTALL
 )
-_SPACE = re.compile(r"\s*")
-_UNKNOWN_FIELD = re.compile(r"unknown field `([^`]*)`")
+_SPACE = lazy_pattern(r"\s*")
+_UNKNOWN_FIELD = lazy_pattern(r"unknown field `([^`]*)`")
 
 _RecordT = TypeVar("_RecordT", OperationRecord, WatchRecord)
 

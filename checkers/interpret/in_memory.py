@@ -21,6 +21,7 @@ from typing import IO, Any, TypeAlias
 
 from splitbrain.checkers.formats.unpack import unpack
 from splitbrain.checkers.history import History, HistoryError, Op
+from splitbrain.checkers.history.events import Events
 from splitbrain.checkers.history.values import freeze, number, show
 from splitbrain.checkers.interpret.clients import number_clients
 from splitbrain.checkers.interpret.fields import FieldMapping, Fields, mapping_of
@@ -100,6 +101,7 @@ def interpreted(history: History) -> History:
         where="event {}".format,
         timed=history.timed,
         bare_mismatch=history.bare_mismatch,
+        is_complete=isinstance(history.lines, Events),
         metadata=Metadata(
             model=history.model,
             initial=history.initial,

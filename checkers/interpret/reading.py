@@ -181,9 +181,9 @@ class Reading:
             if mapping.terms is not None:
                 reading = replace(reading, lines=list(reading.lines)).with_times()
             reading, locator = reading.ordered(source, order)
-            is_usual = mapping.terms is None and PAIRS not in mapping.ignored
             # `as_regular` is the fast path on columns, and `completed` the general one.
-            reading = (is_usual and reading.as_regular()) or reading.completed(source, mapping, locator)
+            regular = mapping.terms is None and reading.as_regular(splits_keys=PAIRS not in mapping.ignored)
+            reading = regular or reading.completed(source, mapping, locator)
         # Step 2: build the history. A record of a whole operation may have one value for its argument and its result.
         has_only_values = self.is_whole and mapping.terms is None
         history = History(
@@ -262,7 +262,7 @@ class Reading:
         return not terms.is_literal and (
             self.is_whole
             or any(is_transaction(op.value) for op in history.samples)
-            or any(map(outcome_of, distinct_values(history, "ok", fs)))
+            or any(map(outcome_of, distinct_values(history, "ok", fs, needs_lists=False)))
         )
 
     def _assumptions_on_answers(self, history: History, mapping: FieldMapping) -> Iterator[Assumption]:
@@ -315,13 +315,13 @@ class Reading:
             self.is_skimmed or self.has_split_keys or (uses_keys and may_have_keys(self.lines.samples))
         )
 
-    def as_regular(self, *, in_place: bool = False) -> Reading | None:
+    def as_regular(self, *, in_place: bool = False, splits_keys: bool = True) -> Reading | None:
         """Move keys out of the values of sorted `Events`; None if `completed` would change them in another way."""
         events = self.lines
         if not isinstance(events, Events):
             return None
         # `by_key` returns None if the values hold no keys. Give up if `named_txn` would change an event.
-        split = by_key(events.samples)
+        split = by_key(events.samples) if splits_keys else None
         if list(named_txn(split or events.samples)) != (split or events.samples):
             return None
         if split is None:

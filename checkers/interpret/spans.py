@@ -486,24 +486,45 @@ def ordered_events(
     returns: Sequence[int | None],
 ) -> list[Op]:
     """Return the invocations and completions in the order of their times."""
-    # The kernel gets ranks and indexes, since times and clients need not fit into 64 bits.
-    times = sorted({*calls, *(ret for ret in returns if ret is not None)})
-    ranks: dict[int | None, int] = {time: rank for rank, time in enumerate(times)}
-    schedule = Schedule(
-        array("q", map(ranks.__getitem__, calls)),
-        array("q", (ranks.get(ret, NO_RETURN) for ret in returns)),
-        array("q", (span.kind == "info" for span in spans)),
+    events, times, processes = scheduled_events(
+        clients, calls, returns, [span.kind == "info" for span in spans]
     )
-    indexes, distinct = index_clients(clients)
-    processes = assign_processes(schedule, indexes, distinct)
     lines = []
-    for event, rank in zip(schedule.events, schedule.times, strict=True):
-        # An event is encoded as twice its span's position, plus 1 for a completion.
+    for event, time in zip(events, times, strict=True):
         place, is_completion = divmod(event, 2)
         span = spans[place] if returns[place] is not None else spans[place]._replace(kind="info")
         make = span.completion if is_completion else span.invocation
-        lines.append(make(place, times[rank], processes[schedule.process[place]]))
+        lines.append(make(place, time, processes[place]))
     return lines
+
+
+def scheduled_events(
+    clients: Iterable[Hashable],
+    calls: Sequence[int],
+    returns: Sequence[int | None],
+    are_indeterminate: Sequence[bool],
+) -> tuple[Column, Sequence[int], list[int]]:
+    """Return the events in order, their times, and the process of each operation.
+
+    An event is encoded as twice its operation's position, plus 1 for a completion.
+    """
+    known = [*calls, *(ret for ret in returns if ret is not None)]
+    # The kernel gets indexes of the clients, and ranks of the times if those do not fit into 64 bits.
+    times = sorted(set(known)) if min(known) <= -NO_RETURN or max(known) >= NO_RETURN else None
+    if times is not None:
+        ranks: dict[int | None, int] = {time: rank for rank, time in enumerate(times)}
+        calls, returns = list(map(ranks.__getitem__, calls)), list(map(ranks.get, returns))
+    schedule = Schedule(
+        array("q", calls),
+        array("q", [NO_RETURN if ret is None else ret for ret in returns]),
+        array("q", are_indeterminate),
+    )
+    processes = assign_processes(schedule, *index_clients(clients))
+    return (
+        schedule.events,
+        schedule.times if times is None else list(map(times.__getitem__, schedule.times)),
+        list(map(processes.__getitem__, schedule.process)),
+    )
 
 
 def index_clients(clients: Iterable[Hashable]) -> tuple[Column, list[Hashable]]:

@@ -38,8 +38,8 @@ STALE_READ = "stale read"
 _BY_SEVERITY = (NEVER_WRITTEN, FAILED_WRITE, LOST_WRITE, STALE_READ)
 #: The limit on the nodes (configurations) of the linearizability search that locates the first violation of one key.
 CONFIGURATIONS_MAX = 50_000
-#: The "zones" algorithm decides registers without a search. If the keys that it found invalid have more events than
-#: this on average, a search is too slow just to name the anomaly, and the verdict's counterexample is classified.
+#: If the invalid keys have more events than this on average, the verdict's counterexample is classified: a search is
+#: too slow just to name the anomaly. The exception is a register that the verdict itself needed a search for.
 _SEARCHED_EVENTS = 500
 
 
@@ -147,7 +147,8 @@ def anomalies_of(
     if excerpt is None:
         return []
     key_count = len(keys) if keys else 1
-    is_long = verdict.algorithm == "zones" and len(excerpt.history) > _SEARCHED_EVENTS * key_count
+    is_unsearched = verdict.algorithm == "zones" or not isinstance(model, Register)
+    is_long = is_unsearched and len(excerpt.history) > _SEARCHED_EVENTS * key_count
     has_whole_keys = excerpt.readers is None  # the excerpt has every operation of these keys
     if has_whole_keys and (not is_long or verdict.failing_index is None):
         return find_anomalies(excerpt.history, model, configurations=CONFIGURATIONS_MAX, keys=keys)

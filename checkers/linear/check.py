@@ -5,8 +5,9 @@ algorithms run from the cheapest to the most general, and each passes the keys t
 
     zones         registers in which each value is written once (`checkers.linear.registers`)
     intervals     register reads that are impossible by themselves (`checkers.linear.intervals`)
-    containers    queues, stacks and sets with unique values (`checkers.linear.containers`)
+    containers    queues, stacks, sets and lists with unique values (`checkers.linear.containers`)
     revisions     registers whose responses carry revision numbers (`checkers.linear.revisions`)
+    counts        counters that return a value twice (`checkers.linear.column_shortcuts`)
     quick search  a short compiled search (`checkers.linear.easy_keys`)
     search        the general search, interpreted or compiled (`checkers.linear.search`)
 
@@ -47,8 +48,9 @@ from splitbrain.checkers.linear.search import EASY_PER_OPERATION, Outcome, searc
 from splitbrain.checkers.linear.witness import WitnessError, replay, verify
 from splitbrain.checkers.models import Model, Register, by_key, reaches_of, uses_revisions
 from splitbrain.checkers.models.descriptions import described
-from splitbrain.checkers.models.objects import Machine
+from splitbrain.checkers.models.objects import Counter, Machine
 from splitbrain.checkers.models.registers import ReportingKv
+from splitbrain.checkers.models.revisions import RevisionRegister
 from splitbrain.checkers.models.validation import (
     ImpureError,
     ModelTimeout,
@@ -123,6 +125,8 @@ class Check:
         self.stale: dict[Hashable, Stale] = {}
         self.container_results: dict[Hashable, containers.Found] = {}
         self.misordered: dict[Hashable, revisions.Found] = {}
+        #: For each counter that returned a value twice, the rows of those additions.
+        self.repeated: dict[Hashable, tuple[int, int]] = {}
         #: For each key that the graph checker refuted, the operation whose completion it could not pass.
         self.blocked: dict[Hashable, Operation] = {}
         #: For a key that was refuted even by a more lenient model (see `_by_sizes`), that model.
@@ -153,7 +157,8 @@ class Check:
         patience_s = _USER_MODEL_PATIENCE_S if isinstance(self.model, UserModel) else 0.0
         try:
             with guarded(self.budget, len(self.history), patience_s):
-                self._decide()
+                if not self._decide_by_revision_columns():
+                    self._decide()
         except OverBudget as error:
             self.overrun = str(error)
             self.undecided = {key: _NOT_SEARCHED for key in self.keys if key not in self.failing}
@@ -208,7 +213,35 @@ class Check:
         elif self.algorithm == "graph":
             self._by_graph(remaining)
         else:
-            self.search_all(self._by_quick_search(remaining) if is_auto else remaining)
+            self.search_all(self._by_quick_search(self._by_counts(remaining)) if is_auto else remaining)
+
+    def _decide_by_revision_columns(self) -> bool:
+        """Decide all keys if the model and the history have those. No other algorithm on columns knows revisions."""
+        if self.algorithm != "auto" or type(self.model) is not RevisionRegister:
+            return False
+        from splitbrain.checkers.linear import column_shortcuts  # noqa: PLC0415  (rule 2)
+
+        columns = column_shortcuts.revision_columns(self.history, self.model)
+        if columns is None or len(columns.f) <= SHORT_HISTORY_MAX:
+            return False
+        self.columns = columns
+        if proved := column_shortcuts.keys_in_revision_order(columns):
+            self.algorithms.setdefault("revisions")
+        self.search_all(self._by_revisions([key for key in self.keys if key not in proved]))
+        return True
+
+    def _by_counts(self, keys: list[Hashable]) -> list[Hashable]:
+        """Refute the long keys of counters that return a value twice, and return the others."""
+        if self.columns is None or not isinstance(self.model, Counter) or self.model.returns_new is None:
+            return keys
+        from splitbrain.checkers.linear.column_shortcuts import repeated_count  # noqa: PLC0415  (rule 2)
+
+        for key in keys:
+            is_long = self.columns.size(key) > SHORT_HISTORY_MAX
+            if is_long and (rows := repeated_count(self.columns, key, returns_new=self.model.returns_new)):
+                self.algorithms.setdefault("counts")
+                self.failing[key], self.repeated[key] = None, rows
+        return [key for key in keys if key not in self.repeated]
 
     def search_all(self, keys: Iterable[Hashable]) -> None:
         """Give each key a short search, then the undecided ones a full search, unless a key has already failed."""
@@ -287,7 +320,7 @@ class Check:
             return False
         # First try to refute the key with a more lenient model, which only counts the elements.
         counting_model = observed.counting(self.model)
-        outcome = self.compiled(compile_problem(operations, counting_model), meter, wants_table=False)
+        outcome = self.compiled(compile_problem(operations, counting_model), meter, cells_max=0)
         self.spent += meter.used
         if outcome.valid is False:
             self._record_outcome(key, outcome)
@@ -445,17 +478,22 @@ class Check:
         # For these models a transition table (the next state for each state and operation) would be too large.
         if isinstance(self.model, UserModel | ReportingKv) or reaches_of(self.model):
             steps = _INTERPRETED_STEPS + 4 * EASY_PER_OPERATION * count
-            return steps, partial(self.compiled, wants_table=False)
+            return steps, partial(self.compiled, cells_max=0)
         # A short key is often decided before a table would pay off.
         if count < _INTERPRETED_STEPS:
             return _INTERPRETED_STEPS, self._interpreted_search
-        return 2 * count, self.compiled
+        if isinstance(self.model, Register):
+            return 2 * count, self.compiled
+        # The states may be unbounded, so the table may cost only a fraction of one pass over the operations.
+        return _INTERPRETED_STEPS + 4 * EASY_PER_OPERATION * count, partial(
+            self.compiled, cells_max=count // 4
+        )
 
     def _interpreted_search(self, problem: Problem, meter: Meter) -> Outcome:
         return search(problem, meter, self.orders)
 
-    def compiled(self, problem: Problem, meter: Meter, *, wants_table: bool = True) -> Outcome:
-        """Run the compiled search. With `wants_table`, it first tries to tabulate all transitions of the model.
+    def compiled(self, problem: Problem, meter: Meter, *, cells_max: int | None = None) -> Outcome:
+        """Run the compiled search. It first tries to tabulate the model's transitions, in at most `cells_max` cells.
 
         Fall back to the interpreted search if this installation is not compiled, the model is append-only, or the
         problem is too large.
@@ -465,7 +503,8 @@ class Check:
         from splitbrain.checkers.linear import compiled_search  # noqa: PLC0415 - only for hard keys
 
         try:
-            return compiled_search.search(problem, meter, self.orders, wants_table=wants_table)
+            cells_max = compiled_search.CELLS_MAX if cells_max is None else cells_max
+            return compiled_search.search(problem, meter, self.orders, cells_max=cells_max)
         except compiled_search.TooLarge:
             return search(problem, meter, self.orders)
 
@@ -534,6 +573,8 @@ class Check:
                 return self._explain_blocked(key)
             if key in self.misordered:
                 return self._explain_revisions(key)
+            if key in self.repeated:
+                return self._explain_repeated(key)
             if key in self.stale:
                 return self._explain_stale(key)
             if key in self.container_results:
@@ -652,9 +693,22 @@ class Check:
         with_takes = containers.with_open_takes(operations, part)
         if len(with_takes) > len(part) and failed_search(with_takes, self.model) is not None:
             part = with_takes
-        # Only sets have reads. `smallest` has cut their results down to `values`, and the text must say so.
+        # Only sets and lists have reads. `smallest` has cut their results down to `values`, and the text must say so.
         shown_values = values if any(operation.f == "read" for operation in part) else ()
         return explain_part(part, self.model, key, len(operations), values=shown_values, recorded=operations)
+
+    def _explain_repeated(self, key: Hashable) -> Explanation:
+        from splitbrain.checkers.linear.explain import explain_with_reason  # noqa: PLC0415  (rule 2)
+
+        assert self.columns is not None, "found in columns"
+        part = self._operations_at(array("q", self.repeated[key]))
+        first, second = sorted(part, key=lambda operation: operation.ret or 0)
+        why = (
+            f"[{first.invoke_index}] and [{second.invoke_index}] both returned {show(first.result)}, although every "
+            "update moves the counter in the same direction"
+        )
+        explanation = explain_with_reason(part, self.model, key, self.columns.size(key), [why], summary=why)
+        return replace(explanation, failing_index=second.invoke_index)
 
     def _explain_revisions(self, key: Hashable) -> Explanation:
         from splitbrain.checkers.linear.explain import explain_with_reason  # noqa: PLC0415  (rule 2)

@@ -31,6 +31,7 @@ CHAIN_MAX = 200
 _FORMS = {"read": READ, "write": WRITE, "cas": CAS, "differs": DIFFERS}
 _READS_AND_WRITES = {"read": READ, "get": READ, "write": WRITE, "put": WRITE}
 _COUNTER_FORMS = {"read": READ, "add": pairing.ADD, "subtract": pairing.SUBTRACT}
+_RETURNED = {None: pairing.RETURNS_NOTHING, True: pairing.RETURNS_NEW, False: pairing.RETURNS_OLD}
 
 
 @dataclass
@@ -118,6 +119,7 @@ def from_events(history: History, model: Model) -> ObjectColumns | None:
     """Return the columns of a history; None if the model has no columnar form, or the history is unusual."""
     # These say how failed cas operations are recorded, and whether a read of null is compatible with any state.
     mismatch_mode, is_nil_silent = pairing.NO_MISMATCH, False
+    returned = pairing.RETURNS_NOTHING
     if type(model) is Register:
         kind, is_nil_silent = pairing.REGISTERS, not model.strict_nil
         form_by_name = _READS_AND_WRITES | ({"cas": CAS} if model.cas else {})
@@ -127,7 +129,7 @@ def from_events(history: History, model: Model) -> ObjectColumns | None:
     elif type(model) is StringKv and model.by_key:
         kind, form_by_name = pairing.STRINGS, _READS_AND_WRITES | {"append": pairing.APPEND}
     elif type(model) is Counter:
-        kind, form_by_name = pairing.COUNTERS, _COUNTER_FORMS
+        kind, form_by_name, returned = pairing.COUNTERS, _COUNTER_FORMS, _RETURNED[model.returns_new]
     else:
         return None
     pairs = pairs_of(history, needs_indexes=False)
@@ -139,7 +141,7 @@ def from_events(history: History, model: Model) -> ObjectColumns | None:
     forms = array(
         "q", (form_by_name.get(table.words.text(word), -1) for word in range(table.words.starts.size - 1))
     )
-    builder = OperationColumns(table, kind)
+    builder = OperationColumns(table, kind, returned)
     if not builder.fill(pairs, forms, table.code(model.initial(), 0), mismatch_mode, is_nil_silent):
         return None
     # The builder numbers each value as a pair whose first part is its key, and each key as a pair whose second part is

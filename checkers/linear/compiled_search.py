@@ -7,7 +7,7 @@ helps. A `Meter` is the budget of a search.
 
 Strategy
     1. A register needs no transition table, however many values it has. Any other model is explored once into a table
-       of states by kinds, up to `CELLS_MAX` cells. With more states, or if the caller wants no table, the search calls
+       of states by kinds, up to the caller's number of cells. With more states, the search calls
        the model for each transition that it meets.
     2. Depth-first and breadth-first search take turns with growing budgets, and each resumes where it stopped.
     3. When depth-first search is stuck, the *window* of the last few levels is searched breadth-first from all possible
@@ -95,7 +95,7 @@ def settle_effects(problem: Problem, table: Sequence[Sequence[int]]) -> None:
             problem.effect[kind] = OVERWRITE
 
 
-def _transitions(problem: Problem, until_s: float) -> tuple[Column, Column] | None:
+def _transitions(problem: Problem, until_s: float, cells_max: int) -> tuple[Column, Column] | None:
     """Return the model as the kernel needs it: the codes of the kinds, and the flat table (empty for a register).
 
     Return None if the table is too large, or is not finished by the time `until_s`.
@@ -108,7 +108,7 @@ def _transitions(problem: Problem, until_s: float) -> tuple[Column, Column] | No
             # A read without a result is legal in every state, so it is encoded as "differs from `_NO_VALUE`".
             codes.extend((_FORMS[str(form[0])] if len(form) > 1 else pairing.DIFFERS, *values[:2]))
         return codes, cells
-    table = explore(problem, until_s=until_s)
+    table = explore(problem, cells_max, until_s)
     if table is None:
         return None
     settle_effects(problem, table)
@@ -118,9 +118,9 @@ def _transitions(problem: Problem, until_s: float) -> tuple[Column, Column] | No
     return full(3 * len(table), BY_TABLE), cells
 
 
-def _task_of(problem: Problem, until_s: float) -> SearchTask:
+def _task_of(problem: Problem, until_s: float, cells_max: int) -> SearchTask:
     """Encode a problem as the kernel's input. If no table is ready by `until_s`, the kernel will call the model."""
-    transitions = _transitions(problem, until_s)
+    transitions = _transitions(problem, until_s, cells_max)
     ret = array("q", problem.ret)
     indeterminate: dict[int, list[int]] = {}
     for index in indexes_of(ret, NEVER):
@@ -147,14 +147,15 @@ class CompiledSearcher:
     Args:
         problem: the problem to search.
         until_s: the deadline, by `now_s`, for building the transition table.
+        cells_max: the most entries of that table.
 
     Raises:
         TooLarge: too many indeterminate operations are of one kind.
     """
 
-    def __init__(self, problem: Problem, until_s: float = math.inf) -> None:
+    def __init__(self, problem: Problem, until_s: float = math.inf, cells_max: int = CELLS_MAX) -> None:
         self.problem = problem
-        self.task = _task_of(problem, until_s)
+        self.task = _task_of(problem, until_s, cells_max)
         self.searches: dict[str, LevelSearch] = {}
 
     def run(self, order: str, meter: Meter, configurations: int) -> Outcome:
@@ -237,7 +238,7 @@ class CompiledSearcher:
 
 
 def search(
-    problem: Problem, meter: Meter, orders: Sequence[str] = ("dfs", "bfs"), *, wants_table: bool = True
+    problem: Problem, meter: Meter, orders: Sequence[str] = ("dfs", "bfs"), *, cells_max: int = CELLS_MAX
 ) -> Outcome:
     """Search depth first and breadth first in turns, like `checkers.linear.search.search`.
 
@@ -245,9 +246,8 @@ def search(
         TooLarge: see `CompiledSearcher`.
     """
     began_s = now_s()
-    # The deadline for building the table. One that has already passed means that no table is built.
-    until_s = began_s + _TABLE_TIME_FRACTION * (meter.deadline_s - began_s) if wants_table else -math.inf
-    return CompiledSearcher(problem, until_s).search(meter, orders)
+    until_s = began_s + _TABLE_TIME_FRACTION * (meter.deadline_s - began_s)
+    return CompiledSearcher(problem, until_s, cells_max).search(meter, orders)
 
 
 def straight_order(problem: Problem, meter: Meter) -> list[Operation] | None:

@@ -1,4 +1,4 @@
-"""Decides linearizability in polynomial time for queues, stacks, priority queues and sets with unique values.
+"""Decides linearizability in polynomial time for queues, stacks, priority queues, sets and lists with unique values.
 
 Contract
     1. The input is the operations of one object that starts empty and receives no value twice. Any other input gives
@@ -44,6 +44,8 @@ Theory of operation
     that contains it. The operations between two different reads commute. Apart from that the order is forced, and it is
     a linearization iff no operation returns before an earlier one in that order is called.
 
+    *List.* As a set, but each read is a prefix of the longer ones, and so the reads also order the appends.
+
     *Indeterminate operations* are those with an unknown outcome; the code calls such takes *open*. An indeterminate put
     is dropped if no take returned its value (by projection, along with any indeterminate take that removed it).
     Otherwise it happened, and returns at infinity. Indeterminate takes give three cases:
@@ -65,10 +67,12 @@ from __future__ import annotations
 from bisect import bisect_left, bisect_right
 from collections.abc import Callable, Hashable, Iterable, Sequence
 from dataclasses import dataclass
+from typing import NamedTuple
 
 import msgspec
 
 from splitbrain.checkers.history import Operation
+from splitbrain.checkers.history.values import FALSE
 from splitbrain.checkers.linear import sets
 from splitbrain.checkers.linear.problem import NEVER
 from splitbrain.checkers.models import Model
@@ -76,6 +80,7 @@ from splitbrain.checkers.models.objects import Machine
 from splitbrain.checkers.verdict.words import counted
 
 _PUTS, _TAKES = frozenset({"enqueue", "push"}), frozenset({"dequeue", "pop"})
+_ADDS = frozenset({"add", "append"})
 _OBSERVERS = frozenset({"size", "peek"})
 #: The states in which a container, a set and an unordered queue are empty.
 _EMPTY: tuple[Hashable, ...] = ((), frozenset(), frozenset({()}))
@@ -132,8 +137,9 @@ def decide(operations: Sequence[Operation], model: Model) -> Found | None:
     if len(without_observers) < len(operations):  # a violation without the observers is also one with them
         result = decide(without_observers, model)
         return None if result is None or result.valid else result
-    if model.name == "set":
-        return _decide_set(operations) or _search_set(operations)
+    if model.name in {"set", "set-with-results", "append-list"}:
+        result = _decide_growing(operations, model)
+        return _search_set(operations) if result is None and model.name == "set" else result
     rule = _RULES.get(model.name)
     if rule is None:
         return None
@@ -205,25 +211,27 @@ def smallest(
     # Delta debugging: try to remove chunks of values, and halve the chunk size after each pass.
     needed_values = sorted(found.values, key=repr)
     chunk_size = max(1, len(needed_values) // 2)
+    part = _project(operations, needed_values)
+    open_takes = with_open_takes(operations, []) if found.lacks_takes else []
     while True:
         chunk_start = 0
         while chunk_start < len(needed_values):
             rest = needed_values[:chunk_start] + needed_values[chunk_start + chunk_size :]
-            candidate = _project(operations, rest)
-            result = decide(with_open_takes(operations, candidate) if found.lacks_takes else candidate, model)
+            candidate = _project(part, rest)
+            result = decide(with_open_takes(open_takes, candidate) if open_takes else candidate, model)
             if result is not None and not result.valid:
-                needed_values = rest
+                needed_values, part = rest, candidate
             else:
                 chunk_start += chunk_size
         if chunk_size == 1:
-            return _project(operations, needed_values), needed_values
+            return part, needed_values
         chunk_size = max(1, chunk_size // 2)
 
 
 def _project(operations: Sequence[Operation], values: Iterable[Hashable]) -> list[Operation]:
     """Project the operations onto these values.
 
-    Takes that found the container empty are kept, and the results of a set's reads are restricted to the values.
+    Takes that found the container empty are kept, and the results of reads are restricted to the values.
     """
     chosen = set(values)
     kept: list[Operation] = []
@@ -234,7 +242,7 @@ def _project(operations: Sequence[Operation], values: Iterable[Hashable]) -> lis
                 elements = tuple(value for value in elements if value in chosen)
             kept.append(msgspec.structs.replace(operation, result=elements))
             continue
-        if operation.f in _PUTS or operation.f in {"add", "remove", "contains"}:
+        if operation.f in _PUTS or operation.f in _ADDS or operation.f in {"remove", "contains"}:
             is_included = operation.argument in chosen
         else:
             found_nothing = operation.f in _TAKES and operation.result is None
@@ -375,44 +383,43 @@ def _priority(values: Sequence[_Value]) -> set[Hashable]:
     return set()
 
 
+class _Component(NamedTuple):
+    """Values whose gaps overlap: the one whose gap starts first, and the components that remain without it."""
+
+    first: _Value
+    end: int
+    rest: list[_Component]  # the earliest first
+
+
 def _stack(values: Sequence[_Value]) -> set[Hashable]:
     """Find a component in which no value can be the bottom, and return its values."""
-    todo = [[value for value in values if value.gap[0] < value.gap[1]]]
-    while todo:
-        part = todo.pop()
-        if len(part) < 2:
-            continue
-        # Split the values into components of overlapping gaps. Then check each component without its bottom.
-        part.sort(key=lambda value: value.gap)
-        components: list[list[_Value]] = []
-        end = -1
-        for value in part:
-            if value.gap[0] >= end:
-                components.append([])
-            components[-1].append(value)
-            end = max(end, value.gap[1])
-        for component in components:
-            bottom = _bottom(component)
-            if bottom is None:
-                return {value.value for value in component}
-            todo.append([value for value in component if value is not bottom])
+    components: list[_Component] = []  # the earliest last
+
+    def prepend(value: _Value) -> None:
+        end, rest = value.gap[1], []
+        while components and components[-1].first.gap[0] < end:
+            rest.append(components.pop())
+            end = max(end, rest[-1].end)
+        components.append(_Component(value, end, rest))
+
+    for value in sorted(values, key=lambda value: value.gap, reverse=True):
+        if value.gap[0] < value.gap[1]:
+            prepend(value)
+    while components:
+        # Take the earliest component apart until its bottom is found. Only puts that overlap the bottom's precede it.
+        start, end, later_count = components[-1].first.gap[0], components[-1].end, len(components) - 1
+        above: list[_Value] = []
+        while len(components) > later_count:
+            value, _, rest = components.pop()
+            components += reversed(rest)
+            if value.put[0] < start and value.take[1] >= end:
+                break
+            above.append(value)
+        else:
+            return {value.value for value in above}
+        for value in reversed(above):
+            prepend(value)
     return set()
-
-
-def _bottom(component: Sequence[_Value]) -> _Value | None:
-    """Return a value that can be pushed before all others and popped after them, or None."""
-    # The bottom's put must be called before any other put returns, and its take must not return before any other take
-    # is called. Keep two times of each sort, because a value is not compared with itself.
-    earliest_put_rets = sorted(value.put[1] for value in component)[:2]
-    latest_take_calls = sorted((value.take[0] for value in component), reverse=True)[:2]
-    if len(component) == 1:
-        return component[0]
-    for value in component:
-        first_ret = earliest_put_rets[1] if value.put[1] == earliest_put_rets[0] else earliest_put_rets[0]
-        last_call = latest_take_calls[1] if value.take[0] == latest_take_calls[0] else latest_take_calls[0]
-        if value.put[0] < first_ret and value.take[1] >= last_call:
-            return value
-    return None
 
 
 _RULES: dict[str, _Rule] = {
@@ -423,43 +430,53 @@ _RULES: dict[str, _Rule] = {
 }
 
 
-def _decide_set(operations: Sequence[Operation]) -> Found | None:
-    """Decide a set that has only reads and adds of distinct elements; None for any other set."""
+def _decide_growing(operations: Sequence[Operation], model: Machine) -> Found | None:
+    """Decide a set or a list that has only reads and additions of distinct elements; None for any other."""
     adds: dict[Hashable, Operation] = {}
-    reads: list[tuple[frozenset[Hashable], Operation]] = []
+    reads: list[tuple[tuple[Hashable, ...], Operation]] = []
     for operation in operations:
-        if operation.f == "add" and operation.argument not in adds:
+        if operation.f in _ADDS and operation.argument not in adds:
             adds[operation.argument] = operation
         elif operation.f != "read":
             return None
         elif operation.ret is not None:
             elements = () if operation.result is None else operation.result
-            if not isinstance(elements, tuple) or len(set(elements)) < len(elements):
+            if not isinstance(elements, tuple):
                 return None
-            reads.append((frozenset(elements), operation))
-    groups = _groups_by_reads(adds, reads)
+            reads.append((elements, operation))
+    rejected = [value for value, add in adds.items() if add.result is FALSE]
+    if rejected and model.name == "set-with-results":
+        return Found(valid=False, values=frozenset(rejected[:1]))
+    groups = _groups_by_reads(adds, reads, is_ordered=model.name == "append-list")
     latest = -1  # the latest call in all earlier groups
     for group in groups or ():
         if any(_ret(operation) < latest for operation in group):
             groups = None  # real time contradicts the only possible order
             break
         latest = max([latest, *(operation.call for operation in group)])
-    values = frozenset(adds).union(*(elements for elements, _ in reads))
-    return Found(valid=True) if groups is not None else Found(valid=False, values=values)
+    if groups is not None:
+        return Found(valid=True)
+    return Found(valid=False, values=frozenset(adds).union(*(elements for elements, _ in reads)))
 
 
 def _groups_by_reads(
-    adds: dict[Hashable, Operation], reads: list[tuple[frozenset[Hashable], Operation]]
+    adds: dict[Hashable, Operation], reads: list[tuple[tuple[Hashable, ...], Operation]], *, is_ordered: bool
 ) -> list[list[Operation]] | None:
-    """Return the forced order as groups of commuting operations; None if the reads are not ordered by inclusion."""
+    """Return the forced order as groups of commuting operations; None if a read does not extend a shorter one."""
     groups: list[list[Operation]] = [[]]
-    previous: frozenset[Hashable] = frozenset()
-    for elements, operation in sorted(reads, key=lambda read: (len(read[0]), read[1].call)):
-        if elements != previous:
-            added = elements - previous
-            if not elements > previous or not added <= adds.keys():
-                return None
-            groups += [[adds[value] for value in added], []]
-            previous = elements
+    previous: tuple[Hashable, ...] = ()
+    present: set[Hashable] = set()
+    for elements, operation in sorted(reads, key=lambda read: len(read[0])):
+        added = [value for value in elements if value not in present]
+        present.update(added)
+        is_extension = len(elements) == len(present) == len(set(elements))
+        if not is_extension or (is_ordered and elements[: len(previous)] != previous):
+            return None
+        if any(value not in adds for value in added):
+            return None
+        if added:
+            groups += [[adds[value]] for value in added] if is_ordered else [[adds[value] for value in added]]
+            groups.append([])
         groups[-1].append(operation)
-    return [*groups, [add for value, add in adds.items() if value not in previous and add.ret is not None]]
+        previous = elements
+    return [*groups, [add for value, add in adds.items() if value not in present and add.ret is not None]]

@@ -318,4 +318,6 @@ def _elements(state: State) -> int:
     """Estimate the number of elements in a state. A short tuple is taken for a record, and its fields are summed."""
     if isinstance(state, tuple) and len(state) <= 4:
         return sum(len(field) if isinstance(field, Sized) else 1 for field in state)
+    if isinstance(state, frozenset):
+        return 4 * len(state)  # a hash table has several slots for each element
     return len(state) if isinstance(state, Sized) else 1

@@ -27,6 +27,7 @@ Simplifications, none of which changes the verdict
 
 from __future__ import annotations
 
+from collections import defaultdict
 from collections.abc import Callable, Hashable, Sequence
 from operator import attrgetter
 from typing import Any
@@ -112,7 +113,7 @@ class Problem:
         #: which are legal in every state (`Effect.BLIND`).
         self.grows: Callable[[Any, int], bool] | None = None
         self.memo: list[dict[int, int]] = [{} for _ in kinds]
-        self._reaches_memo: list[dict[int, bool]] = [{} for _ in kinds]
+        self._reaches_memo: dict[int, dict[int, bool]] = defaultdict(dict)
         self.initial = 0
 
     def next(self, kind: int, state: int) -> int:
@@ -165,6 +166,8 @@ def compile_exact(operations: Sequence[Operation], model: Model) -> Problem:
 
 
 def _without_pure_infos(operations: Sequence[Operation], model: Model) -> tuple[list[Operation], list[int]]:
+    if getattr(model, "effect", None) is None and not uses_mismatch(model):
+        return list(operations), [GENERAL] * len(operations)
     pairs = [(operation, _EFFECTS[effect_of(model, operation)]) for operation in operations]
     kept = [
         (operation, effect) for operation, effect in pairs if operation.status != "info" or effect != PURE
@@ -253,12 +256,13 @@ def groups_of(history: History, model: Model) -> dict[Hashable, list[Operation]]
         HistoryError: an operation does not fit the model.
     """
     object_of, keep_mismatch = partition_of(model), uses_mismatch(model)
+    has_misfits = getattr(model, "misfit", None) is not None
     groups: dict[Hashable, list[Operation]] = {}
     for operation in history.operations:
         # A mismatch is a cas that failed because the value differed. Some models draw no conclusion from that.
         if operation.status == "mismatch" and not keep_mismatch:
             continue
-        misfit_reason = misfit(model, operation)
+        misfit_reason = misfit(model, operation) if has_misfits else None
         if misfit_reason is not None:
             remedy = "choose another model"
             if operation.f == "cas" and not isinstance(operation.argument, tuple):

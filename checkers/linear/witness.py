@@ -143,9 +143,10 @@ def _verify_real_time(order: Sequence[Operation]) -> None:
     """Check that no operation comes after one that was called only after it had returned."""
     latest_call = -1
     for operation in order:
-        if operation.ret is not None and operation.ret < latest_call:
+        if operation.call > latest_call:
+            latest_call = operation.call
+        elif operation.ret is not None and operation.ret < latest_call:
             raise WitnessError(f"{operation} stands after one that was called after it had returned")
-        latest_call = max(latest_call, operation.call)
 
 
 def _verify_steps(order: Sequence[Operation], operations: Sequence[Operation], model: Model) -> None:

@@ -116,6 +116,8 @@ def _members(value: Any) -> Collection[Any]:
 
 
 def _has_boolean(value: Any) -> bool:
+    if type(value) is tuple and _SCALARS.issuperset(map(type, value)):
+        return False
     pending = [value]  # no recursion, since a state may be a long linked list
     for member in pending:
         kind = type(member)

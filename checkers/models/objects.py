@@ -29,7 +29,7 @@ from typing import Any
 from splitbrain.checkers.history import Operation
 from splitbrain.checkers.history.amounts import exact, is_amount, is_between, plus
 from splitbrain.checkers.history.values import FALSE, TRUE, Set, freeze, show, show_apart
-from splitbrain.checkers.models.effects import Effect, Inconsistent, State, Use
+from splitbrain.checkers.models.effects import Deferred, Effect, Inconsistent, State, Use
 from splitbrain.checkers.verdict.words import counted
 
 _VALUE_CHARS = 60  # the most characters of a value in a message
@@ -114,18 +114,26 @@ class Machine:
 
 
 def _wrong_result(result: Hashable, expected: Hashable) -> Inconsistent:
-    result_text, expected_text = show_apart(result, expected, _VALUE_CHARS)
-    return Inconsistent(f"returned {result_text} instead of {expected_text}")
+    return Deferred(lambda: "returned {} instead of {}".format(*show_apart(result, expected, _VALUE_CHARS)))
 
 
 def _not_held(result: Hashable, elements: tuple[Hashable, ...]) -> Inconsistent:
-    state = f"held only {show(elements, _VALUE_CHARS)}" if elements else "was empty"
-    return Inconsistent(f"returned {show(result, _VALUE_CHARS)} while the collection {state}")
+    def reason() -> str:
+        state = f"held only {show(elements, _VALUE_CHARS)}" if elements else "was empty"
+        return f"returned {show(result, _VALUE_CHARS)} while the collection {state}"
+
+    return Deferred(reason)
 
 
 @dataclass(frozen=True, slots=True)
 class Counter(Machine):
-    """A counter. It has its own class so that `checkers.linear.columns` can recognize it."""
+    """A counter. It has its own class so that `checkers.linear.columns` can recognize it.
+
+    Attributes:
+        returns_new: whether an addition returns the new value or the old one; None if its result is ignored.
+    """
+
+    returns_new: bool | None = None
 
 
 @dataclass(frozen=True, slots=True)
@@ -222,9 +230,9 @@ def _remove_element(state: Any, argument: Any, _result: Any, _known: bool) -> St
 
 def _read_set(state: Any, _argument: Any, result: Any, _known: bool) -> State | Inconsistent:  # noqa: FBT001
     elements = () if result is None else result
-    if isinstance(elements, tuple) and len(elements) == len(state) and state.issuperset(elements):
+    if isinstance(elements, tuple) and len(elements) == len(state) and state == frozenset(elements):
         return state  # type: ignore[no-any-return]
-    return _wrong_result(result, tuple(sorted(state, key=show)))
+    return Deferred(lambda: _wrong_result(result, tuple(sorted(state, key=show))).reason)
 
 
 def _append(state: Any, argument: Any, _result: Any, _known: bool) -> State | Inconsistent:  # noqa: FBT001
@@ -279,7 +287,7 @@ def _dequeue_from_bags(state: Any, _argument: Any, result: Any, known: bool) -> 
                 after.add(bag[:index] + bag[index + 1 :])
     if after:
         return frozenset(after)
-    return _not_held(result, min(state, key=show))
+    return Deferred(lambda: _not_held(result, min(state, key=show)).reason)
 
 
 def _acquire_permits(state: Any, argument: Any, _result: Any, _known: bool) -> State | Inconsistent:  # noqa: FBT001
@@ -413,8 +421,13 @@ _RESULT_FORMS: Mapping[Step, tuple[str, Callable[[Any], bool]]] = {
 
 def _returning_counter(name: str, *, is_new: bool) -> Callable[[Any], Machine]:
     steps = _COUNTER | _RETURNING_STEPS[is_new]
-    return lambda initial: Machine(
-        name, _initial_count(name, initial), steps, numeric=True, optional=_ARGUMENT_DEFAULTS_TO_ONE
+    return lambda initial: Counter(
+        name,
+        _initial_count(name, initial),
+        steps,
+        numeric=True,
+        optional=_ARGUMENT_DEFAULTS_TO_ONE,
+        returns_new=is_new,
     )
 
 

@@ -33,6 +33,7 @@ from types import FrameType
 from typing import TYPE_CHECKING, Any, TypeVar
 
 import msgspec
+from msgspec.structs import astuple
 
 from splitbrain.checkers.budget import Budget
 from splitbrain.checkers.history import History, ModelTerms, Operation, collector_paused
@@ -236,7 +237,9 @@ class UserModel:
         self._attributes_read: set[str] = set()
         self._recording_class = _recording_operation_class(_DETAILS, self._attributes_read)
         self._fs_with_read_results: set[str] = set()
-        self._recording_class.result = property(self._result_of)
+        # Until the model has read the result of an f, operations of that name record that too.
+        self._result_recording_class = _recording_operation_class(_DETAILS, self._attributes_read)
+        self._result_recording_class.result = property(self._result_of)
         self._has_effects = hasattr(model, "effect")
         # These are looked up for every operation, and `__getattr__` is slow to fail.
         for name in ("effect", "misfit"):
@@ -384,7 +387,7 @@ class UserModel:
         attributes_read.clear()
         # A unique description defeats any cache in the model.
         unique = msgspec.structs.replace(operation, description=str(next(_probe_numbers)))
-        self._model.step(state, recording_class(*msgspec.structs.astuple(unique)))
+        self._model.step(state, recording_class(*astuple(unique)))
         if not attributes_read:
             self.remarks.setdefault(
                 "refusal",
@@ -403,7 +406,9 @@ class UserModel:
                     operation = msgspec.structs.replace(operation, status="mismatch")
                 elif self._ignores_result(state, operation):
                     return state
-            after = self._adapter.step(state, self._recording_class(*msgspec.structs.astuple(operation)))
+            is_read = operation.f in self._fs_with_read_results
+            recording_class = self._recording_class if is_read else self._result_recording_class
+            after = self._adapter.step(state, recording_class(*astuple(operation)))
         except (Exception, SystemExit) as error:
             at = _StepText(state, operation)
             raise ModelError(
@@ -434,7 +439,7 @@ class UserModel:
         if not (is_sampled or self._has_effects):
             if after is state or type(after) is Inconsistent:
                 return after
-            if _is_plain_state(after):
+            if type(after) is int or _is_plain_state(after):
                 self._add_to_sample(state, operation, after)
                 return after
         at = _StepText(state, operation)

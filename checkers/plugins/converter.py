@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 import datetime as dt
+import math
 import traceback
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from decimal import Decimal
 from pathlib import Path
 from typing import Any, TypeAlias
@@ -19,6 +20,7 @@ from splitbrain.checkers.plugins.own_code import OwnCodeError, load
 
 Converter: TypeAlias = Callable[[Any], Any]
 _SHOWN_CHARS_MAX = 160
+_SCALARS = frozenset({str, int, bool, type(None)})  # these need no copy
 
 
 class _Fields(msgspec.Struct, forbid_unknown_fields=True, kw_only=True, gc=False):
@@ -51,6 +53,11 @@ class ConvertedEvent(_Fields, kw_only=True):
     f: str | None = None
     time: Any = None
 
+    @property
+    def result(self) -> Any:
+        """The result of a completion."""
+        return self.value
+
 
 Converted: TypeAlias = ConvertedOperation | ConvertedEvent
 
@@ -70,26 +77,42 @@ def load_converter(given: str | Converter) -> Converter:
     return function
 
 
-def convert_record(function: Converter, record: Any, position: Position) -> list[Converted]:
-    """Return the operations and events of one record.
+def convert_records(
+    function: Converter, records: Sequence[Any], position: Callable[[int], Position]
+) -> tuple[list[Converted], list[int]]:
+    """Return the operations and events of clients, and for each the number of its record.
 
     Raises:
         HistoryError: the function raised an exception, or returned something else.
     """
-    try:
-        returned = function(record)
-        if returned is None:
-            return []
-        items = returned if isinstance(returned, list | tuple | Iterator) else [returned]
-        # Each is validated, and so copied, at once: a generator may change it before it yields the next.
-        return [_validated(item, position) for item in items]
-    except (HistoryError, MemoryError):
-        raise
-    except (Exception, SystemExit) as error:
-        raise HistoryError(
-            f"{position}: the converter raised {type(error).__name__}: {error}{_origin(error)} on the "
-            f"{type(record).__name__} {_shown(record)}; correct the function, or return None to skip such a record"
-        ) from error
+    converted: list[Converted] = []
+    numbers: list[int] = []
+    for place, record in enumerate(records):
+        try:
+            returned = function(record)
+            if returned is None:
+                continue
+            is_single = type(returned) is dict or not isinstance(returned, list | tuple | Iterator)
+            # Each is validated, and so copied, at once: a generator may change it before it yields the next.
+            for item in (returned,) if is_single else returned:
+                try:
+                    fields = _validated(item)
+                except (ValueError, TypeError, msgspec.ValidationError) as error:
+                    problem = str(error).replace(" - at `$.", " for `").replace("Object ", "", 1)
+                    raise HistoryError(
+                        f"{position(place)}: the converter returned {_shown(item)}: {problem}; see docs/convert.md"
+                    ) from None
+                if fields.process != "nemesis":
+                    converted.append(fields)
+                    numbers.append(place)
+        except (HistoryError, MemoryError):
+            raise
+        except (Exception, SystemExit) as error:
+            raise HistoryError(
+                f"{position(place)}: the converter raised {type(error).__name__}: {error}{_origin(error)} on the "
+                f"{type(record).__name__} {_shown(record)}; correct the function, or return None to skip such a record"
+            ) from error
+    return converted, numbers
 
 
 def _origin(error: BaseException) -> str:
@@ -104,18 +127,15 @@ def _shown(value: Any) -> str:
     return text if len(text) <= _SHOWN_CHARS_MAX else f"{text[:_SHOWN_CHARS_MAX]}..."
 
 
-def _validated(item: Any, position: Position) -> Converted:
-    try:
-        fields = _fields_of(item)
-        converted = _operation(fields) if "start" in fields or "end" in fields else _event(fields)
-        _expect_consistent(converted)
+def _validated(item: Any) -> Converted:
+    fields = item if type(item) is dict and "time_ns" not in item else _fields_of(item)
+    converted = _operation(fields) if "start" in fields or "end" in fields else _event(fields)
+    if converted.error and converted.type not in {"fail", "info"}:
+        raise ValueError("an `error` needs the `type` fail (it had no effect) or info (unknown)")
+    if type(converted.key) not in _SCALARS:
         converted.key = _plain(converted.key)
+    if type(converted.value) not in _SCALARS:
         converted.value = _plain(converted.value)
-    except (ValueError, TypeError, msgspec.ValidationError) as error:
-        problem = str(error).replace(" - at `$.", " for `").replace("Object ", "", 1)
-        raise HistoryError(
-            f"{position}: the converter returned {_shown(item)}: {problem}; see docs/convert.md"
-        ) from None
     return converted
 
 
@@ -134,20 +154,24 @@ def _fields_of(item: Any) -> dict[str, Any]:
 
 def _operation(fields: dict[str, Any]) -> ConvertedOperation:
     operation = msgspec.convert(fields, ConvertedOperation)
-    operation.start = _time(operation.start, "start")
-    if operation.end is not None:
-        operation.end = _time(operation.end, "end")
-    elif fields.get("type", "info") == "info":
+    if type(operation.start) is not int:
+        operation.start = _time(operation.start, "start")
+    if operation.end is None:
+        if fields.get("type", "info") != "info":
+            raise ValueError("an operation without an `end` must have the `type` info")
         operation.type = "info"
-    else:
-        raise ValueError("an operation without an `end` must have the `type` info")
+    elif type(operation.end) is not int:
+        operation.end = _time(operation.end, "end")
     if operation.type == "invoke":
         raise ValueError("the `type` of an operation must be ok, fail or info")
-    operation.result = _plain(fields.get("result", operation.value))
-    if operation.f in READS and "result" not in fields and not is_transaction(operation.value):
-        if operation.type == "ok" and "value" not in fields:
-            raise ValueError("a read needs a `result`, which is None if there was no value")
-        operation.value = None
+    if "result" not in fields:
+        operation.result = operation.value
+        if operation.f in READS and not is_transaction(operation.value):
+            if operation.type == "ok" and "value" not in fields:
+                raise ValueError("a read needs a `result`, which is None if there was no value")
+            operation.value = None
+    if type(operation.result) not in _SCALARS:
+        operation.result = _plain(operation.result)
     return operation
 
 
@@ -155,26 +179,23 @@ def _event(fields: dict[str, Any]) -> ConvertedEvent:
     if "type" not in fields:
         raise ValueError("an operation needs `start` and `end`, and an event needs `type`")
     event = msgspec.convert(fields, ConvertedEvent)
-    if event.time is not None:
+    if event.time is not None and type(event.time) is not int:
         event.time = _time(event.time, "time")
     if event.type == "invoke" and event.f is None:
         raise ValueError("an invocation needs `f`, the name of its operation")
     return event
 
 
-def _expect_consistent(converted: Converted) -> None:
-    if converted.error and converted.type not in {"fail", "info"}:
-        raise ValueError("an `error` needs the `type` fail (it had no effect) or info (unknown)")
-
-
 def _time(time: Any, name: str) -> int | float | Decimal | str:
     """Return a time as a finite number, or as an ISO 8601 date."""
+    if type(time) is float and math.isfinite(time) and not time.is_integer():
+        return time
     text = str(time).strip()
     try:
         if ":" in text:
             dt.datetime.fromisoformat(text)
             return text
-        if Decimal(text).is_finite():
+        if (time if type(time) is Decimal else Decimal(text)).is_finite():
             return number(text)
     except (ValueError, ArithmeticError):
         pass
@@ -185,7 +206,7 @@ def _plain(value: Any, depth: int = 0) -> Any:
     """Return a copy of a value, in the types that the parsers produce."""
     if depth > DEPTH_MAX:
         raise ValueError(f"a value is nested more than {DEPTH_MAX} levels deep")
-    if isinstance(value, str | int | Bool | Map | Set | None):
+    if type(value) in _SCALARS or isinstance(value, str | int | Bool | Map | Set):
         return value
     if isinstance(value, float | Decimal) and Decimal(value).is_finite():
         return number(str(value))

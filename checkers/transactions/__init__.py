@@ -27,7 +27,7 @@ import msgspec
 from splitbrain.checkers.history import History, HistoryError
 from splitbrain.checkers.history.calls import Call, calls_of, completed_steps, hashable
 from splitbrain.checkers.history.values import show
-from splitbrain.checkers.verdict.drawing import Figure
+from splitbrain.checkers.verdict.figures import Figure
 
 MicroOperation = tuple[str, Any, Any]  # f, key, value
 

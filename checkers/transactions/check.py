@@ -65,7 +65,7 @@ from splitbrain.checkers.verdict import Verdict
 from splitbrain.checkers.verdict.words import definitions
 
 if TYPE_CHECKING:
-    from splitbrain.checkers.verdict.drawing import Figure
+    from splitbrain.checkers.verdict.figures import Figure
 
 #: The kind of cycle that each model forbids.
 _KINDS = {

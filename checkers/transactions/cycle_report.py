@@ -15,7 +15,7 @@ from splitbrain.checkers.transactions import Anomaly, Transaction, shown
 from splitbrain.checkers.transactions.cycles import Edge
 from splitbrain.checkers.transactions.graph import PROCESS, REALTIME, RW, WR, WW
 from splitbrain.checkers.transactions.parts import ProofStep
-from splitbrain.checkers.verdict.drawing import Arrow, Box, Figure
+from splitbrain.checkers.verdict.figures import Arrow, Box, Figure
 from splitbrain.checkers.verdict.words import counted
 
 #: Explains a dependency, given the names of its two transactions.

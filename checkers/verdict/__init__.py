@@ -16,7 +16,7 @@ from dataclasses import asdict, dataclass, field, replace
 from typing import TYPE_CHECKING, Any, Literal
 
 from splitbrain.checkers.validity import Judged, Valid, Validity
-from splitbrain.checkers.verdict.drawing import Figure
+from splitbrain.checkers.verdict.figures import Figure
 from splitbrain.checkers.verdict.strength import ReadCounts
 from splitbrain.checkers.verdict.text import one_line
 from splitbrain.checkers.verdict.unchecked import Unchecked

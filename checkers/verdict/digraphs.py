@@ -12,7 +12,7 @@ from typing import TypeVar
 
 from splitbrain._networkx import core as nx
 from splitbrain.checkers.verdict import drawing
-from splitbrain.checkers.verdict.drawing import START, Arrow, Figure
+from splitbrain.checkers.verdict.figures import START, Arrow, Figure
 from splitbrain.checkers.verdict.text import printable
 
 Node = TypeVar("Node", bound=Hashable)

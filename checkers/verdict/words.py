@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
-import re
 from collections.abc import Iterable
+
+from splitbrain._lazily import lazy_pattern
 
 #: In results stored by version 0.3.0 and older, this separates a violated invariant from the events that preceded it.
 BEFORE = "; before it: "
@@ -77,8 +78,8 @@ _SUFFIX_NOTES = {
     "-realtime": ". The suffix -realtime means that the anomaly relies on real-time order",
 }
 #: How counterexamples name an operation: [invocation index..completion index], or [index..] if it never completed.
-_SPAN = re.compile(r"\[(\d+)\.\.(\d+)\]")
-_OPEN_SPAN = re.compile(r"\[(\d+)\.\.\]")
+_SPAN = lazy_pattern(r"\[(\d+)\.\.(\d+)\]")
+_OPEN_SPAN = lazy_pattern(r"\[(\d+)\.\.\]")
 #: The meaning of ``A arrow B`` for each arrow of a dependency cycle.
 _EDGE_MEANINGS = {
     "-[ww]->": "B overwrote a write of A",

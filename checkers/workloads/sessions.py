@@ -16,6 +16,7 @@ earlier operations of its session, but need not precede the later ones.
 
 from __future__ import annotations
 
+import math
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, field
 from typing import Any
@@ -89,12 +90,15 @@ def _proof(name: str, read: Call, values: Sequence[Any], calls: Sequence[Call]) 
                 return
 
 
-@dataclass(slots=True)
+@dataclass(slots=True, eq=False)
 class _ReadList:
     """The result of a read. `is_prefix` says whether it is a prefix of the longest list that was read from its key."""
 
     values: list[Any] = field(default_factory=list)
     is_prefix: bool = False
+
+
+_NOTHING_READ = _ReadList()
 
 
 class _Sessions:
@@ -117,7 +121,7 @@ class _Sessions:
         own_appends = self._appended.setdefault((call.process, key), [])
         self._must_precede[key, value] = (
             own_appends[-1] if own_appends else None,
-            self._ever_read.get((call.process, key), _ReadList()),
+            self._ever_read.get((call.process, key), _NOTHING_READ),
         )
         if call.status == "ok":
             own_appends.append(value)
@@ -184,13 +188,19 @@ class _Sessions:
         for n, value in enumerate(read_list.values):
             positions.setdefault(value, n)
         # Below, `positions.get(x, n) >= n` means that x is absent, or does not come before the value at position n.
+        # For each earlier read: those of its elements that are still to come, and the position of the next one.
+        awaited: dict[_ReadList, tuple[list[Any], float]] = {}
         for value, n in positions.items():
-            previous_append, read_before = self._must_precede.get((key, value), (None, _ReadList()))
+            previous_append, read_before = self._must_precede.get((key, value), (None, _NOTHING_READ))
             if previous_append is not None and positions.get(previous_append, n) >= n:
                 self._note_missing("monotonic-writes", call, value, [previous_append], "appended")
             if read_list.is_prefix and read_before.is_prefix and len(read_before.values) <= n:
                 continue  # both are prefixes of the longest list, so the earlier read is a prefix of this one
-            missing = [element for element in read_before.values if positions.get(element, n) >= n]
+            missing, next_position = awaited.get(read_before, (read_before.values, -1))
+            if next_position < n:
+                missing = [element for element in missing if positions.get(element, n) >= n]
+                upcoming = (positions[element] for element in missing if element in positions)
+                awaited[read_before] = missing, min(upcoming, default=math.inf)
             if missing:
                 self._note_missing("writes-follow-reads", call, value, missing, "read")
 

@@ -606,13 +606,13 @@ def _position(at: Any) -> str:
 
 
 def digest_of(held: Any) -> Digest:
-    """Return a short digest of a state; for a mapping, one digest for each key.
+    r"""Return a short digest of a state; for a mapping, one digest for each key.
 
     >>> digest_of({"x": [1, 2]}) == digest_of({"x": (1, 2)}) != digest_of({"x": [2, 1]})
     True
     >>> digest_of(b"state") == digest_of("state")
     False
-    >>> len({digest_of(["x" * 1000 + end]) for end in ("a", "b", "\\ud800")})
+    >>> len({digest_of(["x" * 1000 + end]) for end in ("a", "b", "\ud800")})
     3
     """
     if isinstance(held, Mapping):
@@ -637,10 +637,12 @@ def _canonical(value: Any) -> Any:
     Raises:
         TypeError: the value has the default `repr`, which contains its memory address.
     """
-    if isinstance(value, str) and len(value) > LONG_TEXT_CHARS:
-        return {"text": _hash(value.encode(errors="surrogatepass"))}
     if value is None or isinstance(value, (str, int, float)):
-        return value
+        return (
+            {"text": _hash(value.encode(errors="surrogatepass"))}
+            if isinstance(value, str) and len(value) > LONG_TEXT_CHARS
+            else value
+        )
     if isinstance(value, Mapping):
         return {"mapping": _ordered([_canonical(name), _canonical(item)] for name, item in value.items())}
     if isinstance(value, AbstractSet):

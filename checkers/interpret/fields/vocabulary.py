@@ -10,6 +10,7 @@ import re
 from functools import lru_cache
 from typing import Any
 
+from splitbrain._lazily import lazy_pattern
 from splitbrain.checkers.history import READS
 from splitbrain.checkers.history.synonyms import REFUSABLE, REMOVALS, TAKES
 from splitbrain.checkers.interpret.fields.span_fields import ANSWERS
@@ -42,7 +43,7 @@ _MISMATCH = _AROUND.format(
     "(?:cas|compare|value|version|revision|etag)*mismatch(?:ed)?|(?:failed)?precondition(?:failed)?|errversion"
 )
 #: A text without one of these fragments names neither an absent key nor a mismatch.
-_KEYWORDS = re.compile("key|found|exist|enoent|mismatch|precondition|version|nil|result|miss")
+_KEYWORDS = lazy_pattern("key|found|exist|enoent|mismatch|precondition|version|nil|result|miss")
 #: The name of a key inside a message: a quoted text, a word with a digit, or one between "key" and "not".
 _DATA = r"""(?<![a-z])'[^']*'|"[^"]*"|[a-z]*\d[a-z\d]*|(?<=key_)[^_]+(?=_(?:not|does))"""
 #: Parts of a distributed system. An error about one of them is not about the data.
@@ -83,36 +84,38 @@ _FAILURE = (
     r"expire|unavailable|deadline|exceeded|time_?d?_?out|^(?:no|not)_|^n[oa]c?k$"
 )
 #: The patterns and sets from here on are matched against normalized field names.
-_STATUS_NAME = re.compile(r"(?:^|_)(?:status|state|outcome|result|code|rc)(?:$|_)")
-_FLAG_PREFIX = re.compile(r"^(?:is|was|has|did|cas)_|\?$")
+_STATUS_NAME = lazy_pattern(r"(?:^|_)(?:status|state|outcome|result|code|rc)(?:$|_)")
+_FLAG_PREFIX = lazy_pattern(r"^(?:is|was|has|did|cas)_|\?$")
 _FLAG_NAMES = {"swapped": "ok", "err": "info"}
 _FOUND_NAMES = frozenset({"found", "exists", "existed", "present"})
 #: Names of fields that describe how an operation was served, and never what it did.
-_ANNOTATION = re.compile(
+_ANNOTATION = lazy_pattern(
     r"(?:^|_)(?:latency|duration|elapsed|took|rtt|time|timestamp|ts|at|ns|us|ms|index|seq|sequence|position|link|"
     r"trace|span|uuid|node|host|server|endpoint|addr|address|replica|leader|term|attempts?|retry|retries|retried|weight|"
     r"debug|comment|note|level|logger|pid|run|seed|test)(?:$|_)|^(?:op|req|request|msg)_?id$"
 )
-_TIME_NAME = re.compile(
+_TIME_NAME = lazy_pattern(
     r"^(?:t|when|now|date|(?:t_?)?(?:ns|us|ms|nanos|micros|millis))$|^(?:unix|epoch_|wall|mono)|clock|stamp|time(?!_?d?_?out)|"
     r"(?:^|_)(?:ts|at)(?:$|_)"
 )
-_KEY_NAME = re.compile(
+_KEY_NAME = lazy_pattern(
     r"key|^(?:k|obj|object|reg|register|item|path|row|cell|var|variable|resource|name|lock|queue|slot|target)(?:_?id)?$"
 )
-_ERROR_NAME = re.compile(r"(?:^|_)(?:err|error|errno|exception|exc|failure)|^err")
+_ERROR_NAME = lazy_pattern(r"(?:^|_)(?:err|error|errno|exception|exc|failure)|^err")
 
 
 _SCOPE_NAMES = frozenset(
     {"table", "namespace", "ns", "bucket", "collection", "database", "db", "tenant", "group"}
 )
-_OWNER_NAME = re.compile(r"owner|holder|session|client|user|^who$")
-_UPDATE_RESULT_NAME = re.compile(
+_OWNER_NAME = lazy_pattern(r"owner|holder|session|client|user|^who$")
+_UPDATE_RESULT_NAME = lazy_pattern(
     r"^(?:prev|previous|prior)(?:_?(?:val|value|kv))?$|^old_?val(?:ue)?$|affected|^row_?count$|"
     r"^(?:(?:is|was|n|num)_)?(?:deleted|removed|added|created|changed|existed)(?:_?count)?$"
 )
-_CONDITION_NAME = re.compile(r"^(?:nx|xx|(?:only_?)?if_?(?:absent|present|(?:not_?)?exists?)|create_?only)$")
-_OLD_NAME = re.compile(r"^(?:old|from|expected|expect|prev|previous|compare|if_match)(?:_?val(?:ue)?)?$")
+_CONDITION_NAME = lazy_pattern(
+    r"^(?:nx|xx|(?:only_?)?if_?(?:absent|present|(?:not_?)?exists?)|create_?only)$"
+)
+_OLD_NAME = lazy_pattern(r"^(?:old|from|expected|expect|prev|previous|compare|if_match)(?:_?val(?:ue)?)?$")
 
 
 def leaf(path: str) -> str:

@@ -22,6 +22,7 @@ from decimal import Decimal
 from functools import lru_cache
 from typing import Any, NamedTuple
 
+from splitbrain._lazily import lazy_pattern
 from splitbrain.checkers.history import collector_paused
 from splitbrain.checkers.history.values import freeze, number, show
 from splitbrain.checkers.interpret.records import field_of, is_blank
@@ -40,7 +41,7 @@ _NAMES = ("time", "timestamp", "time_stamp", "@timestamp", "ts", "datetime", "da
 #: A time with a larger decimal exponent is rejected.
 _EXPONENT_MAX = 100
 _UNIT_OF_NAME = rf"(?:[\W_]+(?:in_)?({_ANY_UNIT})\W*|(ns|us|ms|millis|nanos|micros))?"
-_TIME_NAME = re.compile(rf"({'|'.join(_NAMES)}){_UNIT_OF_NAME}")
+_TIME_NAME = lazy_pattern(rf"({'|'.join(_NAMES)}){_UNIT_OF_NAME}")
 
 #: The names of call and return times: ``call``, ``start_ms``, ``completedAt``, ``End time (s)``. If a record has
 #: several, the one that is listed first is used.
@@ -48,33 +49,33 @@ _CALLS = ("call", "called", "start", "started", "begin", "began", "invoke", "inv
 _RETURNS = (
     "return", "returned", "ret", "end", "ended", "complete", "completed", "finish", "finished", "respond", "responded",
 )  # fmt: skip
-_CALL_OR_RETURN_NAME = re.compile(
+_CALL_OR_RETURN_NAME = lazy_pattern(
     rf"({'|'.join((*_CALLS, *_RETURNS))})(?:_?(?:at|time|timestamp))?{_UNIT_OF_NAME}"
 )
-_DURATION_NAME = re.compile(rf"(duration|dur|latency|elapsed|took)(?:_?time)?{_UNIT_OF_NAME}")
+_DURATION_NAME = lazy_pattern(rf"(duration|dur|latency|elapsed|took)(?:_?time)?{_UNIT_OF_NAME}")
 
-_NUMBER = re.compile(r"[+-]?[0-9]{1,30}(?:\.[0-9]{1,30})?(?:[eE][+-]?[0-9]{1,2})?")
-_DECIMAL_COMMA = re.compile(r"[+-]?[0-9]{1,30},[0-9]{1,30}")
-_THOUSANDS = re.compile(r"[+-]?[1-9][0-9]{0,2}(?:,[0-9]{3}){1,10}(?:\.[0-9]{1,30})?")
+_NUMBER = lazy_pattern(r"[+-]?[0-9]{1,30}(?:\.[0-9]{1,30})?(?:[eE][+-]?[0-9]{1,2})?")
+_DECIMAL_COMMA = lazy_pattern(r"[+-]?[0-9]{1,30},[0-9]{1,30}")
+_THOUSANDS = lazy_pattern(r"[+-]?[1-9][0-9]{0,2}(?:,[0-9]{3}){1,10}(?:\.[0-9]{1,30})?")
 _PART = rf"([0-9]{{1,30}}(?:\.[0-9]{{1,30}})?)\s?({_ANY_UNIT})"
-_DURATION = re.compile(rf"{_PART}(?:\s?{_PART})*+")
+_DURATION = lazy_pattern(rf"{_PART}(?:\s?{_PART})*+")
 
 _MICROSECOND = dt.timedelta(microseconds=1)
 _DAY = 24 * 3600 * 10**9
-_CLOCK = re.compile(
+_CLOCK = lazy_pattern(
     r"(?<![0-9])([0-9]{1,2}):([0-5][0-9])(?::([0-5][0-9]|60)(?:[.,]([0-9]{1,30}))?)?(?![0-9:.,])"
 )
-_ZONE = re.compile(
+_ZONE = lazy_pattern(
     r"\s*(?:([ap])\.?\s?m\.?)?\s*(?:([+-])([0-9]{2}):?([0-9]{2})?)?\s*([a-z]{1,5})?(?:\s+m=[+-][0-9.]+)?",
     re.IGNORECASE,
 )
 _UNIVERSAL = frozenset({"z", "utc", "gmt"})
-_DATE = re.compile(r"([0-9]{1,4})([-/.])([0-9]{1,2})\2([0-9]{1,4})")
-_DAYS = re.compile(r"([0-9]{1,6}) days?")
+_DATE = lazy_pattern(r"([0-9]{1,4})([-/.])([0-9]{1,2})\2([0-9]{1,4})")
+_DAYS = lazy_pattern(r"([0-9]{1,6}) days?")
 _MONTHS = ("jan", "feb", "mar", "apr", "may", "jun", "jul", "aug", "sep", "oct", "nov", "dec")
 _WEEKDAYS = frozenset({"mon", "tue", "wed", "thu", "fri", "sat", "sun"})
 #: The digits of a fraction that `datetime` would drop, and the shortest date that can have them.
-_SUBMICROSECONDS = re.compile(r"[.,][0-9]{6}([0-9]{1,3})")
+_SUBMICROSECONDS = lazy_pattern(r"[.,][0-9]{6}([0-9]{1,3})")
 _SUBMICROSECOND_CHARS_MIN = 23
 
 

@@ -22,7 +22,8 @@ import re
 from collections.abc import Callable, Iterator
 from contextlib import suppress
 from dataclasses import replace
-from typing import IO, Any
+from itertools import islice
+from typing import IO, Any, cast
 
 import msgspec
 
@@ -57,6 +58,7 @@ from splitbrain.checkers.interpret.spans import is_known, is_span
 
 #: Larger blocks cause page faults on every read: 256 KiB caused half as many again on a million operations.
 BUFFER_BYTES = 1 << 16
+_EVENTS_PER_BUFFER = 512
 #: The next reader is tried once so many records, and more than a quarter of all, were not scanned.
 _UNSCANNED_MAX = 1000
 _EDN_MAP = re.compile(rb"(?:#[A-Za-z][\w./]*+\s*+)?\{")
@@ -81,6 +83,16 @@ def scan(file: IO[bytes], form: str, where: Where, mapping: FieldMapping, order:
                 or (reading.regular and reading.is_as_recorded(uses_keys=mapping.terms.uses_keys))
             ):
                 return reading
+    return None
+
+
+def in_columns(events: Iterator[Op]) -> Events | None:
+    """Put events whose values are JSON into columns, by way of their lines; None if they are not all scanned."""
+    encode = msgspec.json.Encoder(decimal_format="number").encode_lines
+    with suppress(*_GIVING_UP):
+        if IS_COMPILED:
+            reading = _OpReader().read_buffers(lambda _size: encode(islice(events, _EVENTS_PER_BUFFER)))
+            return cast("Events", reading.lines)
     return None
 
 
@@ -415,6 +427,22 @@ class _JsonReader(_MapReader):
         if reading is None or self.scanner.timed not in {0, len(events)}:
             raise UnusualError
         return with_header(reading, self.header)
+
+
+class _OpReader(_Reader):
+    """The scanner for the lines of events that are already interpreted."""
+
+    def __init__(self) -> None:
+        super().__init__("event {}".format)
+        self.scan = Scanner(_lexer(self.table, "jsonl"), False).scan
+
+    def read_record(self, data: bytes, at: int) -> int:
+        if data.find(b"\n", at) >= 0:
+            raise UnusualError
+        return -1
+
+    def reading(self) -> Reading:
+        return Reading(Events(self.table, {}), "memory")
 
 
 class _EdnReader(_MapReader):

@@ -56,7 +56,7 @@ from splitbrain.checkers.models import Model, Register, effect_of
 from splitbrain.checkers.models.descriptions import describes_states, state_text
 from splitbrain.checkers.models.effects import Effect, Inconsistent, State
 from splitbrain.checkers.models.versioned import PUT as VERSIONED_PUT
-from splitbrain.checkers.verdict.drawing import START, Arrow, Box, Figure
+from splitbrain.checkers.verdict.figures import START, Arrow, Box, Figure
 from splitbrain.checkers.verdict.words import counted
 
 LINES_MAX = 20
@@ -156,13 +156,18 @@ class _ImpossibilityCheck:
     def __call__(self, operations: Sequence[Operation], starts: Sequence[State]) -> bool:
         return all(self._is_impossible_from(operations, start) for start in dict.fromkeys(starts))
 
+    @property
+    def is_spent(self) -> bool:
+        return self.checks_left <= 0 or self.configurations_left <= 0
+
     def _is_impossible_from(self, operations: Sequence[Operation], start: State) -> bool:
-        if self.checks_left <= 0 or self.configurations_left <= 0:
+        if self.is_spent:
             return False
         meter = Meter(min(_CONFIGURATIONS_PER_CHECK, self.configurations_left), _BYTES_MAX, now_s() + 3600)
         outcome = search(compile_problem(operations, _ModelStartingAt(self.model, start)), meter)
         self.checks_left -= 1
-        self.configurations_left -= meter.used
+        # Encoding very many operations costs more than their search.
+        self.configurations_left -= max(meter.used, len(operations) - _CONFIGURATIONS_PER_CHECK)
         return outcome.valid is False
 
 
@@ -513,7 +518,7 @@ def _minimal(window: _Window, model: Model, is_impossible: _ImpossibilityCheck) 
     chunk_size = max(1, len(completed) // 2)
     while True:
         offset = 0
-        while offset < len(completed):
+        while offset < len(completed) and not is_impossible.is_spent:
             chunk = set(completed[offset : offset + chunk_size])
             candidate = weaken_selected(current, chunk, model)
             if is_impossible(candidate, (*window.rivals, *window.starts)):

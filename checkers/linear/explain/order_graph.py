@@ -26,7 +26,7 @@ from splitbrain.checkers.history import Operation
 from splitbrain.checkers.history.values import show
 from splitbrain.checkers.models import Model, RegisterCode, register_code
 from splitbrain.checkers.verdict.digraphs import shortest_cycle, shortest_path
-from splitbrain.checkers.verdict.drawing import START, Arrow
+from splitbrain.checkers.verdict.figures import START, Arrow
 
 #: The node of the initial value; operations are named by `Operation.invoke_index`.
 INITIAL = START

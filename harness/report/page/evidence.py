@@ -13,7 +13,7 @@ from html import escape
 from itertools import groupby
 from typing import NamedTuple
 
-from splitbrain.checkers.verdict.drawing import Box, Figure
+from splitbrain.checkers.verdict.figures import Box, Figure
 from splitbrain.checkers.verdict.words import is_table_row, notation
 from splitbrain.harness.record.results import StoredCheck
 from splitbrain.harness.systems.invariants import INVARIANTS, InvariantViolation

@@ -16,7 +16,7 @@ import msgspec
 from msgspec.structs import replace
 
 from splitbrain.checkers.formats.unpack import open_lines, stored
-from splitbrain.checkers.verdict.drawing import Figure
+from splitbrain.checkers.verdict.figures import Figure
 from splitbrain.harness.config.own_code import MAELSTROM, short
 from splitbrain.harness.config.paths import map_name
 from splitbrain.harness.errors import ConfigError

@@ -5,19 +5,29 @@ import random
 import pytest
 
 from splitbrain.checkers import History, Op, Operation, check_linearizable, model_by_name
+from splitbrain.checkers.history.values import FALSE, TRUE
 from splitbrain.checkers.linear import containers
 from splitbrain.checkers.linear.containers import decide, smallest
 from splitbrain.checkers.linear.oracle import is_linearizable
 from tests.mutants import mutant
 
-MODELS = ("unordered-queue", "fifo-queue", "stack", "priority-queue", "set")
+MODELS = (
+    "unordered-queue",
+    "fifo-queue",
+    "stack",
+    "priority-queue",
+    "set",
+    "set-with-results",
+    "append-list",
+)
+NAMES = {"stack": ("push", "pop"), "append-list": ("append", "read")}
+NAMES |= dict.fromkeys(("set", "set-with-results"), ("add", "read"))
 HISTORIES = 700
 
 
 def random_operations(rng, model):
     """Some intervals, values mostly taken in an order that fits, info operations, empty takes, nonsense."""
-    put = {"stack": "push", "set": "add"}.get(model, "enqueue")
-    take = {"stack": "pop", "set": "read"}.get(model, "dequeue")
+    put, take = NAMES.get(model, ("enqueue", "dequeue"))
     count, width = rng.randint(1, 8), rng.choice((2, 4, 8))
     spans = sorted(
         (start, start + rng.random() * width) for start in (rng.random() * count for _ in range(count))
@@ -33,7 +43,9 @@ def random_operations(rng, model):
         status = "info" if lost else "ok"
         if rng.random() < 0.5:
             there.append(fresh.pop())
-            operations.append(Operation(n, put, None, there[-1], None, status, call, ret, call, ret))
+            has_flag = model == "set-with-results" and not lost
+            flag = rng.choices((TRUE, None, FALSE), (8, 1, 1))[0] if has_flag else None
+            operations.append(Operation(n, put, None, there[-1], flag, status, call, ret, call, ret))
             continue
         result = answer(rng, model, there, taken, fresh[-1])
         taken.add(result)
@@ -45,8 +57,10 @@ def random_operations(rng, model):
 
 def answer(rng, model, there, taken, upcoming):
     """What a read or a take returns: mostly what would fit."""
-    if model == "set":
+    if model.startswith(("set", "append")):
         some = there[: rng.randint(0, len(there))]
+        if some and rng.random() < 0.1:
+            return (*some[:-1], rng.choice((some[0], upcoming)))
         return tuple(some if rng.random() < 0.5 else rng.sample(there, len(some)))
     left = [value for value in there if value not in taken]
     if rng.random() < 0.1:
@@ -89,16 +103,16 @@ MUTANTS = {
         "            if covering is not None:\n                inside",
         "            if False:\n                inside",
     ),
-    "any bottom will do": ("if value.put[0] < first_ret and value.take[1] >= last_call:", "if True:"),
-    "a bottom may be taken early": (" and value.take[1] >= last_call", ""),
-    "components are one": ("if value.gap[0] >= end:", "if not components:"),
+    "any bottom will do": ("if value.put[0] < start and value.take[1] >= end:", "if True:"),
+    "a bottom may be taken early": (" and value.take[1] >= end", ""),
+    "components are one": (" and components[-1].first.gap[0] < end:", ":"),
     "taken before it was put in": ("value not in puts or _ret(take) < puts[value].call", "value not in puts"),
     "taken twice": ("if twice:", "if False:"),
     "lost takes are no excuse": ("if culprits and container.open_takes:", "if False:"),
-    "reads in any order": (
-        "if not elements > previous or not added <= adds.keys():",
-        "if not added <= adds.keys():",
-    ),
+    "reads need not grow": ("len(elements) == len(present) == ", "len(elements) == "),
+    "a read may repeat an element": (" == len(set(elements))", ""),
+    "a list is a set": ('is_ordered=model.name == "append-list"', "is_ordered=False"),
+    "a new element may be there already": ("if add.result is FALSE]", "if False]"),
     "reads at any time": ("if any(_ret(operation) < latest for operation in group):", "if False:"),
 }  # fmt: skip
 
@@ -108,6 +122,17 @@ MUTANTS = {
 def test_mutants_are_caught(name):
     """Each rule that is broken on purpose is noticed."""
     assert disagreement(mutant(containers, *MUTANTS[name]))[0] is not None
+
+
+@pytest.mark.parametrize("algorithm", ["auto", "search", "graph"])
+@pytest.mark.parametrize("model", ["set", "set-with-results"])
+def test_a_repeated_element_does_not_stand_for_a_lost_one(model, algorithm):
+    rows = [("add", 1, 1), ("add", 2, 2), ("read", None, [1, 1])]
+    events = [
+        (kind, f, value) for f, *values in rows for kind, value in zip(("invoke", "ok"), values, strict=True)
+    ]
+    lines = [Op(n, n, 0, kind, f, None, value) for n, (kind, f, value) in enumerate(events)]
+    assert check_linearizable(lines, model, algorithm=algorithm).valid == "invalid"
 
 
 def test_few_operations_tell_why():

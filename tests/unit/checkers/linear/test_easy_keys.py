@@ -91,7 +91,7 @@ MUTANTS = {
         "if is_info or not self._keeps_all and",
         "kv",
     ),
-    "an early addition is never tried": ("== ADD and not has_open_read:", "== ADD:", "counter"),
+    "an early addition is never tried": ("== ADD and not has_observer:", "== ADD:", "counter"),
     "a dead string always fails": ("and self._has_failed())", ")", "string-kv"),
 }
 
