@@ -8,7 +8,7 @@
 Peers are ready binaries: AWDIT's own, and for Porcupine, which is a library, `porcupine.go` compiled against it. The
 files are made from a seed, each valid and with one violation; `--folder` keeps them. The programs take turns, and each
 figure is the median of its rounds. A peer that crashes, or does not decide within `--seconds` or 10 GiB is run
-once, and its ratio is a lower bound. splitbrain's time includes the explanation and confirmation of a violation.
+once, and our ratio to it is an upper bound. splitbrain's time includes the explanation and confirmation of a violation.
 For a file in EDN, Porcupine reads the same history as JSON lines. `--test-data` adds the histories in the
 folder `test_data` of a Porcupine checkout. The exit code is 1 if any program gives a wrong verdict.
 """
@@ -42,7 +42,7 @@ from splitbrain.checkers.plugins.own_code import module_from_file
 PEER_BYTES_MAX = 10 << 30
 SPLITBRAIN = [sys.executable, "-P", "-m", "splitbrain"]
 #: For each model of `user_models.py`: its operations as a share of the size, its clients and its keys.
-USER_MODELS = {"ConditionalPuts": (0.3, 10, 100), "Semaphore": (0.02, 5, 1)}
+USER_MODELS = {"ConditionalPuts": (1, 10, 100), "Semaphore": (0.02, 5, 1)}
 #: Events in each tick of the coarse clock.
 TICK = 3
 #: The logs in a joined file.
@@ -65,12 +65,32 @@ SHAPES = {
     "short-strings": ("string-kv", ("jsonl", "coarse.jsonl", "flags.jsonl", "mapped.jsonl", "records.jsonl")),
     # Gets and puts of unique strings by 16 clients on 500 keys, as records and as events.
     "layouts": ("string-kv", ("records.jsonl", "table.csv", "dated.jsonl", "timed.jsonl", "joined.jsonl")),
+    "converted": ("string-kv", ("table.csv",)),  # the same, whose lines go through `user_models.convert`
     "hot-key": ("string-kv", ("records.jsonl",)),  # the same by 50 clients on one key; a tenth of the size
     "conditional-puts": ("ConditionalPuts", ("jsonl",)),
     "semaphore": ("Semaphore", ("jsonl",)),
+    "revisions": ("revision-register", ("jsonl",)),  # reads and writes by 10 clients on 100 keys
+    "increments": ("add-and-get", ("jsonl",)),  # by four clients; a tenth of the size
+    "preempted": ("add-and-get", ("jsonl",)),  # the same by two, with one long operation
     "counters": ("counter", ("jsonl",)),  # a new key every 200 operations
     "transactions": ("strong-session-read-atomic", ("plume", "jsonl", "edn")),  # AWDIT's "read-atomic"
 }
+
+RECORDING = """
+import sys, threading, time, splitbrain
+recorder, count = splitbrain.Recorder(sys.argv[1], "kv"), 4000 // int(sys.argv[2])
+def client():
+    for value in range(count):
+        with recorder.operation("write", key="x", value=value):
+            pass
+        with recorder.operation("read", key="x") as read:
+            read.result = value
+threads = [threading.Thread(target=client) for _ in range(int(sys.argv[2]))]
+began_s = time.process_time()
+for step in (threading.Thread.start, threading.Thread.join):
+    list(map(step, threads))
+print(1e6 * (time.process_time() - began_s) / 8000)
+"""
 
 
 class Run(NamedTuple):
@@ -106,7 +126,7 @@ def unique_values(made, shape, size):
         lines = made.register_lines(size, 10)
         return lines, made.with_stale_read(lines)
     numbers = (
-        made.register_lines(size, 16, keys=500) if shape == "layouts" else made.register_lines(size // 10, 50)
+        made.register_lines(size, 16, keys=500) if shape != "hot-key" else made.register_lines(size // 10, 50)
     )
     names = {"read": "get", "write": "put"}
     lines = [
@@ -151,8 +171,19 @@ def histories(shape, size):
         lines = key_after_key(lambda key: made.string_lines(20, 4, seed=key), size, 20)
         read = next(op for op in lines[len(lines) * 4 // 5 :] if (op.type, op.f) == ("ok", "get"))
         return lines, [replace(op, value="never written") if op is read else op for op in lines]
-    if shape in {"unique", "writes", "layouts", "hot-key"}:
+    if shape in {"unique", "writes", "layouts", "converted", "hot-key"}:
         return unique_values(made, shape, size)
+    if shape == "increments":
+        return [made.increment_lines(size // 10, 4, lost=lost) for lost in (None, size * 7 // 100)]
+    if shape == "preempted":
+        return [made.preempted_lines(size // 10, is_atomic=is_atomic) for is_atomic in (True, False)]
+    if shape == "revisions":
+        lines = [
+            replace(op, value=op.value or None)
+            for op in made.register_lines(size, 10, keys=100, revisions=True)
+        ]
+        read = next(op for op in lines[len(lines) * 4 // 5 :] if (op.type, op.f) == ("ok", "read"))
+        return lines, [replace(op, revision=op.revision - 1) if op is read else op for op in lines]
     if shape == "strings":
         lines = key_after_key(lambda key: made.string_lines(200, 5, seed=key), size)
         return lines, made.with_swapped_parts(lines)
@@ -303,11 +334,18 @@ def by_exit_code(code, _output):
 def programs(options, shape, path):
     """By name, a function that runs each program on the file."""
     model, seconds = SHAPES[shape][0], options.seconds
-    initial = "0" if model.endswith("register") and path.suffix != ".log" else "null"
+    initial = "0" if model in {"etcd-register", "cas-register"} and path.suffix != ".log" else "null"
     named = ["--checker", f"rw-register:model={model}"] if shape == "transactions" else ["--model", model]
     if model in USER_MODELS:
         named = ["--model", f"{Path(__file__).with_name('user_models.py')}:{model}"]
     arguments = ["check", str(path), *named, *(["--initial", initial] if initial == "0" else [])]
+    if shape == "converted":
+        arguments += [
+            "--format",
+            "text",
+            "--convert",
+            f"{Path(__file__).with_name('user_models.py')}:convert",
+        ]
     if ".mapped" in path.suffixes:
         arguments += [f"--field={role}={name}" for role, name in OTHER_NAMES.items()]
     found = {"ours": lambda: run([*SPLITBRAIN, *arguments], by_exit_code)}
@@ -344,7 +382,7 @@ def row_of(path, found):
     ours = found["ours"]
     others = [
         f"{name} {'over ' * (one.verdict == 'unknown')}{one.cpu_s:.2f} s, {one.megabytes:.0f} MB, "
-        f"ratio {one.cpu_s / ours.cpu_s:.1f}"
+        f"ours takes {ours.cpu_s / one.cpu_s:.2f} of that"
         for name, one in found.items()
         if name != "ours"
     ]
@@ -362,16 +400,31 @@ def version_of(binary):
     return f"sha256 {hashlib.sha256(Path(binary).read_bytes()).hexdigest()[:12]}"
 
 
-def start_up(folder):
-    """Print the CPU time of a small valid file above that of an idle Python."""
+def start_up(folder, earlier):
+    """Print the CPU time of a small valid file, beside that of an idle Python and of the earlier installation."""
     path = folder / "small.jsonl"
     path.write_bytes(
         b"".join(map(encode_op, generators("linearizability").register_lines(200, 5, values=5, cas=0.3)))
     )
-    commands = ([*SPLITBRAIN, "check", path, "--initial", "0"], [sys.executable, "-c", "pass"])
-    pairs = [[run(command, by_exit_code) for command in commands] for _ in range(15)]
-    above_s = statistics.median(ours.cpu_s - idle.cpu_s for ours, idle in pairs)
-    print(f"200 operations, {pairs[0][0].verdict}: {above_s:.3f} s above `python -c pass`")
+    arguments = ["check", path, "--initial", "0"]
+    commands = {"ours": [*SPLITBRAIN, *arguments], "`python -c pass`": [sys.executable, "-c", "pass"]}
+    commands |= {"earlier": [earlier, *arguments]} if earlier else {}
+    found = medians({name: partial(run, command, by_exit_code) for name, command in commands.items()}, 15)
+    times = "; ".join(f"{name} {one.cpu_s:.3f} s" for name, one in found.items())
+    print(f"200 operations, {found['ours'].verdict}: {times}")
+
+
+def recording(folder, earlier):
+    """Print the CPU time of recording one operation, with one thread and with four."""
+    pythons = {"ours": sys.executable} | ({"earlier": Path(earlier).with_name("python")} if earlier else {})
+    for threads in ("1", "4"):
+        times_us = {name: [] for name in pythons}
+        for _ in range(3):
+            for name, python in pythons.items():
+                command = [python, "-Pc", RECORDING, folder / "recorded.jsonl", threads]
+                times_us[name].append(float(subprocess.check_output(command)))
+        times = "; ".join(f"{name} {statistics.median(some):.0f} µs" for name, some in times_us.items())
+        print(f"recording one operation, threads {threads}: {times}")
 
 
 def porcupine_files(test_data, folder):
@@ -403,7 +456,8 @@ def measure(options, folder):
     for name in ("porcupine", "awdit", "earlier"):
         if getattr(options, name):
             print(f"{name}: {version_of(getattr(options, name))}")
-    start_up(folder)
+    start_up(folder, options.earlier)
+    recording(folder, options.earlier)
     print(f"{'file':44} {'verdict':8} {'CPU s':>6} {'MB':>6} {'ns/byte':>8}")
     is_wrong = False
     files = [

@@ -218,6 +218,38 @@ def counter_lines(count, clients, *, seed=1, keys=1):
     return lines
 
 
+def increment_lines(count, clients, *, lost=None):
+    """Increments that return the new sum. The one that returns `lost` is then undone."""
+    rng, lines, pending, total, started = random.Random(1), [], {}, 0, 0
+    while started < count or pending:
+        client = rng.randrange(clients)
+        if client not in pending and started < count:
+            started, pending[client] = started + 1, None
+            lines.append(Op(len(lines), len(lines) + 1, client, "invoke", "add", value=1))
+        elif client in pending and pending[client] is None:
+            pending[client] = total = total + 1
+            if total == lost:
+                total, lost = total - 1, None
+        elif client in pending:
+            lines.append(Op(len(lines), len(lines) + 1, client, "ok", "add", value=pending.pop(client)))
+    return lines
+
+
+def preempted_lines(count, *, is_atomic):
+    """Increments by two threads, of which one waits for a fifth of them. Unless it is atomic, it undoes those."""
+    read, resumed = count // 2, count * 7 // 10
+    events = []
+    for total in range(1, resumed + 1):
+        events += [(1, "invoke", 1)] * (total == read) + [(0, "invoke", 1), (0, "ok", total)]
+    first = resumed + 1 if is_atomic else read
+    for total in range(first, first + count - resumed):
+        events += [(1, "ok", total), (1, "invoke", 1)]
+    return [
+        Op(n, n + 1, process, kind, "add", value=value)
+        for n, (process, kind, value) in enumerate(events[:-1])
+    ]
+
+
 def with_swapped_parts(lines, part=0.9):
     """The first long read after that part of the history sees two of its pieces in the other order."""
     for n in range(int(part * len(lines)), len(lines)):

@@ -36,6 +36,8 @@ type line struct {
 	Value   json.RawMessage
 	Error   string
 	Time    int64
+
+	Revision int
 }
 
 type input struct {
@@ -50,6 +52,8 @@ type output struct {
 	refused bool
 	value   int
 	text    string
+
+	revision int
 }
 
 var silent bool // a read of null says nothing
@@ -93,6 +97,22 @@ func stepCounter(state, in, out interface{}) (bool, interface{}) {
 	return true, st + inp.a
 }
 
+func stepAddAndGet(state, in, out interface{}) (bool, interface{}) {
+	after, o := state.(int)+in.(input).a, out.(output)
+	return o.unknown || o.value == after, after
+}
+
+type revised struct{ value, revision int }
+
+// stepRevisions supports reads and writes that all return.
+func stepRevisions(state, in, out interface{}) (bool, interface{}) {
+	st, inp, o := state.(revised), in.(input), out.(output)
+	if inp.f == "read" {
+		return st == revised{o.value, o.revision}, state
+	}
+	return o.revision > st.revision, revised{inp.a, o.revision}
+}
+
 func stepConditionalPuts(state, in, out interface{}) (bool, interface{}) {
 	st, inp, o := state.(int), in.(input), out.(output)
 	after, result := st, st
@@ -131,6 +151,8 @@ func hash(state interface{}) uint64 {
 	switch st := state.(type) {
 	case string:
 		return maphash.String(seed, st)
+	case revised:
+		return (uint64(st.value)*odd + uint64(st.revision)) * odd
 	case holders:
 		return ((uint64(st[0])*odd+uint64(st[1]))*odd + uint64(st[2])) * odd
 	}
@@ -275,7 +297,7 @@ func events(lines iter.Seq[line]) []porcupine.Event {
 			continue
 		}
 		delete(open, process)
-		out := output{unknown: l.Type != "ok"}
+		out := output{unknown: l.Type != "ok", revision: l.Revision}
 		if l.Type == "fail" && l.F == "cas" && l.Error == "mismatch" && !silent {
 			out = output{refused: true}
 		} else if l.Type == "fail" {
@@ -284,7 +306,7 @@ func events(lines iter.Seq[line]) []porcupine.Event {
 		}
 		if l.F == "get" {
 			out.text = text(l.Value)
-		} else if read || bytes.HasPrefix(l.Value, []byte("[")) && l.F != "cas" {
+		} else if read || l.F == "add" || bytes.HasPrefix(l.Value, []byte("[")) && l.F != "cas" {
 			out.value = number(l.Value)
 		}
 		found = append(found, porcupine.Event{Kind: porcupine.ReturnEvent, Value: out, Id: id})
@@ -327,6 +349,10 @@ func main() {
 		model.Init, model.Step = func() interface{} { return text(json.RawMessage(initial)) }, stepString
 	} else if name == "counter" {
 		model.Init, model.Step = func() interface{} { return 0 }, stepCounter
+	} else if name == "add-and-get" {
+		model.Init, model.Step = func() interface{} { return 0 }, stepAddAndGet
+	} else if name == "revision-register" {
+		model.Init, model.Step = func() interface{} { return revised{nothing, 0} }, stepRevisions
 	} else if name == "ConditionalPuts" {
 		model.Init, model.Step = func() interface{} { return 0 }, stepConditionalPuts
 	} else if name == "Semaphore" {

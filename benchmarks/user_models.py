@@ -1,4 +1,4 @@
-"""Two user-defined models without hints, and their histories, for `file_to_verdict.py`.
+"""A converter, and two user-defined models without hints and their histories, for `file_to_verdict.py`.
 
 Arguments and results are lists of integers. `porcupine.go` has the same models.
 """
@@ -14,6 +14,14 @@ from splitbrain.checkers import Op
 PERMITS = 3
 TIMEOUT_SHARE = 0.005
 WRONG = Inconsistent("returned a wrong result")
+
+
+def convert(line):
+    """Turn a row of `file_to_verdict.table_row` into an operation."""
+    client, f, key, value, start, end = line.split(",")
+    if client == "client":
+        return None
+    return {"process": client, "f": f, "key": key, "value": value, "start": int(start), "end": int(end)}
 
 
 class ConditionalPuts:
