@@ -110,11 +110,10 @@ $(VENV)/.run: pyproject.toml constraints.txt | $(BIN)/python
 	@SPLITBRAIN_INTERPRETED=1 $(INSTALL) --no-build-isolation --editable .
 	@touch $@
 
-# MAKEFLAGS would limit gcc to this make's jobs.
 $(VENV)/.kernels: $(VENV)/.run $(KERNELS)
 	@echo "Compiling the checkers, once; this takes up to a minute ..." >&2
 	@rm -f $@
-	@MAKEFLAGS= $(BIN)/python hatch_build.py
+	@$(BIN)/python hatch_build.py
 	@touch $@
 
 # The constraints list everything that the extra `dev` needs, so there is nothing to resolve. uv is many times faster

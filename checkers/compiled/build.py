@@ -10,7 +10,9 @@ A *kernel* is a plain Python module of inner loops in this package. All kernels 
 from __future__ import annotations
 
 import ast
+import gc
 import os
+import re
 import runpy
 import sys
 import sysconfig
@@ -36,6 +38,7 @@ _DIRECTIVES = {
     "infer_types": False,
     "auto_pickle": False,
     "binding": False,
+    "emit_code_comments": False,
 }
 #: The functions of the innermost loops, which are compiled inline.
 _INLINED = {
@@ -54,9 +57,16 @@ _INLINED = {
         "_put",
     ),
 }
-_OPTIMIZATION_FLAGS = () if os.name == "nt" else ("-O2", "-g0", "-fwrapv")
-#: With link-time optimization, gcc generates the code of the one large source file on all cores.
-_LINK_TIME_FLAGS = () if os.name == "nt" else ("-flto=auto",)
+_FLAGS = () if os.name == "nt" else ("-O2", "-fno-inline-functions", "-g0", "-fwrapv", "-w")
+#: This shortens gcc's parsing. Other compilers reject it.
+_GCC_FLAGS = () if os.name == "nt" else ("-ftrack-macro-expansion=0",)
+#: Replacements in the generated C, which halve its machine code. The result is the same if one does not apply.
+_C_REPLACEMENTS = {
+    # Cython's helpers convert arguments and count references. Inlining them everywhere gains nothing.
+    r"static CYTHON_INLINE (?![^(\n]*__pyx_f_)": "static CYTHON_UNUSED ",
+    # Without line numbers, which refer to a temporary file, a function needs only one path for errors.
+    r"__pyx_lineno = lineno;": "__pyx_lineno = 1;",
+}
 #: One build serves this Python and all later ones, except those without the global interpreter lock.
 HAS_STABLE_ABI = sys.implementation.name == "cpython" and not sysconfig.get_config_var("Py_GIL_DISABLED")
 
@@ -193,7 +203,7 @@ def build(target: Path, flags: Sequence[str] = ()) -> None:
     """Compile the kernels beside this file into an extension module in the target directory."""
     from Cython.Build import cythonize  # noqa: PLC0415 - only a build environment has these
     from setuptools import Extension  # noqa: PLC0415
-    from setuptools.errors import CompileError, LinkError  # noqa: PLC0415
+    from setuptools.errors import CompileError  # noqa: PLC0415
 
     folder = Path(__file__).parent
     package = runpy.run_path(str(folder / "__init__.py"))
@@ -209,10 +219,18 @@ def build(target: Path, flags: Sequence[str] = ()) -> None:
             py_limited_api=HAS_STABLE_ABI,
         )
         (module,) = cythonize([extension], compiler_directives=_DIRECTIVES, quiet=True)  # type: ignore[no-untyped-call]
+        _simplify(Path(module.sources[0]))
         try:
-            _compile(module, [*_OPTIMIZATION_FLAGS, *_LINK_TIME_FLAGS, *flags], target, scratch)
-        except (CompileError, LinkError):  # not every toolchain has link-time optimization
-            _compile(module, [*_OPTIMIZATION_FLAGS, *flags], target, scratch)
+            _compile(module, [*_FLAGS, *_GCC_FLAGS, *flags], target, scratch)
+        except CompileError:
+            _compile(module, [*_FLAGS, *flags], target, scratch)
+
+
+def _simplify(c_file: Path) -> None:
+    text = c_file.read_text(encoding="utf-8")
+    for pattern, replacement in _C_REPLACEMENTS.items():
+        text = re.sub(pattern, replacement, text)
+    c_file.write_text(text, encoding="utf-8")
 
 
 def _compile(extension: Any, flags: list[str], target: Path, scratch: str) -> None:
@@ -227,4 +245,5 @@ def _compile(extension: Any, flags: list[str], target: Path, scratch: str) -> No
 
 
 if __name__ == "__main__":
+    gc.disable()  # Cython keeps nearly all that it allocates
     build(Path(sys.argv[1]), sys.argv[2:])

@@ -33,9 +33,9 @@ def test_an_installation_with_a_compiler_has_compiled_them():
 @pytest.mark.integration
 @COMPILED
 @pytest.mark.skipif(not shutil.which("gcc"), reason="there is no gcc")
-def test_a_toolchain_without_link_time_optimization_still_compiles_them(monkeypatch, tmp_path):
+def test_a_compiler_without_the_flags_of_gcc_still_compiles_them(monkeypatch, tmp_path):
     compiler = tmp_path / "cc"
-    compiler.write_text('#!/bin/sh\ncase "$*" in *-flto*) exit 1;; esac\nexec gcc "$@"\n')
+    compiler.write_text('#!/bin/sh\ncase "$*" in *-ftrack-macro*) exit 1;; esac\nexec gcc "$@"\n')
     compiler.chmod(0o755)
     monkeypatch.setenv("CC", str(compiler))
     monkeypatch.setattr(build, "translate", lambda *_: ["ANSWER = 42"])
