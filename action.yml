@@ -65,11 +65,26 @@ runs:
         restore-keys: |
           splitbrain-${{ steps.names.outputs.unique }}/
           splitbrain-nights-${{ strategy.job-index }}-
-    - shell: bash
+    - id: source
+      shell: bash
+      run: |
+        cd "$GITHUB_ACTION_PATH"
+        digest=$(find pyproject.toml hatch_build.py splitbrain checkers harness nemesis raft docs -type f ! -name '*.pyc' |
+          LC_ALL=C sort | xargs cat | git hash-object --stdin)
+        echo "key=splitbrain-build-$RUNNER_OS-$RUNNER_ARCH-$digest" >> "$GITHUB_OUTPUT"
+    - id: build
+      uses: actions/cache/restore@v5 # the wheel, and the tracer of the cluster `virtual`
+      with: { path: "${{ runner.temp }}/splitbrain-wheel\n~/.cache/splitbrain/virtual-time-*", key: "${{ steps.source.outputs.key }}" }
+    - id: install
+      shell: bash
       env: { INSTALL: "${{ inputs.install }}", EXTRAS: "${{ inputs.extras }}" }
       run: |
         read -d "" -ra packages <<< "$INSTALL" || true
-        pip install "$GITHUB_ACTION_PATH${EXTRAS:+[$EXTRAS]}"
+        wheels="$RUNNER_TEMP/splitbrain-wheel"
+        [ -d "$wheels" ] || pip wheel --no-deps --wheel-dir "$wheels" "$GITHUB_ACTION_PATH"
+        wheel=$(echo "$wheels"/*.whl)
+        pip install --force-reinstall --no-deps "$wheel" # another commit may have the same version
+        pip install "$wheel${EXTRAS:+[$EXTRAS]}"
         [ "${#packages[@]}" = 0 ] || pip install "${packages[@]}"
     - if: inputs.user-namespaces == 'true'
       shell: bash
@@ -98,6 +113,9 @@ runs:
     - if: always()
       uses: actions/cache/save@v5
       with: { path: "${{ inputs.directory }}/nightly/nights", key: "splitbrain-${{ steps.names.outputs.unique }}/${{ github.run_id }}" }
+    - if: always() && steps.install.outcome == 'success' && steps.build.outputs.cache-hit != 'true'
+      uses: actions/cache/save@v5
+      with: { path: "${{ runner.temp }}/splitbrain-wheel\n~/.cache/splitbrain/virtual-time-*", key: "${{ steps.source.outputs.key }}" }
     - if: always() && steps.restore.outcome == 'success'
       shell: bash
       working-directory: "${{ inputs.directory }}"

@@ -1,4 +1,5 @@
 # Builds the source archive and one wheel for each platform; a wheel serves every Python from 3.11 on.
+# For a tag, they are attached to its release.
 name: wheels
 on:
   push: { tags: ["v*"] }
@@ -33,3 +34,18 @@ jobs:
           CIBW_TEST_COMMAND: python -c "from splitbrain.checkers import fast; assert fast.installed(), fast.slowness()"
       - uses: actions/upload-artifact@v4
         with: { name: "wheels-${{ matrix.os }}", path: wheels/*.whl }
+  release:
+    if: startsWith(github.ref, 'refs/tags/')
+    needs: wheels
+    runs-on: ubuntu-latest
+    timeout-minutes: 10
+    permissions:
+      contents: write
+    steps:
+      - uses: actions/download-artifact@v4
+        with: { path: dist, merge-multiple: true }
+      - env: { GH_TOKEN: "${{ github.token }}", GH_REPO: "${{ github.repository }}", TAG: "${{ github.ref_name }}" }
+        run: |
+          [ -e "dist/splitbrain-${TAG#v}.tar.gz" ] || { echo "::error::the tag $TAG is not the package's version"; exit 1; }
+          gh release view "$TAG" > /dev/null || gh release create "$TAG" --verify-tag --notes "See CHANGELOG.md."
+          gh release upload "$TAG" dist/* --clobber

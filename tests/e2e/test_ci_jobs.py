@@ -190,7 +190,7 @@ def test_a_failure_is_rechecked_the_next_night_on_a_protected_branch(project, so
             env = {
                 name: values.get(text.strip("${} "), "token") for name, text in step.get("env", {}).items()
             }
-            env |= {"GITHUB_ACTION_PATH": str(ROOT), "GITHUB_OUTPUT": os.devnull}
+            env |= {"GITHUB_ACTION_PATH": str(ROOT), "GITHUB_OUTPUT": os.devnull, "RUNNER_TEMP": str(clone)}
             argv = ["bash", "-eo", "pipefail", "-c", step["run"]]
             done = subprocess.run(argv, cwd=clone, env=os.environ | env, capture_output=True, check=False)
             failed += [(done.returncode, "splitbrain nightly" in step["run"])] * bool(done.returncode)
@@ -199,3 +199,50 @@ def test_a_failure_is_rechecked_the_next_night_on_a_protected_branch(project, so
     assert project.calls("sudo env" if source == "init" else "sysctl -w kernel.apparmor_restrict")
     assert len(project.calls("gh pr create")) == 1
     assert source != "action" or "pip install one two>=2" in project.calls("pip")
+
+
+def test_a_second_run_of_the_action_builds_no_wheel(project):
+    steps = {step.get("id"): step for step in steps_of("action", project)[0]}
+    output, wheels = project.folder / "output", project.folder / "splitbrain-wheel"
+    with (project.folder / "bin/pip").open("a") as pip:
+        pip.write('[ "$1" != wheel ] || { mkdir "$4"; touch "$4/splitbrain.whl"; }\n')
+    env = {
+        "GITHUB_ACTION_PATH": ROOT,
+        "GITHUB_OUTPUT": output,
+        "RUNNER_TEMP": project.folder,
+        "EXTRAS": "ssh",
+    }
+    for name in ("source", "install") * 2:
+        subprocess.run(
+            ["bash", "-eo", "pipefail", "-c", steps[name]["run"]], env=os.environ | env, check=True
+        )
+    first_key, second_key = output.read_text().splitlines()
+    assert first_key == second_key
+    assert len(project.calls("pip wheel")) == 1
+    assert len(project.calls(f"pip install {wheels}/splitbrain.whl[ssh]")) == 2
+    assert f"${{{{ runner.temp }}}}/{wheels.name}" in steps["build"]["with"]["path"].splitlines()
+
+
+@pytest.mark.parametrize("source", ["action", "init", "manual"])
+def test_a_job_restores_its_caches_before_it_installs_and_saves_them_after_a_failure(project, source):
+    steps = steps_of(source, project)[0]
+    install = next(n for n, step in enumerate(steps) if "pip install" in step.get("run", ""))
+    restored = [step["with"] for step in steps[:install] if "cache/restore" in step.get("uses", "")]
+    saves = [step for step in steps if "cache/save" in step.get("uses", "")]
+    assert saves
+    assert [(step["with"]["path"], step["with"]["key"]) for step in saves] == [
+        (cache["path"], cache["key"]) for cache in restored
+    ]
+    assert all(step["if"].startswith("always()") for step in saves)
+
+
+@pytest.mark.parametrize(("tag", "uploads"), [("v1.2.3", 1), ("v1.2.4", 0)])
+def test_wheels_are_attached_to_the_release_of_their_version(project, tag, uploads):
+    workflow = yaml.safe_load((ROOT / ".github/workflows/wheels.yml").read_text())
+    (project.folder / "dist").mkdir()
+    for name in ("splitbrain-1.2.3.tar.gz", "splitbrain-1.2.3-cp311-abi3-any.whl"):
+        (project.folder / "dist" / name).touch()
+    argv = ["bash", "-e", "-c", workflow["jobs"]["release"]["steps"][-1]["run"]]
+    done = subprocess.run(argv, cwd=project.folder, env=os.environ | {"TAG": tag}, check=False)
+    assert (done.returncode == 0) == bool(uploads)
+    assert [".whl" in call for call in project.calls(f"gh release upload {tag}")] == [True] * uploads

@@ -25,6 +25,7 @@ from splitbrain.harness.errors import EXIT_VALID, ConfigError, SetupError
 
 APPLICATION_NAME = "deployment"
 NAME_CHARS_MAX = 60  # it also names a nightly suite
+_AS_ROOT = 'sudo env "PATH=$PATH" "XDG_CACHE_HOME=$HOME/.cache"'
 _NAME = re.compile(rf"[A-Za-z][A-Za-z0-9_-]{{0,{NAME_CHARS_MAX - 1}}}")
 #: Reserved names: NAME.py would shadow these modules, or other tools would read NAME.toml.
 _RESERVED = frozenset(
@@ -71,7 +72,7 @@ def main(args: argparse.Namespace) -> int:
         command = ["sweep", "--cluster", "virtual", "--system", f"{adapter}:{klass}", "--seeds", "10"]
     else:
         files = {f"{name}.py": "adapter.txt", f"test_{name}.py": "test.txt", f"{name}.toml": "suites.txt"}
-        fields["verify_step"] = f'      - run: sudo env "PATH=$PATH" splitbrain verify {name}.py:{klass}\n'
+        fields["verify_step"] = f"      - run: {_AS_ROOT} splitbrain verify {name}.py:{klass}\n"
         command = ["verify", f"{adapter}:{klass}"]
     _write_with_job(args.directory, files, fields)
     ignore_outputs(args.directory, ())
@@ -120,7 +121,7 @@ def _write_with_job(directory: Path, templates: Mapping[str, str], fields: Mappi
     """Write the files, and the CI job that runs their suites every night."""
     job = f".github/workflows/{fields['name']}-nightly.yml"
     source = requirement()  # what to give pip to install this splitbrain
-    job_fields = {"requirement": shell_command(source), "verify_step": ""}
+    job_fields = {"requirement": shell_command(source), "as_root": _AS_ROOT, "verify_step": ""}
     _write_all(directory, {**templates, job: "nightly.txt"}, {**job_fields, **fields})
     if "file://" in source:
         sys.stdout.write(

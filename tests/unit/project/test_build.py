@@ -1,6 +1,7 @@
 """The pins that the Makefile installs, and its compilation of the kernels."""
 
 import os
+import re
 import shutil
 import subprocess
 import tomllib
@@ -9,8 +10,10 @@ from pathlib import Path
 import pytest
 from packaging.requirements import Requirement
 from packaging.utils import canonicalize_name
+from packaging.version import Version
 
 import hatch_build
+import splitbrain
 from splitbrain.checkers import compiled
 
 ROOT = Path(__file__).parents[3]
@@ -96,3 +99,13 @@ def test_a_failed_compilation_is_one_warning(checkout, capfd):
     assert installed_files(checkout, "a") == []
     (warning,) = capfd.readouterr().err.splitlines()
     assert "C compiler" in warning
+
+
+def test_the_version_matches_the_changelog():
+    newest, previous = re.findall(r"^## (\S+)", (ROOT / "CHANGELOG.md").read_text(), re.MULTILINE)[:2]
+    version = Version(splitbrain.__version__)
+    if newest == "Unreleased":
+        assert version.is_devrelease
+        assert version > Version(previous)
+    else:
+        assert version == Version(newest)
