@@ -217,7 +217,7 @@ class History:
         fields: the declarations in the file's header, as values of ``--field``.
         origin: the input that the history was read from.
         assumptions: the reader's guesses, including the input that it did not use.
-        ignored: the names that the user declared irrelevant with ``--field ignore=``.
+        ignored: the names after ``--field ignore=``, and the word of each assumption that ``--assume`` declares.
         names_processes: False if the file does not identify processes, so that the reader assigned them.
         is_parsed: whether a reader made the history. `model` and `checkers` then come from a file, so any code that
             they name is untrusted.

@@ -27,6 +27,42 @@ UNUSED = "is not used"
 _LISTED_SUBJECTS_MAX = 6  # the most subjects that a note lists
 
 
+class NamedAssumption(msgspec.Struct, frozen=True):
+    """An assumption that the user can declare with ``--assume NAME``, which is short for ``--field assume=NAME``."""
+
+    name: str
+    meaning: str
+
+
+#: By the word that stands for each in `History.ignored`. Releases up to 0.6.0 spell it ``--field ignore=WORD``.
+NAMED_ASSUMPTIONS = {
+    "results": NamedAssumption("irrelevant-results", "results that the model does not use are irrelevant"),
+    "arguments": NamedAssumption(
+        "irrelevant-arguments", "arguments that the model does not use are irrelevant"
+    ),
+    "revisions": NamedAssumption(
+        "irrelevant-revisions", "revisions that the model does not use are irrelevant"
+    ),
+    "lines": NamedAssumption("irrelevant-lines", "the lines of a log that cannot be parsed are irrelevant"),
+    "reasons": NamedAssumption(
+        "harmless-errors", "errors without a declared meaning say nothing about the data"
+    ),
+    "nulls": NamedAssumption(
+        "harmless-nulls", "a null result that the model does not check hides no lost value"
+    ),
+    "sentinels": NamedAssumption(
+        "no-sentinels", "a result such as -1 is a value, and does not stand for none"
+    ),
+    "zeros": NamedAssumption("zero-is-absent", "0 and the empty string equal a missing value"),
+    "pairs": NamedAssumption(
+        "pairs-are-values", "a value such as [k 3] is one value, and not a key with its value"
+    ),
+    "shorthands": NamedAssumption(
+        "intended-shorthands", "your model expects operations with shorthands applied"
+    ),
+}
+
+
 class Alternative(msgspec.Struct, frozen=True):
     """Another way to read or check a history, as the options that select it.
 
@@ -111,13 +147,32 @@ def option_of(target: Any) -> str:
     return f"--checker {target.name}{':' if options else ''}{options}"
 
 
+def assume_field(word: str) -> str:
+    """Return the value of ``--field`` that declares one of `NAMED_ASSUMPTIONS`."""
+    return f"assume={NAMED_ASSUMPTIONS[word].name}"
+
+
+def assume_option(word: str) -> str:
+    """Return the option that declares one of `NAMED_ASSUMPTIONS`.
+
+    >>> assume_option("sentinels")
+    '--assume no-sentinels'
+    """
+    return field_options([assume_field(word)])
+
+
 def field_options(mappings: Sequence[str]) -> str:
     """Format mappings as options for a shell.
 
     >>> field_options(["key=k", "outcome=rc:*=info"])
     "--field key=k --field 'outcome=rc:*=info'"
     """
-    return " ".join(f"--field {shlex.quote(mapping)}" for mapping in mappings)
+    return " ".join(
+        f"--assume {mapping.removeprefix('assume=')}"
+        if mapping.startswith("assume=")
+        else f"--field {shlex.quote(mapping)}"
+        for mapping in mappings
+    )
 
 
 def explained_field_options(mappings: Sequence[str]) -> str:

@@ -14,14 +14,15 @@ from typing import Any
 import msgspec
 
 from splitbrain.checkers.history import READS, Op, is_transaction
+from splitbrain.checkers.history.assumptions import assume_field
 
 #: The note on a history whose keys were split off its values.
 KEYED = (
     "every value is a [key, value] pair, as in Jepsen's independent tests, so each key is checked separately"
 )
-#: The name in ``--field ignore=`` that leaves pairs unsplit, and the whole value of that option.
+#: The word of the assumption that leaves pairs unsplit, and its value of ``--field``.
 PAIRS = "pairs"
-WHOLE_VALUES = f"ignore={PAIRS}"
+WHOLE_VALUES = assume_field(PAIRS)
 _WITHOUT_ARGUMENT = frozenset({"acquire", "release", "lock", "unlock", "dequeue", "pop", "drain", "generate"})
 
 

@@ -14,7 +14,7 @@ from functools import cache
 from splitbrain.checkers.formats import jepsen, jsonl
 from splitbrain.checkers.formats.parsed import Parsed
 from splitbrain.checkers.history import Op
-from splitbrain.checkers.history.assumptions import EITHER, Assumption
+from splitbrain.checkers.history.assumptions import EITHER, Assumption, assume_option
 from splitbrain.checkers.interpret import plume, table
 from splitbrain.checkers.interpret.fields import FieldMapping
 from splitbrain.checkers.interpret.maps import read_parsed
@@ -70,12 +70,11 @@ def _read_log(data: bytes, source: str, mapping: FieldMapping) -> Reading:
         records = [{name: getattr(op, name) for name in jepsen.COLUMNS} for op in lines]
         reading = read_parsed(Parsed(records, reading.format, log.where), source, mapping)
     if log.skipped and "lines" not in mapping.ignored:
+        option = assume_option("lines")
         # Skipped lines are only reported, unless one looks like an operation: that could overturn either verdict.
-        skipped = Assumption(
-            f"{counted(log.skipped, 'log line')} with no operation", remedy="--field ignore=lines"
-        )
+        skipped = Assumption(f"{counted(log.skipped, 'log line')} with no operation", remedy=option)
         if log.suspect is not None:
-            remedy = "write it as PROCESS :type :f value with a number for the process, or give --field ignore=lines"
+            remedy = f"write it as PROCESS :type :f value with a number for the process, or give {option}"
             skipped = Assumption(f"line {log.suspect}, which looks like an operation,", EITHER, remedy=remedy)
         reading = replace(reading, assumptions=(skipped,))
     return reading.cut_off(log.truncation)

@@ -205,7 +205,9 @@ class Reading:
         history.ignored = mapping.ignored
         history.assumptions = reading.assumptions
         if mapping != options.extended(self.metadata.fields):
-            history.notes += ("--field ignore= overrides what the header declares about errors or results",)
+            history.notes += (
+                "a declared assumption overrides what the header declares about errors or results",
+            )
         history.names_processes = self.names_processes and all(
             op.process != "" for op in self.lines[:_SAMPLE]
         )

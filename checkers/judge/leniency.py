@@ -12,6 +12,7 @@ from types import NoneType
 from msgspec import structs
 
 from splitbrain.checkers.history import READS, WRITES, History, Op, is_mismatch
+from splitbrain.checkers.history.assumptions import assume_option
 from splitbrain.checkers.history.events import Events
 from splitbrain.checkers.history.summaries import answers_of
 from splitbrain.checkers.history.values import freeze, same, show
@@ -23,7 +24,7 @@ from splitbrain.checkers.models.registers import LENIENT_MODELS
 from splitbrain.checkers.models.versioned import PUT
 from splitbrain.checkers.verdict.unchecked import Unchecked
 
-#: The names of these parts in ``--field ignore=``.
+#: The words of these parts in `NAMED_ASSUMPTIONS`.
 NULLS, REVISIONS = "nulls", "revisions"
 _CONDITIONAL = ("cas", "acquire", "release")
 
@@ -134,7 +135,7 @@ def flag_message(example: Op, as_success: str, as_rejection: str) -> str:
     return (
         f"the {example.f} at index {example.index} returned {show(freeze(example.value))}. The history is {as_success} "
         f"if that means success, but {as_rejection} if it means a rejection; record a rejection as false, as with "
-        "bool(result), or give --field ignore=results if it means success"
+        f"bool(result), or give {assume_option('results')} if it means success"
     )
 
 

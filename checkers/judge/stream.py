@@ -28,7 +28,7 @@ from splitbrain.checkers.history import (
     unpaired,
     why_empty,
 )
-from splitbrain.checkers.history.assumptions import Assumption, notes_on
+from splitbrain.checkers.history.assumptions import Assumption, assume_option, notes_on
 from splitbrain.checkers.history.values import freeze, same, show
 from splitbrain.checkers.interpret.fields import NO_MAPPING
 from splitbrain.checkers.interpret.fields.errors import (
@@ -250,7 +250,7 @@ class _Stream:
             self.doubts.setdefault(
                 "valid",
                 f"{self.source}: line {number} has a revision, which --strict must check: check the history without "
-                f"--online, or give --field ignore={REVISIONS}",
+                f"--online, or give {assume_option(REVISIONS)}",
             )
         elif self.checks_revisions or (has_fallen and self.model is None):
             self.doubts.setdefault(
@@ -308,7 +308,7 @@ class _Stream:
         if op.error is not None:
             self.errors.add(op, ignored)
             if REASONS not in ignored and not self.has_header and may_be_answer(op, needs_hint=False):
-                error = Assumption(f"the error {show(op.error, 60)}", remedy=f"--field ignore={REASONS}")
+                error = Assumption(f"the error {show(op.error, 60)}", remedy=assume_option(REASONS))
                 self.assumptions.setdefault(REASONS, error)
         if op.type == "ok" and op.f in WRITES and op.value is not None and "results" not in ignored:
             self.result_counts[op.f] += 1
@@ -318,7 +318,7 @@ class _Stream:
 
     def _note_doubt(self, op: Op, number: int) -> None:
         """Note a completion that the judge of a whole history would have to check in a second way."""
-        # `part` names what is doubtful, as ``--field ignore=`` spells it: a write's result, an error that may be an
+        # `part` names what is doubtful, by its word in `NAMED_ASSUMPTIONS`: a write's result, an error that may be an
         # answer (`REASONS`), or a result that may be a word for null (`SENTINELS`).
         part = ""
         if self.model is None and self.first_results.get(op.f) is op:
@@ -334,7 +334,7 @@ class _Stream:
             self.doubts.setdefault(
                 "invalid" if part == SENTINELS else "valid",
                 f"{self.source}: line {number} has a {op.f} with the {shown}, which could change the verdict: "
-                f"check the history without --online, or give --field ignore={part}",
+                f"check the history without --online, or give {assume_option(part)}",
             )
 
     def _pair(self, op: Op, number: int) -> None:

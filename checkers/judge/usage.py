@@ -9,7 +9,14 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping, Sequence
 
 from splitbrain.checkers.history import WRITES, History, Op
-from splitbrain.checkers.history.assumptions import EITHER, VALID, Alternative, Assumption, option_of
+from splitbrain.checkers.history.assumptions import (
+    EITHER,
+    VALID,
+    Alternative,
+    Assumption,
+    assume_option,
+    option_of,
+)
 from splitbrain.checkers.history.summaries import answers_of, distinct_values, event_counts, own_results
 from splitbrain.checkers.history.values import FALSE, TRUE, freeze, show
 from splitbrain.checkers.judge.results import (
@@ -117,9 +124,7 @@ def assumption_on(part: Unchecked, history: History, name: str, uses: Mapping[st
     models: Sequence[str] = _MODELS_WITH_OWNERS if part.part == "arguments" else _models_checking(name, f)
     has_maps = any((op.type, op.f) == ("ok", f) and isinstance(op.value, dict) for op in history.samples)
     if has_maps and any(reports_failure(op.value) for op in own_results(history, f)):
-        remedy = (
-            "name the field with the outcome, as in --field outcome=result.ok, or give --field ignore=results"
-        )
+        remedy = f"name the field with the outcome, as in --field outcome=result.ok, or give {assume_option('results')}"
         return Assumption(subject, EITHER, remedy=remedy)
     if not part.options or (part.part == "results" and not evidence_of(history, f, uses)):
         return None
@@ -127,7 +132,7 @@ def assumption_on(part: Unchecked, history: History, name: str, uses: Mapping[st
         subject,
         EITHER if f == "cas" else VALID,  # the result of a cas may say that it failed
         tuple(Alternative(target=model) for model in models),
-        f"leave the {part.part} out, with --field ignore={part.part} or by not recording them",
+        f"leave the {part.part} out, with {assume_option(part.part)} or by not recording them",
         needs_one=True,
     )
 
@@ -147,6 +152,6 @@ def assumptions_on_nulls(history: History, acknowledged: set[str]) -> Iterator[A
     for f in sorted(acknowledged - {"cas"}):
         if next(own_results(history, f), None) is None:
             remedy = (
-                f"other updates return the previous value, so give --field ignore=nulls if a {f} does not"
+                f"other updates return the previous value, so give {assume_option('nulls')} if a {f} does not"
             )
             yield Assumption(f"the result of each {f} (taken for an acknowledgment)", remedy=remedy)

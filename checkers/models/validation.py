@@ -37,7 +37,7 @@ from msgspec.structs import astuple
 
 from splitbrain.checkers.budget import Budget
 from splitbrain.checkers.history import History, ModelTerms, Operation, collector_paused
-from splitbrain.checkers.history.assumptions import Assumption
+from splitbrain.checkers.history.assumptions import Assumption, assume_option
 from splitbrain.checkers.history.synonyms import REFUSABLE
 from splitbrain.checkers.history.values import FALSE, show
 from splitbrain.checkers.models import Model
@@ -292,7 +292,7 @@ class UserModel:
             and "shorthands" not in history.ignored
             and history.lines != recorded.lines
         ):
-            remedy = "--field ignore=shorthands; or set as_recorded = True in the model's class"
+            remedy = f"{assume_option('shorthands')}; or set as_recorded = True in the model's class"
             shorthands = Assumption(
                 "the form of the operations", remedy=remedy, chosen="was changed by shorthands"
             )

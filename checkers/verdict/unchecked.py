@@ -5,6 +5,7 @@ from __future__ import annotations
 from dataclasses import dataclass
 from typing import Literal
 
+from splitbrain.checkers.history.assumptions import assume_option
 from splitbrain.checkers.verdict.words import counted
 
 #: The type of the errors that a recorder writes when it cannot record an operation.
@@ -16,8 +17,8 @@ class Unchecked:
     """One part of the operations of one name, which the check left out.
 
     Attributes:
-        part: its name in ``--field ignore=``. ``reasons`` are the errors of reads that may mean a lost key.
-            ``errors`` are programming and decoding errors, which ``ignore=reasons`` covers too.
+        part: what was left out. ``reasons`` are the errors of reads that may mean a lost key.
+            ``errors`` are programming and decoding errors, which ``--assume harmless-errors`` covers too.
         f: the name of the operations.
         count: how many of them have that part.
         example: one such value, as text.
@@ -43,8 +44,8 @@ class Unchecked:
             declare = "".join(f"give {option} if that is its meaning, " for option in self.options)
             return (
                 f"{opening}, which may hide a lost or damaged value; fix the client, "
-                f"{declare}or declare it irrelevant with --field ignore=reasons"
+                f"{declare}or declare it irrelevant with {assume_option('reasons')}"
             )
         risk = ", which may mean a lost key" if self.part in {"reasons", "nulls"} else ""
         remedy = " or ".join(self.options) or "your own model"
-        return f"{opening}{risk}; check that with {remedy}, or declare it irrelevant with --field ignore={self.part}"
+        return f"{opening}{risk}; check that with {remedy}, or declare it irrelevant with {assume_option(self.part)}"

@@ -24,7 +24,7 @@ def declared_mapping(fields: Sequence[str]) -> FieldMapping:
     if mapping.sources:
         raise ConfigError(
             f"--field {mapping.sources[0].role} names a field of another tool's file; a run takes absent=, mismatch= "
-            "and ignore=",
+            "and assume=",
             setting="fields",
         )
     return mapping

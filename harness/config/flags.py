@@ -15,6 +15,7 @@ from typing import Any
 from msgspec.structs import replace
 
 from splitbrain.checkers.verdict.text import shell_command
+from splitbrain.harness.assume_flag import add_assume_flag
 from splitbrain.harness.config import durations
 from splitbrain.harness.config.credentials.settings import concealed
 from splitbrain.harness.config.model import Config, ScenarioConfig, as_tuple, changed_settings
@@ -54,15 +55,19 @@ def add_run_flags(parser: argparse.ArgumentParser, *, hidden: Collection[str] = 
         for row in rows:
             if row.scope != "scenario":
                 text = argparse.SUPPRESS if row.name in hidden else _help(row, row.default)
-                group.add_argument(row.flag, help=text, **_argparse_keywords(row))
+                _add_flag(group, row, text)
 
 
 def add_flags(parser: argparse.ArgumentParser, rows: Iterable[Setting], defaults: Mapping[str, Any]) -> None:
     """Add the flags of some settings. The command's own `defaults` appear in the help; an omitted flag is None."""
     for row in rows:
-        parser.add_argument(
-            row.flag, help=_help(row, defaults.get(row.name, row.default)), **_argparse_keywords(row)
-        )
+        _add_flag(parser, row, _help(row, defaults.get(row.name, row.default)))
+
+
+def _add_flag(parser: argparse._ActionsContainer, row: Setting, text: str) -> None:
+    parser.add_argument(row.flag, help=text, **_argparse_keywords(row))
+    if row.name == "fields":
+        add_assume_flag(parser, row.name)
 
 
 def _argparse_keywords(row: Setting) -> dict[str, Any]:

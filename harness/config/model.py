@@ -145,7 +145,7 @@ class Config(msgspec.Struct, metaclass=_ConfigMeta, frozen=True, dict=True, forb
         bare_majorities: on real servers, whether each node must serve in a bare majority after the final reads.
         basic_checks: whether the sweep or nightly suite of a replicated system opens with them; see docs/sweeps.md.
         strict: whether the verdict is unknown if the checks ignore anything that was recorded.
-        fields: what errors and results mean, as in `splitbrain check --field`: `absent=`, `mismatch=` or `ignore=`.
+        fields: what errors and results mean, as in `splitbrain check --field`: `absent=`, `mismatch=` or `assume=`.
     """
 
     cluster: str = "sim"

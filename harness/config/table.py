@@ -358,7 +358,7 @@ GROUPS: Mapping[str, tuple[Setting, ...]] = {
         ),
         Setting(
             "fields", "--field", "ROLE=TEXT", scope="both",
-            help="declare what an error or a result means, as for `check`: absent=, mismatch= or ignore=; repeatable",
+            help="declare what an error or a result means, as for `check`: absent=, mismatch= or assume=; repeatable",
         ),
         Setting(
             "liveness", "--liveness",

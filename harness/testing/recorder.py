@@ -83,7 +83,7 @@ class Recorder:
         model: the name of a model (docs/models.md), or a user-defined model.
         checkers: one checker or a list, to use instead of a model, as in `check`.
         initial: the initial value of each object, for a built-in model.
-        fields: what results and errors mean, such as `"ignore=results"` or `"absent=KeyError*"`.
+        fields: what results and errors mean, such as `"assume=irrelevant-results"` or `"absent=KeyError*"`.
         definite: the exceptions which guarantee that an operation can never take effect.
         append: whether to continue the history in `path`, for processes that are started separately.
 

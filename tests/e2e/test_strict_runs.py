@@ -1,6 +1,7 @@
 """Runs and simulated tests take `strict` and `fields`, and warn of a weak pass."""
 
 import contextlib
+import re
 import warnings
 
 import pytest
@@ -57,13 +58,23 @@ def test_a_simulated_test(settings, verdict):
 @pytest.mark.usefixtures("host_tracer")
 @pytest.mark.parametrize(
     ("flags", "code"),
-    [("--strict", 2), ("--strict --field ignore=reasons", 0), ("--field absent=*KeyError*", 1)],
+    [("--strict", 2), ("--strict --assume harmless-errors", 0), ("--field absent=*KeyError*", 1)],
 )
 def test_a_run_and_a_later_check_of_it(cli, tmp_path, flags, code):
     (tmp_path / "library.py").write_text(LIBRARY)
     options = "--cluster virtual --system library.py:Forgetful --fault none --time-limit 1 --rate 40 --keys 1 --seed 1"
     assert cli("run", *options.split(), *flags.split(), cwd=tmp_path).returncode == code
     assert cli("check", "store/latest", "--strict", cwd=tmp_path).returncode == (254 if code == 2 else code)
+
+
+@pytest.mark.parametrize(
+    "words", ["run --assume reasons", "run --config run.toml", "check run.toml --assume reasons"]
+)
+def test_an_unknown_assumption_is_rejected(cli, tmp_path, words):
+    (tmp_path / "run.toml").write_text('fields = ["assume=reasons"]')
+    done = cli(*words.split(), cwd=tmp_path)
+    assert done.returncode == 254
+    assert re.search("unknown assumption 'reasons'; give one of .*harmless-errors", done.stderr)
 
 
 def test_a_run_takes_no_layout(cli, tmp_path):

@@ -16,6 +16,7 @@ from typing import Any
 import msgspec
 
 from splitbrain.checkers.history import HistoryError, ModelTerms
+from splitbrain.checkers.history.assumptions import NAMED_ASSUMPTIONS
 from splitbrain.checkers.interpret.records import FIELDS, Record, field_of
 
 #: Roles that are applied by renaming the field before its record is read (rule 2).
@@ -43,7 +44,7 @@ MEANINGS = ("ok", "fail", "info", "mismatch", "absent")
 #: Prefix of the name under which a field of `EXTRA_ROLES` passes through a reader.
 RESERVED = "@@"
 
-#: The names that a header may give after ``ignore=``.
+#: The words of the assumptions that a header may declare.
 DECLARABLE = ("results", "arguments", "reasons", "sentinels", "nulls", "revisions", "shorthands")
 
 _ANY_WORD = "*"
@@ -88,7 +89,7 @@ class FieldMapping(msgspec.Struct, frozen=True):
 
     Attributes:
         sources: the fields that were given a role.
-        ignored: the names after ``ignore=``.
+        ignored: the names after ``ignore=``, and the words of the assumptions after ``assume=``.
         terms: if set, the file is read for a user-defined model with these terms.
         errors: pairs of a meaning, ``absent`` or ``mismatch``, and the error text that has it.
         sentinels: the results that stand for no value.
@@ -114,6 +115,8 @@ class FieldMapping(msgspec.Struct, frozen=True):
             role, _, rest = text.partition("=")
             if role == "ignore" and rest:
                 ignored.update(map(_normalize_path, rest.split(",")))
+            elif role == "assume":
+                ignored.update(map(_assumed_word, rest.split(",")))
             elif role in ERROR_ROLES and rest:
                 errors.append((role, rest))
             else:
@@ -127,13 +130,14 @@ class FieldMapping(msgspec.Struct, frozen=True):
         Raises:
             HistoryError: a declaration is not about results or errors.
         """
+        declarable = {"assume": [NAMED_ASSUMPTIONS[word].name for word in DECLARABLE], "ignore": DECLARABLE}
         for text in texts:
             role, _, rest = text.partition("=")
-            is_declarable = role == "ignore" and set(rest.split(",")).issubset(DECLARABLE)
+            is_declarable = set(rest.split(",")).issubset(declarable.get(role, ()))
             if not is_declarable and not (role in ERROR_ROLES and rest):
                 raise HistoryError(
                     f"{source}: the header cannot declare {text[:60]!r}: its fields take absent=TEXT, mismatch=TEXT, "
-                    f"and ignore= with {', '.join(DECLARABLE)}; give other roles with --field"
+                    f"and assume= with {', '.join(declarable['assume'])}; give other roles with --field"
                 )
         both = self.extended(texts)
         errors = self.errors if "reasons" in self.ignored else both.errors
@@ -212,6 +216,14 @@ def mapping_of(fields: Fields, terms: ModelTerms | None = None) -> FieldMapping:
     return fields if terms is None else msgspec.structs.replace(fields, terms=terms)
 
 
+def _assumed_word(name: str) -> str:
+    """Return the word of the assumption that has this name, or raise `HistoryError`."""
+    words = {assumption.name: word for word, assumption in NAMED_ASSUMPTIONS.items()}
+    if name not in words:
+        raise HistoryError(f"unknown assumption {name[:60]!r}; give one of {', '.join(words)}")
+    return words[name]
+
+
 def _normalize_path(text: str) -> str:
     return ".".join(map(field_of, text.split(".")))
 
@@ -225,7 +237,7 @@ def _parse_source(text: str, role: str, rest: str) -> Source:
     if not is_role or not path or not all(meaning for _, _, meaning in pairs):
         raise HistoryError(
             f"--field {text!r} is not ROLE=FIELD or ROLE=FIELD:WORD=MEANING,...: the roles are "
-            f"{', '.join((*LAYOUT_ROLES, *EXTRA_ROLES, *ERROR_ROLES))} and ignore"
+            f"{', '.join((*LAYOUT_ROLES, *EXTRA_ROLES, *ERROR_ROLES))}, assume and ignore"
         )
     words = {word(name): meaning for name, _, meaning in pairs}
     wrong = next((one for one in words.values() if one not in MEANINGS), None) if role == "outcome" else None

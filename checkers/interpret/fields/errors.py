@@ -22,6 +22,7 @@ from splitbrain.checkers.history.assumptions import (
     VALID,
     Alternative,
     Assumption,
+    assume_option,
     field_options,
 )
 from splitbrain.checkers.history.events import Events
@@ -37,7 +38,7 @@ from splitbrain.checkers.models.registers import LENIENT_MODELS
 from splitbrain.checkers.verdict.unchecked import RECORDER_ERROR, Unchecked
 from splitbrain.checkers.verdict.words import counted
 
-#: The names of these assumptions in ``--field ignore=``.
+#: The words of these assumptions in `NAMED_ASSUMPTIONS`.
 REASONS, SENTINELS = "reasons", "sentinels"
 #: For each meaning that an error can have, the operations that it applies to, and its description.
 _MEANINGS = {
@@ -118,7 +119,7 @@ class ErrorCounts:
         return errors
 
     def add(self, op: Op, ignored: Collection[str], count: int = 1) -> None:
-        """Count an event if it has an error. `ignored` are the names after ``--field ignore=``."""
+        """Count an event if it has an error. `ignored` is `History.ignored`."""
         if not _has_error(op) or op.error == "mismatch":
             return
         error = str(op.error)
@@ -250,7 +251,7 @@ def assumptions_on_errors(
                     f"the error {show(texts[0], 60)}",
                     overturns,
                     (Alternative(fields, meaning=f"if it means that {description}"),),
-                    f"--field ignore={REASONS}",
+                    assume_option(REASONS),
                     "was taken to say nothing about the data" if overturns else UNUSED,
                 )
 
@@ -311,7 +312,7 @@ def assumptions_on_sentinels(history: History) -> Iterator[Assumption]:
                 f"the result {show(result, 60)} of {f}",
                 INVALID,
                 (Alternative((option,), meaning="if it means that there was no value"),),
-                f"--field ignore={SENTINELS}",
+                assume_option(SENTINELS),
                 "was taken for a value",
             )
             return

@@ -26,6 +26,7 @@ from splitbrain.checkers.history.assumptions import (
     INVALID,
     VALID,
     Assumption,
+    assume_option,
     by_fields,
     field_options,
 )
@@ -590,9 +591,7 @@ class _Fields(FieldTable):
             for position in positions
         )
         if are_echoes and positions and self._repeats_a_key(positions):
-            remedy = (
-                "give --model add-and-get if it is the counter, or --field ignore=results if it is the amount"
-            )
+            remedy = f"give --model add-and-get if it is the counter, or {assume_option('results')} if it is the amount"
             # A read would show a lost update. Without one, these results are all that could be checked.
             has_reads = any(events[position].f in READS for position in self.ok_positions())
             subject = self.subject(name, positions[0])

@@ -12,18 +12,25 @@ from typing import Any
 from msgspec.structs import replace
 
 from splitbrain.checkers.history import Op
-from splitbrain.checkers.history.assumptions import EITHER, INVALID, Alternative, Assumption, field_options
+from splitbrain.checkers.history.assumptions import (
+    EITHER,
+    INVALID,
+    Alternative,
+    Assumption,
+    assume_field,
+    field_options,
+)
 from splitbrain.checkers.interpret.fields import vocabulary
 from splitbrain.checkers.interpret.fields.field_table import CONDITIONAL, EMPTY, LOOKUPS, FieldTable
 from splitbrain.checkers.interpret.records import VALUE_STORING
 
-#: The name in ``--field ignore=`` that makes 0 or the empty string equal to a missing value.
+#: The word of the assumption that makes 0 or the empty string equal to a missing value.
 ZEROS = "zeros"
 #: For a file that writes a zero, and whose reads never return it.
 OMITTED_ZERO = Assumption(
     "a read without a value",
     INVALID,
-    (Alternative((f"ignore={ZEROS}",), meaning="if the recorder omits 0 and the empty string"),),
+    (Alternative((assume_field(ZEROS),), meaning="if the recorder omits 0 and the empty string"),),
     "state the result of each read with --convert",
     "was taken for an absent key",
 )
@@ -37,7 +44,7 @@ _EMPTY_WRITE = Assumption(
 _EMPTY_EXPECTATION = Assumption(
     "a cas without an expected value",
     INVALID,
-    (Alternative((f"ignore={ZEROS}",), meaning="if an absent key equals 0 or the empty string"),),
+    (Alternative((assume_field(ZEROS),), meaning="if an absent key equals 0 or the empty string"),),
     "state the pair of each cas with --convert",
     "was taken to expect 0 or the empty string",
 )
@@ -173,7 +180,7 @@ def written_values(events: Iterable[Op]) -> list[Any]:
 
 
 def without_zeros(events: Sequence[Op]) -> list[Op]:
-    """Apply ``--field ignore=zeros``."""
+    """Apply ``--assume zero-is-absent``."""
     return [
         replace(op, value=None)
         if op.f in LOOKUPS and is_zero(op.value)

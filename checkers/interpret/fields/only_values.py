@@ -11,7 +11,7 @@ from collections.abc import Collection, Hashable, Iterator, Sequence
 from msgspec.structs import replace
 
 from splitbrain.checkers.history import WRITES, History, Op
-from splitbrain.checkers.history.assumptions import INVALID, VALID, Alternative, Assumption
+from splitbrain.checkers.history.assumptions import INVALID, VALID, Alternative, Assumption, assume_field
 from splitbrain.checkers.history.summaries import distinct_values, own_results
 from splitbrain.checkers.history.synonyms import REMOVALS
 from splitbrain.checkers.history.values import FALSE
@@ -55,7 +55,7 @@ def assumptions_on_only_values(history: History, mapping: FieldMapping) -> Itera
         or not deleted.isdisjoint(distinct_values(history, "invoke", WRITES))
     ):
         # The puts of such a file have no field for a result either.
-        yield _assumption("delete", VALID, "the value that was deleted", "ignore=nulls")
+        yield _assumption("delete", VALID, "the value that was deleted", assume_field("nulls"))
     else:
         yield Assumption("the value of each delete", remedy="--field argument=value")
 

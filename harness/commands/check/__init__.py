@@ -13,6 +13,7 @@ from splitbrain.checkers.formats import stores, unpack
 from splitbrain.checkers.interpret.fields import EXTRA_ROLES, LAYOUT_ROLES
 from splitbrain.checkers.interpret.files import FORMATS, ORDERS
 from splitbrain.checkers.verdict.text import one_line
+from splitbrain.harness.assume_flag import add_assume_flag
 from splitbrain.harness.commands.check import one
 from splitbrain.harness.commands.check.folder import check_folder, check_several
 from splitbrain.harness.errors import ConfigError
@@ -142,6 +143,7 @@ def add_reading_options(parser: argparse.ArgumentParser) -> None:
         "To skip a field, pass ignore=FIELD. To say what an error means, pass absent=TEXT or mismatch=TEXT. "
         f"ROLE is one of {', '.join(sorted((*LAYOUT_ROLES, *EXTRA_ROLES)))}; docs/other-formats.md defines each role",
     )
+    add_assume_flag(parser, "field")
     add(
         "--order",
         choices=ORDERS,

@@ -36,7 +36,7 @@ def check_online(args: argparse.Namespace, path: Path) -> int | None:
     given = ", ".join(option for option, is_given in incompatible.items() if is_given)
     if given:
         raise ConfigError(
-            f"--online cannot be combined with {given}; it accepts only --model, --initial, --field, "
+            f"--online cannot be combined with {given}; it accepts only --model, --initial, --field, --assume, "
             "--order lines, --strict and --json"
         )
     try:

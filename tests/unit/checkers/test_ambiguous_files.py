@@ -175,7 +175,7 @@ def test_a_null_from_a_put_may_hide_a_lost_value_if_deletes_return_previous_valu
 
     for times in range(4):
         assert outcome_of(overwriting(times)) == "valid"
-        with pytest.raises(HistoryError, match="--field ignore=nulls"):
+        with pytest.raises(HistoryError, match="--assume harmless-nulls"):
             check(overwriting(times), strict=True)
     assert check(overwriting(1), fields=["ignore=nulls"], strict=True).valid == "valid"
     assert outcome_of(overwriting(1, deleted=8), fields=["ignore=nulls"]) != "valid", (

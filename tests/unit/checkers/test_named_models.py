@@ -6,14 +6,18 @@ import io
 import json
 import pickle
 import random
+import re
 from collections import Counter
+from pathlib import Path
 
 import pytest
 
 from splitbrain import History, HistoryError, Inconsistent, check, read_history, write_history
 from splitbrain.checkers import parse_history
 from splitbrain.checkers.compiled import fast
+from splitbrain.checkers.history.assumptions import NAMED_ASSUMPTIONS
 from splitbrain.checkers.history.events import Events
+from splitbrain.checkers.interpret.fields import mapping_of
 from splitbrain.checkers.judge.stream import check_stream
 from tests.support.history_files import LAYOUTS, Timed, as_edn, as_json_lines, outcome_of
 from tests.tiers import cases
@@ -166,8 +170,10 @@ def test_the_command_reports_counts_and_strict_rejects_them(cli, tmp_path, mode)
             "options": ["--model kv-with-results"],
         }
     ]
-    assert cli("check", file, "--strict", *mode).returncode == 254
-    assert cli("check", file, "--strict", "--field", "ignore=results", *mode).returncode == 0
+    refused = cli("check", file, "--strict", *mode)
+    assert (refused.returncode, "--assume irrelevant-results" in refused.stderr) == (254, True)
+    for option in ("--assume=irrelevant-results", "--field=ignore=results"):
+        assert cli("check", file, "--strict", option, *mode).returncode == 0
     file.write_bytes(recorded([*REVISIONS, ("get", None, 1)]).read())
     assert cli("check", file, "--strict", *mode).returncode == 1
 
@@ -220,6 +226,18 @@ def test_the_command_line_wins_over_the_header():
     assert check(recorded(REVISIONS, fields=["ignore=results"]), "kv-with-results").valid == "invalid"
 
 
+@pytest.mark.parametrize(("word", "assumption"), NAMED_ASSUMPTIONS.items())
+def test_an_assumption_equals_its_released_spelling(word, assumption):
+    assert mapping_of([f"assume={assumption.name}"]) == mapping_of([f"ignore={word}"])
+    page = (Path(__file__).parents[3] / "docs/history-format.md").read_text()
+    assert re.search(rf"^\| `{assumption.name}` .* `ignore={word}` \|$", page, re.MULTILINE)
+
+
+@pytest.mark.parametrize("judge", [check, online])
+def test_a_header_declares_an_assumption(judge):
+    assert judge(recorded(REVISIONS, fields=["assume=irrelevant-results"]), strict=True).valid == "valid"
+
+
 def test_a_header_declares_a_mismatch():
     operations = [*STORED, ("cas", [1, 2], None, "E17")]
     assert [outcome_of(recorded(operations, fields=fields)) for fields in ([], ["mismatch=E17"])] == [
@@ -230,7 +248,17 @@ def test_a_header_declares_a_mismatch():
 
 @pytest.mark.parametrize("judge", [check, online])
 @pytest.mark.parametrize(
-    "fields", [["key=path"], ["convert=a.py:f"], ["ignore=value"], ["absent="], [1], "absent=x"]
+    "fields",
+    [
+        ["key=path"],
+        ["convert=a.py:f"],
+        ["ignore=value"],
+        ["assume=zero-is-absent"],
+        ["assume=results"],
+        ["absent="],
+        [1],
+        "absent=x",
+    ],
 )
 def test_a_header_declares_nothing_else(judge, fields):
     with pytest.raises(HistoryError, match="header"):

@@ -115,9 +115,9 @@ def test_a_flag_that_no_cas_has_needs_an_option(flag):
 @pytest.mark.parametrize("flag", [{}, {"found": True}], ids=str)
 def test_a_zero_that_only_reads_omit_needs_an_option(flag):
     steps = [step("put", 1), step("put", 0), step("get", **flag)]
-    with pytest.raises(HistoryError, match="but valid with --field ignore=zeros"):
+    with pytest.raises(HistoryError, match="but valid with --assume zero-is-absent"):
         check(nested(steps))
-    assert outcome_of(nested(steps), fields=["ignore=zeros"]) == "valid"
+    assert outcome_of(nested(steps), fields=["assume=zero-is-absent"]) == "valid"
     assert outcome_of(nested([*steps, step("get", value=1, **flag)])) == "invalid"
 
 
@@ -172,7 +172,7 @@ def test_a_read_that_is_not_ok_may_have_missed_its_key(layout, result, value):
 @every_layout
 def test_a_zero_that_only_the_pair_of_a_cas_keeps(layout):
     steps = [step("put", 1), step("put"), step("cas", [0, 2], ok=True), step("cas", [2, 0], ok=True)]
-    with pytest.raises(HistoryError, match="but valid with --field ignore=zeros"):
+    with pytest.raises(HistoryError, match="but valid with --assume zero-is-absent"):
         check(layout(steps))
     assert outcome_of(layout([*steps, step("get", found=True)])) == "valid"
     assert outcome_of(layout([*steps, step("get", found=True), step("get")])) == "invalid"
@@ -188,7 +188,7 @@ def test_a_zero_that_only_one_side_omits_needs_an_option(layout, flag, written, 
         step("put", written),
         step("get", **result, **flag),
     ]
-    with pytest.raises(HistoryError, match="but valid with --field ignore=zeros"):
+    with pytest.raises(HistoryError, match="but valid with --assume zero-is-absent"):
         check(layout(steps))
     assert outcome_of(layout(steps), fields=["ignore=zeros"]) == "valid"
     assert outcome_of(layout([*steps, step("get", value=1, **flag)])) == "invalid"
