@@ -20,7 +20,7 @@ from pathlib import Path
 from typing import Any, NoReturn
 
 import splitbrain
-from splitbrain.harness.commands import COMMANDS, GROUPS, NOT_BEGUN, completion, load
+from splitbrain.harness.commands import COMMANDS, COMMON_OPTIONS, GROUPS, NOT_BEGUN, completion, load
 from splitbrain.harness.commands.terminal import EscapingStream, escaped_output, write_error
 from splitbrain.harness.errors import EXIT_BAD_INPUT, EXIT_INTERNAL, EXIT_UNKNOWN, SplitbrainError
 from splitbrain.harness.process import out_of_memory
@@ -30,8 +30,7 @@ from splitbrain.harness.process.platforms import PORTABLE_COMMANDS, require_unix
 
 DESCRIPTION = """\
 Find consistency bugs in distributed systems: run clients against a cluster,
-inject faults, record every operation, and check whether a correct system could
-have produced the history.
+inject faults, and check whether a correct system could have given its results.
 """
 EXIT_CODES_HELP = (
     "Exit codes: 0 valid, 1 invalid, 2 unknown, 254 bad arguments or input, 255 internal or setup error."
@@ -47,10 +46,42 @@ LATEST = Path("latest")  # in place of a run directory: the newest run of the de
 _SINGLE_RUN_COMMANDS = frozenset({"run", "replay"})
 
 
+class _HelpAction(argparse._HelpAction):  # noqa: SLF001 - tools recognize the help option by this class
+    """`-h` prints the short help, and `--help` the complete one."""
+
+    def __call__(self, parser: Any, _namespace: object, _values: object, flag: str | None = None) -> None:
+        sys.stdout.write(parser.format_short_help() if flag == "-h" else parser.format_help())
+        parser.exit()
+
+
 class _Parser(argparse.ArgumentParser):
-    """A parser that exits with `EXIT_BAD_INPUT` on bad usage; argparse's own code, 2, would mean `unknown`."""
+    """A parser with a short help. It exits with `EXIT_BAD_INPUT` on bad usage; argparse's 2 would mean `unknown`."""
 
     _words: Sequence[str] = ()
+
+    def __init__(self, **keywords: Any) -> None:
+        super().__init__(add_help=False, **keywords)
+        self._common_flags = COMMON_OPTIONS.get(self.prog.removeprefix("splitbrain "), "").split()
+        text = "show the common options (-h), or all (--help)" if self._common_flags else "show this help"
+        self.add_argument("-h", "--help", action=_HelpAction, help=text)
+
+    def format_short_help(self) -> str:
+        """Return the help with only the positional arguments and the command's `COMMON_OPTIONS`, if it has any."""
+        if not self._common_flags:
+            return self.format_help()
+        positionals = self._get_positional_actions()
+        common = [self._option_string_actions[flag] for flag in self._common_flags]
+        required = [f"{action.option_strings[0]} {action.metavar}" for action in common if action.required]
+        operands = [f"[{one.metavar} ...]" if one.nargs == "*" else str(one.metavar) for one in positionals]
+        formatter = self._get_formatter()
+        formatter.add_usage(" ".join([self.prog, *required, "[OPTION ...]", *operands]), [], [])
+        formatter.add_text(self.description)
+        for title, actions in (("positional arguments", positionals), ("common options", common)):
+            formatter.start_section(title)
+            formatter.add_arguments(actions)
+            formatter.end_section()
+        formatter.add_text(f"`{self.prog} --help` lists all options.")
+        return formatter.format_help()
 
     def parse_known_args(self, args: Any = None, namespace: Any = None) -> Any:
         """Parse as argparse does, and keep the words, which an error message may quote."""
@@ -78,7 +109,7 @@ def parser(names: Sequence[str] = tuple(COMMANDS)) -> argparse.ArgumentParser:
         usage="%(prog)s COMMAND [OPTION ...]",
         description=DESCRIPTION + "".join(map(_group_help, GROUPS)),
         epilog=textwrap.fill(
-            f"`splitbrain COMMAND --help` lists a command's options. {EXIT_CODES_HELP}", HELP_WIDTH
+            f"`splitbrain COMMAND -h` lists the common options, and --help all. {EXIT_CODES_HELP}", HELP_WIDTH
         ),
         formatter_class=argparse.RawDescriptionHelpFormatter,
     )
@@ -86,8 +117,9 @@ def parser(names: Sequence[str] = tuple(COMMANDS)) -> argparse.ArgumentParser:
     top.add_argument(
         "--completion",
         choices=completion.SHELLS,
+        metavar="SHELL",
         action=completion.PrintScript,
-        help="print a shell completion script",
+        help="print a completion script for bash, zsh or fish",
     )
     subparsers = top.add_subparsers(
         dest="command",

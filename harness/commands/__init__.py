@@ -11,37 +11,37 @@ import importlib
 from collections.abc import Mapping
 from typing import Protocol, cast
 
-#: The commands with their summaries, grouped as in `splitbrain --help`.
+#: The commands with their summaries, grouped as in `splitbrain --help`. The first three are the README's uses.
 GROUPS: Mapping[str, Mapping[str, str]] = {
-    "run tests": {
+    "run fault-injection tests": {
+        "init": "create templates for an adapter, its test and a nightly CI job",
+        "verify": "test that an adapter drives its database correctly",
         "run": "run a workload on a cluster under faults, and check the history",
         "sweep": "run many seeds in parallel; store and group the failures",
         "nightly": "recheck saved failures, then run new seeds within a time budget",
         "sim": "run an asyncio program in the deterministic simulator",
         "maelstrom": "test a node that speaks Maelstrom's protocol",
     },
-    "check histories and investigate failures": {
+    "check a history": {
         "check": "check histories, including those of Jepsen, Elle and Porcupine",
-        "replay": "repeat a stored run, or reproduce a saved failure",
-        "confirm": "run the trials that show that a saved failure is fixed",
-        "shrink": "reduce a failing run to a minimal one, and print its timeline",
-        "bisect": "find the moment at which a failure became inevitable",
         "report": "write the HTML report of a run or a history",
         "plot": "plot the latency, throughput and faults of a run (SVG)",
+    },
+    "reproduce a failure": {
+        "replay": "repeat a stored run, or reproduce a saved failure",
+        "shrink": "reduce a failing run to a minimal one, and print its timeline",
+        "bisect": "find the moment at which a failure became inevitable",
+        "confirm": "run the trials that show that a saved failure is fixed",
     },
     "manage results": {
         "store": "list, prune, export and verify stored runs",
         "serve": "browse runs, failures and nightly results",
         "failures": "keep `nightly` failures in git, so later CI jobs recheck them",
     },
-    "test your database": {
-        "init": "create templates for an adapter, its test and a nightly CI job",
-        "verify": "test that an adapter drives its database correctly",
-    },
     "list what is available": {
         "systems": "list the databases that have an adapter",
         "workloads": "list the workloads and their options",
-        "faults": "list the kinds of fault",
+        "faults": "list the families of faults, or the kinds of one",
         "bugs": "list the bugs that can be seeded into the built-in Raft store",
         "docs": "list the pages of the manual, or print one",
     },
@@ -55,6 +55,18 @@ GROUPS: Mapping[str, Mapping[str, str]] = {
 HIDDEN: Mapping[str, str] = {"warmup": "report whether the faster, compiled checkers are installed"}
 COMMANDS: Mapping[str, str] = {
     name: summary for group in (*GROUPS.values(), HIDDEN) for name, summary in group.items()
+}
+
+#: The options that `-h` shows, for each command whose `--help` is longer than a screen.
+COMMON_OPTIONS: Mapping[str, str] = {
+    "run": "--system --cluster --nodes --workload --fault --time-limit --rate --seed --config --json",
+    "sweep": "--system --system-option --cluster --nodes --workload --fault --seeds --until --jobs --config --json",
+    "sim run": "--seeds --seed --fault --time-limit --watch --jobs --json",
+    "maelstrom": "--workload --bin --node-count --rate --time-limit --nemesis --latency --test-count --seed",
+    "verify": "--cluster --nodes --system-option --binaries --image --file --json",
+    "check": "--model --checker --strict --explain --convert --report --json",
+    "report": "--output --model --checker --convert",
+    "workloads": "--workload --measure --system --cluster --json",
 }
 
 #: The message for an interruption before there is a run directory.

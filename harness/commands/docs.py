@@ -10,6 +10,26 @@ import splitbrain
 from splitbrain.harness.commands.listing import print_listing
 from splitbrain.harness.errors import ConfigError, SetupError, unknown_name
 
+#: The pages, grouped as in README.md. The design decisions in `adr/` are not listed, but can be printed.
+GROUPS = {
+    "Start here": "install tutorial clusters own-system",
+    "Guides: what to test": (
+        "embedded applications docker own-client simulator maelstrom first-system history-format "
+        "other-formats"
+    ),
+    "Guides: how to": (
+        "sweeps nightly shrinking virtual virtual-containers failpoints secrets recording convert "
+        "own-workload own-model python coming-from"
+    ),
+    "Reference: interfaces": "glossary commands settings api adapters systems store limits",
+    "Reference: checks and faults": (
+        "verdicts workloads workload-options models transactions algorithms nemesis faults disks fault-plans "
+        "simulated"
+    ),
+    "Results": "findings measurements",
+    "Raft store": "raft raft-options raft-http",
+}
+
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
     parser.add_argument(
@@ -25,8 +45,8 @@ def main(args: argparse.Namespace) -> int:
     folder = _manual_folder()
     pages = {page.relative_to(folder).with_suffix("").as_posix(): page for page in folder.rglob("*.md")}
     if args.page is None:
-        # The design decisions in `adr/` are left out of the list, but can be printed.
-        print_listing("pages", {name: _title(pages[name]) for name in sorted(pages) if "/" not in name})
+        for group, names in GROUPS.items():
+            print_listing(group, {name: _title(pages[name]) for name in names.split()})
         sys.stdout.write(f"Start with `splitbrain docs tutorial`. The files are in {folder}\n")
         return 0
     name = args.page.partition("#")[0].removeprefix("docs/").removesuffix(".md")

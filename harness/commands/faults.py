@@ -1,44 +1,111 @@
-"""`splitbrain faults`: list the kinds of fault by category."""
+"""`splitbrain faults`: list the families of faults, or the kinds of one family."""
 
 from __future__ import annotations
 
 import argparse
 import json
 import sys
+from collections import Counter
+from collections.abc import Iterable
 
 from splitbrain.harness.commands.listing import print_listing
 from splitbrain.harness.config import Config
 from splitbrain.harness.config.own_code import short
+from splitbrain.harness.errors import ConfigError, unknown_name
 from splitbrain.harness.plan import catalogue_of
 from splitbrain.nemesis.plan.kinds import DEFAULT_MIX, HUES, KINDS, FaultKind
+
+#: For each family: a summary, and its kinds whose names do not start with the family's. That name is a kind too.
+FAMILIES = {
+    "partition": (
+        "nodes are cut off from each other",
+        (
+            "moving-majority delay-then-cut isolate-new-leader split-in-change "
+            "basic-isolated-leader basic-pending-writes basic-lagging-follower"
+        ),
+    ),
+    "latency": ("messages are delayed", "jitter distance stragglers rate late-response"),
+    "loss": (
+        "messages are lost, duplicated, reordered or damaged",
+        "duplicate reorder corrupt reset lost-response basic-lost-response",
+    ),
+    "succession": ("one leader after another is deposed", ""),
+    "kill": ("processes are killed and restarted", "crash basic-restart"),
+    "stop": ("processes are stopped gracefully and restarted", "rolling-restart"),
+    "pause": ("processes are paused or slowed down", "slow"),
+    "upgrade": ("nodes restart with another version", ""),
+    "failpoint": ("faults just before a chosen system call", ""),
+    "clock": ("clocks jump or drift", "timer-drift"),
+    "disk": ("writes and syncs are slow, or fail", ""),
+    "power-loss": ("unsynced data is lost", "torn-write lying-disk"),
+    "bit-flip": ("stored data is damaged", "misdirected-write truncate"),
+    "membership": ("nodes leave and rejoin", ""),
+    "transfer": ("leadership is transferred", ""),
+}
 
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
     parser.add_argument(
+        "family", nargs="?", metavar="FAMILY", help="list the kinds of this family, such as partition"
+    )
+    parser.add_argument(
         "--system", metavar="NAME", default="raft", help="also list the faults that this system defines"
     )
-    parser.add_argument("--json", action="store_true", help="print a JSON list of objects")
+    parser.add_argument("--json", action="store_true", help="print a JSON list, with an object for each kind")
 
 
 def main(args: argparse.Namespace) -> int:
     """Print the list."""
     catalogue = catalogue_of(Config(system=args.system))
+    kinds = list(catalogue.values())
+    if args.family is not None:
+        if args.family not in catalogue:
+            raise ConfigError(unknown_name("fault", args.family, catalogue, "faults"))
+        kinds = [kind for kind in kinds if family_of(kind.name) == family_of(args.family)]
     if args.json:
         fields = ("name", "category", "summary", "nodes_min", "survivable", "only_with")
-        rows = [{field: getattr(kind, field) for field in fields} for kind in catalogue.values()]
+        rows = [
+            {field: getattr(kind, field) for field in fields} | {"family": family_of(kind.name)}
+            for kind in kinds
+        ]
         sys.stdout.write(json.dumps(rows) + "\n")
         return 0
-    for category in HUES:  # its keys are the categories, in display order
-        print_listing(
-            category, {name: _describe(kind) for name, kind in KINDS.items() if kind.category == category}
-        )
-    if user_defined := {name: _describe(kind) for name, kind in catalogue.items() if name not in KINDS}:
-        print_listing(short(args.system), user_defined)
+    if args.family is not None:
+        _print_kinds(family_of(args.family), kinds)
+    else:
+        _print_families()
+        if user_defined := [kind for kind in kinds if kind.name not in KINDS]:
+            _print_kinds(short(args.system), user_defined)
+        sys.stdout.write(f"The default faults are {', '.join(DEFAULT_MIX)}.\n")
+        sys.stdout.write("`splitbrain faults FAMILY` lists the kinds of a family.\n")
     sys.stdout.write(
-        "Inject a fault with `splitbrain run --fault NAME`; `splitbrain doctor` shows which faults work "
-        "on this machine.\n"
+        "Inject a fault with `splitbrain run --fault NAME`.\n"
+        "`splitbrain doctor` shows which faults work on this machine.\n"
     )
     return 0
+
+
+def family_of(name: str) -> str:
+    """Return the family of a kind of fault. A user-defined kind is a family of its own.
+
+    >>> family_of("kill-leader"), family_of("torn-write"), family_of("kill-compactor")
+    ('kill', 'power-loss', 'kill-compactor')
+    """
+    for family, (_, others) in FAMILIES.items():
+        if name in KINDS and (name.startswith(f"{family}-") or name in others.split()):
+            return family
+    return name
+
+
+def _print_families() -> None:
+    sizes = Counter(map(family_of, KINDS))
+    for category in HUES:  # its keys are the categories, in display order
+        families = (family for family in FAMILIES if KINDS[family].category == category)
+        print_listing(category, {name: f"{FAMILIES[name][0]} ({sizes[name]} kinds)" for name in families})
+
+
+def _print_kinds(title: str, kinds: Iterable[FaultKind]) -> None:
+    print_listing(title, {kind.name: _describe(kind) for kind in kinds})
 
 
 def _describe(kind: FaultKind) -> str:

@@ -31,8 +31,6 @@ from splitbrain.harness.config.table import (
 #: Unless the user sets them, a run derives these settings from the system's failover and restart times
 #: (`harness.subjects.fitting`).
 FITTED = ("time_limit_s", "fault_interval_s", "ops_per_key", "op_timeout_ms", "liveness_bound_s")
-#: The settings that the help lists first.
-COMMON = ("system", "cluster", "nodes", "workload", "faults", "time_limit_s", "rate_hz", "seed")
 
 
 def add_run_flags(parser: argparse.ArgumentParser, *, hidden: Collection[str] = ()) -> None:
@@ -48,9 +46,7 @@ def add_run_flags(parser: argparse.ArgumentParser, *, hidden: Collection[str] = 
         metavar="FILE",
         help="read settings from this TOML file; command-line options override the file",
     )
-    groups = {"common options": [SETTINGS[name] for name in COMMON]}
-    groups |= {title: [row for row in rows if row.name not in COMMON] for title, rows in GROUPS.items()}
-    for title, rows in groups.items():
+    for title, rows in GROUPS.items():
         group = parser.add_argument_group(title)
         for row in rows:
             if row.scope != "scenario":

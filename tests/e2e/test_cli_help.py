@@ -1,6 +1,8 @@
 """The command line's help, lists, durations, suggestions and shell completion."""
 
+import argparse
 import json
+import math
 import os
 import re
 import subprocess
@@ -11,8 +13,45 @@ import pytest
 
 from splitbrain.harness import systems
 from splitbrain.harness.cli import parser
-from splitbrain.harness.commands import COMMANDS, GROUPS, HIDDEN
+from splitbrain.harness.commands import COMMANDS, COMMON_OPTIONS, GROUPS, HIDDEN
+from splitbrain.harness.commands.faults import FAMILIES
 from splitbrain.nemesis.plan.kinds import KINDS
+from tests.support.reference.catalogues import subcommands
+
+ROOT = Path(__file__).parents[2]
+
+
+def parsers(command):
+    yield command
+    for subcommand in subcommands(command).values():
+        yield from parsers(subcommand)
+
+
+def listed(result):
+    assert result.returncode == 0
+    return re.findall(r"^  (\S+) +\S", result.stdout, re.MULTILINE)
+
+
+def test_every_short_help_fits_a_screen_and_every_long_help_is_complete(monkeypatch, capsys):
+    monkeypatch.setenv("COLUMNS", "80")
+
+    def printed(command, flag):
+        with pytest.raises(SystemExit, match="0"):
+            command.parse_args([flag])
+        return capsys.readouterr().out
+
+    shortened = set()
+    for command in parsers(parser()):
+        short, complete = printed(command, "-h"), printed(command, "--help")
+        assert sum(math.ceil(len(line) / 80) or 1 for line in short.splitlines()) <= 50, command.prog
+        visible = [action for action in command._actions if action.help != argparse.SUPPRESS]
+        assert {flag for action in visible for flag in action.option_strings} <= set(
+            re.findall(r"-[\w-]+", complete)
+        )
+        if short != complete:
+            shortened.add(command.prog.removeprefix("splitbrain "))
+            assert f"`{command.prog} --help` lists all options" in short
+    assert shortened == set(COMMON_OPTIONS)
 
 
 def test_each_command_is_listed_once_in_a_group_within_80_columns(cli):
@@ -62,6 +101,7 @@ def test_a_duration_takes_a_unit_and_a_bare_number_keeps_its_own(words, name, va
         ("run --workload bnk", "did you mean 'bank'?"),
         ("run --system postgres", "did you mean 'postgresql'?"),
         ("doctor --fault kil", "did you mean 'kill'?"),
+        ("faults partion", "did you mean 'partition'? See `splitbrain faults`"),
         ("docs modles", "did you mean 'models'? See `splitbrain docs`"),
         ("docs ../README", "unknown page"),
         ("run --system-option x", "`splitbrain docs raft-options` prints that page"),
@@ -75,12 +115,28 @@ def test_a_mistake_gets_a_short_message(cli, words, message):
     assert len(error) < 200
 
 
-@pytest.mark.parametrize(("command", "names"), [("faults", list(KINDS)), ("systems", list(systems.names()))])
+@pytest.mark.parametrize(
+    ("command", "names"), [("faults", list(FAMILIES)), ("systems", list(systems.names()))]
+)
 def test_a_list_describes_every_name_even_on_a_narrow_terminal(cli, monkeypatch, command, names):
     monkeypatch.setenv("COLUMNS", "20")
-    result = cli(command)
-    assert result.returncode == 0
-    assert sorted(re.findall(r"^  (\S+) +\S", result.stdout, re.MULTILINE)) == sorted(names)
+    assert sorted(listed(cli(command))) == sorted(names)
+
+
+def test_each_kind_of_fault_is_in_one_family(cli):
+    kinds = {family: listed(cli("faults", family)) for family in FAMILIES}
+    assert sorted(name for names in kinds.values() for name in names) == sorted(KINDS)
+    assert (
+        kinds["power-loss"]
+        == ["power-loss", "torn-write", "lying-disk"]
+        == listed(cli("faults", "torn-write"))
+    )
+    rows = json.loads(cli("faults", "kill", "--json").stdout)
+    assert [(row["family"], row["name"]) for row in rows] == [("kill", name) for name in kinds["kill"]]
+
+
+@pytest.mark.parametrize(("command", "names"), [("faults", list(KINDS)), ("systems", list(systems.names()))])
+def test_a_json_list_has_every_name(cli, command, names):
     result = cli(command, "--json")
     assert result.returncode == 0
     assert [row["name"] for row in json.loads(result.stdout) if row["summary"]] == names
@@ -117,7 +173,7 @@ def test_verify_does_not_offer_the_simulator(cli):
 
 
 def test_the_help_of_run_begins_with_examples_and_the_common_options(cli):
-    start, _, rest = cli("run", "--help").stdout.partition("\ncommon options:\n")
+    start, _, rest = cli("run", "-h").stdout.partition("\ncommon options:\n")
     examples = re.findall(r"^  splitbrain (run .*)", start, re.MULTILINE)
     assert len([parser(["run"]).parse_args(example.split()) for example in examples]) == 3
     assert rest.startswith("  --system ")
@@ -125,8 +181,13 @@ def test_the_help_of_run_begins_with_examples_and_the_common_options(cli):
 
 @pytest.mark.parametrize("name", ["nightly", "nightly.md", "docs/nightly.md#suites"])
 def test_docs_prints_a_page_as_it_is_cited(cli, name):
-    assert cli("docs", name).stdout == (Path(__file__).parents[2] / "docs/nightly.md").read_text()
+    assert cli("docs", name).stdout == (ROOT / "docs/nightly.md").read_text()
 
 
-def test_docs_lists_the_pages_with_their_titles(cli):
-    assert re.search(r"^  install +Installation$", cli("docs").stdout, re.MULTILINE)
+def test_docs_lists_every_page_in_the_groups_of_the_readme(cli):
+    result = cli("docs")
+    assert re.search(r"^  install +Installation$", result.stdout, re.MULTILINE)
+    assert sorted(listed(result)) == sorted(page.stem for page in ROOT.glob("docs/*.md"))
+    table = (ROOT / "README.md").read_text().partition("| | pages |")[2]
+    in_readme = re.findall(r"^\| (\w.*?) \||docs/([\w-]+)\.md", table, re.MULTILINE)
+    assert re.findall(r"^(\w.*):$|^  (\S+)", result.stdout, re.MULTILINE) == in_readme
