@@ -7,6 +7,7 @@ import re
 import shutil
 import subprocess
 from pathlib import Path
+from typing import NamedTuple
 
 from tests.support import mydb
 from tests.support.dask_cluster import dask_cluster
@@ -17,7 +18,7 @@ PAGES = (
     *(
         f"docs/{name}.md"
         for name in (
-            "tutorial", "first-system", "maelstrom", "history-format", "nightly", "sweeps", "shrinking", "own-workload",
+            "first-system", "maelstrom", "history-format", "nightly", "sweeps", "shrinking", "own-workload",
             "own-model", "own-system", "docker", "workloads", "transactions", "nemesis", "fault-plans", "store",
             "simulator", "raft-options", "convert",
         )
@@ -52,6 +53,43 @@ def commands(page):
     text = re.sub(r"\\\n\s*", "", (ROOT / page).read_text())
     # `confirm` needs a saved failure; tests/e2e/test_red_to_green.py runs it.
     return re.findall(r"^(?:\$ |    )((?:splitbrain|pytest) (?!confirm).*?)(?: +#.*)?$", text, re.MULTILINE)
+
+
+class Transcript(NamedTuple):
+    """A command of a page, and the lines that are shown below it. `...` stands for omitted lines or words."""
+
+    command: str
+    lines: list[str]
+
+    def assert_matches(self, output, *, any_numbers=False):
+        """Compare without indentation and timestamps. With `any_numbers`, the result holds for every seed."""
+
+        def normalize(line):
+            line = re.sub(r"\d{8}T\d{6}|(?<=simulated in )[\d.]+", "#", line)
+            if any_numbers:  # also a read's null, and the plural of what is counted
+                line = re.sub(r"(?<=# fault)s|(?<=# attempt)s", "", re.sub(r"\d+(\.\d+)?|null", "#", line))
+            return " ".join(line.split())
+
+        pattern = "".join(
+            r"(?:.*\n)*?"
+            if line == "..."
+            else ".*".join(map(re.escape, normalize(line).split("..."))) + r"\n"
+            for line in self.lines
+        )
+        printed = "".join(f"{normalize(line)}\n" for line in output.splitlines())
+        assert re.fullmatch(pattern, printed), f"`{self.command}` prints:\n{output}"
+
+
+def transcripts(page):
+    """Return the commands of the page's `console` blocks that show their output."""
+    parts = (
+        part for block in blocks(page, "console") for part in re.split(r"^\$ ", block, flags=re.MULTILINE)[1:]
+    )
+    found = (
+        Transcript(command.partition(" #")[0].strip(), lines)
+        for command, *lines in map(str.splitlines, parts)
+    )
+    return [transcript for transcript in found if transcript.lines]
 
 
 def files(page):

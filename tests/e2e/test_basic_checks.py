@@ -1,4 +1,7 @@
-"""The basic checks on the example tinyraft, whose switches are the mistakes that they are meant for."""
+"""The basic checks on the example tinyraft, whose switches are the mistakes that they are meant for.
+
+test_tutorial.py has the mistake `leader-read`, and a night of the correct server.
+"""
 
 import json
 from pathlib import Path
@@ -25,7 +28,6 @@ def statuses(summary):
 @pytest.mark.parametrize(
     ("bug", "check", "signature"),
     [
-        ("leader-read", "isolated-leader", "linearizable: stale read"),
         pytest.param("early-ack", "isolated-leader", "linearizable", marks=pytest.mark.long),
         pytest.param("self-twice", "isolated-leader", "linearizable", marks=pytest.mark.long),
         ("ack-by-index", "pending-writes", "linearizable"),
@@ -42,6 +44,7 @@ def test_a_mistake_fails_its_check(tmp_path, bug, check, signature):
     assert result.signature.startswith(signature)
 
 
+@pytest.mark.long
 def test_the_correct_server_passes_and_a_resumed_sweep_keeps_the_checklist(cli, tmp_path):
     done = cli(*SWEEP, "--time-limit", 6, cwd=tmp_path)
     summary = done.json

@@ -46,22 +46,3 @@ def test_a_run_ends_as_shown(cli, monkeypatch, tmp_path):
     assert result.returncode == 0
     shown = [re.sub(VARYING, "", line) for line in shown_after("`make run` ends like this")]
     assert [re.sub(VARYING, "", line) for line in result.stdout.splitlines()][-len(shown) :] == shown
-
-
-@pytest.mark.long
-def test_the_tutorial_shows_what_is_printed(cli, monkeypatch, tmp_path, limit_shrinking):
-    """Each line of its output; columns may be wider."""
-    limit_shrinking(attempts=20_000)
-    monkeypatch.chdir(tmp_path)
-    page = (ROOT / "docs" / "tutorial.md").read_text()
-    commands = re.findall(r"^\$ splitbrain (.*)$", page, re.MULTILINE)
-    output = "".join(cli(*command.split()).stdout for command in commands)
-    printed = {" ".join(re.sub(VARYING, "", line).split()) for line in output.splitlines()}
-    shown = [
-        line
-        for block in re.findall(r"```text\n(.*?)```", page, re.DOTALL)
-        for line in block.splitlines()
-        if line
-    ]
-    assert len(shown) > 15
-    assert [line for line in shown if " ".join(re.sub(VARYING, "", line).split()) not in printed] == []
