@@ -26,7 +26,7 @@ PAGES = (
 )  # fmt: skip
 #: The extra or the package that a page tells its reader to install.
 INSTALLS = {
-    "README.md": "pyturso==0.8.4",
+    "README.md": "pysyncobj==0.3.17",
     "docs/sweeps.md": "{wheel}[dask]",
     "docs/simulator.md": "pytest",
 }
@@ -39,7 +39,7 @@ SHORTER = {
     "--test-count": "--test-count 1 --time-limit 20",
 }
 #: The commands that end with exit code 1; all others must end with 0.
-INVALID = re.compile(r"--bug |examples/stores/|splitbrain (replay|shrink) |\./broadcast\.py|etcd\.log")
+INVALID = re.compile(r"--bug |pysyncobj|splitbrain (replay|shrink) |\./broadcast\.py|etcd\.log")
 TRANSACTION = "{{:process 0, :type :{}, :f :txn, :value [[:append 1 1]]}}\n"
 STALE_READ = (("write", 1, 1), ("write", 2, 2), ("read", "nil", 1))
 
@@ -65,7 +65,7 @@ class Transcript(NamedTuple):
         """Compare without indentation and timestamps. With `any_numbers`, the result holds for every seed."""
 
         def normalize(line):
-            line = re.sub(r"\d{8}T\d{6}|(?<=simulated in )[\d.]+", "#", line)
+            line = re.sub(r"\d{8}T\d{6}", "#", line)
             if any_numbers:  # also a read's null, and the plural of what is counted
                 line = re.sub(r"(?<=# fault)s|(?<=# attempt)s", "", re.sub(r"\d+(\.\d+)?|null", "#", line))
             return " ".join(line.split())
@@ -175,7 +175,6 @@ def run_commands(page, cwd, scripts, placeholders):
         (cwd / name).write_text(text)
         (cwd / name).chmod(0o755)
     examples = shutil.copytree(ROOT / "examples/maelstrom", cwd / "examples")
-    shutil.copytree(ROOT / "examples/stores", examples / "stores")
     environment = os.environ | {"PATH": f"{scripts}{os.pathsep}{os.environ['PATH']}"}
     (cwd / "store").mkdir()
     wrong = []
@@ -183,7 +182,7 @@ def run_commands(page, cwd, scripts, placeholders):
         (cwd / "node").unlink(missing_ok=True)
         (cwd / "node").symlink_to(examples / ("lin_kv.py" if "lin-kv" in command else "broadcast.py"))
         shorter = next((options for words, options in SHORTER.items() if words in command), "")
-        line = f"{command} {shorter}"
+        line = re.sub(r"store/\d{8}T\S+", "latest", f"{command} {shorter}")
         for placeholder, value in placeholders.items():
             line = line.replace(placeholder, value)
         done = subprocess.run(

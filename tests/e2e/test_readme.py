@@ -9,18 +9,11 @@ import pytest
 
 from splitbrain.checkers.transactions.isolation import MODELS
 from splitbrain.harness.workloads import WORKLOADS
+from tests import manual
 
 ROOT = Path(__file__).parents[2]
 README = (ROOT / "README.md").read_text()
 NUMBERS = {22: "twenty-two"}
-#: How long it took, when that was, and which algorithm decided: that depends on what is compiled on this machine.
-VARYING = r" in [\d.]+ s$|\d{8}T\d{6}|(?<= keys), [\w+-]+$"
-
-
-def shown_after(words: str) -> list[str]:
-    """The lines of the first block of text after these words."""
-    assert words in README
-    return README.partition(words)[2].partition("```text\n")[2].partition("```")[0].splitlines()
 
 
 def test_how_many_there_are():
@@ -39,10 +32,16 @@ def test_the_headline_figures_are_those_of_the_measurements():
 
 
 @pytest.mark.integration
-def test_a_run_ends_as_shown(cli, monkeypatch, tmp_path):
-    """All but what varies."""
-    monkeypatch.chdir(tmp_path)
-    result = cli("run", "--seed", "1")
-    assert result.returncode == 0
-    shown = [re.sub(VARYING, "", line) for line in shown_after("`make run` ends like this")]
-    assert [re.sub(VARYING, "", line) for line in result.stdout.splitlines()][-len(shown) :] == shown
+def test_the_first_failure_is_as_shown(cli, tmp_path):
+    transcript = manual.transcripts("README.md")[0]
+    result = cli(*transcript.command.split()[1:], cwd=tmp_path)
+    assert result.returncode == 1
+    transcript.assert_matches(result.stdout)
+
+
+def test_a_transcript_must_mark_its_omissions():
+    output = "one\ntwo\nthree and four\n"
+    manual.Transcript("", ["one", "...", "three ..."]).assert_matches(output)
+    for lines in (["one", "three ..."], ["...", "three"], ["...", "two"], ["two", "...", "one", "..."]):
+        with pytest.raises(AssertionError):
+            manual.Transcript("", lines).assert_matches(output)

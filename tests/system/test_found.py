@@ -68,14 +68,30 @@ def test_redis_gives_a_user_the_page_of_another(tmp_path):
 
 
 @pytest.mark.long
-def test_turso_fails_as_the_readme_shows(tmp_path, monkeypatch, host_tracer):
+@pytest.mark.timeout(900)
+def test_pysyncobj_fails_as_the_readme_shows(cli, tmp_path, host_tracer):
+    """The development tools include that version."""
+    sweep, replay = (one for one in manual.transcripts("README.md") if "pysyncobj" in one.command)
+    printed = cli(*sweep.command.split()[1:], cwd=tmp_path).stdout
+    sweep.assert_matches(printed, any_numbers=True)
+    replayed = cli("replay", re.search(r"splitbrain replay (\S+)", printed)[1], cwd=tmp_path).stdout
+    # Which operations surround the stale read depends on the timing.
+    lines = ["..." if "process" in line and "violation" not in line else line for line in replay.lines]
+    replay._replace(lines=lines).assert_matches(replayed, any_numbers=True)
+
+
+@pytest.mark.long
+def test_turso_cannot_be_opened_after_a_crash_in_a_checkpoint(tmp_path, monkeypatch, host_tracer):
     install(tmp_path / "site-packages", "pyturso==0.8.4")
     monkeypatch.setenv("PYTHONPATH", str(tmp_path / "site-packages"))
-    (command,) = (line for line in manual.commands("README.md") if "turso" in line)
+    command = next(line for line in manual.commands("docs/findings.md") if "turso" in line)
     subprocess.run(
         [sys.executable, "-m", *command.split(), "--store", tmp_path / "store"], cwd=ROOT, check=False
     )
-    (shown,) = (block.splitlines() for block in manual.blocks("README.md", "text") if "turso" in block)
+    shown = (
+        "is killed before truncate(test.db-wal)",
+        "WAL has committed frames but logical log header is missing",
+    )
     reports = [file.read_text() for file in tmp_path.glob("store/*/report.txt")]
     assert any(all(line in report for line in shown) for report in reports)
 
