@@ -67,7 +67,7 @@ class Transcript(NamedTuple):
         def normalize(line):
             line = re.sub(r"\d{8}T\d{6}", "#", line)
             if any_numbers:  # also a read's null, and the plural of what is counted
-                line = re.sub(r"(?<=# fault)s|(?<=# attempt)s", "", re.sub(r"\d+(\.\d+)?|null", "#", line))
+                line = re.sub(r"(?<=# fault)s", "", re.sub(r"\d+(\.\d+)?|null", "#", line))
             return " ".join(line.split())
 
         pattern = "".join(

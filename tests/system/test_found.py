@@ -74,7 +74,9 @@ def test_pysyncobj_fails_as_the_readme_shows(cli, tmp_path, host_tracer):
     sweep, replay = (one for one in manual.transcripts("README.md") if "pysyncobj" in one.command)
     printed = cli(*sweep.command.split()[1:], cwd=tmp_path).stdout
     sweep.assert_matches(printed, any_numbers=True)
-    replayed = cli("replay", re.search(r"splitbrain replay (\S+)", printed)[1], cwd=tmp_path).stdout
+    replayed = cli(
+        "replay", re.search(r"a follower that lags.*\n.*stored in (\S+)", printed)[1], cwd=tmp_path
+    ).stdout
     # Which operations surround the stale read depends on the timing.
     lines = ["..." if "process" in line and "violation" not in line else line for line in replay.lines]
     replay._replace(lines=lines).assert_matches(replayed, any_numbers=True)
