@@ -39,7 +39,8 @@ class Etcd(Coordination, Guarded, System):
 
     Attributes:
         serializable: whether any member answers reads from its own state.
-        snapshot_count: the number of entries between two snapshots; 0 for etcd's default.
+        snapshot_count: the number of entries between two snapshots, and from etcd 3.5.14 on also of those kept
+            after one; 0 for etcd's defaults.
     """
 
     port = 2379
@@ -54,6 +55,16 @@ class Etcd(Coordination, Guarded, System):
     serializable = False
     snapshot_count = 0
     option_values: Mapping[str, Sequence[Any]] = {"snapshot_count": (0, 5, 5, 30)}
+
+    @property
+    def environment(self) -> Mapping[str, str]:  # type: ignore[override]
+        """Shorten the log that a leader keeps; by default, only a lag of 5,000 entries makes it send a snapshot.
+
+        Older versions ignore an unknown variable, but would reject the flag.
+        """
+        if not self.snapshot_count:
+            return {}
+        return {"ETCD_EXPERIMENTAL_SNAPSHOT_CATCHUP_ENTRIES": str(self.snapshot_count)}
 
     def start(self, node: Node) -> list[str]:
         members = ",".join(f"{name}=http://{address}:2380" for name, address in node.nodes.items())

@@ -16,6 +16,7 @@ from splitbrain.harness.systems import adapters, by_name
 from splitbrain.harness.systems.adapters.bao_node import Unsealer
 from splitbrain.harness.systems.adapters.http import BadStatus, Http, NotConnected
 from splitbrain.harness.systems.contract import Aborted, Node, Refused
+from splitbrain.harness.systems.options import with_options
 
 HIDDEN = """
 import splitbrain
@@ -173,6 +174,14 @@ def test_nats_digests_leave_out_empty_streams(monkeypatch):
     monkeypatch.setattr(Http, "ask", lambda *_: {"account_details": [{"stream_detail": streams}]})
     node = Node("n1", "127.0.0.1", "/data", {})
     assert adapters.system_at("nats:Durable").digests(node) == {"log 7": "noon"}
+
+
+def test_etcd_keeps_few_entries_only_with_frequent_snapshots():
+    etcd = adapters.system_at("etcd")
+    assert etcd.environment == {}
+    assert with_options(etcd, {"snapshot_count": 5}).environment == {
+        "ETCD_EXPERIMENTAL_SNAPSHOT_CATCHUP_ENTRIES": "5"
+    }
 
 
 SEALED = {"sealed": True}
