@@ -1,7 +1,8 @@
 """dqlite and its fork cowsql: splitbrain sweep --cluster local --system dqlite_demo.py:Dqlite --nodes 3.
 
 The servers are the projects' demo programs. They need Linux AIO, which `virtual` refuses. Unlike a driver, this client
-follows no redirect and repeats no request, so a deposed leader keeps its clients.
+follows no redirect and repeats no request, so a deposed leader keeps its clients. The option
+`snapshot_entries` needs a C compiler.
 """
 
 import contextlib
@@ -18,6 +19,20 @@ VOTER = 0
 END_OF_ROWS = b"\xff" * 8
 # A demo exits with 1 if its first statement meets a lock or an election, so it is started again.
 RETRY = 'while :; do "$@"; status=$?; [ $status = 1 ] || exit $status; sleep 0.5; done'
+# A leader keeps 8,192 entries, more than a follower misses in a fault, and the demos have no flag for that number.
+# This shim passes a lower one to the library's own setter.
+SHIM = """
+#define _GNU_SOURCE
+#include <dlfcn.h>
+
+int {library}_node_start(void *node) {{
+    int (*configure)(void *, unsigned, unsigned) = dlsym(RTLD_NEXT, "{library}_node_set_snapshot_params");
+    int (*start)(void *) = dlsym(RTLD_NEXT, "{library}_node_start");
+    int error = configure(node, {entries}, {entries});
+    return error ? error : start(node);
+}}
+"""
+PRELOAD = 'export LD_PRELOAD="$LD_PRELOAD $PWD/shim.so"; '
 
 
 def word(number):
@@ -77,18 +92,28 @@ class Connection:
 
 
 class Dqlite(splitbrain.System):
-    program = "dqlite-demo"
+    library = "dqlite"
     port = 9001
     node_count = 3  # further nodes would not vote
     failover_s = restart_s = 5  # elections time out after 3 to 6 s
     bypasses_libc = True
     takes_payloads = True
     payload_bytes_max = 2_000  # a row must fit into one response
+    snapshot_entries = 0  # between two snapshots, and kept after one; at least 4, or 0 for the defaults
+    option_values = {"snapshot_entries": [0, 16, 128]}
+
+    def files(self, node):
+        source = SHIM.format(library=self.library, entries=self.snapshot_entries)
+        return {"shim.c": source} if self.snapshot_entries else {}
+
+    def prepare(self, node):
+        return [["cc", "-shared", "-fPIC", "-o", "shim.so", "shim.c"]] if self.snapshot_entries else []
 
     def start(self, node):
         join = [] if node.number == 1 else [f"--join={node.first}:9001"]
         addresses = [f"--api={node.address}:8001", f"--db={node.address}:9001"]
-        return ["sh", "-c", RETRY, "retry", self.program, *addresses, "--dir=db", *join]
+        script = PRELOAD + RETRY if self.snapshot_entries else RETRY
+        return ["sh", "-c", script, "retry", f"{self.library}-demo", *addresses, "--dir=db", *join]
 
     def form(self, node):
         with contextlib.closing(Connection(node.address, 5)) as db:
@@ -122,4 +147,4 @@ class Dqlite(splitbrain.System):
 
 
 class Cowsql(Dqlite):
-    program = "cowsql-demo"
+    library = "cowsql"
