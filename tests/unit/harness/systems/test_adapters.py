@@ -3,6 +3,7 @@
 import contextlib
 import importlib
 import os
+import re
 import subprocess
 import sys
 from unittest import mock
@@ -174,6 +175,19 @@ def test_nats_digests_leave_out_empty_streams(monkeypatch):
     monkeypatch.setattr(Http, "ask", lambda *_: {"account_details": [{"stream_detail": streams}]})
     node = Node("n1", "127.0.0.1", "/data", {})
     assert adapters.system_at("nats:Durable").digests(node) == {"log 7": "noon"}
+
+
+@pytest.mark.parametrize(
+    ("line", "is_transfer"),
+    [
+        ("[INF] Catchup for stream '$G > log' complete (took 537ms)", True),
+        ("[WRN] Catchup for stream '$G > log' stalled", False),
+        ("[DBG] Installing snapshot of 42 bytes [2:17]", False),  # the server's own
+    ],
+)
+def test_nats_snapshot_transfer_is_a_completed_catchup(line, is_transfer):
+    patterns = adapters.system_at("nats").snapshot_patterns
+    assert any(re.search(pattern, line) for pattern in patterns) == is_transfer
 
 
 def test_etcd_keeps_few_entries_only_with_frequent_snapshots():
