@@ -7,7 +7,7 @@ control of the latter, put the jars of Debian's libzookeeper-java 3.9.6 into DIR
 The rows with power losses need the extra `fuse`, and those of raftkv a C compiler.
 
 The hunt needs programs of Debian's unstable suite: etcd and nats-server in DIR/newest, and the demos of go-dqlite and
-go-cowsql on the PATH.
+go-cowsql on the PATH; their adapters need a C compiler.
 """
 
 from __future__ import annotations
