@@ -57,11 +57,18 @@ _INLINED = {
         "_put",
     ),
 }
-_FLAGS = () if os.name == "nt" else ("-O2", "-fno-inline-functions", "-g0", "-fwrapv", "-w")
-#: This shortens gcc's parsing. Other compilers reject it.
-_GCC_FLAGS = () if os.name == "nt" else ("-ftrack-macro-expansion=0",)
-#: Replacements in the generated C, which halve its machine code. The result is the same if one does not apply.
+#: With -O2, gcc takes half as long again, and checks are hardly faster.
+_FLAGS = () if os.name == "nt" else ("-O1", "-g0", "-fwrapv", "-Wno-all", "-w")
+#: Other compilers reject these.
+_GCC_FLAGS = (
+    "-finline-small-functions",
+    "-ftrack-macro-expansion=0",  # parses faster
+    '-DCYTHON_SMALL_CODE=__attribute__((optimize("O0")))',  # Cython's mark for code that rarely runs
+)
+#: Replacements in the generated C, which halve the time to compile it. It also works if one does not apply.
 _C_REPLACEMENTS = {
+    # The wrappers through which Python calls the kernels are half of the code, and have no loops.
+    r"\nstatic (?=(PyObject \*|int )__pyx_(pw|setprop|tp)_)": "\nstatic CYTHON_SMALL_CODE ",
     # Cython's helpers convert arguments and count references. Inlining them everywhere gains nothing.
     r"static CYTHON_INLINE (?![^(\n]*__pyx_f_)": "static CYTHON_UNUSED ",
     # Without line numbers, which refer to a temporary file, a function needs only one path for errors.
