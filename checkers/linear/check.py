@@ -7,8 +7,8 @@ algorithms run from the cheapest to the most general, and each passes the keys t
     intervals     register reads that are impossible by themselves (`checkers.linear.intervals`)
     containers    queues, stacks, sets and lists with unique values (`checkers.linear.containers`)
     revisions     registers whose responses carry revision numbers (`checkers.linear.revisions`)
-    counts        counters that return a value twice (`checkers.linear.column_shortcuts`)
     quick search  a short compiled search (`checkers.linear.easy_keys`)
+    counts        counters that lose updates or go backwards (`checkers.linear.column_shortcuts`)
     search        the general search, interpreted or compiled (`checkers.linear.search`)
 
 Cost is counted in *configurations* (also called steps), the nodes of a search. The `Budget` limits the whole check,
@@ -64,7 +64,7 @@ from splitbrain.checkers.verdict import Verdict
 from splitbrain.checkers.verdict.words import counted
 
 if TYPE_CHECKING:
-    from splitbrain.checkers.linear import containers, revisions
+    from splitbrain.checkers.linear import column_shortcuts, containers, revisions
     from splitbrain.checkers.linear.explain import Explanation
 
 #: The step limit of the interpreted search, before the model's states are tabulated for the compiled one.
@@ -125,8 +125,7 @@ class Check:
         self.stale: dict[Hashable, Stale] = {}
         self.container_results: dict[Hashable, containers.Found] = {}
         self.misordered: dict[Hashable, revisions.Found] = {}
-        #: For each counter that returned a value twice, the rows of those additions.
-        self.repeated: dict[Hashable, tuple[int, int]] = {}
+        self.miscounts: dict[Hashable, column_shortcuts.Miscount] = {}
         #: For each key that the graph checker refuted, the operation whose completion it could not pass.
         self.blocked: dict[Hashable, Operation] = {}
         #: For a key that was refuted even by a more lenient model (see `_by_sizes`), that model.
@@ -213,7 +212,7 @@ class Check:
         elif self.algorithm == "graph":
             self._by_graph(remaining)
         else:
-            self.search_all(self._by_quick_search(self._by_counts(remaining)) if is_auto else remaining)
+            self.search_all(self._by_counts(self._by_quick_search(remaining)) if is_auto else remaining)
 
     def _decide_by_revision_columns(self) -> bool:
         """Decide all keys if the model and the history have those. No other algorithm on columns knows revisions."""
@@ -231,17 +230,17 @@ class Check:
         return True
 
     def _by_counts(self, keys: list[Hashable]) -> list[Hashable]:
-        """Refute the long keys of counters that return a value twice, and return the others."""
-        if self.columns is None or not isinstance(self.model, Counter) or self.model.returns_new is None:
+        """Refute long keys of counters, or explain those that have failed; return the keys that remain."""
+        if self.columns is None or not isinstance(self.model, Counter) or not (keys or self.failing):
             return keys
-        from splitbrain.checkers.linear.column_shortcuts import repeated_count  # noqa: PLC0415  (rule 2)
+        from splitbrain.checkers.linear.column_shortcuts import miscount  # noqa: PLC0415  (rule 2)
 
-        for key in keys:
+        for key in [*self.failing, *keys]:
             is_long = self.columns.size(key) > SHORT_HISTORY_MAX
-            if is_long and (rows := repeated_count(self.columns, key, returns_new=self.model.returns_new)):
+            if is_long and (found := miscount(self.columns, key, returns_new=bool(self.model.returns_new))):
                 self.algorithms.setdefault("counts")
-                self.failing[key], self.repeated[key] = None, rows
-        return [key for key in keys if key not in self.repeated]
+                self.failing[key], self.miscounts[key] = None, found
+        return [key for key in keys if key not in self.miscounts]
 
     def search_all(self, keys: Iterable[Hashable]) -> None:
         """Give each key a short search, then the undecided ones a full search, unless a key has already failed."""
@@ -573,8 +572,8 @@ class Check:
                 return self._explain_blocked(key)
             if key in self.misordered:
                 return self._explain_revisions(key)
-            if key in self.repeated:
-                return self._explain_repeated(key)
+            if key in self.miscounts:
+                return self._explain_miscount(key)
             if key in self.stale:
                 return self._explain_stale(key)
             if key in self.container_results:
@@ -697,18 +696,16 @@ class Check:
         shown_values = values if any(operation.f == "read" for operation in part) else ()
         return explain_part(part, self.model, key, len(operations), values=shown_values, recorded=operations)
 
-    def _explain_repeated(self, key: Hashable) -> Explanation:
+    def _explain_miscount(self, key: Hashable) -> Explanation:
         from splitbrain.checkers.linear.explain import explain_with_reason  # noqa: PLC0415  (rule 2)
 
         assert self.columns is not None, "found in columns"
-        part = self._operations_at(array("q", self.repeated[key]))
-        first, second = sorted(part, key=lambda operation: operation.ret or 0)
-        why = (
-            f"[{first.invoke_index}] and [{second.invoke_index}] both returned {show(first.result)}, although every "
-            "update moves the counter in the same direction"
-        )
+        *rows, reason = self.miscounts[key]
+        part = self._operations_at(array("q", sorted(rows)))
+        earlier, later = sorted(part, key=lambda operation: operation.ret or 0)
+        why = reason.format(earlier=earlier.invoke_index, later=later.invoke_index, result=show(later.result))
         explanation = explain_with_reason(part, self.model, key, self.columns.size(key), [why], summary=why)
-        return replace(explanation, failing_index=second.invoke_index)
+        return replace(explanation, failing_index=later.invoke_index)
 
     def _explain_revisions(self, key: Hashable) -> Explanation:
         from splitbrain.checkers.linear.explain import explain_with_reason  # noqa: PLC0415  (rule 2)

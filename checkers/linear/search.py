@@ -53,6 +53,7 @@ Theory of operation
 
 from __future__ import annotations
 
+import operator
 from collections import deque
 from collections.abc import Hashable, Sequence
 from dataclasses import dataclass, field, replace
@@ -67,6 +68,8 @@ _FIRST_TURN_STEPS = 2_000
 EASY_PER_OPERATION = 16
 #: Larger groups of configurations skip the quadratic comparison in `_undominated`.
 _DOMINANCE_GROUP_MAX = 48
+#: So many comparisons within an antichain take as long as one configuration, and count as one.
+_COMPARISONS_PER_CONFIGURATION = 16
 #: The limits on `Outcome.frontier` and `Outcome.recent`.
 _FRONTIER_MAX = 64
 _RECENT_LEVELS = 256
@@ -139,7 +142,7 @@ class Searcher:
     def expand(self, configs: Sequence[Config], level: int) -> list[Config]:
         """Return the configurations at the next level that follow from these configurations."""
         bit = self.levels.bit[self.levels.rets[level]]
-        passed = _Antichain()
+        passed = _Antichain(self.meter)
         self._explore(configs, level, bit, passed)
         return passed.configs()
 
@@ -147,7 +150,7 @@ class Searcher:
         """Return one configuration for each state that is reachable at this level, in the order of discovery."""
         bit = self.levels.bit[self.levels.rets[level]]
         by_state: dict[int, Config] = {}
-        for config in self._explore(configs, level, bit, _Antichain()):
+        for config in self._explore(configs, level, bit, _Antichain(self.meter)):
             by_state.setdefault(config.state, config)
         return list(by_state.values())
 
@@ -158,7 +161,7 @@ class Searcher:
         was already optional when the level began.
         """
         returning = self.levels.rets[level]
-        visited = _Antichain()
+        visited = _Antichain(self.meter)
         # Each item: a configuration, whether it is one of `configs`, and whether it ends in an unobserved overwrite.
         work: list[tuple[Config, bool, bool]] = []
         for config in configs:
@@ -345,7 +348,7 @@ class Searcher:
         level_count = len(self.levels.rets)
         # For each level on the current path, the configurations that are still to be tried, the best one last.
         stack: list[list[Config]] = [[self.start]]
-        visited: list[_Antichain] = [_Antichain() for _ in range(level_count + 1)]
+        visited: list[_Antichain] = [_Antichain(self.meter) for _ in range(level_count + 1)]
         next_observer_kinds = self._next_observers()
         deepest, frontier = 0, [self.start]
         self.held = 0
@@ -444,7 +447,8 @@ def search(problem: Problem, meter: Meter, orders: Sequence[str] = ("dfs", "bfs"
 class _Antichain:
     """A set of configurations in which none dominates another with equal state and masks (R6)."""
 
-    def __init__(self) -> None:
+    def __init__(self, meter: Meter) -> None:
+        self._meter = meter
         self._by_state_and_masks: dict[tuple[int, int, int], list[Config]] = {}
 
     def add(self, config: Config) -> bool:
@@ -455,6 +459,8 @@ class _Antichain:
             self._by_state_and_masks[state_and_masks] = [config]
             return True
         infos = config.infos
+        if len(others) >= _COMPARISONS_PER_CONFIGURATION:
+            self._meter.count(len(others) // _COMPARISONS_PER_CONFIGURATION)
         if not infos or any(_at_most(other.infos, infos) for other in others):
             return False
         others[:] = [other for other in others if not _at_most(infos, other.infos)]
@@ -470,7 +476,7 @@ def _states(configs: Sequence[Config]) -> tuple[int, ...]:
 
 
 def _at_most(one: tuple[int, ...], other: tuple[int, ...]) -> bool:
-    return all(a <= b for a, b in zip(one, other, strict=True))
+    return all(map(operator.le, one, other))
 
 
 def _without(config: Config, bit: int) -> Config:

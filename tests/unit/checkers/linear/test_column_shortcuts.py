@@ -62,7 +62,7 @@ def test_revisions():
 
 def counter_events(rng, *, returns_new):
     count, total = rng.randint(2, 7), 0
-    amounts = rng.choice(((1,), (1, 2), (-1, 0, 1, 2)))
+    amounts = rng.choice(((1,), (1, 2), (-1, -2), (-1, 0, 1, 2)))
     for n in range(count):
         f = rng.choice(("add", "add", "add", "read", "subtract" if 0 in amounts else "add"))
         amount = None if f == "read" or rng.random() < 0.1 else rng.choice(amounts)
@@ -70,18 +70,21 @@ def counter_events(rng, *, returns_new):
         old, is_lost = total, rng.random() < 0.15
         if f != "read" and not (is_lost and rng.random() < 0.5):
             total += (1 if amount is None else amount) * (1 if f == "add" else -1)
-        result = (total if returns_new else old) - (rng.random() < 0.15)
+        result = (total if returns_new else old) + (rng.random() < 0.2) * rng.choice((-1, -1, 1))
         if not is_lost:
             yield n + rng.random() * 2, n, "ok", f, None if rng.random() < 0.05 else result, None, None
 
 
-@pytest.mark.parametrize("name", ["add-and-get", "get-and-add"])
+@pytest.mark.parametrize("name", ["counter", "add-and-get", "get-and-add"])
 def test_counters(name):
     model, seen = model_by_name(name), Counter()
+    reasons = ["is behind", "add up to", *["both returned"] * (name != "counter")]
     for seed in range(1_000):
         history = on_columns(counter_events(random.Random(seed), returns_new=model.returns_new))
         verdict = check_linearizable(history, model)
         assert verdict.valid == ("valid" if is_linearizable(history.operations, model) else "invalid"), seed
         if from_events(history, model) is not None:
-            seen[verdict.valid, verdict.algorithm == "counts"] += 1
-    assert min(seen["valid", False], seen["invalid", False], seen["invalid", True]) > 30
+            seen[verdict.valid] += 1
+            seen.update(reason for reason in reasons if reason in "".join(verdict.evidence))
+    assert min(seen["valid"], seen["invalid"]) > 50
+    assert all(seen[reason] > 3 for reason in reasons), seen
