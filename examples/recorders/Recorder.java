@@ -53,7 +53,7 @@ public final class Recorder implements Closeable {
      * Creates a history for a model such as "kv".
      *
      * @param isDefinite whether an exception guarantees that the operation can never take effect
-     * @param fields what results and errors mean, such as "ignore=results"
+     * @param fields what results and errors mean, such as "assume=irrelevant-results"
      */
     public Recorder(String path, String model, Predicate<Throwable> isDefinite, String... fields) throws IOException {
         this.file = new FileOutputStream(path);

@@ -53,7 +53,7 @@ type event struct {
 	Error   string `json:"error,omitempty"`
 }
 
-// NewRecorder creates a history for a model such as "kv". Fields such as "ignore=results" go into its header.
+// NewRecorder creates a history for a model such as "kv". Fields such as "assume=irrelevant-results" go into its header.
 func NewRecorder(path, model string, fields ...string) (*Recorder, error) {
 	file, err := os.Create(path)
 	if err != nil {
