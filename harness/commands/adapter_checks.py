@@ -402,7 +402,9 @@ class Verifier:
         nodes, keys = await self._leader_first(), (self._new_key(), self._new_key())
         client = await self._open(nodes, probe.workload)
         for number, key in enumerate(keys, start=1):
-            await self._retry(client, *_on_key(probe.write(number), key))
+            written = await self._retry(client, *_on_key(probe.write(number), key))
+            if written.type != "ok":
+                return Finding(what, "unknown", f"a write after a pause ended with {_describe(written)}")
             await self._read_written(client, probe, key, number)
         async with self._all_paused():
             await self._perform(client, *_on_key(probe.read, keys[0]))
