@@ -67,6 +67,7 @@ class LevelSearch:
     _stack_end: Ints
     _next_observer: Ints  # by level, the kind of the next returning operation that is not an overwrite
     _recent: Ints  # breadth-first: pairs of a level and a state
+    _unused_until: Ints  # as `SearchTask.info_operation`: the last level at which it was the next of its kind
     _trail_before: Vector  # for each trail entry, the previous entry
     _trail_choice: Vector  # for each trail entry, level * number of operations + the linearized operation
     _last_choice: int  # after a success, the trail entry at which the linearization ends
@@ -107,6 +108,7 @@ class LevelSearch:
         kinds = len(task.effect)
         self._best, self._best_mark, self._observer_mark = full(2 * kinds, -1), full(kinds, 0), full(kinds, 0)
         self._recent = full(2 * RECENT_LEVELS * RECENT_STATES, -1)
+        self._unused_until = full(len(task.info_operation), -1)
         self._current.prepare(self._current, -1)  # the initial state is 0
         self._current.size = 1
         if is_depth_first:
@@ -165,6 +167,26 @@ class LevelSearch:
                 pairs.append(state)
         return pairs.column()
 
+    def unused_until(self) -> Column:
+        """For each of `SearchTask.info_operation`, return the last level that was reached without it, or -1."""
+        task: SearchTask = self._task
+        for row in range(self._other.size if self._is_depth_first else 0):
+            at = row * self._other.stride
+            self._note_unused(self._other.rows, at, self._other.rows.items[at] // task.states)
+        levels: Vector = Vector()
+        for n in range(len(task.info_kind)):
+            level = -1
+            for position in range(task.info_start[n], task.info_start[n + 1]):
+                level = max(level, self._unused_until[position])
+                levels.append(level)
+        return levels.column()
+
+    def _note_unused(self, rows: Vector, at: int, level: int) -> None:
+        for n in range(len(self._task.info_kind)):
+            position = self._first_unused(rows, at, n)
+            if position >= 0:
+                self._unused_until[position] = max(level, self._unused_until[position])
+
     # -- the two orders ------------------------------------------------------------------------------------------
 
     def _breadth_first(self, configurations_max: int, levels: int) -> int:
@@ -191,6 +213,7 @@ class LevelSearch:
         """Store the first few distinct states of this level in `_recent`, which is a ring buffer of levels."""
         base, count = 2 * (self._level % RECENT_LEVELS) * RECENT_STATES, 0
         for row in range(self._current.size):
+            self._note_unused(self._current.rows, row * self._current.stride, self._level)
             state, n = self._current.rows.items[row * self._current.stride], 0
             while n < count and self._recent[base + 2 * n + 1] != state:
                 n += 1
@@ -333,13 +356,19 @@ class LevelSearch:
                     is_observed = True
         return is_observed
 
+    def _first_unused(self, rows: Vector, at: int, n: int) -> int:
+        """Return the position in `info_operation` of the n-th kind's first operation that is not linearized, or -1."""
+        count = (rows.items[at + self._task.core + (n >> 2)] >> (COUNT_BITS * (n & 3))) & COUNT_MAX
+        position = self._task.info_start[n] + count
+        return position if position < self._task.info_start[n + 1] else -1
+
     def _next_indeterminate(self, at: int, n: int) -> int:
         """Return the first operation of the n-th indeterminate kind that is invoked and not linearized, or -1."""
         task: SearchTask = self._task
-        count = (self._nodes.rows.items[at + task.core + (n >> 2)] >> (COUNT_BITS * (n & 3))) & COUNT_MAX
-        if task.info_start[n] + count == task.info_start[n + 1]:
+        position = self._first_unused(self._nodes.rows, at, n)
+        if position < 0:
             return -1
-        x = task.info_operation[task.info_start[n] + count]
+        x = task.info_operation[position]
         return x if task.call[x] < task.ret[task.returning[self._level]] else -1
 
     def _find_candidates(self, at: int) -> None:

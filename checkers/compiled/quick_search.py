@@ -55,10 +55,12 @@ class QuickSearch:
     Attributes:
         order: the linearizations of all keys that have one, concatenated.
         configurations: the number of configurations that the last key took.
+        reached: the time of the latest return that the last key's search reached; -1 if it did not start.
     """
 
     order: Vector
     configurations: int
+    reached: int
     # All keys, as in `checkers.compiled.pairing.OperationColumns`.
     _all_form: Ints
     _all_a: Ints
@@ -127,7 +129,7 @@ class QuickSearch:
 
     def decide(self, operations: Ints, initial: int, limit: int) -> int:
         """Search the key that has these operations, with at most `limit` configurations."""
-        self.configurations = 0
+        self.configurations, self.reached = 0, -1
         self._keeps_all = len(self._is_read_or_expected) == 0 or self._mark_values(operations, initial)
         order_size_before = self.order.size
         if len(operations) > self._segment_length and self._order_segments(operations, initial, limit):
@@ -334,6 +336,7 @@ class QuickSearch:
             if self._level == self._level_count:
                 self._push()
                 return LINEARIZABLE
+            self.reached = max(self.reached, self._ret[self._returning[self._level]])
             if not (self._has_strings and self._state == DEAD and self._has_failed()) and self._is_new():
                 if self.configurations == limit:
                     return UNDECIDED

@@ -8,6 +8,7 @@ algorithms run from the cheapest to the most general, and each passes the keys t
     containers    queues, stacks, sets and lists with unique values (`checkers.linear.containers`)
     revisions     registers whose responses carry revision numbers (`checkers.linear.revisions`)
     quick search  a short compiled search (`checkers.linear.easy_keys`)
+    excerpts      long strings, near the place where that search was stuck (`checkers.linear.excerpts`)
     counts        counters that lose updates or go backwards (`checkers.linear.column_shortcuts`)
     search        the general search, interpreted or compiled (`checkers.linear.search`)
 
@@ -34,7 +35,7 @@ from typing import TYPE_CHECKING
 from splitbrain.checkers.budget import Budget, OverBudget, guarded, now_s, overtime
 from splitbrain.checkers.compiled import IS_COMPILED
 from splitbrain.checkers.compiled.arrays import Column, full, take
-from splitbrain.checkers.compiled.pairing import REGISTERS
+from splitbrain.checkers.compiled.pairing import REGISTERS, STRINGS
 from splitbrain.checkers.compiled.zones import FITS, VIOLATION
 from splitbrain.checkers.history import History, Operation
 from splitbrain.checkers.history.events import part_of, prefers_columns
@@ -74,6 +75,8 @@ _INTERPRETED_STEPS = 4_000
 _USER_MODEL_PATIENCE_S = 3.0
 #: For a key with more operations than this, only the clashing operations are decoded for the explanation.
 _EXPLAINED_WHOLE_MAX = 4_000
+#: The step limit for an excerpt of such a key.
+_EXCERPT_STEPS = 20_000
 
 #: Once a key has failed, the searches of all other keys share this many configurations.
 _STEPS_AFTER_FAILURE = 10_000
@@ -126,6 +129,8 @@ class Check:
         self.container_results: dict[Hashable, containers.Found] = {}
         self.misordered: dict[Hashable, revisions.Found] = {}
         self.miscounts: dict[Hashable, column_shortcuts.Miscount] = {}
+        #: For a long key of strings, an excerpt that is not linearizable by itself.
+        self.excerpts: dict[Hashable, list[Operation]] = {}
         #: For each key that the graph checker refuted, the operation whose completion it could not pass.
         self.blocked: dict[Hashable, Operation] = {}
         #: For a key that was refuted even by a more lenient model (see `_by_sizes`), that model.
@@ -156,8 +161,7 @@ class Check:
         patience_s = _USER_MODEL_PATIENCE_S if isinstance(self.model, UserModel) else 0.0
         try:
             with guarded(self.budget, len(self.history), patience_s):
-                if not self._decide_by_revision_columns():
-                    self._decide()
+                self._decide()
         except OverBudget as error:
             self.overrun = str(error)
             self.undecided = {key: _NOT_SEARCHED for key in self.keys if key not in self.failing}
@@ -187,17 +191,14 @@ class Check:
     def _decide(self) -> None:
         """Apply the algorithms from the cheapest on; each leaves the keys that it cannot decide to the next."""
         is_auto = self.algorithm == "auto"
-        # Load the operations, as columns if possible. Columns come straight from the events or, for registers only,
-        # from `Operation` objects. So a register has a choice, and the other models must try the events.
-        uses_events = prefers_columns(self.history) or type(self.model) is not Register
-        if self.algorithm in {"auto", "zones"} and uses_events:
-            self.columns = from_events(self.history, self.model)
-        if self.columns is None:
-            self.groups = groups_of(self.history, self.model)
-            if by_key(self.model):
-                self.columns = columns_of(self.groups, self.model)
+        has_revision_columns = is_auto and self._load_revision_columns()
+        if not has_revision_columns:
+            self._load()
         if not self.count:
             self.notes.append("every operation failed, so nothing could contradict the model")
+        if has_revision_columns:  # no other algorithm on columns knows revisions
+            self.search_all(self._by_revisions(self._by_revision_order()))
+            return
         # Apply the shortcuts that the model and the requested algorithm allow.
         remaining = self.keys
         if self.columns is None:
@@ -214,20 +215,36 @@ class Check:
         else:
             self.search_all(self._by_counts(self._by_quick_search(remaining)) if is_auto else remaining)
 
-    def _decide_by_revision_columns(self) -> bool:
-        """Decide all keys if the model and the history have those. No other algorithm on columns knows revisions."""
-        if self.algorithm != "auto" or type(self.model) is not RevisionRegister:
-            return False
-        from splitbrain.checkers.linear import column_shortcuts  # noqa: PLC0415  (rule 2)
+    def _load(self) -> None:
+        """Load the operations, as columns if possible.
 
-        columns = column_shortcuts.revision_columns(self.history, self.model)
-        if columns is None or len(columns.f) <= SHORT_HISTORY_MAX:
-            return False
-        self.columns = columns
-        if proved := column_shortcuts.keys_in_revision_order(columns):
+        Columns come straight from the events or, for registers only, from `Operation` objects. So a register has a
+        choice, and the other models must try the events.
+        """
+        uses_events = prefers_columns(self.history) or type(self.model) is not Register
+        if self.algorithm in {"auto", "zones"} and uses_events:
+            self.columns = from_events(self.history, self.model)
+        if self.columns is None:
+            self.groups = groups_of(self.history, self.model)
+            if by_key(self.model):
+                self.columns = columns_of(self.groups, self.model)
+
+    def _load_revision_columns(self) -> bool:
+        """Load the columns of a long history of registers with revisions, and return whether it is one."""
+        if type(self.model) is RevisionRegister and len(self.history) > 2 * SHORT_HISTORY_MAX:
+            from splitbrain.checkers.linear.column_shortcuts import revision_columns  # noqa: PLC0415  (rule 2)
+
+            self.columns = revision_columns(self.history, self.model)
+        return self.columns is not None
+
+    def _by_revision_order(self) -> list[Hashable]:
+        """Accept the keys that are linearizable in the order of their revisions, and return the others."""
+        from splitbrain.checkers.linear.column_shortcuts import keys_in_revision_order  # noqa: PLC0415  (rule 2)
+
+        assert self.columns is not None, "they were loaded"
+        if proved := keys_in_revision_order(self.columns):
             self.algorithms.setdefault("revisions")
-        self.search_all(self._by_revisions([key for key in self.keys if key not in proved]))
-        return True
+        return [key for key in self.keys if key not in proved]
 
     def _by_counts(self, keys: list[Hashable]) -> list[Hashable]:
         """Refute long keys of counters, or explain those that have failed; return the keys that remain."""
@@ -463,30 +480,52 @@ class Check:
         if self.columns is None or not keys:
             return keys
         meter = Meter(self.budget.configurations // 2, self.budget.bytes_max, self.deadline_s)
-        decided = easy_keys.decide(self.columns, keys, meter)
+        stuck: dict[Hashable, int] = {}
+        decided = easy_keys.decide(self.columns, keys, meter, stuck)
         self.spent += meter.used
         for key, is_linearizable in decided.items():
             self._record_outcome(
                 key, Outcome(valid=is_linearizable, level=0, configurations=0, algorithm="wgl-dfs")
             )
-        return [key for key in keys if key not in decided]
+        if self.columns.kind == STRINGS:
+            self._by_excerpts(stuck)
+        return [key for key in keys if key not in decided and key not in self.excerpts]
+
+    def _by_excerpts(self, stuck: dict[Hashable, int]) -> None:
+        """Refute long keys by an excerpt around the position in `stuck`, until the first failing key has one."""
+        assert self.columns is not None, "the positions are from them"
+        for key in list(self.failing)[:1] or stuck:
+            if self.columns.size(key) <= _EXPLAINED_WHOLE_MAX:
+                continue
+            from splitbrain.checkers.linear.excerpts import excerpt_around  # noqa: PLC0415  (rule 2)
+
+            excerpt = excerpt_around(stuck[key], self.columns, key, self.model, self._operations_at)
+            meter = Meter(
+                min(_EXCERPT_STEPS, self.budget.configurations - self.spent),
+                self.budget.bytes_max,
+                self.deadline_s,
+            )
+            outcome = search(compile_problem(excerpt, self.model), meter)
+            self.spent += meter.used
+            if outcome.valid is False:
+                self._record_outcome(key, outcome)
+                self.excerpts[key] = excerpt
+                return
 
     def _first_search(self, key: Hashable) -> tuple[int, Callable[[Problem, Meter], Outcome]]:
         """Return the step limit and the search function for a key's first attempt."""
         count = len(self.operations(key))
+        one_pass_steps = _INTERPRETED_STEPS + 4 * EASY_PER_OPERATION * count
         # For these models a transition table (the next state for each state and operation) would be too large.
         if isinstance(self.model, UserModel | ReportingKv) or reaches_of(self.model):
-            steps = _INTERPRETED_STEPS + 4 * EASY_PER_OPERATION * count
-            return steps, partial(self.compiled, cells_max=0)
+            return one_pass_steps, partial(self.compiled, cells_max=0)
         # A short key is often decided before a table would pay off.
         if count < _INTERPRETED_STEPS:
             return _INTERPRETED_STEPS, self._interpreted_search
         if isinstance(self.model, Register):
             return 2 * count, self.compiled
         # The states may be unbounded, so the table may cost only a fraction of one pass over the operations.
-        return _INTERPRETED_STEPS + 4 * EASY_PER_OPERATION * count, partial(
-            self.compiled, cells_max=count // 4
-        )
+        return one_pass_steps, partial(self.compiled, cells_max=count // 4)
 
     def _interpreted_search(self, problem: Problem, meter: Meter) -> Outcome:
         return search(problem, meter, self.orders)
@@ -591,8 +630,10 @@ class Check:
 
         The quick search does not report where the violation is, so a key that it refuted is searched again.
         """
-        from splitbrain.checkers.linear.explain import Explanation, explain  # noqa: PLC0415  (rule 2)
+        from splitbrain.checkers.linear.explain import Explanation, explain, explain_part  # noqa: PLC0415  (rule 2)
 
+        if self.columns is not None and key in self.excerpts:
+            return explain_part(self.excerpts[key], self.model, key, self.columns.size(key))
         operations = self.operations(key)
         if key in self._lenient_models:
             # Drop `core`, the input of the confirmation: it holds states of the lenient model, not of `self.model`.

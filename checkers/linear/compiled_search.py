@@ -118,8 +118,11 @@ def _transitions(problem: Problem, until_s: float, cells_max: int) -> tuple[Colu
     return full(3 * len(table), BY_TABLE), cells
 
 
-def _task_of(problem: Problem, until_s: float, cells_max: int) -> SearchTask:
-    """Encode a problem as the kernel's input. If no table is ready by `until_s`, the kernel will call the model."""
+def _task_of(problem: Problem, until_s: float, cells_max: int) -> tuple[SearchTask, Column]:
+    """Return the kernel's input, and the info operations in its order.
+
+    If no table is ready by `until_s`, the kernel will call the model.
+    """
     transitions = _transitions(problem, until_s, cells_max)
     ret = array("q", problem.ret)
     indeterminate: dict[int, list[int]] = {}
@@ -132,13 +135,14 @@ def _task_of(problem: Problem, until_s: float, cells_max: int) -> SearchTask:
         task.set_model(problem.next)
     else:
         task.set_transitions(*transitions, len(problem.states))
+    infos = array("q", (index for indexes in indeterminate.values() for index in indexes))
     task.set_indeterminate(
         # The kinds, the offset at which each kind's operations start, and the operations of all kinds in sequence.
         array("q", indeterminate),
         array("q", accumulate(map(len, indeterminate.values()), initial=0)),
-        array("q", (index for indexes in indeterminate.values() for index in indexes)),
+        infos,
     )
-    return task
+    return task, infos
 
 
 class CompiledSearcher:
@@ -155,7 +159,7 @@ class CompiledSearcher:
 
     def __init__(self, problem: Problem, until_s: float = math.inf, cells_max: int = CELLS_MAX) -> None:
         self.problem = problem
-        self.task = _task_of(problem, until_s, cells_max)
+        self.task, self._infos = _task_of(problem, until_s, cells_max)
         self.searches: dict[str, LevelSearch] = {}
 
     def run(self, order: str, meter: Meter, configurations: int) -> Outcome:
@@ -225,7 +229,12 @@ class CompiledSearcher:
                 trail = Trail(trail, *divmod(choice, len(self.problem.operations)))
             return Outcome(True, search.deepest, meter.used, algorithm, trail=trail)
         if status == NOT_LINEARIZABLE:
-            return Outcome(False, search.deepest, meter.used, algorithm, recent=self._recent(search))
+            infos = (self.problem.operations[index].invoke_index for index in self._infos)
+            unused_until = dict(zip(infos, search.unused_until(), strict=True))
+            recent = self._recent(search)
+            return Outcome(
+                False, search.deepest, meter.used, algorithm, recent=recent, unused_until=unused_until
+            )
         return Outcome(None, search.deepest, meter.used, algorithm, cause=_CAUSES[status])
 
     def _recent(self, search: LevelSearch) -> dict[int, tuple[Hashable, ...]]:

@@ -29,8 +29,12 @@ EASY, EASY_COUNTER, EASY_PER_OPERATION = 2_000, 300_000, 8
 SEGMENT = 8_192
 
 
-def decide(columns: ObjectColumns, keys: Sequence[Hashable], meter: Meter) -> dict[Hashable, bool]:
+def decide(
+    columns: ObjectColumns, keys: Sequence[Hashable], meter: Meter, stuck: dict[Hashable, int] | None = None
+) -> dict[Hashable, bool]:
     """Return whether each easy key is linearizable; the other keys are missing from the result.
+
+    For each key whose search found no linearization, `stuck` receives the position of the last return that it reached.
 
     Raises:
         OrderError: a linearization from the search fails verification.
@@ -67,6 +71,8 @@ def decide(columns: ObjectColumns, keys: Sequence[Hashable], meter: Meter) -> di
         )
         answer = search.decide(rows, initial if strings is None else strings.state_of(initial), step_limit)
         meter.count(search.configurations)
+        if answer != LINEARIZABLE and stuck is not None:
+            stuck[key] = search.reached
         if answer != UNDECIDED:
             decided[key] = answer == LINEARIZABLE
             status[key_number] = FITS if decided[key] else UNPLACED

@@ -114,6 +114,8 @@ class Outcome:
         frontier: some configurations at the deepest level.
         recent: if invalid, the states in which each of the last levels was reached.
         cause: if undecided, the limit that was reached.
+        unused_until: if invalid, by the invocation index of each info operation, the last of those levels that was
+            reached without linearizing it; -1 if there is none.
     """
 
     valid: bool | None
@@ -124,6 +126,21 @@ class Outcome:
     frontier: tuple[Config, ...] = ()
     recent: dict[int, tuple[Hashable, ...]] = field(default_factory=dict)
     cause: str | None = None
+    unused_until: dict[int, int] = field(default_factory=dict)
+
+
+class _Reached(NamedTuple):
+    """A summary of the configurations at one level: their states, and the lowest of each count in `Config.infos`."""
+
+    states: tuple[int, ...]
+    infos: tuple[int, ...]
+
+    @classmethod
+    def of(cls, configs: Sequence[Config]) -> _Reached:
+        states = tuple(dict.fromkeys(config.state for config in configs))
+        if len(configs) == 1:
+            return cls(states, configs[0].infos)
+        return cls(states, tuple(map(min, zip(*(config.infos for config in configs), strict=True))))
 
 
 class Searcher:
@@ -330,10 +347,10 @@ class Searcher:
         """Search breadth-first, keeping only one level in memory."""
         configs = [self.start]
         level = 0
-        recent: deque[tuple[int, tuple[int, ...]]] = deque(maxlen=_RECENT_LEVELS)
+        recent: deque[tuple[int, _Reached]] = deque(maxlen=_RECENT_LEVELS)
         try:
             for level in range(len(self.levels.rets)):
-                recent.append((level, _states(configs)))
+                recent.append((level, _Reached.of(configs)))
                 after = _undominated(self.expand(configs, level))
                 if not after:
                     return self._outcome(level, configs, "jit-bfs", valid=False, recent=dict(recent))
@@ -380,7 +397,7 @@ class Searcher:
         except Exhausted as exhausted:
             return self._outcome(deepest, frontier, "wgl-dfs", cause=str(exhausted), valid=None)
         levels_kept = range(max(0, deepest - _RECENT_LEVELS), deepest + 1)
-        recent = {level: _states(visited[level].configs()) for level in levels_kept}
+        recent = {level: _Reached.of(visited[level].configs()) for level in levels_kept}
         return self._outcome(deepest, frontier, "wgl-dfs", valid=False, recent=recent)
 
     def _next_observers(self) -> list[int]:
@@ -400,9 +417,10 @@ class Searcher:
         algorithm: str,
         *,
         valid: bool | None,
-        recent: dict[int, tuple[int, ...]] | None = None,
+        recent: dict[int, _Reached] | None = None,
         cause: str | None = None,
     ) -> Outcome:
+        problem, recent = self.problem, recent or {}
         return Outcome(
             valid=valid,
             level=level,
@@ -410,8 +428,15 @@ class Searcher:
             algorithm=algorithm,
             trail=configs[0].trail if valid else None,
             frontier=tuple(configs[:_FRONTIER_MAX]),
-            recent={n: tuple(self.problem.states[s] for s in states) for n, states in (recent or {}).items()},
+            recent={n: tuple(problem.states[s] for s in reached.states) for n, reached in recent.items()},
             cause=cause,
+            unused_until={
+                problem.operations[index].invoke_index: next(
+                    (n for n in reversed(recent) if recent[n].infos[number] <= earlier_count), -1
+                )
+                for number, indexes in enumerate(self.levels.info_places if recent else ())
+                for earlier_count, index in enumerate(indexes)
+            },
         )
 
 
@@ -469,10 +494,6 @@ class _Antichain:
 
     def configs(self) -> list[Config]:
         return [config for group in self._by_state_and_masks.values() for config in group]
-
-
-def _states(configs: Sequence[Config]) -> tuple[int, ...]:
-    return tuple(dict.fromkeys(config.state for config in configs))
 
 
 def _at_most(one: tuple[int, ...], other: tuple[int, ...]) -> bool:

@@ -6,12 +6,20 @@ the dependency graph (`checkers.transactions.rw_register`) decides directly: a h
 iff it is strictly serializable.
 
 The graph assumes that registers start as null, and that a read of null saw that initial value. If the model is more
-lenient, only a valid verdict of the graph counts.
+lenient, a violation counts only if it remains without the reads that may not constrain that model: those of null, and
+those that may have seen an unknown initial value.
 """
 
 from __future__ import annotations
 
-from splitbrain.checkers.history import History, HistoryError
+from collections.abc import Hashable
+from typing import Any
+
+from msgspec.structs import replace
+
+from splitbrain.checkers.history import History, HistoryError, is_transaction
+from splitbrain.checkers.history.calls import calls_of, hashable
+from splitbrain.checkers.linear.problem import NEVER
 from splitbrain.checkers.models import ANYTHING, MultiRegister
 from splitbrain.checkers.verdict import Verdict
 
@@ -28,8 +36,36 @@ def decide(history: History, model: MultiRegister) -> Verdict | None:
 
     try:
         verdict = check_rw_register(history)
+        is_lenient = not model.strict_nil or model.default is ANYTHING
+        if verdict.valid == "invalid" and is_lenient:
+            verdict = check_rw_register(_without_lenient_reads(history, model))
+            if verdict.valid == "valid" and model.default is ANYTHING:
+                return None  # the reads of initial values may contradict each other
     except HistoryError:
         return None
-    # The model is as strict as the graph only if registers start as null and a read of null must match the state.
-    is_exact = model.strict_nil and model.default is None
-    return verdict if verdict.valid == "valid" or (verdict.valid == "invalid" and is_exact) else None
+    return None if verdict.valid == "unknown" else verdict
+
+
+def _without_lenient_reads(history: History, model: MultiRegister) -> History:
+    """Remove the reads that the model may accept, whichever transaction wrote their register last."""
+    committed = [call for call in calls_of(history) if call.status == "ok" and is_transaction(call.result)]
+    first_write_ret: dict[Hashable, int] = {}  # by group and register
+    steps_by_index: dict[int, list[Any]] = {}
+    for call in sorted(committed, key=lambda call: call.ret or 0):
+        kept = []
+        for step in call.result:
+            register = hashable(call.key), hashable(step[1])
+            may_be_initial = model.default is ANYTHING and first_write_ret.get(register, NEVER) >= call.call
+            if str(step[0]).removeprefix(":") not in {"r", "read"}:
+                first_write_ret.setdefault(register, call.ret or 0)
+            elif may_be_initial or (step[2] is None and not model.strict_nil):
+                continue
+            kept.append(step)
+        if len(kept) < len(call.result):
+            steps_by_index[call.invoke.index] = steps_by_index[call.complete.index] = kept
+    return history.with_lines(
+        [
+            replace(op, value=steps_by_index[op.index]) if op.index in steps_by_index else op
+            for op in history.lines
+        ]
+    )

@@ -1,7 +1,8 @@
 """Sequential consistency (Lamport 1979): some legal order of all operations preserves the order of each process.
 
 Real time does not count, and keys cannot be checked separately. The problem is NP-complete, so a linearization, which
-is such an order and much easier to find, is tried first.
+is such an order and much easier to find, is tried first. A long history of registers is then checked for causal
+consistency, which is weaker and takes polynomial time.
 """
 
 from __future__ import annotations
@@ -18,10 +19,13 @@ from splitbrain.checkers.linear.problem import groups_of
 from splitbrain.checkers.models import Model, MultiRegister, Register, model_by_name, uses_of
 from splitbrain.checkers.models.validation import ModelError, interrupting_hung_calls, retrying
 from splitbrain.checkers.verdict import Verdict
+from splitbrain.checkers.workloads.causal import check_causal
 
 NAME = "sequential"
 #: The search for a linearization may explore this many nodes (`Budget.configurations`), plus so many for each event.
 _LINEARIZATION_STEPS, _STEPS_PER_EVENT = 20_000, 10
+#: Up to this many events go straight to the search, which explains violations better than the causal check.
+SHORT_EVENTS_MAX = 2_000
 
 
 def check_sequential(
@@ -42,6 +46,8 @@ def check_sequential(
         history = with_invoked_writes(history)  # a completion may omit the writes of its transaction
     steps = min(budget.configurations, _LINEARIZATION_STEPS + _STEPS_PER_EVENT * len(history))
     verdict = check_linearizable(history, model, budget=replace(budget, configurations=steps), explain=False)
+    if verdict.valid != "valid" and (refutation := _causal_violation(history, model)) is not None:
+        return refutation
     # `client_fs` gives the names of the clients' operations; without any, there is nothing to search.
     if verdict.valid != "valid" and history.client_fs():
         # The model may be the user's code, so it is interrupted with a ModelError if it hangs. `retrying` restarts
@@ -73,6 +79,21 @@ def _model_named(name: str, history: History) -> Model:
         return model_by_name(name, history.initial)
     except ValueError as error:
         raise CheckerCallError(f"checker {NAME}: {error}") from None
+
+
+def _causal_violation(history: History, model: Model) -> Verdict | None:
+    """Return the verdict for a long history of reads and writes that is not even causally consistent."""
+    if len(history) <= SHORT_EVENTS_MAX or not history.client_fs() <= {"read", "write"}:
+        return None
+    # The causal check takes a read of null for a read of the history's initial value.
+    if type(model) is not Register or not model.strict_nil or model.start != freeze(history.initial):
+        return None
+    verdict = check_causal(history)
+    if verdict.valid != "invalid":
+        return None
+    note = "the history is not even causally consistent, which sequential consistency implies"
+    # Without the anomaly's name, the failure keeps its signature when a shrunk run is short enough for the search.
+    return replace(verdict, checker=NAME, model=model.name, anomalies={}, notes=(*verdict.notes, note))
 
 
 def _search(history: History, model: Model, budget: Budget, *, explain: bool) -> Verdict:

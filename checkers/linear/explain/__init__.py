@@ -10,9 +10,10 @@ completes there is the *failing* operation. `explain` then takes four steps:
 
 1. Find the *window*, a short stretch of the history that ends with the failing operation. For each recent level, the
    search recorded every state that the object can be in. The window starts at a recent level such that the operations
-   after it are impossible from each of those states. Operations that only overlap the window are weakened. The window
-   must also be impossible from its *rival* states: the initial state, and states that allow the failing operation. So
-   it is invalid when checked alone, and includes the operations that rule those states out.
+   after it are impossible from each of those states. Operations that only overlap the window are weakened, and
+   indeterminate ones that every order has already used are left out. The window must also be impossible from its
+   *rival* states: the initial state, and states that allow the failing operation. So it is invalid when checked alone,
+   and includes the operations that rule those states out.
 2. Reduce the window to its *core*: weaken as many operations as possible while the rest stays impossible, in chunks
    first and then one by one (ddmin; Zeller and Hildebrandt, 2002).
 3. Add context: the writes of the values that the core observed, and the operations that lead to its start state.
@@ -487,7 +488,11 @@ def _find_window(
             continue
         # The window starts at the previous completion. `between` weakens the operations that only overlap it.
         start_index = levels.rets[level - 1]
-        operations = between(problem.operations, problem.ret[start_index], failing_ret, model)
+        operations = [
+            operation
+            for operation in between(problem.operations, problem.ret[start_index], failing_ret, model)
+            if outcome.unused_until.get(operation.invoke_index, level) >= level
+        ]
         window = _Window(problem.operations[start_index], states, operations, (model.initial(),))
         if is_impossible(operations, (*window.rivals, *states)):
             if not any(isinstance(state, Words) for state in states) and is_impossible(operations, rivals):

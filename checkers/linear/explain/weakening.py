@@ -88,7 +88,9 @@ def first_impossible(problem: Problem, levels: Levels, outcome: Outcome, model: 
         )
     # Search that prefix again for `Outcome.recent`, the states in which its last levels are reached.
     prefix_outcome = Searcher(_prefix_problem(problem, levels, high, model), _meter()).bfs()
-    return replace(outcome, level=high, recent=prefix_outcome.recent)
+    return replace(
+        outcome, level=high, recent=prefix_outcome.recent, unused_until=prefix_outcome.unused_until
+    )
 
 
 def _is_prefix_impossible(problem: Problem, levels: Levels, level: int, model: Model) -> bool:

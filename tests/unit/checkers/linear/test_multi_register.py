@@ -113,14 +113,21 @@ def test_dependencies_say_what_the_search_says():
         found = decide(history, strict)
         assert found.valid == expected, seed
         seen[expected] += 1
-        loose = decide(history, MultiRegister(default=ANYTHING))
-        if loose is not None:
-            assert (
-                check_linearizable(history, "multi-register", algorithm="search", explain=False).valid
-                == "valid"
-            )
-            seen["loose"] += 1
-    assert min(seen["valid"], seen["invalid"], seen["loose"]) > 40
+    assert min(seen["valid"], seen["invalid"]) > 40
+
+
+@pytest.mark.integration
+@pytest.mark.parametrize(("default", "strict_nil"), [(ANYTHING, False), (ANYTHING, True), (None, False)])
+def test_dependencies_agree_with_the_search_on_lenient_models(default, strict_nil):
+    model = MultiRegister(default=default, strict_nil=strict_nil)
+    seen = Counter()
+    for seed in range(300):
+        history = transactions(random.Random(seed), 3, 40, wrong=0.2)
+        if (found := decide(history, model)) is not None:
+            expected = check_linearizable(history, model, algorithm="search", explain=False)
+            assert found.valid == expected.valid, seed
+            seen[found.valid] += 1
+    assert min(seen["valid"], seen["invalid"]) > 30
 
 
 @pytest.mark.long
