@@ -14,7 +14,8 @@ from functools import partial
 from splitbrain.checkers import Op
 
 CLIENTS = 5
-TIMEOUT_SHARE = 0.001  # of updates; they take effect
+TIMEOUT_SHARE = 0.001  # of updates
+LOST_SHARE = 0.5  # of timeouts; the others take effect
 WHOLE_READS = 20
 EVENT_NS = 10_000
 REJECTED = object()  # as a result: the operation fails
@@ -407,13 +408,16 @@ def lines(store, size, *, is_valid):
             continue
         process = rng.choice(list(pending))
         f, key, value, *outcome = pending[process]
-        if not outcome:
+        is_update = f not in store.observers and f != "read"
+        share = TIMEOUT_SHARE * (1 - LOST_SHARE if outcome else LOST_SHARE)
+        times_out = is_update and rng.random() < share
+        if not outcome and not times_out:
             pending[process] += perform(
                 process, f, key, value, may_be_wrong=started > 0.8 * size and wrong_count < 10
             )
             continue
         del pending[process]
-        if f not in store.observers and f != "read" and rng.random() < TIMEOUT_SHARE:
+        if times_out:
             emit(process, "info", f, key, value, "timeout")
             process += CLIENTS
         elif outcome[0] is REJECTED:

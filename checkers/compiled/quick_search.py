@@ -6,11 +6,12 @@ It decides only the common case. A key with more than `SLOTS` pending operations
 `checkers.linear.search` defines the terms and justifies the reductions R1 to R5. A configuration here is a level, a
 state, and two words with a bit for each slot: the linearized operations and the optional ones. An operation that never
 returns keeps its slot. The values of a register that no operation reads or expects are merged into one state. Counters
-and strings have three more reductions. A string is `DEAD` if it is a prefix of no read (`checkers.compiled.texts`).
+and strings have four more reductions. A string is `DEAD` if it is a prefix of no read (`checkers.compiled.texts`).
 
     R9  Additions commute, so one precedes the returning operation only if a pending observer may see it.
     R10 A dead string stays dead until it is overwritten, so only the returning operation may make it dead.
     R11 A configuration with a dead string fails if a read must come before the next overwrite.
+    R12 A counter that only grows, or only shrinks, must not pass the value that a pending observer saw.
 
 A long key is first searched in *segments*, which bounds memory. Each segment commits the order that it found, except
 for an overlap at its end; the next starts from the resulting state, with the remaining operations. A committed order
@@ -28,7 +29,7 @@ from typing import Any
 
 from splitbrain.checkers.compiled import use_compiled
 from splitbrain.checkers.compiled.arrays import Ints, Vector, full, mix
-from splitbrain.checkers.compiled.pairing import ADD, CAS, DIFFERS, NEVER, READ, WRITE
+from splitbrain.checkers.compiled.pairing import ADD, CAS, COUNTERS, DIFFERS, NEVER, READ, WRITE
 from splitbrain.checkers.compiled.texts import DEAD, StringStates
 
 NOT_LINEARIZABLE, LINEARIZABLE, UNDECIDED = 0, 1, -1
@@ -72,10 +73,12 @@ class QuickSearch:
     _is_observed: Ints
     _strings: StringStates
     _has_strings: bool
+    _is_counter: bool
     _is_late: Any  # a function that tells whether the time budget is spent
     _segment_length: int
     # The operations of the current key, or of its current segment.
     _keeps_all: bool  # whether to keep indeterminate operations whose value was never observed
+    _direction: int  # for a counter that only grows 1, for one that only shrinks -1, and otherwise 0
     _operation_count: int
     _origin: Ints  # each operation's row in the columns; -1 once it is in `order`
     _form: Ints  # `READ`, `WRITE`, `CAS`, `DIFFERS` (a failed cas), `ADD` or `APPEND`
@@ -120,7 +123,7 @@ class QuickSearch:
             full(len(columns.value_key), 0),
         )
         self._strings = strings
-        self._has_strings = strings is not None
+        self._has_strings, self._is_counter = strings is not None, columns.kind == COUNTERS
         self._is_late = is_late
         self._segment_length = segment
         self._window, self._found_order = full(SLOTS, 0), Vector()
@@ -131,6 +134,7 @@ class QuickSearch:
         """Search the key that has these operations, with at most `limit` configurations."""
         self.configurations, self.reached = 0, -1
         self._keeps_all = len(self._is_read_or_expected) == 0 or self._mark_values(operations, initial)
+        self._direction = self._direction_of(operations) if self._is_counter else 0
         order_size_before = self.order.size
         if len(operations) > self._segment_length and self._order_segments(operations, initial, limit):
             return LINEARIZABLE
@@ -190,6 +194,15 @@ class QuickSearch:
         self._start, self._next_observer = full(count + 1, 0), full(count, 0)
         self._next_overwrite, self._next_read = full(count, 0), full(count, 0)
         self._is_placed, self._is_optional = full(count, 0), full(count, 0)
+
+    def _direction_of(self, operations: Ints) -> int:
+        grows = shrinks = 0
+        for n in range(len(operations)):
+            i = operations[n]
+            if self._all_form[i] != READ:
+                amount = self._all_a[i] if self._all_form[i] == ADD else self._all_b[i] - self._all_a[i]
+                grows, shrinks = grows | (amount > 0), shrinks | (amount < 0)
+        return grows - shrinks
 
     def _mark_values(self, operations: Ints, initial: int) -> bool:
         """Fill the two flags of each value; return whether all indeterminate operations must be kept anyway."""
@@ -492,7 +505,11 @@ class QuickSearch:
                 return False
             if must_be_seen and not is_seen and self._effect[y] != OVERWRITE:  # R5
                 is_seen = self._after(y, next_state) != _ILLEGAL
-            has_observer = has_observer or self._effect[y] == PURE or self._form[y] == CAS
+            if self._effect[y] == PURE or self._form[y] == CAS:
+                has_observer = True
+                is_required: bool = self._ret[y] != NEVER and optional & self._bit[y] == 0
+                if is_required and self._direction * (next_state - self._a[y]) > 0:  # R12
+                    return False
             if overwrites and self._ret[y] != NEVER and self._is_hidden_by_overwrite(y):  # R3
                 optional |= self._bit[y]
         if must_be_seen and (not is_seen or (next_state == self._state and optional == self._optional)):

@@ -8,7 +8,8 @@ The moves of a configuration are tried in this order:
 
 1. operations that keep the state, as reads that the model may not have declared;
 2. all completed operations that may come next, the earliest return first;
-3. indeterminate operations that change the state.
+3. indeterminate operations that change the state: first those after which a pure operation may come next, then those
+   after which any completed one may.
 
 Operations, states and *kinds* (classes of operations that the model cannot tell apart) are integers. A *pure* kind
 never changes the state. *Info* means indeterminate: such an operation has the return time `NEVER`, and may be omitted.
@@ -23,9 +24,11 @@ from splitbrain.checkers.compiled import use_compiled
 from splitbrain.checkers.compiled.arrays import Ints, Numbering, Vector, counting, full, mix
 from splitbrain.checkers.compiled.pairing import NEVER
 
-#: Trying this many indeterminate operations counts as one configuration.
+#: Trying this many pairs of an indeterminate and a completed operation counts as one configuration.
 _INFOS_PER_CONFIGURATION = 16
 _CONFIGURATIONS_PER_CLOCK_READ = 64
+#: The passes over the indeterminate operations, and their number.
+_MARKING, _ENABLING_PURE, _ENABLING, _INFO_PASSES = 0, 1, 2, 4
 
 
 class StraightSearch:
@@ -127,26 +130,36 @@ class StraightSearch:
     def _advance_by_info(self, horizon: int, first_cursor: int) -> bool:
         """Try the indeterminate operations called before `horizon`; their moves start at `first_cursor`.
 
-        The cursor passes over them twice. The first pass only marks each configuration that one of them reaches, at
-        its cost plus 1. The search then never enters it by a longer chain of them, but the second pass still can.
+        The first pass over them only marks each configuration that one of them reaches, at its cost plus 1. The search
+        then never enters it by a longer chain of them, but a later pass still can.
         """
         count = 0
         while count < self._indeterminate.size and self._call[self._indeterminate.items[count]] < horizon:
             count += 1
         if self._cursor == first_cursor:
-            self.configurations += count // _INFOS_PER_CONFIGURATION
-        while self._cursor < first_cursor + 2 * count:
-            is_marking: bool = self._cursor < first_cursor + count
+            self.configurations += count * self._ready.size // _INFOS_PER_CONFIGURATION
+        while self._cursor < first_cursor + _INFO_PASSES * count:
+            turn = (self._cursor - first_cursor) // count
+            is_marking: bool = turn == _MARKING
             operation = self._indeterminate.items[(self._cursor - first_cursor) % count]
             self._cursor += 1
             state = -1 if self._is_used[operation] else self._step(self._kind[operation], self._state)
             if state < 0 or state == self._state:
+                continue
+            if _MARKING < turn <= _ENABLING and not self._has_legal_move(state, turn == _ENABLING_PURE):
                 continue
             if (
                 self._lowers_cost(self._digest, state, self._cost + (3 if is_marking else 2))
                 and not is_marking
             ):
                 self._enter(operation, state)
+                return True
+        return False
+
+    def _has_legal_move(self, state: int, must_be_pure: bool) -> bool:
+        for n in range(self._ready.size):
+            kind = self._kind[self._ready.items[n]]
+            if (self._is_pure[kind] == 1 or not must_be_pure) and self._step(kind, state) >= 0:
                 return True
         return False
 

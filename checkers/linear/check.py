@@ -51,7 +51,7 @@ from splitbrain.checkers.models import Model, Register, by_key, reaches_of, uses
 from splitbrain.checkers.models.descriptions import described
 from splitbrain.checkers.models.objects import Counter, Machine
 from splitbrain.checkers.models.registers import ReportingKv
-from splitbrain.checkers.models.revisions import RevisionRegister
+from splitbrain.checkers.models.revisions import RevisionKv, RevisionRegister
 from splitbrain.checkers.models.validation import (
     ImpureError,
     ModelTimeout,
@@ -288,7 +288,7 @@ class Check:
         """
         if (
             self.algorithm != "auto"
-            or not isinstance(self.model, UserModel | ReportingKv)
+            or not isinstance(self.model, UserModel | ReportingKv | RevisionKv)
             or reaches_of(self.model)
         ):
             return False
@@ -417,14 +417,23 @@ class Check:
 
     def _by_revisions(self, keys: list[Hashable]) -> list[Hashable]:
         """Decide keys with `checkers.linear.revisions`, and return the others."""
-        if not keys or not by_key(self.model) or not self.history.has_revisions():
+        if (
+            not keys
+            or not (by_key(self.model) or type(self.model) is RevisionKv)
+            or not self.history.has_revisions()
+        ):
             return keys
         from splitbrain.checkers.linear import revisions  # noqa: PLC0415  (rule 2)
 
         remaining: list[Hashable] = []
         for key in keys:
             operations = self.operations(key)
-            result = revisions.decide(operations, self.model)
+            if not isinstance(self.model, RevisionKv):
+                result = revisions.decide(operations, self.model)
+            elif len(operations) > SHORT_HISTORY_MAX:
+                result = revisions.refute_store(operations, self.model)
+            else:
+                result = None
             if result is None or not self._accepts(result, key, operations):
                 remaining.append(key)
                 continue
@@ -752,9 +761,11 @@ class Check:
         from splitbrain.checkers.linear.explain import explain_with_reason  # noqa: PLC0415  (rule 2)
 
         result = self.misordered[key]
-        return explain_with_reason(
+        explanation = explain_with_reason(
             result.clash, self.model, key, len(self.operations(key)), [result.why], summary=result.why
         )
+        last = max(result.clash, key=lambda operation: operation.ret or 0)
+        return replace(explanation, failing_index=last.invoke_index)
 
     def _cause(self) -> str:
         """Describe why the first undecided key is unknown."""

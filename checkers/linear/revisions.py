@@ -51,7 +51,7 @@ from splitbrain.checkers.history import Operation
 from splitbrain.checkers.history.values import show
 from splitbrain.checkers.linear.problem import NEVER
 from splitbrain.checkers.models import Model, Register, RegisterCode
-from splitbrain.checkers.models.revisions import RevisionRegister
+from splitbrain.checkers.models.revisions import RevisionKv, RevisionRegister
 from splitbrain.checkers.verdict.words import counted
 
 _VALUE_CHARS = 48  # the most characters of a value in a message
@@ -129,6 +129,18 @@ def decide(operations: Sequence[Operation], model: Model) -> Found | None:
         return None
     except _Clash as clash:
         return clash.found if check.is_exact else None
+
+
+def refute_store(operations: Sequence[Operation], model: RevisionKv) -> Found | None:
+    """Return a conflict within one key of a store. Without transactions and deletes, each key is a register."""
+    by_key: dict[Hashable, list[Operation]] = {}
+    for operation in operations:
+        if operation.f in {"txn", "delete"}:
+            return None
+        by_key.setdefault(operation.key, []).append(operation)
+    initial = dict(model.start)
+    results = (decide(own, RevisionRegister(initial.get(key))) for key, own in by_key.items())
+    return next((result for result in results if result is not None and not result.valid), None)
 
 
 def _ret(operation: Operation) -> int:

@@ -62,10 +62,10 @@ def test_revisions():
 
 def counter_events(rng, *, returns_new):
     count, total = rng.randint(2, 7), 0
-    amounts = rng.choice(((1,), (1, 2), (-1, -2), (-1, 0, 1, 2)))
+    amounts = rng.choice(((1,), (1, 2), (-1, -2), (-1, 0, 1, 2), (0, 1)))
     for n in range(count):
         usual = "read" if returns_new is None else "add"
-        f = rng.choice(("add", usual, usual, "read", "subtract" if 0 in amounts else "add"))
+        f = rng.choice(("add", usual, usual, "read", "subtract" if len(amounts) > 2 else "add"))
         amount = None if f == "read" or rng.random() < 0.1 else rng.choice(amounts)
         yield n - rng.random() * 2, n, "invoke", f, amount, None, None
         old, is_lost = total, rng.random() < 0.15

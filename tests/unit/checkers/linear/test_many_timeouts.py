@@ -1,4 +1,4 @@
-"""Long invalid histories with many timeouts get a verdict and a short counterexample, in few search steps."""
+"""Long histories with many timeouts get a verdict and a short counterexample, in few search steps."""
 
 import importlib
 import math
@@ -10,7 +10,7 @@ import pytest
 from msgspec.structs import replace
 
 from splitbrain.checkers import Budget, History, check_linearizable, model_by_name
-from splitbrain.checkers.linear import check, compiled_search, excerpts
+from splitbrain.checkers.linear import check, compiled_search, excerpts, oracle, revisions
 from splitbrain.checkers.linear.columns import from_events
 from splitbrain.checkers.linear.explain import failed_search
 from splitbrain.checkers.linear.explain.weakening import between
@@ -38,10 +38,11 @@ def invalid_history(growth, row, size):
 def test_a_counterexample_leaves_out_timeouts_that_took_effect_earlier(
     growth, monkeypatch, algorithm, is_compiled
 ):
+    monkeypatch.setattr(growth.stores, "LOST_SHARE", 0)
     monkeypatch.setattr(check, "IS_COMPILED", is_compiled)
     monkeypatch.setattr(check, "_INTERPRETED_STEPS", 1)
     history = invalid_history(growth, "--model revision-kv", 3_000)
-    assert sum(op.type == "info" for op in history.lines) > 15
+    assert sum(op.type == "info" for op in history.lines) > 12
     verdict = check_linearizable(history, "revision-kv", algorithm=algorithm, confirm="counterexample")
     assert verdict.valid == "invalid"
     assert len(verdict.proof) < 15
@@ -52,6 +53,7 @@ def test_a_counterexample_leaves_out_timeouts_that_took_effect_earlier(
 @pytest.mark.parametrize("run_search", [search, compiled_search.search])
 def test_a_timeout_is_unused_until_the_history_needs_it(growth, monkeypatch, order, run_search):
     monkeypatch.setattr(growth.stores, "TIMEOUT_SHARE", 0.1)
+    monkeypatch.setattr(growth.stores, "LOST_SHARE", 0)
     model, history = model_by_name("revision-kv"), invalid_history(growth, "--model revision-kv", 150)
     problem = compile_problem(history.operations, model)
     outcome = run_search(problem, Meter(10**6, 1 << 28, math.inf), [order])
@@ -62,6 +64,24 @@ def test_a_timeout_is_unused_until_the_history_needs_it(growth, monkeypatch, ord
         others = [operation for operation in problem.operations if operation.invoke_index != index]
         assert failed_search(between(others, -1, returns[level - 1], model), model) is None
         assert failed_search(between(others, -1, returns[level], model), model) is not None
+
+
+@pytest.mark.parametrize("verdict", ["valid", "invalid"])
+@pytest.mark.parametrize("name", ["revision-kv", "add-and-get", "get-and-add", "counter"])
+def test_timeouts_without_effect_are_not_tried_in_every_combination(growth, name, verdict):
+    size = 6_000
+    lines = growth.stores.lines(growth.ROWS[f"--model {name}"](size), size, is_valid=verdict == "valid")
+    assert check_linearizable(lines, name, budget=Budget(configurations=10 * size)).valid == verdict
+
+
+def test_a_key_refutes_a_store_only_if_the_search_does(growth):
+    fuzz, refuted = importlib.import_module("linearizability_fuzz"), 0
+    for seed in range(2_000):
+        history, model = fuzz.random_history(random.Random(seed), "revision-kv")
+        if revisions.refute_store(history.operations, model) is not None:
+            assert not oracle.is_linearizable(history.operations, model), seed
+            refuted += 1
+    assert refuted > 15
 
 
 def test_a_long_string_is_refuted_by_an_excerpt(growth):
