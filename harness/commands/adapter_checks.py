@@ -17,7 +17,6 @@ from __future__ import annotations
 
 import asyncio
 import itertools
-import time
 from collections.abc import AsyncIterator, Awaitable, Callable, Mapping, Sequence
 from contextlib import asynccontextmanager
 from typing import Any, Literal, NamedTuple
@@ -178,20 +177,19 @@ class Verifier:
 
     async def _retry(self, client: str, f: str, key: str, value: Any) -> Answer:
         """Repeat an operation until it succeeds, for up to `RETRY_S`: the system may still be recovering."""
-        deadline = time.monotonic() + RETRY_S
+        deadline = _now_s() + RETRY_S
         while True:
             answer = await self._perform(client, f, key, value)
-            if answer.type == "ok" or time.monotonic() > deadline:
+            if answer.type == "ok" or _now_s() > deadline:
                 return answer
             await asyncio.sleep(PAUSE_S)
 
     async def _read_written(self, client: str, probe: Probe, key: str, number: int) -> Answer:
         """Read until a write is visible, or its declared delay is over."""
-        now_s = asyncio.get_running_loop().time
-        deadline_s = now_s() + self._settle_s
+        deadline_s = _now_s() + self._settle_s
         while True:
             read = await self._retry(client, *_on_key(probe.read, key))
-            if read.type != "ok" or probe.shows(read.value, number) or now_s() >= deadline_s:
+            if read.type != "ok" or probe.shows(read.value, number) or _now_s() >= deadline_s:
                 return read
             await asyncio.sleep(PAUSE_S)
 
@@ -238,12 +236,13 @@ class Verifier:
         return Finding(what, "ok")
 
     async def _check_leaders(self, _probe: Probe) -> Finding:
-        what, deadline = "`leads` identifies the leader", time.monotonic() + RETRY_S
+        what, deadline = "`leads` identifies the leader", _now_s() + RETRY_S
         leading: list[str] = []
-        while not leading and time.monotonic() < deadline:
+        while not leading and _now_s() < deadline:
             # A node's status has a term only if the adapter's method `leads` says that the node is leader.
             statuses = [(node, await self._clients.status(node)) for node in self._cluster.nodes]
             leading = [node for node, status in statuses if status is not None and status["term"] is not None]
+            await asyncio.sleep(0 if leading else PAUSE_S)
         if not leading:
             return Finding(what, "unknown", f"no node reported within {RETRY_S:g} s that it is leader")
         if len(leading) > 1:
@@ -463,6 +462,11 @@ class Verifier:
                 may_be_server=True,
             )
         return Finding(what, "ok")
+
+
+def _now_s() -> float:
+    """Return the time of the cluster, which may be virtual."""
+    return asyncio.get_running_loop().time()
 
 
 def _on_key(operation: tuple[str, Any], key: str) -> tuple[str, str, Any]:

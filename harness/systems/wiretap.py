@@ -1,8 +1,9 @@
-"""A TCP proxy between a database driver and a node, which drops a response to reveal whether the driver retries.
+"""A TCP and UDP proxy between a driver and a node, which drops a response to reveal whether the driver retries.
 
 `splitbrain verify` runs it on loopback in the clients' process. When it is *armed*, it drops the response to the next
 request, once, and cuts that connection: the node has performed the request, and the driver cannot know. It can also
 leave the connection open and silent, which looks like a delayed response until the driver times out.
+Over UDP, it drops one datagram.
 
 While the proxy is open, it patches `socket.connect`, so a Python driver reaches the proxy however it learned the node's
 address, for example from a sentinel. A driver that is a C library must be given `ADDRESS`.
@@ -39,9 +40,12 @@ class Wiretap:
         self.passed = 0
         self.cut = 0
         self._armed = self._stalls = False
-        # The connections that have had a request since the proxy was armed.
-        self._requested: set[Ends] = set()
+        # The connections, and the UDP sockets to the node, that have had a request since the proxy was armed.
+        self._requested: set[Ends | socket.socket] = set()
         self._server: asyncio.Server | None = None
+        self._udp_sockets: dict[
+            tuple[str, int], socket.socket
+        ] = {}  # the proxy's own, and one for each driver's
 
     async def open(self, address: str, port: int) -> None:
         """Listen on the same port as the node at that address."""
@@ -49,8 +53,45 @@ class Wiretap:
         async def serve(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
             await self._connect(reader, writer, address, port)
 
+        listener = self._udp_socket((ADDRESS, port))
+        listener.bind((ADDRESS, port))
+        asyncio.get_running_loop().add_reader(listener, self._forward_request, listener, (address, port))
         self._server = await asyncio.start_server(serve, ADDRESS, port)
         self._redirect_connections(address, port)
+
+    def _udp_socket(self, owner: tuple[str, int]) -> socket.socket:
+        udp = self._udp_sockets[owner] = _Direct(socket.AF_INET, socket.SOCK_DGRAM)
+        udp.setblocking(False)
+        return udp
+
+    def _forward_request(self, listener: socket.socket, node: tuple[str, int]) -> None:
+        with contextlib.suppress(OSError):
+            request, driver = listener.recvfrom(CHUNK_BYTES)
+            if (to_node := self._udp_sockets.get(driver)) is None:
+                to_node = self._udp_socket(driver)
+                to_node.connect(node)
+                asyncio.get_running_loop().add_reader(
+                    to_node, self._forward_response, to_node, listener, driver
+                )
+            self.passed += len(request)
+            self._requested.add(to_node)
+            to_node.send(request)
+
+    def _forward_response(
+        self, to_node: socket.socket, listener: socket.socket, driver: tuple[str, int]
+    ) -> None:
+        with contextlib.suppress(OSError):
+            response = to_node.recv(CHUNK_BYTES)
+            if not self._drops_response(to_node):
+                listener.sendto(response, driver)
+
+    def _drops_response(self, connection: Ends | socket.socket) -> bool:
+        """Return whether this is the response to drop, and disarm the proxy if so."""
+        if not self._armed or connection not in self._requested:
+            return False
+        self._armed = False
+        self.cut += 1
+        return True
 
     def _redirect_connections(self, address: str, port: int) -> None:
         """Patch `socket.socket`, which inherits the real methods from a C class; `super()` still reaches those."""
@@ -107,9 +148,7 @@ class Wiretap:
         is_stalled = False
         with contextlib.suppress(OSError):
             while chunk := await reader.read(CHUNK_BYTES):
-                if is_response and self._armed and ends in self._requested:  # this is the response to drop
-                    self._armed = False
-                    self.cut += 1
+                if is_response and self._drops_response(ends):
                     if self._stalls:
                         self._requested.discard(ends)
                         is_stalled = True
@@ -128,6 +167,9 @@ class Wiretap:
 
     def close(self) -> None:
         """Stop listening, and restore `socket.connect`."""
+        while self._udp_sockets:
+            with self._udp_sockets.popitem()[1] as udp:
+                asyncio.get_running_loop().remove_reader(udp)
         if self._server is not None:
             del socket.socket.connect, socket.socket.connect_ex  # uncovers the inherited methods
             self._server.close()

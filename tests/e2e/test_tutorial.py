@@ -42,7 +42,7 @@ def test_from_init_to_a_green_night(cli, tmp_path, monkeypatch, limit_shrinking,
     shutil.copy(manual.ROOT / "examples/tinyraft/tinyraft.py", tmp_path)
     run(init, 0)
     (tmp_path / "tiny.py").write_text(manual.blocks(PAGE, "python")[0])
-    run(verify, 2)
+    run(verify, 0)
     printed = run(sweep, 1, "--jobs", 1)
     run(sweep, 1, command=f"splitbrain sweep --resume {re.search('results in (.*)', printed)[1]}")
     run(shrink, 1, command=re.search("to shrink the stored run: (.*)", printed)[1])

@@ -51,6 +51,33 @@ def test_an_answer_is_kept_back_once(ask):
     assert "connect" not in vars(socket.socket)
 
 
+def test_one_datagram_is_dropped():
+    class Node(asyncio.DatagramProtocol):
+        def connection_made(self, transport):
+            self.transport = transport
+
+        def datagram_received(self, data, address):
+            self.transport.sendto(b"done " + data, address)
+
+    async def main():
+        loop = asyncio.get_running_loop()
+        node, _ = await loop.create_datagram_endpoint(Node, local_addr=("127.0.0.1", 0))
+        address, wiretap = node.get_extra_info("sockname"), Wiretap()
+        await wiretap.open(*address)
+        wiretap.arm()
+        with socket.socket(type=socket.SOCK_DGRAM) as driver:
+            driver.setblocking(False)
+            driver.connect(address)
+            for request in (b"1", b"2"):
+                driver.send(request)
+            response = await asyncio.wait_for(loop.sock_recv(driver, 10), 30)
+        wiretap.close()
+        node.close()
+        return response, wiretap.passed, wiretap.cut
+
+    assert asyncio.run(main()) == (b"done 2", 2, 1)
+
+
 def test_an_answer_that_is_late_is_not_the_one_to_keep_back():
     """It belongs to a request that somebody has given up."""
     asked, late = asyncio.Event(), asyncio.Event()
