@@ -74,7 +74,7 @@ runs:
         echo "key=splitbrain-build-$RUNNER_OS-$RUNNER_ARCH-$digest" >> "$GITHUB_OUTPUT"
     - id: build
       uses: actions/cache/restore@v5 # the wheel, and the tracer of the cluster `virtual`
-      with: { path: "${{ runner.temp }}/splitbrain-wheel\n~/.cache/splitbrain/virtual-time-*", key: "${{ steps.source.outputs.key }}" }
+      with: { path: "${{ runner.temp }}/splitbrain-wheel\n~/.cache/splitbrain/virtual-time-*\n~/.cache/splitbrain/libsb*", key: "${{ steps.source.outputs.key }}" }
     - id: install
       shell: bash
       env: { INSTALL: "${{ inputs.install }}", EXTRAS: "${{ inputs.extras }}" }
@@ -115,7 +115,7 @@ runs:
       with: { path: "${{ inputs.directory }}/nightly/nights", key: "splitbrain-${{ steps.names.outputs.unique }}/${{ github.run_id }}" }
     - if: always() && steps.install.outcome == 'success' && steps.build.outputs.cache-hit != 'true'
       uses: actions/cache/save@v5
-      with: { path: "${{ runner.temp }}/splitbrain-wheel\n~/.cache/splitbrain/virtual-time-*", key: "${{ steps.source.outputs.key }}" }
+      with: { path: "${{ runner.temp }}/splitbrain-wheel\n~/.cache/splitbrain/virtual-time-*\n~/.cache/splitbrain/libsb*", key: "${{ steps.source.outputs.key }}" }
     - if: always() && steps.restore.outcome == 'success'
       shell: bash
       working-directory: "${{ inputs.directory }}"

@@ -7,32 +7,53 @@ file of zeros means no faults.
 
 from __future__ import annotations
 
+import contextlib
+import hashlib
 import os
 import platform
 import shutil
 import subprocess
 import sys
 from collections.abc import Iterable, Sequence
+from functools import partial
 from pathlib import Path
 
 SOURCES = Path(__file__).parent
 CAN_TRACE = (sys.platform, platform.machine()) == ("linux", "x86_64")  # with the sources in tracer/
 BUILD_S_MAX = 600.0  # a build takes under a second, unless the machine is overloaded
+_FLAGS = ("-shared", "-fPIC", "-ldl")
 
 
 class ShimError(RuntimeError):
     """A shim cannot be built on this machine. The message has the cause or a remedy."""
 
 
-def build(name: str, directory: Path) -> Path:
-    """Compile `NAME.c` of this package into a directory, unless the library is up to date; return its path."""
+def build(name: str, directory: Path, cache: Path | None = None) -> Path:
+    """Compile `NAME.c` of this package into a directory, unless the library is up to date; return its path.
+
+    If the directory `cache` can be written, each version is compiled only once, and then copied from there.
+    """
     sources, library = [SOURCES / f"{name}.c"], directory / f"libsb{name}.so"
     if name == "clock" and CAN_TRACE:
         sources += [SOURCES / "tracer" / "clock_skew.c", SOURCES / "tracer" / "tracee.c"]
     if library.exists() and all(library.stat().st_mtime >= source.stat().st_mtime for source in sources):
         return library
-    compile_c(f"the fault {name!r}", sources, library, "-shared", "-fPIC", "-ldl")
+    compile_to = partial(compile_c, f"the fault {name!r}", sources)
+    if cache is not None:
+        version = digest([*sources, *SOURCES.rglob("*.h")], *platform.libc_ver(), platform.machine())
+        cached = cache / f"libsb{name}-{version}.so"
+        with contextlib.suppress(OSError, ShimError):  # a real error recurs below
+            if not cached.exists():
+                compile_to(cached, *_FLAGS)
+            return Path(shutil.copy(cached, library))
+    compile_to(library, *_FLAGS)
     return library
+
+
+def digest(files: Iterable[Path], *settings: str) -> str:
+    """Return a name for what is compiled from these files with these settings."""
+    content = b"".join(file.read_bytes() for file in sorted(files)) + " ".join(settings).encode()
+    return hashlib.sha256(content).hexdigest()[:12]
 
 
 def compile_c(purpose: str, sources: Sequence[Path], output: Path, *flags: str) -> None:
@@ -42,15 +63,15 @@ def compile_c(purpose: str, sources: Sequence[Path], output: Path, *flags: str) 
         raise ShimError(f"{purpose} needs a C compiler; on Debian: apt-get install gcc libc6-dev")
     output.parent.mkdir(parents=True, exist_ok=True)
     # Write to a temporary name and rename, so that a process that has mapped the old library keeps it intact.
-    partial = output.with_name(f".{output.name}.{os.getpid()}")
-    argv = [compiler, "-O2", "-Wall", "-Wextra", "-o", str(partial), *map(str, sources), *flags]
+    unfinished = output.with_name(f".{output.name}.{os.getpid()}")
+    argv = [compiler, "-O2", "-Wall", "-Wextra", "-o", str(unfinished), *map(str, sources), *flags]
     try:
         done = subprocess.run(argv, capture_output=True, text=True, check=False, timeout=BUILD_S_MAX)  # noqa: S603
     except subprocess.TimeoutExpired:
         raise ShimError(f"{compiler} took more than {BUILD_S_MAX:g} s for {sources[0].name}") from None
     if done.returncode:
         raise ShimError(f"{compiler} could not build {sources[0].name}: {done.stderr.strip()}")
-    partial.replace(output)
+    unfinished.replace(output)
 
 
 def preload(libraries: Iterable[Path]) -> dict[str, str]:

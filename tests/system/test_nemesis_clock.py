@@ -128,6 +128,16 @@ def test_the_library_is_built_once(library, tmp_path):
     assert library.stat().st_mtime_ns == before
 
 
+def test_a_cached_library_needs_no_compiler(tmp_path, monkeypatch):
+    first, second = tmp_path / "first", tmp_path / "second"
+    first.mkdir()
+    second.mkdir()
+    library = shim.build("clock", first, tmp_path / "cache")
+    assert shim.build("disk", first, cache=library).exists()  # a file is no usable cache
+    monkeypatch.setenv("PATH", str(tmp_path))
+    assert shim.build("clock", second, tmp_path / "cache").read_bytes() == library.read_bytes()
+
+
 def test_without_a_compiler_the_remedy_is_named(tmp_path, monkeypatch):
     monkeypatch.setenv("PATH", str(tmp_path))
     with pytest.raises(shim.ShimError, match=r"the fault 'clock' needs a C compiler.*apt-get install gcc"):

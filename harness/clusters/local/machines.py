@@ -25,6 +25,7 @@ from splitbrain.harness.clusters.real.faults.shims import ShimFiles
 from splitbrain.harness.clusters.real.host import balancer, scratch
 from splitbrain.harness.clusters.real.host.cgroups import Groups
 from splitbrain.harness.clusters.real.host.commands import run_process
+from splitbrain.harness.clusters.real.host.measurement_cache import cache_directory
 from splitbrain.harness.clusters.real.host.process import describe_exit, state_of
 from splitbrain.harness.clusters.real.http import Connection
 from splitbrain.harness.clusters.real.machines import (
@@ -60,7 +61,7 @@ def build_shims(kinds: Sequence[str], directory: Path) -> dict[str, PurePosixPat
             "noexec; name another directory in TMPDIR"
         )
     try:
-        return {kind: PurePosixPath(shim.build(kind, directory)) for kind in kinds}
+        return {kind: PurePosixPath(shim.build(kind, directory, cache_directory())) for kind in kinds}
     except shim.ShimError as error:
         raise SetupError(f"cluster 'local': {error}") from None
 

@@ -12,12 +12,11 @@ shifts the clock of Go and static programs on a real cluster, which the `LD_PREL
 
 from __future__ import annotations
 
-import hashlib
 import platform
 import sys
 from pathlib import Path
 
-from splitbrain.nemesis.linux.shim import CAN_TRACE, ShimError, compile_c
+from splitbrain.nemesis.linux.shim import CAN_TRACE, ShimError, compile_c, digest
 
 DIRECTORY = Path(__file__).parent
 PRELOAD = DIRECTORY / "random_device.c"
@@ -35,8 +34,7 @@ def build_virtual_time(directory: Path, *flags: str) -> Path:
             f"virtual time needs Linux on x86-64, and this is {sys.platform} on {platform.machine()}"
         )
     files = sorted(set(DIRECTORY.glob("*.[ch]")) - {DIRECTORY / "clock_skew.c"})
-    content = b"".join(file.read_bytes() for file in files) + " ".join((*FLAGS, *flags)).encode()
-    program = directory / f"virtual-time-{hashlib.sha256(content).hexdigest()[:12]}"
+    program = directory / f"virtual-time-{digest(files, *FLAGS, *flags)}"
     if not (program.exists() and preload_of(program).exists()):
         compile_c("virtual time", [PRELOAD], preload_of(program), "-shared", "-fPIC", "-nostdlib", *FLAGS)
         sources = [file for file in files if file.suffix == ".c" and file != PRELOAD]

@@ -8,6 +8,7 @@ from pathlib import Path
 from splitbrain.harness.clusters.abilities import library_of
 from splitbrain.harness.clusters.real.faults import fuse_disks, shims
 from splitbrain.harness.clusters.real.host import scratch
+from splitbrain.harness.clusters.real.host.measurement_cache import cache_directory
 from splitbrain.nemesis.linux import shim
 
 
@@ -17,7 +18,7 @@ def unbuildable_shims() -> dict[str, str]:
     with scratch.temporary("shims") as directory:
         for name in shims.KINDS:
             try:
-                shim.build(name, Path(directory))
+                shim.build(name, Path(directory), cache_directory())
             except shim.ShimError as error:
                 errors[name] = str(error)
     return errors

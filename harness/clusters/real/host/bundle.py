@@ -23,6 +23,7 @@ from collections.abc import Iterable
 from pathlib import Path
 
 import splitbrain
+from splitbrain.harness.clusters.real.host.measurement_cache import cache_directory
 from splitbrain.harness.errors import SetupError
 from splitbrain.nemesis.linux import shim
 
@@ -88,7 +89,7 @@ def fill(directory: Path, python: str, machine: str, kinds: Iterable[str]) -> li
     built = []
     for kind in kinds:
         with contextlib.suppress(shim.ShimError):  # a plan that needs it is rejected later, with the reason
-            shim.build(kind, directory / SHIMS)
+            shim.build(kind, directory / SHIMS, cache_directory())
             built.append(kind)
     return built
 
