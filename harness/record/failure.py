@@ -6,6 +6,7 @@ checks, and `results.json` stores it.
 
 from __future__ import annotations
 
+import re
 from dataclasses import dataclass, field
 from typing import Any
 
@@ -15,8 +16,8 @@ from splitbrain.harness.config.own_code import short
 CRASH, LIVENESS, INVARIANT = "a node died", "liveness", "invariant "
 #: The anomaly of a violation of a model that could not be classified.
 UNCLASSIFIED = "not linearizable"
-#: The anomaly that a fatal signal had up to release 0.5.0.
-_SILENT_CRASH = "crash: nothing"
+#: The anomalies that a fatal signal had in earlier releases: without output, or after the last frame of a backtrace.
+_UNNAMED_CRASH = re.compile(r"crash: (nothing$|## +# +in |@ +# |\S*\(\S*\) ?\[#\]$)")
 #: The checks of real nodes that fail without any wrong operation, each with its rule.
 NODE_CHECKS = {
     "invariants": "A term must have at most one leader.",
@@ -81,9 +82,13 @@ def is_same_anomaly(first: str, second: str) -> bool:
     (True, False)
     >>> is_same_anomaly("crash: SIGSEGV", "crash: SIGSEGV in save")  # only a virtual cluster sees the function
     True
+    >>> is_same_anomaly("crash: ## # in coro_init+#f", "crash: SIGABRT in save")
+    True
     """
-    shorter, longer = sorted((first, second), key=lambda text: (text != _SILENT_CRASH, len(text)))
-    if longer.startswith("crash: SIG") and (longer.startswith(f"{shorter} in ") or shorter == _SILENT_CRASH):
+    shorter, longer = sorted((first, second), key=lambda text: (not _UNNAMED_CRASH.match(text), len(text)))
+    if longer.startswith("crash: SIG") and (
+        longer.startswith(f"{shorter} in ") or _UNNAMED_CRASH.match(shorter)
+    ):
         return True
     return names_anomaly(shorter, longer) or not {first, second}.isdisjoint({"", UNCLASSIFIED})
 

@@ -10,6 +10,7 @@ from pathlib import Path
 import pytest
 
 from splitbrain.harness.config.credentials import masking
+from splitbrain.harness.record import node_logs
 from tests.tiers import cases
 
 pytestmark = pytest.mark.usefixtures("host_tracer")
@@ -32,7 +33,9 @@ LOAD = (
 @pytest.fixture(scope="module")
 def server(tmp_path_factory):
     program = tmp_path_factory.mktemp("server") / "server"
-    subprocess.run(["cc", "-O1", "-fno-inline", "-o", program, SUPPORT / "one_register.c"], check=True)
+    subprocess.run(
+        ["cc", "-O1", "-fno-inline", "-rdynamic", "-o", program, SUPPORT / "one_register.c"], check=True
+    )
     return program
 
 
@@ -195,6 +198,15 @@ def test_a_segmentation_fault_is_invalid_ends_the_load_and_shows_its_stack(cli, 
     results = results_of(project)
     assert results["signature"] == "harness: crash: SIGSEGV in save_state (OneRegister)"
     assert results["sim_seconds"] < 15
+
+
+@pytest.mark.integration
+def test_a_printed_backtrace_names_the_crash_and_has_its_time(cli, project):
+    cli("run", *LOAD, "--fault", "none", "--seed", 1, "--system-option", "defect=backtrace", cwd=project)
+    results = results_of(project)
+    assert results["signature"] == "harness: crash: SIGABRT in save_state (OneRegister)"
+    frame = next(line for line in node_logs.read(project / "store/latest") if "save_state" in line.text)
+    assert frame.at_s <= results["failures"][0]["time_ns"] / 1e9
 
 
 @pytest.mark.integration

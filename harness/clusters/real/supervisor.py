@@ -24,6 +24,7 @@ from splitbrain.harness.clusters.real.host.process import crash_signal, describe
 from splitbrain.harness.clusters.real.machines import Machines
 from splitbrain.harness.clusters.real.restarts import Restarts
 from splitbrain.harness.errors import SplitbrainError
+from splitbrain.harness.record.backtraces import failing_frames
 from splitbrain.harness.record.refused_calls import FUSE_CALLS, last_message, quoted_in
 from splitbrain.nemesis.linux.network import NetworkError
 from splitbrain.nemesis.node_exits import Cause, CrashStack, NodeExit, describe_stack, unexcused
@@ -96,6 +97,9 @@ class Supervisor:
         if crash.signal not in ("", "SIGABRT"):
             cause = "signal"
         is_named_by_signal = cause == "signal" or bool(crash.signal and not node.log_size())
+        # The last line of a backtrace is the same for most crashes of a program.
+        if crash.signal and not is_named_by_signal and (frames := failing_frames(node.latest_output())):
+            crash, is_named_by_signal = CrashStack(crash.signal, tuple(frames), frames[0]), True
         stack = f"\n  {crash.signal} {describe_stack(crash.frames)}" if crash.frames else ""
         failed_to_come_back = not node.incarnations[-1].was_ready and any(
             earlier.was_ready for earlier in node.incarnations
