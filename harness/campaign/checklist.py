@@ -85,7 +85,9 @@ class Checklist:
     def lines(self) -> Iterator[str]:
         """Yield the checklist for a summary; nothing if the campaign has no checks."""
         if entries := [*map(self.entry, self._why_skipped)]:
-            yield f"basic checks: {sum(entry.status == 'passed' for entry in entries)} of {len(entries)} passed"
+            statuses = [entry.status for entry in entries]
+            skipped = f", {statuses.count('skipped')} skipped" if "skipped" in statuses else ""
+            yield f"basic checks: {statuses.count('passed')} of {len(entries)} passed{skipped}"
             yield from (entry.text() for entry in entries)
 
     def to_json(self) -> list[dict[str, Any]]:

@@ -64,7 +64,7 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
             f"99 (default {SEEDS_DEFAULT})"
         ),
     )
-    add("--until", metavar="TIME", help="stop after this time, as in 90s, 10m, 2h")
+    add("--until", metavar="TIME", help="start no run after this time, as in 90s, 10m, 2h")
     add(
         "--jobs",
         type=int,

@@ -29,7 +29,8 @@ from splitbrain.harness.verdict.signature import describe
 
 SEEDS_SHOWN = 6
 GROUPS_SHOWN = 12
-PLAIN_INTERVAL_S = 5.0
+#: The least time between two lines of progress without a terminal, and between two without a new seed.
+PLAIN_INTERVAL_S, UNCHANGED_INTERVAL_S = 5.0, 60.0
 
 
 class SweepDisplay:
@@ -44,7 +45,7 @@ class SweepDisplay:
         self.tally = tally
         self._total = total
         self._console = console
-        self._resumed_seeds = tally.seeds
+        self._resumed_seeds = self._shown_seeds = tally.seeds
         self._started_s = self._shown_s = time.monotonic()
         self._live = (
             Live(console=console, refresh_per_second=4, transient=True) if console.is_terminal else None
@@ -75,9 +76,11 @@ class SweepDisplay:
         """Redraw the table, or print a line of progress now and then."""
         if self._live is not None:
             self._live.update(self._table())
-        elif time.monotonic() - self._shown_s >= PLAIN_INTERVAL_S:
-            self._shown_s = time.monotonic()
-            self._print(self._progress_line())
+        elif time.monotonic() - self._shown_s >= (
+            UNCHANGED_INTERVAL_S if self.tally.seeds == self._shown_seeds else PLAIN_INTERVAL_S
+        ):
+            self._shown_s, self._shown_seeds = time.monotonic(), self.tally.seeds
+            self._print(self._progress_line() + self._time_left())
 
     def closing_lines(self) -> list[str]:
         """Return the final summary: each group of failures with its commands, what was not tested, and the totals."""
@@ -186,6 +189,12 @@ class SweepDisplay:
             f"{tally.by_verdict['invalid']} invalid, {tally.by_verdict['unknown']} unknown"
         ) + (f"; {counted(failed, 'basic check')} failed" if failed else "")
 
+    def _time_left(self) -> str:
+        if self._total is None or not (per_minute := self._per_minute()):
+            return ""
+        minutes = round((self._total - self.tally.seeds) / per_minute)
+        return f"; about {minutes} minutes left" if minutes > 1 else ""
+
     def _table(self) -> Rows:
         table = Table("verdict", "seeds", "finding", "first seeds", box=None, pad_edge=False)
         for group in self._groups()[:GROUPS_SHOWN]:
@@ -200,7 +209,7 @@ class SweepDisplay:
                 *(Text(cell, style="red" if first.valid == "invalid" else "yellow") for cell in row)
             )
         bar = ProgressBar(total=self._total or 1, completed=self.tally.seeds if self._total else 0, width=40)
-        figures = map(Text, (*self._totals(), self._progress_line()))
+        figures = map(Text, (*self._totals(), self._progress_line() + self._time_left()))
         return Rows(bar, *figures, *([table] if self.tally.groups else []))
 
     def _print(self, line: str) -> None:

@@ -194,7 +194,8 @@ def _growing_candidates(minimal: Plan, same_keys: Plan, result: Results | None) 
 def _for_node_failure(plan: Plan, violation: Failure) -> Iterator[tuple[str, Plan]]:
     """Yield plans for a crash or a broken invariant, which rarely needs many operations.
 
-    Each has only the latest fault of one kind; the last plan has all faults up to the violation.
+    The first ones have only the latest fault of one kind. The next has the last faults with their whole load, because
+    a crash may need operations in flight. The last plan has all faults up to the violation.
     """
     end_ms = violation.time_ns // 1_000_000
     faults = tuple(event for event in plan.faults if event.start_ms <= end_ms)
@@ -204,6 +205,14 @@ def _for_node_failure(plan: Plan, violation: Failure) -> Iterator[tuple[str, Pla
             replace(plan, faults=(event,)), min(edits.limit_ms(plan), event.stop_ms + NEAR_MS)
         )
         yield "keep one fault", _thinned(_starting_near(alone, event.start_ms))
+    if faults:
+        until_violation = edits.until(
+            replace(plan, faults=faults), min(edits.limit_ms(plan), end_ms + LEAD_IN_MS)
+        )
+        yield (
+            "keep the last faults and their load",
+            _starting_near(until_violation, max(event.start_ms for event in faults)),
+        )
     yield "keep a few operations", _thinned(replace(plan, faults=faults))
 
 

@@ -190,9 +190,10 @@ def with_measured_times(config: Config, log: Log) -> Config:
     plan = plans.draw(replace(load, faults=(), liveness=False), 0)
 
     def measure() -> Timing:
-        log(
-            f"measuring how long {system.name} takes to fail over and to restart; --failover and --restart skip this"
-        )
+        what = "restart; --restart skips this"
+        if config.failover_s is None:
+            what = "fail over and to restart; --failover and --restart skip this"
+        log(f"measuring how long {system.name} takes to {what}")
         return Timing(
             *map(_rounded_up_ms, calibration.measure(plan, resolve(plan.config), adapter, log, present))
         )

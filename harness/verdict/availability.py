@@ -36,6 +36,7 @@ LONG_NS = 2_000_000_000  # an outage is long from here on; a shorter one may be 
 OUTAGE_S_MIN = 5.0  # less outage than this is accepted, whatever its share
 ANSWERS_MIN = 5  # in a run that changes the leader throughout
 FAULTS_NAMED = 5  # in the message about an outage
+_LOOK_AT_LOGS = "look for its cause in the clients' errors and the nodes' logs"
 OTHER_READS = ("look", "watch", "poll", "assign")  # count as reads, beside those of `PlannedOp.is_read`
 KIND_OPERATIONS_MIN = (
     20  # reads or writes are measured separately only if there are this many; gaps mislead otherwise
@@ -155,10 +156,12 @@ def explain_excessive_outages(
         kinds = {fault.kind for fault in faults if shares[fault.event.id] > 0}
         fewer = "fewer kinds of faults, or " if len(kinds) > 1 else ""
         advice = [f"if the system was only slow to recover, use {fewer}a longer --fault-interval"]
+        if (idle_share := 1 - sum(shares.values())) > 1 / 2:
+            advice.append(
+                f"no fault was active during at least {idle_share:.0%} of the outage; {_LOOK_AT_LOGS}"
+            )
     else:
-        advice = [
-            "no fault was active during the outage; look for its cause in the clients' errors and the nodes' logs"
-        ]
+        advice = [f"no fault was active during the outage; {_LOOK_AT_LOGS}"]
     if kind == "write" and any(isinstance(fault.event.fault, Disk) for fault in faults):
         advice.append("if a library refuses writes after a disk error, list its exception in `fatal_errors`")
     return [

@@ -107,7 +107,7 @@ LINEARIZABILITY = (
     "these results."
 )
 NO_CRASH = (
-    "No injected fault ended this node: it crashed with an exception of its own. A correct program survives whatever "
+    "No injected fault ended this node: it crashed by itself. A correct program survives whatever "
     "its network, disk and peers do."
 )
 

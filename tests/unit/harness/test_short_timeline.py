@@ -28,3 +28,16 @@ def test_the_kill_between_two_reads_outranks_the_faults_during_them():
         None, symptom.index, symptom.time_ns, operations=(first.index, second.index), cause_ns=0
     )
     assert any("n1 is killed" in event.text for event in excerpt.select(failure, ops, ()).events)
+
+
+def test_a_crash_shows_the_short_faults_during_a_long_one():
+    kill = {"fault": "kill", "aim": "named", "nodes": ["n1"]}
+    steps = [("start", "long"), ("start", "short"), ("stop", "short"), ("start", "last")]
+    ops = []
+    for second, (step, name) in enumerate(steps):
+        values = [kill] * (step == "start") + [{"event": name, "description": name, "hit": ["n1"]}]
+        ops += [
+            Op(len(ops), second * 10**9, "nemesis", "info", f"{step}-kill", None, value) for value in values
+        ]
+    events = excerpt.select(Failure(None, len(ops), 4 * 10**9, cause_ns=3 * 10**9), ops, ()).events
+    assert {event.time_ns // 10**9 for event in events} >= {0, 1, 3}

@@ -347,6 +347,17 @@ def test_seeds_a_minute_are_those_of_this_time(monkeypatch):
     assert "3 of 4 seeds run (2 per minute)" in display.closing_lines()[-1]
 
 
+def test_progress_has_the_time_left_and_is_not_repeated(monkeypatch, capsys):
+    now_s, tally = [0.0], Tally()
+    monkeypatch.setattr(sweep_display, "time", SimpleNamespace(monotonic=lambda: now_s[0]))
+    display = sweep_display.SweepDisplay(tally, 100, Console())
+    tally.add(Result(0, "valid"))
+    for now_s[0] in (30.0, 40.0, 50.0):
+        display.refresh()
+    (line,) = capsys.readouterr().out.splitlines()
+    assert line.endswith("about 50 minutes left")
+
+
 def test_swarmed_configurations_differ_by_seed_and_keep_what_the_user_named():
     named = msgspec.structs.replace(SMALL, faults=("kill", "partition-ring"))
     assert {f for seed in range(30) for f in swarmed(named, seed).faults} == {"kill", "partition-ring"}

@@ -13,6 +13,7 @@ from splitbrain.harness import plan as plans
 from splitbrain.harness.config import Config
 from splitbrain.harness.plan.operations import PlannedOp
 from splitbrain.harness.record import store
+from splitbrain.harness.record.failure import CRASH, Failure
 from splitbrain.harness.record.recorder import MemoryRecorder
 from splitbrain.harness.run.execute import execute
 from splitbrain.harness.run.progress import QuietProgress
@@ -122,6 +123,24 @@ def test_a_crash_is_shrunk_to_a_run_with_the_same_crash(tmp_path, monkeypatch):
     shrunk, _ = search((plan, original), tmp_path, monkeypatch, tries=1)
     assert len(shrunk.case.ops) + len(shrunk.case.final) == 1
     assert shrunk.run.execution.results.signature == first.results.signature
+
+
+def test_a_crash_is_also_tried_with_the_whole_load_around_its_last_faults():
+    pauses = tuple(
+        FaultEvent(
+            id=str(at_s),
+            start_ms=1000 * at_s,
+            stop_ms=1000 * at_s + 500,
+            fault=Pause(aim="named", nodes=("n1",)),
+        )
+        for at_s in (5, 40, 42)
+    )
+    plan = plans.draw(Config(time_limit_s=60, rate_hz=20.0, faults=()), 1)
+    crash = Failure(None, 0, 44 * 10**9, CRASH)
+    found = dict(counterexample.candidates(msgspec.structs.replace(plan, faults=pauses), (), None, crash))
+    short = found["keep the last faults and their load"]
+    assert ([event.id for event in short.faults], short.config.time_limit_s) == (["40", "42"], 6)
+    assert len(short.ops) == sum(39e6 <= op.at_us < 45e6 for op in plan.ops)
 
 
 def test_the_first_guess_is_what_the_report_names_with_the_first_operation_of_its_clients(failing):

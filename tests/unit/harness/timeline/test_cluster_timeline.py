@@ -128,7 +128,7 @@ def test_each_other_kind_of_failure_has_its_reason():
     demand = LivenessPlan(("n1", "n2"), (), (PlannedOp(0, 0, "write", "k", 1),), 3, 10_000, by_kind=True)
     silent = LivenessRecord(demand, {0: 2}, {0: "write"})
     assert "some clients got no response to any write." in explain(Failure(None, 0, 0, LIVENESS), silent)
-    assert "exception of its own" in explain(Failure(None, 0, 0, CRASH), None)
+    assert "crashed by itself" in explain(Failure(None, 0, 0, CRASH), None)
     known = Failure(None, 0, 0, INVARIANT + "Election Safety")
     assert explain(known, None) == INVARIANTS["Election Safety"].rationale
 

@@ -44,6 +44,11 @@ def test_one_outage_for_most_of_the_run():
     assert ["kill-1" in line for line in lines[1:-1]] == [True], "the other one had nothing to do with it"
 
 
+def test_an_outage_that_short_faults_do_not_explain_points_to_the_logs():
+    _, lines = judged([1, 59], 60, [fault("kill-1", 3, 5)])
+    assert lines[-1].startswith("no fault was active during at least 97% of the outage")
+
+
 def test_many_outages_that_leave_an_answer_now_and_then():
     """No outage is long, and 18 operations of a minute are no test."""
     found, lines = judged(range(3, 60, 3), 60, [fault("kill-1", 0, 60)])
