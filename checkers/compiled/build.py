@@ -57,11 +57,10 @@ _INLINED = {
         "_put",
     ),
 }
-#: With -O2, gcc takes half as long again, and checks are hardly faster.
-_FLAGS = () if os.name == "nt" else ("-O1", "-g0", "-fwrapv", "-Wno-all", "-w")
+#: With -O1, the build takes a fifth less time, but checks take up to a fifth longer.
+_FLAGS = () if os.name == "nt" else ("-O2", "-g0", "-fwrapv", "-Wno-all", "-w")
 #: Other compilers reject these.
 _GCC_FLAGS = (
-    "-finline-small-functions",
     "-ftrack-macro-expansion=0",  # parses faster
     '-DCYTHON_SMALL_CODE=__attribute__((optimize("O0")))',  # Cython's mark for code that rarely runs
 )
