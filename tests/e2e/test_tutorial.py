@@ -6,7 +6,6 @@ import shutil
 
 import pytest
 
-from splitbrain.harness.commands import adapter_checks
 from tests import manual
 from tests.tiers import cases
 
@@ -24,10 +23,9 @@ def edit(file, diff):
 
 @pytest.mark.timeout(900)
 @pytest.mark.parametrize(("attempts", "runs"), cases([(2, 1), (ENOUGH_ATTEMPTS, 8)], default=[(2, 1)]))
-def test_from_init_to_a_green_night(cli, tmp_path, monkeypatch, limit_shrinking, *, attempts, runs):
+def test_from_init_to_a_green_night(cli, tmp_path, limit_shrinking, *, attempts, runs):
     """The shrinker and the night are bounded by counts, in place of their budgets of time."""
     limit_shrinking(attempts=attempts)
-    monkeypatch.setattr(adapter_checks, "RETRY_S", 1.0)  # followers refuse reads for good
     init, verify, sweep, shrink, replay, night = manual.transcripts(PAGE)
     if attempts < ENOUGH_ATTEMPTS:  # more events remain
         shrink = shrink._replace(lines=[one for line in shrink.lines for one in dict.fromkeys((line, "..."))])
