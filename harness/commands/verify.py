@@ -75,7 +75,9 @@ def main(args: argparse.Namespace) -> int:
             "see docs/own-system.md"
         )
     # A cluster is built from a plan. This plan's operations never run, so any supported workload will do.
-    plan = prepare(Resolved(config.replace(workload=workloads[0]), explicit), "draft", times="ignored").plan()
+    # With a fixed seed, a step that fails on `virtual` fails again.
+    draft = prepare(Resolved(config.replace(workload=workloads[0]), explicit), "draft", times="ignored")
+    plan = draft.plan(seed=0)
     clusters.check(plan)
     console = Console(stderr=args.json)
     findings: list[Finding] = []
