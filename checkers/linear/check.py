@@ -637,7 +637,7 @@ class Check:
     def _explain_search(self, key: Hashable, outcome: Outcome) -> Explanation:
         """Explain a key that a search refuted.
 
-        The quick search does not report where the violation is, so a key that it refuted is searched again.
+        The quick search keeps no states, so a key that it refuted is searched again, unless an excerpt suffices.
         """
         from splitbrain.checkers.linear.explain import Explanation, explain, explain_part  # noqa: PLC0415  (rule 2)
 

@@ -6,6 +6,7 @@ import re
 from collections.abc import Sequence
 from itertools import dropwhile, filterfalse, takewhile
 
+_LINE_CHARS = 500  # bounds the backtracking of `_FRAME`
 #: A frame as printed by gdb and the sanitizers, by glog, and by glibc's `backtrace_symbols`.
 _FRAME = re.compile(
     r"\s*#\d+ +0x[0-9a-f]+ +in +([^\s(+]*)|\s*@ +0x[0-9a-f]+ +([^\s(+]*)|\S*\(([^\s()+]*)\S*\) ?\[0x[0-9a-f]+\]$"
@@ -25,7 +26,7 @@ def failing_frames(output: Sequence[str]) -> list[str]:
     >>> failing_frames(["#0 0x1 in main", "out of memory"])
     []
     """
-    last_lines = takewhile(bool, (_FRAME.match(line) for line in reversed(output)))
+    last_lines = takewhile(bool, (_FRAME.match(line[:_LINE_CHARS]) for line in reversed(output)))
     names = [frame[1] or frame[2] or frame[3] or "" for frame in last_lines if frame][::-1]
     below_handler = dropwhile(lambda name: not _LIBRARY.match(name), names)
     return list(filterfalse(_LIBRARY.match, below_handler)) or list(filterfalse(_LIBRARY.match, names))

@@ -180,9 +180,8 @@ def _faults(failure: Failure, ops: Sequence[Op], proof_ns: Sequence[int]) -> Ite
     decisive = [crash for crash in crashes if crash.time_ns >= last_correct_ns][:1] + crashes[-1:]
     has_new_fault = any(events[0].time_ns >= failure.start_ns for events in by_fault.values())
     earliest_ns = failure.start_ns - (0 if has_new_fault else RECENT_NS)
-    if (
-        not failure.operations
-    ):  # its cause is only the last fault, so also count those since any overlapping one began
+    # Without operations, the cause is merely the last fault. So go back to the start of any fault that overlaps it.
+    if not failure.operations:
         starts_ns = (
             injection.time_ns
             for injection, *heals in by_fault.values()
