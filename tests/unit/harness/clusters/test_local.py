@@ -50,6 +50,7 @@ def test_shims_are_used_only_where_the_plan_needs_them(monkeypatch):
 
 
 def test_without_a_compiler_the_fault_is_refused(monkeypatch, tmp_path):
+    monkeypatch.setenv("XDG_CACHE_HOME", str(tmp_path))  # a cached library needs none
     monkeypatch.setattr(local, "probe", abilities)
     monkeypatch.setattr(local.shutil, "which", lambda name, **_: None if "c" in name[-2:] else f"/bin/{name}")
     with pytest.raises(SetupError, match=r"the fault 'clock' needs a C compiler.*apt-get install gcc"):
