@@ -262,3 +262,35 @@ def test_the_recorded_histories_sites_and_accepted_failure_of_3b43b6ff_open_whol
     assert nightly_settings.read(place / "splitbrain.toml").reason_to_accept(
         saved.name, saved.failure.signature
     )
+
+
+@pytest.fixture
+def projects_of_5dadeafe(stored, monkeypatch):
+    monkeypatch.setenv("DB_PASSWORD", "any-password")
+    monkeypatch.setenv("SPLITBRAIN_SECRET_API_TOKEN", "any-token")
+    return stored("5dadeafe/projects")
+
+
+@pytest.mark.integration
+def test_the_runs_of_5dadeafe_keep_their_verdicts(cli, projects_of_5dadeafe):
+    runs = sorted(projects_of_5dadeafe.glob("*/store/*seed*"))
+    assert len(runs) == 3
+    for run in runs:
+        for command, expected in (("check", 1), ("report", 0), ("store verify", 0)):
+            done = cli(*command.split(), run, cwd=run.parents[1])
+            assert done.returncode == expected, (command, done)
+
+
+def test_the_confirmations_of_5dadeafe_open_whole(projects_of_5dadeafe):
+    records = map(corpus.read_record, sorted(projects_of_5dadeafe.glob("tiny/failures/*")))
+    assert [(record.state, len(record.confirmations)) for record in records] == [("fixed", 1), ("open", 1)]
+
+
+@pytest.mark.integration
+def test_the_exact_forms_of_5dadeafe_replay_identically(cli, projects_of_5dadeafe):
+    project = projects_of_5dadeafe / "containers"
+    replays = [
+        cli("replay", folder, "--cluster", "sim", "--json", cwd=project)
+        for folder in project.glob("failures/*")
+    ]
+    assert [(done.returncode, done.json["outcome"]) for done in replays] == [(1, "identical")] * 2
