@@ -15,7 +15,7 @@ from __future__ import annotations
 
 import contextlib
 import json
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
 from typing import Any
 
@@ -342,8 +342,12 @@ def read(path: str | Path, *, allow_code: bool = False) -> Plan:
     Raises:
         ConfigError: the file cannot be read, or is not a valid plan of the supported version.
     """
+    return read_adapted(Path(path), lambda plan: plan, allow_code=allow_code)
+
+
+def read_adapted(path: Path, adapt: Callable[[Plan], Plan], *, allow_code: bool) -> Plan:
+    """Like `read`, but `adapt` changes the plan before it is validated, and before any code is imported."""
     try:
-        path = Path(path)
         data = documents.read_json(path, "plan", documents.PLAN_BYTES_MAX)
     except OSError as error:
         raise ConfigError(f"plan {path}: {error.strerror}; give the directory of a stored run") from None
@@ -367,6 +371,7 @@ def read(path: str | Path, *, allow_code: bool = False) -> Plan:
     plan = msgspec.structs.replace(
         plan, config=paths.located(plan.config, path, is_saved_failure=is_saved_failure)
     )
+    plan = adapt(plan)
     is_stored_run = path.name == "plan.json" and any(path.parent.glob("history.jsonl*"))
     if is_stored_run:
         require_runnable(plan.config)  # a program may have made this run with settings outside the limits
