@@ -370,12 +370,14 @@ class CustomTraits(NamedTuple):
         has_probe: whether it has a method that checks that the fault took effect.
         stops: whether the node is kept down from the injection until the undo has succeeded.
         wipes: with `stops`, whether the node also loses its files before it restarts.
+        removes: without an undo, whether the node leaves the cluster; None if the user has not declared that.
     """
 
     has_undo: bool = False
     has_probe: bool = False
     stops: bool = False
     wipes: bool = False
+    removes: bool | None = None
 
 
 @runtime_checkable

@@ -27,6 +27,7 @@ if TYPE_CHECKING:  # a scenario loads none of these
     from splitbrain.harness.record.replicas import Replicas
     from splitbrain.harness.systems.base import CommittedRequests
 
+REMOVES_REMEDY = "declare `removes=True` or `removes=False` on that fault"
 BARE_MAJORITY = "bare-majority"  # the kind of the partitions that probe the recovery
 #: The prefix of an entry of `DiskLoss.unseen` that names a mapped file on a virtual cluster.
 MAPPED_FILE = "mmap on "
@@ -114,6 +115,9 @@ class Recovery:
         stacks: if the nodes did not recover, lines on where their threads are.
         served_in_majority: the nodes that were part of a bare majority that accepted a write.
         stuck_majority: a bare majority that accepted none; `write_error` has its last error.
+        slow_majorities: the bare majorities that accepted one only at the second attempt.
+        removed: the nodes that a user-defined fault has removed from the cluster, each with the name of that fault.
+        maybe_removed: likewise, where the fault does not declare that, and the node was not seen to replicate since.
     """
 
     timeout_s: float
@@ -126,11 +130,23 @@ class Recovery:
     stacks: Sequence[str] = ()
     served_in_majority: set[str] = field(default_factory=set)
     stuck_majority: tuple[str, ...] = ()
+    slow_majorities: list[tuple[str, ...]] = field(default_factory=list)
+    removed: dict[str, str] = field(default_factory=dict)
+    maybe_removed: dict[str, str] = field(default_factory=dict)
 
     @property
     def is_stuck(self) -> bool:
-        """Whether a node, the reads or the writes did not recover."""
-        return bool(self.unready or self.read_error or self.write_error)
+        """Whether a member with intact data, the reads or the writes did not recover."""
+        return bool(self.unready_members or self.read_error or self.write_error)
+
+    @property
+    def unready_members(self) -> dict[str, str]:
+        """`unready`, without the nodes that may refuse to start because they were damaged or removed."""
+        return {node: why for node, why in self.unready.items() if node not in (*self.damaged, *self.removed)}
+
+    def has_intact_majority(self, nodes: Sequence[str]) -> bool:
+        """Whether most nodes have kept their synced data. If not, the others may be right to wait too."""
+        return 2 * len(self.damaged) < len(nodes)
 
 
 @dataclass(frozen=True, slots=True)

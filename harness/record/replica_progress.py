@@ -54,6 +54,10 @@ class ReplicaProgress:
             peers = self._peers[node] | self._peers[self._first_reporters.setdefault(position, node)]
             self._peers.update(dict.fromkeys(peers, peers))
 
+    def nodes(self) -> list[str]:
+        """Return the nodes that have reported a position."""
+        return sorted(self._current)
+
     def lags(self, nodes: Sequence[str], leaders: Sequence[str]) -> list[Lag]:
         """Return those of the nodes that are behind others of them."""
         lags = []

@@ -49,6 +49,8 @@ class Replicas:
         compared: the number of positions for which at least two reports were compared.
         last_error: the most recent error in getting a digest from a node.
         lags: the nodes that were behind after the last heal, and did not move for `lag_timeout_s`.
+        excused_lags: the other nodes that were behind, each with its excuse.
+        silent: the nodes that reported positions during the run, but none at its end.
     """
 
     def __init__(self) -> None:
@@ -56,6 +58,8 @@ class Replicas:
         self.last_error = ""
         self.lags: tuple[Lag, ...] = ()
         self.lag_timeout_s = 0.0
+        self.excused_lags: dict[str, str] = {}
+        self.silent: tuple[str, ...] = ()
         self._digests: dict[str, dict[str, Digest]] = {}  # by position, then by node
         self._latest_position: dict[str, str] = {}  # the latest position of each node
         # The first difference: its position, the digests by node, and when it was detected.
@@ -97,9 +101,15 @@ class Replicas:
 
     @property
     def lines(self) -> tuple[str, ...]:
-        """Why nothing was compared; empty if something was."""
+        """What the comparison has left out."""
         if self.compared:
-            return ()
+            return (
+                *(
+                    f"{node} stayed behind, which is excused: {why}"
+                    for node, why in self.excused_lags.items()
+                ),
+                *(f"{node} reported no position at the end, so it may be behind" for node in self.silent),
+            )
         if self._digests:
             last = ", ".join(
                 f"{node} at {position}" for node, position in sorted(self._latest_position.items())

@@ -2,6 +2,9 @@
 
 A cluster with a follower that never catches up still serves, but has lost its tolerance of a failure. Each majority
 includes the leader, so no election is needed. Its writes follow the final reads, and are not recorded.
+
+A node that a fault has damaged or removed need not serve. One that a fault may have removed is probed last, because its
+failure proves nothing.
 """
 
 from __future__ import annotations
@@ -31,19 +34,30 @@ async def probe_majorities(run: RunContext, injector: Injector) -> None:
     recovery, nodes = run.record.recovery, run.plan.nodes
     # A kind of write that has never succeeded would prove nothing.
     usable = [op for op in run.plan.majority_writes if run.recorder.outcomes[op.f, "ok"]]
-    if recovery is None or recovery.damaged or not recovery.is_healed or not usable:
+    if recovery is None or run.record.problems or not recovery.is_healed or not usable:
         return
     if isinstance(run.cluster, PrimariesTarget) and len(await run.cluster.primaries()) > 1:
         return  # with shards, a majority of all nodes may lack some of the data
     writes, served = itertools.cycle(usable), recovery.served_in_majority
-    while len(served) < len(nodes) and majority(len(nodes)) < len(nodes):
+    candidates = [node for node in nodes if node not in (*recovery.damaged, *recovery.removed)]
+    size = majority(len(nodes))
+    if size == len(nodes) or size > len(candidates):
+        return
+    while unserved := set(candidates) - served:
         leader = await run.cluster.leader()
-        preferred = sorted(nodes, key=lambda node: (node != leader, node in served))
-        members = tuple(preferred[: majority(len(nodes))])
+        if recovery.damaged and leader not in candidates:
+            return  # a damaged leader may lack what the others need
+        wanted = unserved - {leader, *recovery.maybe_removed} or unserved
+        preferred = sorted(
+            candidates, key=lambda node: (node != leader, node not in wanted, node in recovery.maybe_removed)
+        )
+        members = tuple(preferred[:size])
         error = await _probe(run, injector, members, writes, FIRST_SHARE * recovery.timeout_s)
         if error is not None:
             await asyncio.sleep(PAUSE_SHARE * recovery.timeout_s)
             error = await _probe(run, injector, members, writes, SECOND_SHARE * recovery.timeout_s)
+            if error is None:
+                recovery.slow_majorities.append(members)
         if injector.problems:  # the partition may not have been in place
             return
         if error is not None:

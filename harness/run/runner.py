@@ -312,15 +312,20 @@ class _Runner:
             await self._final_phase.perform_briefly(workers)
         elif not run.recorder.is_violated:
             await self._final_phase.perform(workers, is_healed=not self._injector.problems)
-            if self._plan.majority_writes and not self._has_failed():
+            is_over = self._is_out_of_service() if self._plan.config.keep_going else self._has_failed()
+            if self._plan.majority_writes and not is_over:
                 with waiting(self._announce, "each node to serve in a bare majority"):
                     await probe_majorities(run, self._injector)
 
     def _has_failed(self) -> bool:
         """Whether a failure is known before the whole history is checked."""
+        return bool(self._violation) or self._run.is_stopped or self._is_out_of_service()
+
+    def _is_out_of_service(self) -> bool:
+        """Whether a node has crashed, or the cluster did not recover."""
         recovery = self._record.recovery
         is_stuck = recovery is not None and recovery.is_stuck
-        return bool(self._violation or self._run.is_stopped or is_stuck or unexcused(self._cluster.exits()))
+        return is_stuck or bool(unexcused(self._cluster.exits()))
 
     def _record_observations(self, observed: Observations) -> None:
         record, injector = self._record, self._injector

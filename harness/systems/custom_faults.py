@@ -108,8 +108,9 @@ def fault(
     wipes: bool = ...,
     destructive: bool = ...,
     timeout_s: float = ...,
+    removes: bool | None = ...,
 ) -> Callable[[Callable[..., Any]], FaultMethod]: ...
-def fault(
+def fault(  # noqa: PLR0913 - the options of a decorator
     method: Callable[..., Any] | None = None,
     /,
     *,
@@ -120,6 +121,7 @@ def fault(
     wipes: bool = False,
     destructive: bool = False,
     timeout_s: float = TIMEOUT_S,
+    removes: bool | None = None,
 ) -> Any:
     """Mark a `System` method `(self, node)` as a kind of fault. Its `--fault` name has dashes in place of underscores.
 
@@ -134,12 +136,15 @@ def fault(
         destructive: whether the fault destroys synced data. It then hits one node of the minority to which all such
             faults are confined.
         timeout_s: the timeout of each call of the method, its undo method and its probe.
+        removes: for a fault without an undo method, whether the node leaves the cluster, and so need not keep up. By
+            default it may have left, until `System.digests` shows that it still replicates.
     """
 
     def mark(inject: Callable[..., Any]) -> FaultMethod:
         return FaultMethod(
             inject, aims=[aim] if isinstance(aim, str) else aim, choices=choices or {}, nodes_min=nodes_min,
-            traits=CustomTraits(stops=stops or wipes, wipes=wipes), destructive=destructive, timeout_s=timeout_s,
+            traits=CustomTraits(stops=stops or wipes, wipes=wipes, removes=removes),
+            destructive=destructive, timeout_s=timeout_s,
         )  # fmt: skip
 
     return mark if method is None else mark(method)

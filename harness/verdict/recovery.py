@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection
+from collections.abc import Collection, Iterator
 
-from splitbrain.harness.record.facts import Recovery, RunRecord
+from splitbrain.harness.record.facts import REMOVES_REMEDY, Recovery, RunRecord
 from splitbrain.harness.record.refused_calls import possible_refusals, quoted_in
 from splitbrain.harness.verdict.checks import Check
 from splitbrain.harness.verdict.run_checks import refusal_check
@@ -18,12 +18,7 @@ def check_recovery(record: RunRecord, never_succeeded: Collection[str] = ()) -> 
     recovery = record.recovery
     if recovery is None:
         return ()
-    # A damaged node has lost synced data, and may refuse to start. If half of the nodes or more are damaged, the others
-    # may be right to wait too.
-    has_majority = 2 * len(recovery.damaged) < len(record.nodes)
-    unready = {
-        node: why for node, why in recovery.unready.items() if has_majority and node not in recovery.damaged
-    }
+    unready = recovery.unready_members if recovery.has_intact_majority(record.nodes) else {}
     deadline_text = f"{recovery.timeout_s:g} s after all faults were healed"
     if unready:
         anomaly, lines = "node not ready", [f"{deadline_text}: {why}" for why in unready.values()]
@@ -37,10 +32,12 @@ def check_recovery(record: RunRecord, never_succeeded: Collection[str] = ()) -> 
             [f"{deadline_text}, no write had succeeded (last error: {recovery.write_error})"],
         )
     else:
-        note = f"recovery was not tested for operations that never succeeded: {', '.join(never_succeeded)}"
-        return (Check(CHECK, "valid", (note,) if never_succeeded else ()),)
+        return (Check(CHECK, "valid", tuple(_notes(recovery, never_succeeded))),)
     if record.crashes or not recovery.is_healed:
         return ()
+    if node := next((node for node in recovery.stuck_majority[1:] if node in recovery.maybe_removed), None):
+        doubt = f"the fault {recovery.maybe_removed[node]} may have removed {node}; {REMOVES_REMEDY}"
+        return (Check(CHECK, "unknown", (lines[0], doubt), code="not-recovered"),)
     errors = [*unready.values()] or [recovery.read_error or recovery.write_error or ""]
     calls_by_error = [quoted_in(error, possible_refusals(record.facts)) for error in errors]
     if all(calls_by_error):
@@ -50,6 +47,16 @@ def check_recovery(record: RunRecord, never_succeeded: Collection[str] = ()) -> 
             CHECK, "invalid", (*lines, *recovery.stacks, REMEDY), {"anomaly": anomaly, "nodes": [*unready]}
         ),
     )
+
+
+def _notes(recovery: Recovery, never_succeeded: Collection[str]) -> Iterator[str]:
+    if never_succeeded:
+        yield f"recovery was not tested for operations that never succeeded: {', '.join(never_succeeded)}"
+    for nodes in recovery.slow_majorities:
+        yield (
+            f"the bare majority {', '.join(sorted(nodes))} accepted a write only at the second attempt; "
+            "one of these nodes may have been stuck until the first attempt forced an election"
+        )
 
 
 def _stuck_majority_lines(recovery: Recovery) -> list[str]:

@@ -48,7 +48,7 @@ def check_properties(broken: Mapping[str, str]) -> Check:
     """Judge the properties; `broken` holds a message for the name of each one that did not hold."""
     if not broken:
         return Check("property", "valid")
-    return Check("property", "invalid", tuple(map(mask, broken.values())), {"anomaly": next(iter(broken))})
+    return Check("property", "invalid", tuple(map(mask, broken.values())), anomaly_details(broken))
 
 
 def check_harness(record: RunRecord) -> Check:

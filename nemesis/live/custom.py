@@ -6,7 +6,8 @@ The user supplies up to three methods for such a fault: `inject`; `probe`, which
 2. An undo that raises is retried in the background, since it may need a quorum that another fault has taken away.
    Until it succeeds, that fault is not injected again.
 3. A fault can ask that its node be stopped (`CustomTraits`). The node then stays down until the undo has succeeded.
-   If the fault also asks that its files be wiped, that happens only after the undo.
+4. A member that loses its files breaks its promises to the others. So a node is wiped only after a confirmed injection,
+   which has removed it, and the undo. Until then both are retried; without an undo the node keeps its files.
 """
 
 from __future__ import annotations
@@ -52,6 +53,7 @@ class CustomDriver:
         self._active: dict[_Injection, dict[str, Any]] = {}  # with their arguments
         self._retries: dict[_Injection, asyncio.Task[None]] = {}
         self._errors: dict[_Injection, str] = {}  # the error of the last failed undo
+        self._unsafe_wipes: dict[_Injection, str] = {}  # why the injection is not confirmed (rule 4)
 
     async def inject(self, event: str, impact: Impact) -> dict[str, dict[str, str]]:
         """Inject the fault on each of its nodes, and return a message for each node, grouped by outcome.
@@ -76,18 +78,26 @@ class CustomDriver:
             for other in self._active
         ):
             return "refused", f"an earlier {injection.name} has not been undone yet"
-        traits = self._target.custom_traits(injection.name)
         self._active[injection] = arguments
+        result = await self._call_and_probe(injection)
+        if self._target.custom_traits(injection.name).stops:
+            await self._hold(injection.node)
+        return result
+
+    async def _call_and_probe(self, injection: _Injection) -> tuple[str, str]:
+        traits, arguments = self._target.custom_traits(injection.name), self._active[injection]
         try:
             await self._target.call_custom(injection.name, "inject", injection.node, arguments)
-            result = (
+            outcome, message = (
                 await self._probe(injection) if traits.has_probe else ("done", f"{injection.name} returned")
             )
         except Exception as error:  # noqa: BLE001 - rule 1
-            result = "refused", f"{injection.name} raised {error}"
-        if traits.stops:
-            await self._hold(injection.node)
-        return result
+            outcome, message = "refused", f"{injection.name} raised {error}"
+        if traits.wipes and outcome != "done":
+            self._unsafe_wipes[injection] = message
+        else:
+            self._unsafe_wipes.pop(injection, None)
+        return outcome, message
 
     async def _probe(self, injection: _Injection) -> tuple[str, str]:
         """Probe until the fault is confirmed, which may take an election; otherwise the last attempt decides."""
@@ -129,14 +139,20 @@ class CustomDriver:
         except Exception as error:  # noqa: BLE001 - rule 2
             self._errors[injection] = str(error)
             return False
+        why_unsafe = self._unsafe_wipes.get(injection)
+        if why_unsafe and traits.has_undo:
+            self._errors[injection] = f"the node cannot be wiped, because {why_unsafe}"
+            return False
         if traits.stops:
-            await self._release(injection.node, traits.wipes)
+            await self._release(injection.node, traits.wipes and not why_unsafe)
         del self._active[injection]
         return True
 
     async def _retry(self, injection: _Injection) -> None:
         while True:  # `settle` cancels this task at the end of the run
             await asyncio.sleep(RETRY_PAUSE_S)
+            if injection in self._unsafe_wipes:
+                await self._call_and_probe(injection)
             if await self._undo(injection):
                 del self._retries[injection]
                 return
@@ -153,7 +169,7 @@ class CustomDriver:
                 task.cancel()
             self._retries.clear()
             remaining, self._active = list(self._active), {}
-        # Restart the nodes whose undo never succeeded, without wiping them (rule 3).
+        # Restart the nodes whose undo never succeeded, without wiping them (rule 4).
         for injection in remaining:
             if self._target.custom_traits(injection.name).stops:
                 await self._release(injection.node, False)

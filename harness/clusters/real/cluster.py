@@ -26,12 +26,13 @@ from splitbrain.harness.clusters.base import Observations, OptionalFeatures
 from splitbrain.harness.clusters.real import retention
 from splitbrain.harness.clusters.real.log_patterns import LogPatterns
 from splitbrain.harness.clusters.real.machines import Machines
+from splitbrain.harness.clusters.real.node import RealNode
 from splitbrain.harness.clusters.real.replicas import Write
 from splitbrain.harness.clusters.real.run_loop import RunLoop, cancel
 from splitbrain.harness.clusters.real.target import RealTarget
 from splitbrain.harness.config.credentials import masking
 from splitbrain.harness.errors import RefusedCall, SetupError
-from splitbrain.harness.record.facts import LogMatch, Recovery
+from splitbrain.harness.record.facts import REMOVES_REMEDY, LogMatch, Recovery
 from splitbrain.harness.record.files import portable_name
 from splitbrain.harness.record.node_events import NodeEvent, merge
 from splitbrain.harness.record.refused_calls import explanation
@@ -55,7 +56,8 @@ class RealCluster(RealTarget, OptionalFeatures):
         self._tasks: list[asyncio.Task[None]] = []
         self._server_version = ""
         self._recovery: Recovery | None = None  # the latest result of `recover`, which its caller completes
-        self._altered_nodes: set[str] = set()  # the targets of user-defined faults that have no undo
+        self._removed: dict[str, str] = {}  # see `Recovery`
+        self._maybe_removed: dict[str, str] = {}
         self._patterns = LogPatterns(machines.service.log_patterns, machines.nodes)
 
     def run(self, main: Callable[[], Coroutine[Any, Any, T]]) -> T:
@@ -137,9 +139,14 @@ class RealCluster(RealTarget, OptionalFeatures):
                 await self.machines.network.heal()
 
     async def call_custom(self, name: str, step: CustomStep, node: str, arguments: Mapping[str, Any]) -> bool:
-        if not self.custom_traits(name).has_undo:
-            self._altered_nodes.add(node)  # the fault may remove it from the cluster
-        return await super().call_custom(name, step, node, arguments)
+        traits, replicas = self.custom_traits(name), self.monitor.replicas
+        try:
+            return await super().call_custom(name, step, node, arguments)
+        finally:  # a call that raised may have taken effect
+            if step == "inject" and not traits.has_undo and traits.removes is not False:
+                (self._removed if traits.removes else self._maybe_removed)[node] = name
+                if replicas is not None and not traits.removes:
+                    self._tasks.append(asyncio.create_task(replicas.observe_after_fault(node)))
 
     async def recover(self) -> Recovery:
         await self.supervisor.restart_after_skew()
@@ -150,6 +157,12 @@ class RealCluster(RealTarget, OptionalFeatures):
         has_policies = any(spec.restart.condition != "never" for spec in self.machines.specs.values())
         timeout_s = self.monitor.readiness.timeout_s
         self._recovery = Recovery(timeout_s, unready, tuple(damaged), has_restart_policies=has_policies)
+        self._recovery.removed = self._removed
+        self._recovery.maybe_removed = {
+            node: fault
+            for node, fault in self._maybe_removed.items()
+            if self.monitor.replicas is None or not self.monitor.replicas.has_replicated_since_fault(node)
+        }
         return self._recovery
 
     async def restart_after_disk_errors(self) -> bool:
@@ -257,24 +270,22 @@ class RealCluster(RealTarget, OptionalFeatures):
         return await self.monitor.committed(leader)
 
     async def compare_replicas(self, write: Write | None = None) -> None:
-        await self.monitor.compare_replicas(await self._nodes_that_must_catch_up(), write)
+        await self.monitor.compare_replicas(await self._excuses_for_lag(), write)
 
-    async def _nodes_that_must_catch_up(self) -> list[str]:
-        """Return the nodes that have no excuse for staying behind."""
+    async def _excuses_for_lag(self) -> dict[str, str]:
+        """Return the nodes whose positions are compared, each with its excuse for staying behind, or else ""."""
         recovery = self._recovery
-        if self.monitor.replicas is None or recovery is None:
-            return []
-        # A damaged node may lack what the others need from it. Other checks report the remaining cases.
-        if recovery.damaged or recovery.is_stuck or not recovery.is_healed or unexcused(self.exits()):
-            return []
+        if self.monitor.replicas is None or recovery is None or not recovery.has_intact_majority(self.nodes):
+            return {}
+        if recovery.is_stuck or not recovery.is_healed or unexcused(self.exits()):
+            return {}  # other checks report these
         for disk in self.supervisor.disks.values():
             await disk.note_exposure()
-        # After a disk error, a node may stop writing until it is restarted.
-        return [
-            name
+        return {
+            name: _excuse_for_lag(node, recovery)
             for name, node in self.machines.nodes.items()
-            if node.can_respond and "disk-error" not in node.faults_at() and name not in self._altered_nodes
-        ]
+            if node.can_respond and name not in recovery.removed
+        }
 
     def _replicas(self) -> Replicas | None:
         return self.monitor.replicas.replicas if self.monitor.replicas is not None else None
@@ -318,3 +329,13 @@ class RealCluster(RealTarget, OptionalFeatures):
 
     def finished_jobs(self) -> list[str]:
         return self.machines.finished_nodes()
+
+
+def _excuse_for_lag(node: RealNode, recovery: Recovery) -> str:
+    if node.name in recovery.damaged:
+        return "a fault has destroyed its synced data"
+    if "disk-error" in node.faults_at():
+        return "it has had a disk error since its start"
+    if fault := recovery.maybe_removed.get(node.name):
+        return f"the fault {fault} may have removed it; {REMOVES_REMEDY}"
+    return ""

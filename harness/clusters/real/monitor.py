@@ -16,7 +16,7 @@ import asyncio
 import contextlib
 import json
 import math
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from typing import Any, cast
 
 from splitbrain.harness.clusters.base import RefusedError
@@ -353,26 +353,34 @@ class Monitor:
             return await self._access.call(name, call) if self._nodes[name].can_respond else None
         return None
 
-    async def compare_replicas(self, must_catch_up: Sequence[str] = (), write: Write | None = None) -> None:
-        """Compare the nodes' data a last time, after the load, and wait for those of these nodes that are behind."""
+    async def compare_replicas(self, excuses: Mapping[str, str], write: Write | None = None) -> None:
+        """Compare the nodes' data a last time, after the load, and wait for those that are behind.
+
+        `excuses` has the nodes to compare, each with the reason why it may stay behind, or else "".
+        """
         if self.replicas is None:
             return
         await cancel(self._tasks["replicas"])
-        if await self.replicas.settle() or not must_catch_up:
+        if await self.replicas.settle() or not excuses:
             return
         statuses = await self.statuses()
         if (leader := self.claims.leader(statuses)) is None:
             return
+        compared = list(excuses)
         if self._service.membership is not None:
             members = self._service.membership.members(statuses[leader])
-            must_catch_up = [name for name in must_catch_up if name in (*members.voters, *members.learners)]
+            compared = [name for name in compared if name in (*members.voters, *members.learners)]
         roles = dict(zip(self._nodes, self._service.roles, strict=False))
         by_role: dict[str | None, list[str]] = {}
-        for name in must_catch_up:
+        for name in compared:
             by_role.setdefault(roles.get(name), []).append(name)
         leading = await self.primaries() if self._is_sharded or self.assumes_shards else [leader]
         await self.replicas.wait_for_laggards(
-            by_role.values(), () if self.claims.is_leaderless else leading, self.readiness.timeout_s, write
+            by_role.values(),
+            () if self.claims.is_leaderless else leading,
+            self.readiness.timeout_s,
+            write,
+            excuses,
         )
 
     async def _digests(self, name: str) -> Digests | str | None:

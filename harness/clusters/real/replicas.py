@@ -11,11 +11,11 @@ from __future__ import annotations
 import asyncio
 import statistics
 from collections import deque
-from collections.abc import Awaitable, Callable, Iterable, Iterator, Sequence
+from collections.abc import Awaitable, Callable, Collection, Iterator, Mapping, Sequence
 from typing import Any
 
 from splitbrain.harness.clusters.real.run_loop import cancel
-from splitbrain.harness.record.replica_progress import ReplicaProgress
+from splitbrain.harness.record.replica_progress import LATER_POSITIONS_MIN, Lag, ReplicaProgress
 from splitbrain.harness.record.replicas import Replicas
 from splitbrain.harness.systems.base import Digests
 
@@ -27,6 +27,8 @@ PAUSE_FACTOR = 50  # a pause is at least this many times the cost of a digest
 COST_SAMPLES = 3  # a node's cost is the quickest of so many polls, since a stall can delay any one of them
 SETTLE_S = 5.0
 SETTLE_PAUSE_S, SETTLE_PAUSE_GROWTH = 0.1, 1.3
+#: After a fault that may have removed it, a node is polled quickly for this long, before another fault can stop it.
+OBSERVATION_S, OBSERVATION_PAUSE_S = 2.0, 0.1
 
 #: Returns a node's digests, an error message of the adapter, or None without a response. It has its own timeout.
 Ask = Callable[[str], Awaitable[Digests | str | None]]
@@ -53,6 +55,7 @@ class ReplicaWatch:
         self._has_active_fault = has_active_fault
         self._has_any_digest = False  # from any node
         self._durations_s: dict[str, deque[float]] = {}  # of each node's latest polls outside faults
+        self._positions_since_fault: dict[str, set[str]] = {}  # by node; see `observe_after_fault`
         self._interval_s = INTERVAL_S
         if failover_s and failover_s < QUICK_FAILOVER_S:
             self._interval_s = max(INTERVAL_S_MIN, failover_s)
@@ -76,11 +79,25 @@ class ReplicaWatch:
         costs_s = [min(durations_s) for durations_s in self._durations_s.values()]
         return statistics.median_low(costs_s or [0.0])
 
+    async def observe_after_fault(self, node: str) -> None:
+        """Find out whether a node still replicates after a fault that may have removed it from the cluster."""
+        self._positions_since_fault[node] = set()
+        for _ in range(round(OBSERVATION_S / OBSERVATION_PAUSE_S)):
+            await self._poll(node)
+            if self.has_replicated_since_fault(node):
+                return
+            await asyncio.sleep(OBSERVATION_PAUSE_S)
+
+    def has_replicated_since_fault(self, node: str) -> bool:
+        """Whether the node has moved more often than the entries in flight at its removal would explain."""
+        return len(self._positions_since_fault.get(node, ())) >= LATER_POSITIONS_MIN
+
     async def settle(self) -> bool:
         """Poll until the nodes have converged, after the last heal; return False if they are still apart."""
         for pause_s in _growing_pauses_s(SETTLE_S):
             await asyncio.sleep(pause_s)
             positions = await self._poll_all()
+            self.replicas.silent = tuple(node for node in self._progress.nodes() if node not in positions)
             has_converged = len(positions) > 1 and len(set(positions.values())) == 1
             if has_converged or not self._has_any_digest or self.replicas.is_broken:
                 return True
@@ -88,20 +105,27 @@ class ReplicaWatch:
 
     async def wait_for_laggards(
         self,
-        groups: Iterable[Sequence[str]],
+        groups: Collection[Sequence[str]],
         leaders: Sequence[str],
         timeout_s: float,
         write: Write | None = None,
+        excuses: Mapping[str, str] | None = None,
     ) -> None:
         """Wait until each node that is behind has moved, however little; record the others in `replicas.lags`.
 
         Args:
-            groups: the nodes that must keep up, by role.
+            groups: the nodes to compare, by role.
             leaders: the current leader of each shard; none in a leaderless system.
             timeout_s: how long a node may stay at its position.
             write: called between rounds, for systems whose replicas notice a gap only at the next write.
+            excuses: why a node may stay behind, if it may. It remains a reference for the others.
         """
-        lags = [lag for group in groups for lag in self._progress.lags(group, leaders)]
+        excuses = excuses or {}
+        if write is not None:
+            await self._advance(groups, leaders, write)
+        lags = self._lags(groups, leaders)
+        self.replicas.excused_lags = {lag.node: why for lag in lags if (why := excuses.get(lag.node))}
+        lags = [lag for lag in lags if not excuses.get(lag.node)]
         positions: dict[str, str] = {}
         for pause_s in _growing_pauses_s(timeout_s):
             await asyncio.sleep(pause_s)
@@ -113,7 +137,26 @@ class ReplicaWatch:
                 await write()
         # A silent node may have moved.
         self.replicas.lags = tuple(lag for lag in lags if lag.node in positions)
+        self.replicas.silent = tuple(node for node in self._progress.nodes() if node not in positions)
         self.replicas.lag_timeout_s = timeout_s
+
+    def _lags(self, groups: Collection[Sequence[str]], leaders: Sequence[str]) -> list[Lag]:
+        return [lag for group in groups for lag in self._progress.lags(group, leaders)]
+
+    async def _advance(self, groups: Collection[Sequence[str]], leaders: Sequence[str], write: Write) -> None:
+        """Write until each node has moved or is behind.
+
+        A node that was wiped or restarted late may be at an old position that no poll has seen. That looks like the
+        newest one, until the others move on.
+        """
+        unmoved = await self._poll_all()
+        for _ in range((LATER_POSITIONS_MIN + 1) * len(self._nodes)):  # writes go to each node in turn
+            if unmoved.keys() <= {lag.node for lag in self._lags(groups, leaders)}:
+                return
+            await write()
+            await asyncio.sleep(SETTLE_PAUSE_S)
+            positions = await self._poll_all()
+            unmoved = {node: at for node, at in unmoved.items() if positions.get(node) == at}
 
     async def _poll_all(self) -> dict[str, str]:
         """Return the current position of each node that reports one."""
@@ -136,7 +179,10 @@ class ReplicaWatch:
         self._has_any_digest = True
         self.replicas.take(node, response, self._now_ns())
         self._progress.take(node, list(response))
-        return next(iter(response))
+        position = next(iter(response))
+        if node in self._positions_since_fault and not began_in_fault:  # a fault may delay the last entries
+            self._positions_since_fault[node].add(position)
+        return position
 
 
 def _growing_pauses_s(timeout_s: float) -> Iterator[float]:

@@ -129,7 +129,7 @@ class Etcd(Coordination, Guarded, System):
         succeeded, _ = etcd.txn(versions, [put(key, value) for key, value in writes.items()])
         return succeeded
 
-    @fault(choices={"keep": (0, 10, 100)})
+    @fault(choices={"keep": (0, 10, 100)}, removes=False)
     def compact(self, node: Node, keep: int) -> None:
         """All but the last 0 to 100 revisions are discarded."""
         etcd = _admin(node.address)
@@ -147,7 +147,7 @@ class Etcd(Coordination, Guarded, System):
             raise
         return False
 
-    @fault
+    @fault(removes=False)
     def defragment(self, node: Node) -> None:
         """A member rewrites its database file."""
         _admin(node.address).call("maintenance/defragment")

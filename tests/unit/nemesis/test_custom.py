@@ -1,6 +1,7 @@
 """User-defined faults, driven by the nemesis on a target that only records its calls."""
 
 import asyncio
+import itertools
 
 import pytest
 
@@ -132,3 +133,30 @@ def test_a_probe_that_raises_is_tried_again():
     steps = iter((fails, fails, lambda _target: True))
     target = Target(CustomTraits(has_probe=True), probe=lambda _target: next(steps)(None))
     assert "done" in asyncio.run(Nemesis(target).inject(event())).details
+
+
+@pytest.mark.parametrize(
+    ("has_undo", "failures", "steps", "errors"),
+    [
+        (True, 1, ["inject", "undo", "wipe", "start"], 0),
+        (True, 10**9, ["undo", "start"], 1),
+        (False, 0, ["inject", "wipe", "start"], 0),
+        (False, 1, ["start"], 0),
+    ],
+)
+def test_a_node_is_wiped_only_after_its_removal_has_returned(monkeypatch, has_undo, failures, steps, errors):
+    monkeypatch.setattr(custom, "SETTLE_S_MAX", 0.01 if errors else 30)
+    attempts = itertools.count()
+    target = Target(
+        REPLACES._replace(has_undo=has_undo), inject=lambda it: next(attempts) >= failures or fails(it)
+    )
+
+    async def main():
+        nemesis = Nemesis(target)
+        await nemesis.inject(event())
+        await nemesis.heal(event())
+        return await nemesis.heal_all()
+
+    assert len(asyncio.run(main())) == errors
+    calls = [step for step, _ in target.calls]
+    assert (calls[-len(steps) :], calls.count("wipe")) == (steps, steps.count("wipe"))

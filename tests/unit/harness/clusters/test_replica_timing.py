@@ -71,7 +71,7 @@ def stuck(at_s):
     return int(min(at_s, 3))
 
 
-def outcome(n3, n1=healthy, n2=None, leaders=("n1",), groups=(NODES,), write=None):
+def outcome(n3, n1=healthy, n2=None, leaders=("n1",), groups=(NODES,), write=None, excuses=None):
     """Run nodes whose positions are these functions of time; return the check, and the times of the final polls."""
     position_of, polls_s = {"n1": n1, "n2": n2 or n1, "n3": n3}, set()
 
@@ -85,7 +85,7 @@ def outcome(n3, n1=healthy, n2=None, leaders=("n1",), groups=(NODES,), write=Non
         await watch_for(watch, LOAD_S)
         polls_s.clear()
         if not await watch.settle():
-            await watch.wait_for_laggards(groups, leaders, TIMEOUT_S, write)
+            await watch.wait_for_laggards(groups, leaders, TIMEOUT_S, write, excuses)
         return check_replicas(RunRecord(replicas=watch.replicas))[0], polls_s
 
     return sim_loop.run(main(), sim_loop.SimLoop())
@@ -124,7 +124,7 @@ def test_a_node_that_moves_in_time_or_is_down_is_not_behind(case):
         pytest.param({"n3": lambda at_s: int(9 * at_s), "n1": lambda at_s: int(10 * at_s)}, id="never idle"),
         pytest.param({"n3": lambda at_s: "0 of shard b"}, id="other shard"),
         pytest.param({"n3": lambda at_s: 0, "n2": lambda at_s: 0, "leaders": ("n1", "n2")}, id="idle shard"),
-        pytest.param({"n3": stuck, "groups": [("n1", "n2")]}, id="excused"),
+        pytest.param({"n3": stuck, "groups": [("n1", "n2")]}, id="no member"),
         pytest.param({"n3": stuck, "groups": [("n1", "n2"), ("n3",)]}, id="other role"),
     ],
 )
@@ -141,3 +141,44 @@ def test_a_node_may_catch_up_only_at_the_next_write():
         writes.append(now_s())
 
     assert outcome(lambda at_s: healthy(at_s) if writes else stuck(at_s), write=write)[0].valid == "valid"
+
+
+@pytest.mark.parametrize("leaders", [("n1",), ()], ids=["leader", "leaderless"])
+@pytest.mark.parametrize(("excused", "valid"), [("n1", "invalid"), ("n2", "invalid"), ("n3", "valid")])
+def test_an_excuse_covers_only_its_node_and_is_noted(leaders, excused, valid):
+    check, _ = outcome(stuck, leaders=leaders, excuses={excused: "its disk"})
+    assert (check.valid, check.lines[0].endswith("its disk")) == (valid, valid == "valid")
+
+
+@pytest.mark.parametrize(("follows_writes", "valid"), [(False, "invalid"), (True, "valid")])
+def test_a_node_that_was_wiped_after_the_last_write_must_catch_up(follows_writes, valid):
+    writes = []
+
+    async def write():
+        writes.append(now_s())
+
+    def leader(at_s):
+        return healthy(at_s) + len(writes)
+
+    def wiped(at_s):
+        return leader(at_s) if at_s < LOAD_S - 1 or (writes and follows_writes) else "empty"
+
+    assert outcome(wiped, n1=leader, write=write)[0].valid == valid
+
+
+@pytest.mark.parametrize(("answers_until_s", "notes"), [(0, 0), (10, 1), (30, 1)])
+def test_a_node_that_falls_silent_is_noted_but_a_witness_is_not(answers_until_s, notes):
+    check, _ = outcome(lambda at_s: stuck(at_s) if at_s < answers_until_s else None)
+    assert (check.valid, [line.split()[0] for line in check.lines]) == ("valid", ["n3"] * notes)
+
+
+@pytest.mark.parametrize(
+    ("moves", "is_delayed", "expected"), [(1, False, False), (2, False, True), (9, True, False)]
+)
+def test_entries_in_flight_do_not_show_that_a_node_is_still_a_member(moves, is_delayed, expected):
+    async def ask(_node):
+        return {str(min(int(5 * now_s()), moves)): "a"}
+
+    watch = ReplicaWatch(NODES, ask, lambda: 0, has_active_fault=lambda: is_delayed)
+    sim_loop.run(watch.observe_after_fault("n3"), sim_loop.SimLoop())
+    assert watch.has_replicated_since_fault("n3") is expected

@@ -1,0 +1,114 @@
+"""Each exemption from catching up and from serving in a bare majority, on both sides of its boundary."""
+
+import collections
+from pathlib import Path
+from types import SimpleNamespace
+
+import pytest
+
+from splitbrain.harness.clusters.real.cluster import RealCluster
+from splitbrain.harness.clusters.real.node import RealNode
+from splitbrain.harness.plan.operations import PlannedOp
+from splitbrain.harness.record.facts import Recovery, RunRecord
+from splitbrain.harness.run import majorities
+from splitbrain.harness.sim.kernel import loop as sim_loop
+from splitbrain.harness.verdict.recovery import check_recovery
+from splitbrain.nemesis.node_exits import NodeExit
+
+NODES = ("n1", "n2", "n3")
+
+
+def must_catch_up(change_n1=lambda _node: None, exits=(), unready=(), **recovery):
+    """Return the nodes without an excuse, and those that are only references."""
+    nodes = {name: RealNode(name, Path("no-log"), is_up=True) for name in NODES}
+    nodes["n1"].begin_incarnation()
+    change_n1(nodes["n1"])
+    cluster = SimpleNamespace(
+        _recovery=Recovery(1, dict.fromkeys(unready, "silent"), **recovery),
+        monitor=SimpleNamespace(replicas=object()),
+        machines=SimpleNamespace(nodes=nodes),
+        supervisor=SimpleNamespace(disks={}),
+        nodes=NODES,
+        exits=lambda: exits,
+    )
+    excuses = sim_loop.run(RealCluster._excuses_for_lag(cluster), sim_loop.SimLoop())
+    return tuple(
+        " ".join(node for node, why in excuses.items() if bool(why) is side) for side in (False, True)
+    )
+
+
+def restart_after_disk_error(node):
+    node.expose("disk-error")
+    node.begin_incarnation()
+
+
+@pytest.mark.parametrize(
+    ("case", "expected"),
+    [
+        ({}, ("n1 n2 n3", "")),
+        ({"change_n1": lambda node: node.expose("disk-error")}, ("n2 n3", "n1")),
+        ({"change_n1": restart_after_disk_error}, ("n1 n2 n3", "")),
+        ({"change_n1": lambda node: setattr(node, "is_up", False)}, ("n2 n3", "")),
+        ({"damaged": ("n1",), "unready": ["n1"]}, ("n2 n3", "n1")),
+        ({"damaged": ("n1",), "unready": ["n2"]}, ("", "")),
+        ({"damaged": ("n1", "n2")}, ("", "")),
+        ({"maybe_removed": {"n1": "retire"}}, ("n2 n3", "n1")),
+        ({"removed": {"n1": "retire"}, "unready": ["n1"]}, ("n2 n3", "")),
+        ({"is_healed": False}, ("", "")),
+        ({"exits": [NodeExit("n1", 1, "status", "exited")]}, ("", "")),
+        ({"exits": [NodeExit("n1", 1, "status", "exited", faults=("shutdown",))]}, ("n1 n2 n3", "")),
+    ],
+)
+def test_who_must_catch_up(case, expected):
+    assert must_catch_up(**case) == expected
+
+
+@pytest.fixture
+def probe(monkeypatch):
+    """Probe a cluster that n1 leads, and whose stuck nodes each fail so many attempts; return the check."""
+
+    async def leader():
+        return "n1"
+
+    def run(stuck, nodes=NODES, **recovery):
+        attempts = collections.Counter()
+
+        async def attempt(_run, _injector, members, _writes, _timeout_s):
+            attempts.update(members)
+            return "timeout" if any(attempts[node] <= stuck.get(node, 0) for node in members) else None
+
+        monkeypatch.setattr(majorities, "_probe", attempt)
+        context = SimpleNamespace(
+            record=RunRecord(nodes=nodes, recovery=Recovery(1, {}, **recovery)),
+            plan=SimpleNamespace(nodes=nodes, majority_writes=[PlannedOp(0, 0, "write", "k", 1)]),
+            recorder=SimpleNamespace(outcomes={("write", "ok"): 1}),
+            cluster=SimpleNamespace(leader=leader),
+        )
+        sim_loop.run(majorities.probe_majorities(context, SimpleNamespace(problems=())), sim_loop.SimLoop())
+        return check_recovery(context.record)[0]
+
+    return run
+
+
+@pytest.mark.parametrize("nodes", [NODES, (*NODES, "n4", "n5")])
+@pytest.mark.parametrize(
+    ("recovery", "valid"),
+    [
+        ({}, "invalid"),
+        ({"damaged": ("n3",)}, "valid"),
+        ({"damaged": ("n1",)}, "valid"),
+        ({"damaged": ("n2",)}, "invalid"),
+        ({"removed": {"n3": "retire"}}, "valid"),
+        ({"removed": {"n2": "retire"}}, "invalid"),
+        ({"maybe_removed": {"n3": "retire"}}, "unknown"),
+        ({"maybe_removed": {"n1": "retire", "n2": "retire"}}, "invalid"),
+    ],
+)
+def test_who_must_serve_in_a_bare_majority(probe, nodes, recovery, valid):
+    assert probe({"n3": 2}, nodes, **recovery).valid == valid
+
+
+def test_a_second_attempt_is_noted_with_its_nodes(probe):
+    assert probe({}).lines == ()
+    check = probe({"n3": 1})
+    assert (check.valid, ["n1, n3" in line for line in check.lines]) == ("valid", [True])
