@@ -1,4 +1,4 @@
-"""The outcomes of a campaign's basic checks (`harness.plan.basic_checks`)."""
+"""The outcomes of a campaign's basic checks (`harness.plan.run_table`)."""
 
 from __future__ import annotations
 
@@ -52,15 +52,23 @@ class Checklist:
             if not why and name not in self.results
         ]
 
+    def skip(self, name: str, why: str) -> None:
+        """Mark a check of an opened checklist as skipped."""
+        self._why_skipped[name] = why
+
+    def entries(self) -> list[Entry]:
+        """Return the outcomes of all checks."""
+        return [*map(self.entry, self._why_skipped)]
+
     def count(self, verdict: Valid) -> int:
         """Return how many checks have this verdict. One that only tested too little has none."""
         return sum(result.valid == verdict and not result.is_thin for result in self.results.values())
 
     def entry(self, name: str) -> Entry:
         """Return the outcome of a check."""
-        from splitbrain.harness.plan.basic_checks import BASIC_CHECKS  # noqa: PLC0415 - a scenario needs no plans
+        from splitbrain.harness.plan.run_table import ROWS  # noqa: PLC0415 - a scenario needs no plans
 
-        check, result = BASIC_CHECKS[name], self.results.get(name)
+        check, result = ROWS[name], self.results.get(name)
         about = (name, check.title, check.rule)
         if result is None:
             why = self._why_skipped.get(name, "")
@@ -84,11 +92,11 @@ class Checklist:
 
     def lines(self) -> Iterator[str]:
         """Yield the checklist for a summary; nothing if the campaign has no checks."""
-        if entries := [*map(self.entry, self._why_skipped)]:
+        if entries := self.entries():
             statuses = [entry.status for entry in entries]
             skipped = f", {statuses.count('skipped')} skipped" if "skipped" in statuses else ""
             yield f"basic checks: {statuses.count('passed')} of {len(entries)} passed{skipped}"
             yield from (entry.text() for entry in entries)
 
     def to_json(self) -> list[dict[str, Any]]:
-        return [self.entry(name)._asdict() for name in self._why_skipped]
+        return [entry._asdict() for entry in self.entries()]

@@ -13,35 +13,8 @@ from splitbrain.harness.config import Config
 from splitbrain.harness.config.own_code import short
 from splitbrain.harness.errors import ConfigError, unknown_name
 from splitbrain.harness.plan import catalogue_of
-from splitbrain.nemesis.plan.kinds import DEFAULT_MIX, HUES, KINDS, FaultKind
-
-#: For each family: a summary, and its kinds whose names do not start with the family's. That name is a kind too.
-FAMILIES = {
-    "partition": (
-        "nodes are cut off from each other",
-        (
-            "moving-majority delay-then-cut isolate-new-leader split-in-change "
-            "basic-isolated-leader basic-pending-writes basic-lagging-follower"
-        ),
-    ),
-    "latency": ("messages are delayed", "jitter distance stragglers rate late-response"),
-    "loss": (
-        "messages are lost, duplicated, reordered or damaged",
-        "duplicate reorder corrupt reset lost-response basic-lost-response",
-    ),
-    "succession": ("one leader after another is deposed", ""),
-    "kill": ("processes are killed and restarted", "crash basic-restart"),
-    "stop": ("processes are stopped gracefully and restarted", "rolling-restart"),
-    "pause": ("processes are paused or slowed down", "slow"),
-    "upgrade": ("nodes restart with another version", ""),
-    "failpoint": ("faults just before a chosen system call", ""),
-    "clock": ("clocks jump or drift", "timer-drift"),
-    "disk": ("writes and syncs are slow, or fail", ""),
-    "power-loss": ("unsynced data is lost", "torn-write lying-disk"),
-    "bit-flip": ("stored data is damaged", "misdirected-write truncate"),
-    "membership": ("nodes leave and rejoin", ""),
-    "transfer": ("leadership is transferred", ""),
-}
+from splitbrain.nemesis.plan.families import FAMILIES, family_of
+from splitbrain.nemesis.plan.kinds import BASIC_NAMES, DEFAULT_MIX, HUES, KINDS, FaultKind
 
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
@@ -71,7 +44,8 @@ def main(args: argparse.Namespace) -> int:
         sys.stdout.write(json.dumps(rows) + "\n")
         return 0
     if args.family is not None:
-        _print_kinds(family_of(args.family), kinds)
+        listed = [kind for kind in kinds if kind.name not in BASIC_NAMES or kind.name == args.family]
+        _print_kinds(family_of(args.family), listed)
     else:
         _print_families()
         if user_defined := [kind for kind in kinds if kind.name not in KINDS]:
@@ -85,20 +59,8 @@ def main(args: argparse.Namespace) -> int:
     return 0
 
 
-def family_of(name: str) -> str:
-    """Return the family of a kind of fault. A user-defined kind is a family of its own.
-
-    >>> family_of("kill-leader"), family_of("torn-write"), family_of("kill-compactor")
-    ('kill', 'power-loss', 'kill-compactor')
-    """
-    for family, (_, others) in FAMILIES.items():
-        if name in KINDS and (name.startswith(f"{family}-") or name in others.split()):
-            return family
-    return name
-
-
 def _print_families() -> None:
-    sizes = Counter(map(family_of, KINDS))
+    sizes = Counter(family_of(name) for name in KINDS if name not in BASIC_NAMES)
     for category in HUES:  # its keys are the categories, in display order
         families = (family for family in FAMILIES if KINDS[family].category == category)
         print_listing(category, {name: f"{FAMILIES[name][0]} ({sizes[name]} kinds)" for name in families})

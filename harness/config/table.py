@@ -376,7 +376,7 @@ GROUPS: Mapping[str, tuple[Setting, ...]] = {
         Setting(
             "basic_checks", "--basic-checks",
             help="open a sweep or nightly suite of replicated servers with short checks of textbook situations "
-            "(default: unless you name the faults)",
+            "(default: those that the faults allow)",
         ),
         Setting(
             "keep_going", "--keep-going",

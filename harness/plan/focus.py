@@ -1,6 +1,4 @@
-"""Swarm profiles: the kinds of run in a sweep, for the simulator and for real servers.
-
-`harness.plan.search` draws a simulated run from a profile, and `harness.plan.profiles` a run on real servers.
+"""The swarm profiles from which `harness.plan.search` draws a simulated run.
 
 Most bugs need one or two conditions, which independent draws (`BROAD`) soon produce. But consider a Raft node that
 forgets its vote when it restarts. For clients to observe that bug, five conditions must coincide: restarts right after
@@ -14,9 +12,6 @@ as it responds, and clients spend no time searching for the leader, which halves
 Simulated seeds cycle through `ROUND`, so a few dozen consecutive seeds cover all its profiles. The expensive profiles
 replace fixed seeds of that cycle (`PERIODIC`). A value that is repeated in a list of choices is drawn proportionally
 more often. Workloads and options that a system lacks are skipped. `splitbrain faults` describes the kinds of fault.
-
-Seeds on real servers cycle through `FAILPOINT_ROUND` on virtual time, and otherwise through `TIMED_ROUND`. If the
-system fails over, every other seed comes from `LEADER_ROUND`, scaled to the failover time.
 """
 
 from __future__ import annotations
@@ -24,11 +19,6 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from typing import Any
-
-from splitbrain.harness.config.system_profiles import DISK_ERROR, LARGE_BYTES, MEDIUM_BYTES, POWER_LOSS
-
-#: In `Focus.faults`, this stands for one of the adapter's own.
-ADAPTER_FAULT = "adapter"
 
 #: The weight of each workload.
 WORKLOADS: Mapping[str, int] = {
@@ -101,20 +91,6 @@ class Focus:
         limits: small resource limits for the system's nodes, used only if the workload is drawn too. None keeps the
             default.
         depth, random_commands: the settings of the same names, if the system and the user's settings allow them.
-
-    These apply only to real servers:
-        ops_per_key: for registers. A later write to a key would hide the loss of its value.
-        timeout_failovers: the least timeout of an operation, as a multiple of the failover time.
-        has_low_thresholds: whether the adapter's `option_values` take their lowest values, in place of `options`.
-        bare_majorities: the setting of that name, if the system fails over.
-        needs: a default fault without which the mixes do not apply to a system.
-        failpoint: a kind of failpoint, for a short run on virtual time.
-        operations: the number of operations in such a run.
-        inserts: whether such a run of registers mostly writes new keys, instead of updating a few.
-        faults: without `mixes`, the default faults to keep. Empty keeps none beside a failpoint, and otherwise all.
-        payload_bytes: the size of the largest values, if the system takes payloads.
-        disk_fault: `POWER_LOSS` or `DISK_ERROR`, which is injected if the system promises to survive it.
-        load: the index of a full run's load in `harness.plan.profiles.LOADS`; None keeps the configured one.
     """
 
     workloads: Mapping[str, int] = field(default_factory=dict)
@@ -135,19 +111,6 @@ class Focus:
     limits: Mapping[str, Sequence[int | None]] = field(default_factory=dict)
     depth: str = "fast"
     random_commands: bool = False
-
-    ops_per_key: int = 6
-    timeout_failovers: float = 0.0
-    has_low_thresholds: bool = False
-    bare_majorities: bool = False
-    needs: str = "partition"
-    failpoint: str = ""
-    operations: int = 180
-    inserts: bool = False
-    faults: tuple[str, ...] = ()
-    payload_bytes: int = 0
-    disk_fault: str = ""
-    load: int | None = None
 
 
 BROAD = Focus(workloads=WORKLOADS, mixes=MIXES)
@@ -171,8 +134,6 @@ LOGS = Focus(
     liveness=(False,),
     options=_FAST_ELECTIONS | {"heartbeat_ms": (50, 120)},
     option_chances=(0.0, 0.0, 0.3),
-    timeout_failovers=2.0,
-    bare_majorities=True,
 )
 #: Guarantee: a term has at most one leader.
 VOTES = replace(
@@ -180,7 +141,6 @@ VOTES = replace(
     mixes={("succession-restart",): 3, ("succession-restart", "duplicate"): 1},
     nodes=(3, 3, 5),
     options=_FAST_ELECTIONS | _FREQUENT_SNAPSHOTS | {"pre_vote": (False, True)},
-    needs="kill",
 )
 #: Guarantee: acknowledged data is durable.
 DISKS = replace(
@@ -195,8 +155,6 @@ READS = replace(
     rates_hz=(150.0,),
     register_options=({"readers": 50, "cas": False}, {"reads": 90, "cas": False}),
     options=_FAST_ELECTIONS | {"lease_reads": (True, True, True, False)},
-    ops_per_key=40,
-    needs="pause",
 )
 #: Guarantee: the majorities of consecutive memberships intersect.
 MEMBERS = replace(
@@ -224,7 +182,6 @@ SNAPSHOTS = replace(
     options=_FAST_ELECTIONS
     | _FREQUENT_SNAPSHOTS
     | {"snapshot_entries": (3, 6), "snapshot_chunk_bytes": (300, 300, 4096)},
-    has_low_thresholds=True,
 )
 #: Guarantee: stale messages are harmless.
 ECHOES = replace(
@@ -295,56 +252,4 @@ PERIOD = 12
 #: Profiles that replace the one from `ROUND`, keyed by `seed % PERIOD`.
 PERIODIC: Mapping[int, Focus] = {6: COMMANDS, 10: FILES}
 
-#: Three real servers cost about half as much as five, and their majorities always barely overlap.
-_SMALL_LOGS = replace(LOGS, nodes=(3,))
-LEADER_ROUND = (_SMALL_LOGS, SNAPSHOTS, _SMALL_LOGS, VOTES, LOGS, _SMALL_LOGS, READS)
-#: Guarantee: a retried request takes effect once, also on a node that was restored from a snapshot.
-_RETRIES = replace(
-    _SMALL_LOGS,
-    mixes={("succession-retry",): 1},
-    vias=("leader",),
-    timeout_failovers=5.0,
-    has_low_thresholds=True,
-    needs="kill",
-)
-#: Guarantee: a vote counts only in its own term.
-_LATE_VOTES = replace(_SMALL_LOGS, mixes={("succession-late-vote",): 1})
-#: On real time, runs are too few for more kinds, and not every machine can drop the responses to clients.
-VIRTUAL_LEADER_ROUND = (*LEADER_ROUND, _RETRIES, _LATE_VOTES)
-
-#: Guarantee: a crash between any two system calls loses nothing. Each operation costs CPU time. Races and snapshots
-#: need many; a crash needs few, which leaves time for more crashes.
-_CRASHES, _RARE_CRASHES = Focus(failpoint="failpoint"), Focus(failpoint="failpoint-rare")
-FAILPOINT_ROUND = (
-    replace(_CRASHES, payload_bytes=LARGE_BYTES, inserts=True),
-    replace(_CRASHES, operations=300, disk_fault=DISK_ERROR, inserts=True),
-    replace(
-        _RARE_CRASHES, operations=600, faults=("partition",), payload_bytes=MEDIUM_BYTES, bare_majorities=True
-    ),
-    replace(_CRASHES, payload_bytes=LARGE_BYTES, disk_fault=POWER_LOSS, inserts=True),
-    replace(_CRASHES, faults=(ADAPTER_FAULT,), payload_bytes=MEDIUM_BYTES, inserts=True),
-    replace(_CRASHES, operations=300, faults=("pause", "latency")),
-    replace(_RARE_CRASHES, operations=300, payload_bytes=LARGE_BYTES, inserts=True),
-    replace(_CRASHES, payload_bytes=LARGE_BYTES, disk_fault=DISK_ERROR),
-    replace(
-        _CRASHES, faults=("partition", "kill"), payload_bytes=MEDIUM_BYTES, inserts=True, bare_majorities=True
-    ),
-    replace(_CRASHES, faults=("partition",), disk_fault=POWER_LOSS),
-)
-#: A run of full length, with the configured faults and load.
-FULL_RUN = Focus()
-#: A slow system has time for only two faults of each kind, so most seeds concentrate on one or two kinds. Restarting
-#: all nodes during a partition exposes what they had persisted, since no running node can supply it.
-_TIMED_FAULTS = ((), ("partition", "kill-all"), ("pause", "latency"), ("kill",))
-_TIMED_PAYLOADS = {1: LARGE_BYTES, 4: MEDIUM_BYTES, 11: LARGE_BYTES, 16: MEDIUM_BYTES}
-_TIMED_DISK_FAULTS = {4: POWER_LOSS, 8: DISK_ERROR, 12: POWER_LOSS, 16: DISK_ERROR}
-#: Each of the five loads with each choice of faults.
-TIMED_ROUND = tuple(
-    Focus(
-        load=number % 5,
-        faults=_TIMED_FAULTS[number % 4],
-        payload_bytes=_TIMED_PAYLOADS.get(number, 0),
-        disk_fault=_TIMED_DISK_FAULTS.get(number, ""),
-    )
-    for number in range(20)
-)
+FULL_RUN = "full-runs"  # see `harness.plan.profiles`

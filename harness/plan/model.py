@@ -184,10 +184,10 @@ def draw(config: Config, seed: int | None = None) -> Plan:
 
 
 def _follows_elections(config: Config) -> bool:
-    if config.cluster_kind.is_simulated or timing_of(config) is None:
+    if config.cluster_kind.is_simulated:
         return False
-    catalogue = catalogue_of(config)
-    return any(kind(name, catalogue).draw_steps for name in names_in(config.faults))
+    catalogue, has_timing = catalogue_of(config), timing_of(config) is not None
+    return any(kind(name, catalogue).uses_steps(has_timing=has_timing) for name in names_in(config.faults))
 
 
 def turn_s(config: Config) -> float:

@@ -1,32 +1,69 @@
-"""Scales a kind of run that tests replication (`harness.plan.focus`) to real servers."""
+"""Scales the runs that test replication to real servers. Their times are multiples of the failover time."""
 
 from __future__ import annotations
 
 import math
-from collections.abc import Collection
+from collections.abc import Collection, Sequence
+from dataclasses import dataclass
 from typing import Any
 
 from msgspec.structs import replace
 
 from splitbrain.harness import workloads
 from splitbrain.harness.config import Config
+from splitbrain.harness.config.requirements import waived
 from splitbrain.harness.config.seeds import Streams, pick
 from splitbrain.harness.config.system_profiles import APPLICATION
 from splitbrain.harness.config.table import SETTINGS
-from splitbrain.harness.plan.focus import Focus
 from splitbrain.harness.plan.model import has_several_roles, profile_of, turn_s
-from splitbrain.harness.plan.search import WORKLOAD_OPS_MIN, weighted
+from splitbrain.harness.plan.search import WORKLOAD_OPS_MIN
 from splitbrain.harness.systems.tuning import system_of
 from splitbrain.nemesis.plan.failovers import WINDOW
-from splitbrain.nemesis.plan.kinds import kind
-from splitbrain.nemesis.plan.timing import REFERENCE_FAILOVER_MS
 
 VIRTUAL_WINDOWS = 2  # the length of a run with changes of leader on virtual time
 VIRTUAL_S_MAX = 600
 RECOVERY_S = 1.0  # on virtual time
 RATE_HZ_MIN = 0.1
 VOTERS_MAX = 5  # a larger cluster often has fewer replicas than nodes
-READS_MAX = 70  # percent; with more, too few writes would succeed
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class ReplicationFocus:
+    """The choices for a run that tests replication. A seed draws one value from each sequence.
+
+    Attributes:
+        fault: the kind of fault; "" for none.
+        failovers, restarts: the length of the run, in multiples of the system's recovery times.
+        seconds: a further, fixed part of the length.
+        nodes: empty keeps the configured number. Three real servers cost about half as much as five, and their
+            majorities always barely overlap.
+        ops_per_failover: the rate on virtual time. On real time operations are cheap, and keep the configured rate.
+        concurrency, via: the settings of the same names.
+        read_percents, ops_per_key: for registers. A later write to a key would hide the loss of its value.
+        timeout_failovers: the least timeout of an operation.
+        has_low_thresholds: whether the adapter's `option_values` take their lowest values.
+        bare_majorities: the setting of that name, if any majority must serve.
+    """
+
+    fault: str = ""
+    failovers: float = VIRTUAL_WINDOWS * WINDOW
+    restarts: float = 0.0
+    seconds: float = 0.0
+    nodes: Sequence[int] = (3,)
+    ops_per_failover: float = 12.0
+    concurrency: int = 15
+    via: str = "own"
+    read_percents: Sequence[int] = (30,)
+    ops_per_key: int = 6
+    timeout_failovers: float = 2.0
+    has_low_thresholds: bool = False
+    bare_majorities: bool = False
+
+    def length_s(self, config: Config) -> int:
+        """Return the length of the run for a system."""
+        return math.ceil(
+            self.seconds + self.failovers * turn_s(config) + self.restarts * (config.restart_s or 1.0)
+        )
 
 
 def is_replicated(config: Config) -> bool:
@@ -44,43 +81,38 @@ def why_no_failover(config: Config) -> str:
         return "the adapter has no `leads`"
     if config.failover_s == 0:
         return "the system has no failover"
-    return "it needs 3 nodes" if config.nodes < 3 else ""
+    return "there are fewer than 3 nodes" if config.nodes < 3 else ""
 
 
-def changes_leaders(config: Config, explicit: Collection[str]) -> bool:
-    """Whether half of the seeds of a sweep are runs with changes of leader."""
-    is_chosen = "faults" in explicit or any(
-        (config.require_effect, config.upgrade_to, config.fault_length_s, config.spared)
-    )
-    return (
-        not is_chosen
-        and {"partition", "latency"} <= set(config.faults)
-        and is_replicated(config)
-        and not why_no_failover(config)
-        and not profile_of(config).has_dependent_roles
-        and not _has_rare_operations(config)
-    )
-
-
-def _has_rare_operations(config: Config) -> bool:
+def has_rare_operations(config: Config) -> bool:
     """Whether the workload needs its full load, and calm periods, for each kind of operation to succeed."""
     return workloads.has_leases(config) or config.workload in WORKLOAD_OPS_MIN
 
 
-def with_leader_changes(config: Config, focus: Focus, seed: int, explicit: Collection[str]) -> Config:
-    """Return a run with those of the focus's faults that scale to any system."""
-    mixes = {mix: weight for mix, weight in focus.mixes.items() if any(kind(name).draw_steps for name in mix)}
-    mix = weighted(Streams(seed).stream("search/faults"), mixes)
-    config = replace(config, faults=tuple(name for name in mix if kind(name).draw_steps))
+def for_seed(focus: ReplicationFocus, config: Config, seed: int, explicit: Collection[str]) -> Config:
+    """Return the settings of a seed. On real time it keeps the configured length."""
     if config.cluster_kind.is_traced and "time_limit_s" not in explicit:
-        length_s = math.ceil(VIRTUAL_WINDOWS * WINDOW * turn_s(config))
-        config = replace(config, time_limit_s=min(VIRTUAL_S_MAX, length_s))
-    return with_focus(config, focus, seed, explicit)
+        config = replace(config, time_limit_s=min(VIRTUAL_S_MAX, focus.length_s(config)))
+    return _with_focus(config, focus, seed, explicit)
 
 
-def with_focus(config: Config, focus: Focus, seed: int, explicit: Collection[str]) -> Config:
-    """Apply the nodes, options and load of a focus, except for settings that the user gave."""
+def for_basic_check(focus: ReplicationFocus, config: Config, seed: int, explicit: Collection[str]) -> Config:
+    """Return the settings of a basic check. It keeps those that the user gave, except for its length and its faults."""
+    length_s = SETTINGS["time_limit_s"].capped(focus.length_s(config))
+    config = replace(
+        waived(config), time_limit_s=length_s, upgrade_to=None, fault_length_s=None, liveness=False
+    )
+    if (
+        not focus.fault and config.failover_s
+    ):  # so that the check is the same before and after the measurement
+        config = replace(config, failover_s=None)
+    return _with_focus(config, focus, seed, explicit)
+
+
+def _with_focus(config: Config, focus: ReplicationFocus, seed: int, explicit: Collection[str]) -> Config:
+    """Apply the fault, nodes, options and load of a focus, except for settings that the user gave."""
     streams, system = Streams(seed), system_of(config)
+    config = replace(config, faults=(focus.fault,) if focus.fault else ())
     drawn: dict[str, Any] = {"recovery_s": RECOVERY_S} if config.cluster_kind.is_traced else {}
     if config.faults and config.failover_s is None:  # our own store, which is never measured
         drawn["failover_s"] = turn_s(config)
@@ -92,24 +124,24 @@ def with_focus(config: Config, focus: Focus, seed: int, explicit: Collection[str
         round(1000 * focus.timeout_failovers * turn_s(config)),
     )
     drawn["op_timeout_ms"] = SETTINGS["op_timeout_ms"].capped(timeout_ms)
-    if not _has_rare_operations(config):
-        drawn |= _load(config, focus, streams)
+    if not has_rare_operations(config):
+        drawn |= _load(config, focus)
     config = replace(config, **{name: value for name, value in drawn.items() if name not in explicit})
     if config.via == "own" and config.concurrency < config.nodes and "via" not in explicit:
         config = replace(config, via="nodes")  # some leaders would have no client
     if config.workload == "register":
-        reads = pick(streams.stream("search/workload_options"), focus.register_options).get("reads", 50)
+        reads = pick(streams.stream("search/workload_options"), focus.read_percents)
         # If most writes are rejected, a cas seldom finds the value that it expects.
-        options = {"reads": min(reads, READS_MAX)} | ({"cas": False} if config.via == "own" else {})
+        options = {"reads": reads} | ({"cas": False} if config.via == "own" else {})
         config = replace(config, workload_options=options | config.workload_options)
     if focus.has_low_thresholds:
         config = replace(config, system_options=_low_thresholds(config) | config.system_options)
-    return with_majority_check(config, focus, explicit)
+    return with_majority_check(config, explicit) if focus.bare_majorities else config
 
 
-def with_majority_check(config: Config, focus: Focus, explicit: Collection[str]) -> Config:
-    """Turn on `bare_majorities`, if the focus has it and the system promises to serve with any majority."""
-    if not focus.bare_majorities or "bare_majorities" in explicit or not serves_with_majority(config):
+def with_majority_check(config: Config, explicit: Collection[str]) -> Config:
+    """Turn on `bare_majorities`, if the system promises to serve with any majority."""
+    if "bare_majorities" in explicit or not serves_with_majority(config):
         return config
     return replace(config, bare_majorities=True)
 
@@ -124,14 +156,11 @@ def serves_with_majority(config: Config) -> bool:
     )
 
 
-def _load(config: Config, focus: Focus, streams: Streams) -> dict[str, Any]:
-    """Draw as many operations for each failover as in the simulator. On real time they are cheap, and may be more."""
-    per_failover = pick(streams.stream("search/rate_hz"), focus.rates_hz) * REFERENCE_FAILOVER_MS / 1000
-    rate_hz = min(max(per_failover / turn_s(config), RATE_HZ_MIN), profile_of(config).rate_hz_max)
+def _load(config: Config, focus: ReplicationFocus) -> dict[str, Any]:
+    rate_hz = min(max(focus.ops_per_failover / turn_s(config), RATE_HZ_MIN), profile_of(config).rate_hz_max)
     load: dict[str, Any] = {"rate_hz": round(rate_hz, 2)} if config.cluster_kind.is_traced else {}
     if workloads.has_interchangeable_clients(config):
-        load["concurrency"] = pick(streams.stream("search/concurrency"), focus.concurrencies)
-        load["via"] = pick(streams.stream("search/via"), focus.vias)
+        load |= {"concurrency": focus.concurrency, "via": focus.via}
     if config.workload == "register":
         load |= {"keys": 1, "ops_per_key": focus.ops_per_key, "unique_values": True}
     return load

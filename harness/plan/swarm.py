@@ -12,6 +12,8 @@ True
 
 from __future__ import annotations
 
+from collections.abc import Collection
+
 import msgspec
 
 from splitbrain.harness.config import DEFAULT_FAULTS, Config
@@ -24,10 +26,10 @@ CONCURRENCY_FACTORS = (0.5, 1.0, 1.0, 2.0)
 KEYS = (1, 2, 5, 10)
 
 
-def swarmed(config: Config, seed: int) -> Config:
+def swarmed(config: Config, seed: int, explicit: Collection[str] = ()) -> Config:
     """Return the configuration for one seed. The faults are a subset of the user's, or by default of `MIX`."""
     rng = Streams(seed).stream("swarm")
-    mix = config.faults if config.faults != DEFAULT_FAULTS else MIX
+    mix = config.faults if config.faults != DEFAULT_FAULTS or "faults" in explicit else MIX
     faults = tuple(kind for kind in mix if rng.random() < 0.5)
     if mix and not faults:
         faults = (pick(rng, mix),)

@@ -24,7 +24,7 @@ from splitbrain.harness.scenario.effects import CountingProver
 from splitbrain.harness.sim.world import World
 from splitbrain.nemesis.plan.composition import kinds_in, parse
 from splitbrain.nemesis.plan.faults import FaultError
-from splitbrain.nemesis.plan.kinds import FaultKind, kind
+from splitbrain.nemesis.plan.kinds import WITHOUT_SCRIPTS, FaultKind, kind
 from splitbrain.nemesis.plan.schedule import FaultEvent, draw
 
 LIMIT_S = 20.0  # the default period during which faults are injected
@@ -49,7 +49,9 @@ def draw_faults(world: World, kinds: Sequence[str], limit_s: float) -> FaultPlan
     if not kinds or not world.nodes:
         return ()
     try:
-        return draw(kinds, tuple(world.nodes), limit_s * 1000, world.streams.stream)
+        return draw(
+            kinds, tuple(world.nodes), limit_s * 1000, world.streams.stream, catalogue=WITHOUT_SCRIPTS
+        )
     except FaultError as error:
         raise ConfigError(str(error)) from None
 

@@ -28,6 +28,7 @@ from splitbrain.harness.errors import (
     Valid,
 )
 from splitbrain.harness.plan import Plan
+from splitbrain.harness.plan.run_kinds import kinds_of_seeds
 from splitbrain.harness.process.interrupts import UNINTERRUPTED
 from splitbrain.harness.record import store
 from splitbrain.harness.record.divergence import events_of, events_sha256
@@ -48,7 +49,7 @@ from splitbrain.harness.subjects.base import (
 from splitbrain.harness.subjects.coverage import Observer
 from splitbrain.harness.subjects.settings import rerun_command
 from splitbrain.harness.subjects.stored_failures import note_stored
-from splitbrain.harness.verdict import exercise
+from splitbrain.harness.verdict import exercise, reach
 from splitbrain.harness.verdict.checks import Check
 
 
@@ -151,7 +152,7 @@ class ClusterSubject:
         with UNINTERRUPTED:
             run_dir = store.create(Path(plan.config.store), plan)
             execution = self._record(plan, run_dir, QuietProgress())
-            result = _with_command(summarize(execution), plan, task)
+            result = _with_kinds(_with_command(summarize(execution), plan, task), task)
             if result.is_failure and plan.config.repeatability != "statistical":
                 environment = execution.results.facts.environment
                 result = replace(result, events_sha256=events_sha256(run_dir), environment=environment)
@@ -193,6 +194,18 @@ def _with_command(result: Result, plan: Plan, task: Task) -> Result:
     if result.valid == "valid" or task.plan is not None:
         return result
     return replace(result, command=rerun_command(plan.config, plan.seed))
+
+
+def _with_kinds(result: Result, task: Task) -> Result:
+    """Add the kind of run that a seed of a search was, and the kinds that it leaves out."""
+    if result.exercise is None or task.plan is not None or task.prepared.variation != "search":
+        return result
+    kinds = kinds_of_seeds(task.prepared.sweep())
+    seeds = {kind.name: 1 for kind in kinds if kind.has(task.seed)}
+    left_out = {
+        kind.name: kind.why_skipped or reach.TOO_FEW_SEEDS for kind in kinds if kind.name not in seeds
+    }
+    return replace(result, exercise=replace(result.exercise, kinds=seeds, left_out=left_out))
 
 
 def _run_simulated(plan: Plan, task: Task) -> Result:

@@ -13,6 +13,7 @@ from __future__ import annotations
 import sys
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from pathlib import Path
+from random import Random
 from typing import TYPE_CHECKING, Any, Literal
 
 import msgspec
@@ -20,12 +21,22 @@ from msgspec.structs import asdict, replace
 
 from splitbrain.harness.config import Config, Resolved, changed_settings
 from splitbrain.harness.config.credentials.settings import concealed
-from splitbrain.harness.config.requirements import for_campaign, for_single_run, with_failover_decided
+from splitbrain.harness.config.own_code import MAELSTROM
+from splitbrain.harness.config.requirements import (
+    fault_kinds,
+    for_campaign,
+    for_single_run,
+    with_failover_decided,
+)
 from splitbrain.harness.config.seeds import fresh_seed
 from splitbrain.harness.subjects.settings import validate_config
+from splitbrain.nemesis.plan.fault_base import name_of
+from splitbrain.nemesis.plan.kinds import KINDS
 
 if TYPE_CHECKING:
     from splitbrain.harness.plan import Plan
+    from splitbrain.harness.plan.run_kinds import RunKind
+    from splitbrain.harness.plan.sweep import Sweep
 
 #: A run must meet the requirements on faults alone, and a campaign with all its seeds together. A draft leaves them
 #: undecided, because its caller may still edit the plan.
@@ -75,32 +86,54 @@ class Prepared(msgspec.Struct, frozen=True):
         """Return a copy in which the harness has changed these settings. Nothing is fitted again."""
         return replace(self, config=replace(self.config, **settings))
 
+    def kinds(self) -> list[RunKind]:
+        """Return the kinds of run in a search, the basic checks first, including those that it leaves out."""
+        if self.variation != "search":
+            return []
+        from splitbrain.harness.plan.run_kinds import kinds_of  # noqa: PLC0415 - see the module
+
+        return kinds_of(self.sweep())
+
     def basic_checks(self) -> dict[str, str]:
         """Return the checks that open a campaign, each with "" or the reason why it cannot run."""
-        if self.variation != "search" or self.config.cluster_kind.is_simulated:
+        if (
+            self.variation != "search"
+            or self.config.cluster_kind.is_simulated
+            or not self.config.basic_checks
+        ):
             return {}
-        from splitbrain.harness.plan.basic_checks import applicable  # noqa: PLC0415 - see the module
-        from splitbrain.harness.subjects.variation import why_not_runnable  # noqa: PLC0415
+        from splitbrain.harness.plan.run_kinds import basic_checks_of  # noqa: PLC0415 - see the module
 
-        return applicable(self.config, self.explicit, why_not_runnable)
+        return {kind.name: kind.why_skipped for kind in basic_checks_of(self.sweep())}
 
     def for_basic_check(self, name: str, seed: int) -> Prepared:
         """Return the settings of one of those checks."""
-        from splitbrain.harness.plan.basic_checks import BASIC_CHECKS, configure  # noqa: PLC0415 - see the module
+        from splitbrain.harness.plan.run_kinds import configure_check  # noqa: PLC0415 - see the module
 
-        return Prepared(configure(BASIC_CHECKS[name], self.config, seed, self.explicit), self.explicit)
+        return Prepared(configure_check(self.sweep(), name, seed), self.explicit)
 
     def config_of(self, seed: int) -> Config:
         """Return the settings of a seed."""
-        config = self.config if self.purpose == "draft" else for_campaign(self.config)
+        config = self._with_requirements()
         if self.variation == "none" or config.scenario is not None:
             return config
-        from splitbrain.harness.plan.swarm import swarmed  # noqa: PLC0415 - see the module
-        from splitbrain.harness.subjects.variation import vary_settings  # noqa: PLC0415
+        from splitbrain.harness.plan.run_kinds import configure_seed  # noqa: PLC0415 - see the module
+        from splitbrain.harness.plan.swarm import swarmed  # noqa: PLC0415
 
         return (
-            swarmed(config, seed) if self.variation == "swarm" else vary_settings(config, seed, self.explicit)
+            swarmed(config, seed, self.explicit)
+            if self.variation == "swarm"
+            else configure_seed(self.sweep(), seed)
         )
+
+    def sweep(self) -> Sweep:
+        """Return these settings as the input of a search."""
+        from splitbrain.harness.subjects.variation import sweep_of  # noqa: PLC0415 - see the module
+
+        return sweep_of(self._with_requirements(), self.explicit)
+
+    def _with_requirements(self) -> Config:
+        return self.config if self.purpose == "draft" else for_campaign(self.config)
 
     def plan(self, seed: int | None = None, covered_sites: Mapping[str, Sequence[str]] | None = None) -> Plan:
         """Draw the plan of a seed; by default of the configured one, or else of a random one.
@@ -165,7 +198,18 @@ def prepare(
     for source, changed in _steps(prepared, times or ("declared" if purpose == "draft" else "measured"), log):
         sources |= {name: source for name, value in asdict(changed).items() if value != getattr(config, name)}
         config = changed
+    for note in _substitute_notes(config):
+        log(note)
     return replace(prepared, config=config, sources=sources)
+
+
+def _substitute_notes(config: Config) -> Iterator[str]:
+    """Name the faults that replace a script, which a scenario and Maelstrom's schedule cannot follow."""
+    if config.is_scenario or config.system.startswith(MAELSTROM):
+        for name in fault_kinds(config) if config.is_scenario else config.faults:
+            if name in KINDS and KINDS[name].draw_steps:
+                substitute = name_of(next(KINDS[name].draw(("n1", "n2", "n3"), Random(0))))
+                yield f"note: these nodes report no elections, so random `{substitute}` faults replace {name}"
 
 
 def _steps(request: Prepared, times: Times, log: Callable[[str], object]) -> Iterator[tuple[Source, Config]]:

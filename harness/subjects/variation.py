@@ -13,17 +13,14 @@ from splitbrain.harness.errors import (
     SplitbrainError,
 )
 from splitbrain.harness.plan import Plan
-from splitbrain.harness.plan.profiles import profiled
-from splitbrain.harness.plan.search import varied
+from splitbrain.harness.plan.sweep import Sweep
 from splitbrain.nemesis.live.site_guide import kind_at_site
 from splitbrain.nemesis.site_filter import RANDOM_PLACES, SiteFilter
 
 
-def vary_settings(config: Config, seed: int, explicit: Collection[str]) -> Config:
-    """Return the configuration in which the seed has drawn the settings that are not `explicit`."""
-    if config.cluster_kind.is_simulated:
-        return varied(config, seed, explicit)
-    return profiled(config, seed, explicit, _can_inject_disk_faults)
+def sweep_of(config: Config, explicit: Collection[str]) -> Sweep:
+    """Return a sweep on this machine."""
+    return Sweep(config, explicit, _can_inject_disk_faults, why_not_runnable)
 
 
 def _can_inject_disk_faults(config: Config) -> bool:

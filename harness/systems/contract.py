@@ -69,6 +69,13 @@ PANICS = (
     r"^AssertionError\b",
 )
 """How the runtimes of Go, Rust, C, Java and Python report a panic or a failed assertion."""
+SNAPSHOT_INSTALLS = (
+    (
+        r"(?im)^(?!.*\b(fail|error|unable|cannot|could not|reject|ignor))"
+        r".*(install|restor|receiv|applying|getting).{0,24}snapshot"
+    ),
+)
+"""How a follower commonly reports that it installs a snapshot, in a line that reports no failure."""
 
 
 class Refused(Exception):
@@ -262,7 +269,7 @@ class System(OldAttributeNames):
     survives: Sequence[str] = ()
     persists_data: bool = True
     serves_with_majority: bool = True
-    snapshot_patterns: Sequence[str] = (r"(?i)(install|restor|receiv|applying).{0,24}snapshot",)
+    snapshot_patterns: Sequence[str] = SNAPSHOT_INSTALLS
 
     # The names that `inapplicable_faults`, `bypasses_libc` and `status_timeout_s` had up to release 0.4.0.
     unfelt: Mapping[str, str]

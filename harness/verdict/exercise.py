@@ -59,6 +59,8 @@ class Exercise(msgspec.Struct, frozen=True, omit_defaults=True):
         refused_calls: the calls that a virtual cluster refused, other than harmless probes.
         disk_limits: what the crash model leaves out (`harness.verdict.disk.model_limits`).
         name_words: of a single run; see `nemesis.live.site_names.SiteNames.words`.
+        kinds: in a search of real servers, the number of seeds of each kind of run (`harness.plan.run_table`).
+        left_out: the kinds that the search skips, or of which no seed has run, each with the reason.
     """
 
     failover_s: float | None = None
@@ -85,13 +87,20 @@ class Exercise(msgspec.Struct, frozen=True, omit_defaults=True):
     refused_calls: list[str] = []
     disk_limits: tuple[str, ...] = ()
     name_words: dict[str, list[str]] = {}
+    kinds: dict[str, int] = {}
+    left_out: dict[str, str] = {}
 
     def __add__(self, other: Exercise) -> Exercise:
         changes = [count for count in (self.leader_changes, other.leader_changes) if count is not None]
         gaps = self.gaps | other.gaps
         if self.profile and other.profile:
             gaps = {name: gaps[name] for name in self.gaps if name in other.gaps}
+        kinds = _summed(self.kinds, other.kinds)
         return Exercise(
+            kinds=kinds,
+            left_out={
+                name: why for name, why in (self.left_out | other.left_out).items() if name not in kinds
+            },
             site_faults=added(self.site_faults, other.site_faults),
             profile=self.profile or other.profile,
             gaps=gaps,

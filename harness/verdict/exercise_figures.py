@@ -11,7 +11,7 @@ from splitbrain.harness.config.situations import Situation
 from splitbrain.harness.config.system_profiles import DISK_ERROR, POWER_LOSS
 from splitbrain.harness.plan import replication
 from splitbrain.harness.plan.operations import keys_of
-from splitbrain.harness.plan.profiles import TIMED_DISK_FAULTS
+from splitbrain.harness.plan.storage import TIMED_DISK_FAULTS
 from splitbrain.harness.record.facts import RunRecord, triggered_ids
 from splitbrain.harness.record.node_events import has_election
 from splitbrain.harness.record.refused_calls import without_probes

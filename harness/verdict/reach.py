@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterator, Mapping
 from typing import Any
 
 from splitbrain.checkers.verdict.words import counted
@@ -12,6 +13,8 @@ from splitbrain.nemesis.sites import KILL, POWER_LOSS, can_inject
 #: The keys of `Exercise.gaps` that are no kind of fault.
 FAILPOINTS, PAYLOADS, REWRITES = "failpoints", "payloads", "rewritten-files"
 DIGESTS, LEADS, TERMS = "digests", "leads", "terms"
+#: In `Exercise.left_out`, the reason for a kind of run that more seeds would reach.
+TOO_FEW_SEEDS = "too few seeds ran"
 _DESCRIPTIONS = {
     FAILPOINTS: "no node was crashed between two system calls",
     PAYLOADS: "all values were small integers",
@@ -36,6 +39,8 @@ def to_json(figures: Exercise | None) -> dict[str, Any] | None:
         "sites_crashed": sum(KILL in counts or POWER_LOSS in counts for counts in sites.values()),
         # Without sites, nothing is known about the files.
         "gaps": {name: remedy for name, remedy in figures.gaps.items() if sites or name != REWRITES},
+        "kinds": figures.kinds,
+        "left_out": figures.left_out,
         "situations": figures.situations,
         "never_fired": {name: count for name, count in figures.armed.items() if not figures.fired.get(name)},
         "service_faults": figures.service_faults,
@@ -48,7 +53,7 @@ def lines(figures: Exercise | None) -> list[str]:
     if (reach := to_json(figures)) is None:
         return []
     gaps, seen, crashed = reach["gaps"], reach["sites_seen"], reach["sites_crashed"]
-    text = [f"profile: {reach['profile']}"]
+    text = [f"profile: {reach['profile']}", *_kind_lines(reach["kinds"], reach["left_out"])]
     if seen:
         remedy = "; a sweep with more --seeds aims at the others" if crashed < seen else ""
         text.append(f"reach: nodes were crashed at {crashed} of {counted(seen, 'site')}{remedy}")
@@ -70,6 +75,13 @@ def lines(figures: Exercise | None) -> list[str]:
         text.append(f"faults not tried: {', '.join(faults)}")
     text += fallbacks(reach["refused_calls"])
     return text + [f"not reached: {gap}; {gaps[name]}" for name, gap in _DESCRIPTIONS.items() if name in gaps]
+
+
+def _kind_lines(seeds: Mapping[str, int], left_out: Mapping[str, str]) -> Iterator[str]:
+    if seeds:
+        yield f"seeds by kind of run: {', '.join(f'{name} {count}' for name, count in seeds.items())}"
+    for reason in dict.fromkeys(left_out.values()):
+        yield f"left out, because {reason}: {', '.join(name for name, why in left_out.items() if why == reason)}"
 
 
 def fallbacks(refused_calls: list[str]) -> list[str]:

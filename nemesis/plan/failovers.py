@@ -1,4 +1,4 @@
-"""Scripts that change the leader throughout a run, for a system whose failover time is known.
+"""Scripts that change the leader throughout a run, scaled to the failover time of a system.
 
 All times here are in *failovers*: multiples of that time. As in `nemesis.plan.succession`, each election starts a turn,
 which deposes its winner. But real servers talk over TCP, and are watched by polls. So a deposed leader usually stays

@@ -190,8 +190,9 @@ class FaultKind:
         draw_windows: for a kind that is armed throughout the run: divides the run into windows of the given length,
             and yields the faults of each (see `nemesis.plan.failpoints`).
         targets: the only nodes that its faults may hit; empty for all. See `nemesis.plan.targeting`.
-        draw_steps: if the system's failover time is known, draws all faults of a run, in place of episodes (see
-            `nemesis.plan.failovers`).
+        draw_steps: draws all faults of a run, or of one turn in a `mix` (see `nemesis.plan.failovers`). A kind that
+            also has `draw_script` uses that in a `mix`, and if the system's failover time is unknown. Scenarios and
+            Maelstrom nodes report no elections, so `draw` is the substitute there.
     """
 
     name: str
@@ -219,6 +220,10 @@ class FaultKind:
     def base_name(self) -> str:
         """The name without the suffix that selects the nodes of one role: `kill` for `kill:worker`."""
         return self.name.partition(":")[0]
+
+    def uses_steps(self, *, has_timing: bool) -> bool:
+        """Whether `draw_steps` draws its faults, depending on whether the system's recovery times are known."""
+        return self.draw_steps is not None and (has_timing or self.draw_script is None)
 
     @property
     def shade(self) -> str:
@@ -677,13 +682,12 @@ _SERVER_KINDS = (
     FaultKind("late-response", "what a node sends, also to clients, takes 1 to 8 s", draw_late_responses),
     FaultKind(
         "succession-retry",
-        "each new leader's responses to clients are dropped, and then a majority is restarted; without a failover "
-        "time, like lost-response",
+        "each new leader's responses to clients are dropped, and then a majority is restarted",
         draw_lost_responses, nodes_min=3, draw_steps=failovers.retries,
     ),
     FaultKind(
         "succession-late-vote",
-        "a candidate gets its votes only after the others have a leader; without a failover time, like stragglers",
+        "a candidate gets its votes only after the others have a leader",
         draw_stragglers, nodes_min=3, draw_steps=failovers.late_votes,
     ),
 )  # fmt: skip
@@ -710,6 +714,7 @@ _BASIC_KINDS = (
         draw_lost_responses, nodes_min=3, draw_steps=basic_faults.lost_response,
     ),
 )  # fmt: skip
+BASIC_NAMES = frozenset(fault_kind.name for fault_kind in _BASIC_KINDS)
 KINDS: Mapping[str, FaultKind] = {
     **FAULTS,
     **UPGRADES,
@@ -725,6 +730,8 @@ KINDS: Mapping[str, FaultKind] = {
         )
     ),
 }
+#: The catalogue for nodes that report no elections.
+WITHOUT_SCRIPTS = _registry(replace(fault_kind, draw_steps=None) for fault_kind in KINDS.values())
 
 DEFAULT_MIX = ("partition", "latency", "kill", "pause")
 

@@ -16,13 +16,14 @@ Episodes
     is a series with a rhythm that the kind defines. A *reactive* fault is only armed during its episode; a cluster
     event that matches its `Trigger` injects it.
 
+    A kind with `draw_steps` is a script that covers the whole run; in a `mix`, each of its episodes is the script.
+
 Schedulers
     `_Drawer` uses lengths that suit the project's reference Raft.
 
     `_TimedDrawer` uses multiples of a system's measured failover time (`Timing`). A kind's first episode hits the
     leader if it can, and the first episodes of the kinds follow one another. Later ones drift, and some overlap. The
-    first power loss hits all nodes, since a replica that stays up hides what the others lose. A kind with
-    `draw_steps` has no episodes: its script covers the whole run.
+    first power loss hits all nodes, since a replica that stays up hides what the others lose.
 
     `_ApplicationDrawer` is for an *application*: services with different roles, such as an API and its database.
 
@@ -46,7 +47,7 @@ import msgspec
 
 from splitbrain.nemesis.draws import deck, integer, log_uniform, uniform
 from splitbrain.nemesis.plan.composition import Combination, Composition, kinds_in, parse
-from splitbrain.nemesis.plan.failovers import FAILOVER_MS_MIN, Step
+from splitbrain.nemesis.plan.failovers import FAILOVER_MS_MIN, WINDOW, Step
 from splitbrain.nemesis.plan.failpoints import Window
 from splitbrain.nemesis.plan.fault_base import Aim
 from splitbrain.nemesis.plan.faults import (
@@ -332,12 +333,14 @@ class _Episode(NamedTuple):
         times_ms: the (gap before it, length) of each fault. A negative gap makes it overlap the previous one.
         faults: the lazy source of the faults, so that only those that fit into the run are drawn.
         windows: replaces `faults` for a kind that is always armed.
+        steps: replaces `faults` for a script, with times that count from the start of the episode.
     """
 
     gap_ms: float
     times_ms: list[tuple[float, float]]
     faults: Iterator[Fault]
     windows: Iterator[Window] | None = None
+    steps: Iterable[Step] | None = None
 
 
 #: An endless source of episodes. Each comes with its kind, and with the random stream for its triggers.
@@ -365,13 +368,17 @@ class _Drawer:
         self._interval_ms = interval_ms
         self._intensity = intensity
         self._window_ms = WINDOW_MS
+        self._failover_ms: float | None = None  # if it is known
         self._stream_uses: Counter[str] = Counter()  # how often each stream name has been used
         self._event_counts: Counter[str] = Counter()  # the events so far, by kind
 
     def events(self, composition: Composition, start_ms: float, end_ms: float) -> Iterator[FaultEvent]:
         """Yield the events of a composition between two times."""
         span_ms = end_ms - start_ms
-        if isinstance(composition, str):
+        if isinstance(composition, str) and self._is_one_script(fault_kind := self._kinds[composition]):
+            steps = self._steps(fault_kind, self._random(fault_kind.name), span_ms)
+            yield from self._place_steps(fault_kind, steps, start_ms)
+        elif isinstance(composition, str):
             episodes = self._episodes_of(self._kinds[composition], span_ms)
             yield from self._place(episodes, start_ms, end_ms)
         elif composition.operator == "any":  # the parts are scheduled independently, and may overlap
@@ -385,6 +392,32 @@ class _Drawer:
                 )
         else:  # "mix": the parts take turns, one episode at a time
             yield from self._place(self._mixed_episodes(composition, span_ms), start_ms, end_ms)
+
+    def _is_one_script(self, fault_kind: FaultKind) -> bool:
+        return fault_kind.uses_steps(has_timing=self._failover_ms is not None)
+
+    @property
+    def _turn_ms(self) -> float:
+        """The failover time to which scripts are scaled."""
+        return max(self._failover_ms or 0.0, FAILOVER_MS_MIN)
+
+    def _steps(self, fault_kind: FaultKind, random: Random, span_ms: float) -> Iterator[Step]:
+        assert fault_kind.draw_steps is not None, "only a script has steps"
+        return fault_kind.draw_steps(self._nodes, random, span_ms, self._turn_ms)
+
+    def _place_steps(
+        self, fault_kind: FaultKind, steps: Iterable[Step], start_ms: float
+    ) -> Iterator[FaultEvent]:
+        for from_ms, to_ms, fault, when in steps:
+            yield self._event(fault_kind, Step(start_ms + from_ms, start_ms + to_ms, fault, when))
+
+    def _scripted_episodes(self, fault_kind: FaultKind, span_ms: float) -> _Episodes:
+        """Yield a script again and again, short enough that the other kinds of a `mix` get a turn."""
+        random = self._random(fault_kind.name)
+        length_ms = min(WINDOW * self._turn_ms, span_ms / (len(self._kinds) + 1))
+        while True:
+            steps = self._steps(fault_kind, random, length_ms)
+            yield fault_kind, _Episode(0.0, [(0.0, length_ms)], iter(()), steps=steps), random
 
     def _random(self, name: str) -> Random:
         """Return a new random stream; repeated uses of a name get different streams."""
@@ -429,7 +462,9 @@ class _Drawer:
             yield fault_kind, _Episode(gap_ms, times, faults), random
 
     def _episodes_of(self, fault_kind: FaultKind, span_ms: float) -> _Episodes:
-        """Return the episodes of any kind: consecutive windows of failpoints, fixed lengths, or drawn lengths."""
+        """Return the episodes of any kind: a script, windows of failpoints, fixed lengths, or drawn lengths."""
+        if fault_kind.draw_steps and not fault_kind.draw_script:
+            return self._scripted_episodes(fault_kind, span_ms)
         if fault_kind.draw_windows is None:
             length_ms = self._fixed_length_ms(fault_kind, span_ms)
             return (
@@ -493,13 +528,16 @@ class _Drawer:
                 if to_ms > end_ms:
                     return
                 stop_ms = max(int(to_ms), int(from_ms) + 1)
-                simultaneous = (
-                    next(episode.windows)
-                    if episode.windows
-                    else self._faults_with_triggers(fault_kind, episode, random, length_ms)
-                )
-                for fault, when in simultaneous:
-                    yield self._event(fault_kind, Step(from_ms, stop_ms, fault, when))
+                if episode.steps is not None:
+                    yield from self._place_steps(fault_kind, episode.steps, from_ms)
+                else:
+                    simultaneous = (
+                        next(episode.windows)
+                        if episode.windows
+                        else self._faults_with_triggers(fault_kind, episode, random, length_ms)
+                    )
+                    for fault, when in simultaneous:
+                        yield self._event(fault_kind, Step(from_ms, stop_ms, fault, when))
                 now_ms = max(to_ms, float(stop_ms))  # whole milliseconds must not overlap either
 
     def _event(self, fault_kind: FaultKind, step: Step) -> FaultEvent:
@@ -541,20 +579,10 @@ class _TimedDrawer(_Drawer):
     ) -> None:
         super().__init__(nodes, stream, interval_ms, intensity, kinds)
         self._timing = timing
+        self._failover_ms = timing.failover_ms
         self._window_ms = WINDOW_RESTARTS * max(timing.failover_ms, timing.restart_ms)
         #: The kinds that can make the system unavailable. Their first episodes are staggered in this order.
         self._disruptive_kinds = [fault_kind.name for fault_kind in kinds if is_disruptive(fault_kind)]
-
-    def events(self, composition: Composition, start_ms: float, end_ms: float) -> Iterator[FaultEvent]:
-        fault_kind = self._kinds[composition] if isinstance(composition, str) else None
-        if fault_kind is None or fault_kind.draw_steps is None:
-            yield from super().events(composition, start_ms, end_ms)
-            return
-        random, failover_ms = self._random(fault_kind.name), max(self._timing.failover_ms, FAILOVER_MS_MIN)
-        for from_ms, to_ms, fault, when in fault_kind.draw_steps(
-            self._nodes, random, end_ms - start_ms, failover_ms
-        ):
-            yield self._event(fault_kind, Step(start_ms + from_ms, start_ms + to_ms, fault, when))
 
     def _drawn_episodes(self, fault_kind: FaultKind, span_ms: float) -> _Episodes:
         """Yield endless episodes of one kind. For each, choose the faults and their times, and then the gap."""

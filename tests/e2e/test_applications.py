@@ -8,7 +8,8 @@ import pytest
 from msgspec.structs import replace
 
 import splitbrain
-from splitbrain.harness.plan.profiles import profiled
+from splitbrain.harness.plan.run_kinds import configure_seed
+from splitbrain.harness.plan.sweep import Sweep
 from tests.support import payments
 
 pytestmark = pytest.mark.usefixtures("host_tracer")
@@ -152,7 +153,7 @@ def test_a_database_with_roles_and_a_fixed_primary_keeps_its_load_and_its_kinds_
     config = splitbrain.Config(system=f"{FILE}:FixedPrimary", cluster="local", workload="set")
     drawn = splitbrain.draw_plan(config, 1).config
     assert (drawn.rate_hz, drawn.faults) == (config.rate_hz, config.faults)
-    assert max(profiled(drawn, seed, ()).rate_hz for seed in range(5)) > config.rate_hz
+    assert max(configure_seed(Sweep(drawn, ()), seed).rate_hz for seed in range(5)) > config.rate_hz
 
 
 @LONG

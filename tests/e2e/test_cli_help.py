@@ -14,8 +14,8 @@ import pytest
 from splitbrain.harness import systems
 from splitbrain.harness.cli import parser
 from splitbrain.harness.commands import COMMANDS, COMMON_OPTIONS, GROUPS, HIDDEN
-from splitbrain.harness.commands.faults import FAMILIES
-from splitbrain.nemesis.plan.kinds import KINDS
+from splitbrain.nemesis.plan.families import FAMILIES
+from splitbrain.nemesis.plan.kinds import BASIC_NAMES, KINDS
 from tests.support.reference.catalogues import subcommands
 
 ROOT = Path(__file__).parents[2]
@@ -125,14 +125,16 @@ def test_a_list_describes_every_name_even_on_a_narrow_terminal(cli, monkeypatch,
 
 def test_each_kind_of_fault_is_in_one_family(cli):
     kinds = {family: listed(cli("faults", family)) for family in FAMILIES}
-    assert sorted(name for names in kinds.values() for name in names) == sorted(KINDS)
+    assert sorted(name for names in kinds.values() for name in names) == sorted(KINDS.keys() - BASIC_NAMES)
     assert (
         kinds["power-loss"]
         == ["power-loss", "torn-write", "lying-disk"]
         == listed(cli("faults", "torn-write"))
     )
     rows = json.loads(cli("faults", "kill", "--json").stdout)
-    assert [(row["family"], row["name"]) for row in rows] == [("kill", name) for name in kinds["kill"]]
+    assert [(row["family"], row["name"]) for row in rows] == [
+        ("kill", name) for name in (*kinds["kill"], "basic-restart")
+    ]
 
 
 @pytest.mark.parametrize(("command", "names"), [("faults", list(KINDS)), ("systems", list(systems.names()))])

@@ -182,7 +182,7 @@ def test_a_rate_counts_only_for_the_kinds_on_which_it_was_measured():
 def test_trials_have_every_fault_that_the_seeds_of_a_suite_have(tmp_path, host_tracer):
     (tmp_path / "a.toml").write_text('[suites.s]\ncluster = "virtual"\n')
     (suite,) = settings.read(tmp_path / "a.toml").suites
-    tasks = [kind.task(123_456_789, 0, None) for kind in suite_trials.kinds_of(suite)]
+    tasks = [kind.task(123_456_789, turn, None) for kind in suite_trials.kinds_of(suite) for turn in range(8)]
     seeds = night.schedule.task_of(suite, is_long=False).prepared
     expected = {seeds.config_of(seed).faults for seed in range(40)} | {("basic-restart",)}
     assert {task.prepared.config_of(task.seed).faults for task in tasks} >= expected

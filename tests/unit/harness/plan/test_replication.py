@@ -1,19 +1,27 @@
 """The plans of a sweep of replicated servers: basic checks, and runs with changes of leader."""
 
 import itertools
+import re
 import shlex
 
 import pytest
 
+from splitbrain import System
 from splitbrain.harness import cli
 from splitbrain.harness.commands import run
-from splitbrain.harness.plan import basic_checks
+from splitbrain.harness.plan import run_kinds, run_table
+from splitbrain.harness.plan.sweep import Sweep
 from splitbrain.harness.subjects import settings
+from splitbrain.harness.subjects.base import Result, Task
+from splitbrain.harness.subjects.cluster import _with_kinds
 from splitbrain.harness.subjects.prepare import prepare
+from splitbrain.harness.verdict import reach
+from splitbrain.harness.verdict.exercise import Exercise
 from splitbrain.nemesis.plan.faults import Kill, Partition
+from splitbrain.nemesis.plan.kinds import DEFAULT_MIX
 
 LEADS = "def leads(self, node): ..."
-ALL = set(basic_checks.BASIC_CHECKS)
+ALL = {row.name for row in run_table.BASIC_CHECKS}
 
 
 @pytest.fixture
@@ -30,9 +38,13 @@ def sweep_of(tmp_path):
     return sweep_of
 
 
+def kinds_of(sweep):
+    """Return the kinds, whatever this machine can run."""
+    return run_kinds.kinds_of(Sweep(sweep.config, sweep.explicit))
+
+
 def runnable_checks(sweep):
-    reasons = basic_checks.applicable(sweep.config, sweep.explicit, lambda _config: "")
-    return {name for name, why in reasons.items() if not why}
+    return {kind.name for kind in kinds_of(sweep) if kind.is_basic_check and not kind.why_skipped}
 
 
 def changes_leaders(config):
@@ -45,7 +57,9 @@ def changes_leaders(config):
         ([LEADS], {}, ALL, 7),
         ([LEADS], {"cluster": "docker"}, ALL, 7),
         ([LEADS], {"basic_checks": False}, set(), 7),
-        ([LEADS], {"faults": ["kill"]}, set(), 0),
+        ([LEADS], {"faults": ["kill"]}, {"no-faults", "restart"}, 0),
+        ([LEADS], {"faults": ["kill:n1"]}, {"no-faults"}, 0),
+        ([LEADS], {"faults": ["mix(partition-leader,kill)"]}, ALL, 0),
         ([LEADS], {"nodes": 1}, set(), 0),
         ([LEADS], {"spared": ["n1"]}, {"no-faults"}, 0),
         ([LEADS, "failover_s = 0"], {}, {"no-faults", "restart"}, 0),
@@ -58,6 +72,37 @@ def test_declarations_and_settings_decide_what_runs(sweep_of, lines, options, ch
     sweep = sweep_of(*lines, **options)
     assert runnable_checks(sweep) == checks
     assert sum(changes_leaders(sweep.config_of(seed)) for seed in range(14)) == leader_runs
+    of_seeds = [kind for kind in kinds_of(sweep) if not kind.is_basic_check]
+    assert all(bool(kind.share) != bool(kind.why_skipped) for kind in of_seeds)
+    assert sum(kind.share for kind in of_seeds) == pytest.approx(1)
+
+
+def test_a_seed_has_the_fault_of_its_kind(sweep_of):
+    sweep = sweep_of(LEADS, "survives = ['power-loss']")
+    faults = {
+        kind.name: sweep.config_of(kind.seed_near(1234)).faults[0] for kind in kinds_of(sweep) if kind.share
+    }
+    assert faults.items() >= {
+        ("retries", "succession-retry"),
+        ("crashes", "failpoint"),
+        ("rare-crashes", "failpoint-rare"),
+        ("power-losses", "failpoint-power-loss"),
+    }
+
+
+def test_the_reach_names_each_kind_that_no_seed_has_run(sweep_of):
+    sweep, result = sweep_of(LEADS), Result(0, "valid", exercise=Exercise(profile="database"))
+    first, second = (_with_kinds(result, Task(sweep, seed)).exercise for seed in (0, 1))
+    found = reach.to_json(first + second)
+    assert found["kinds"] == {"leader-changes": 1, "crashes": 1}
+    assert not found["kinds"].keys() & found["left_out"].keys()
+    assert found["left_out"]["retries"] == reach.TOO_FEW_SEEDS
+    assert any("`survives`" in line and "disk-errors" in line for line in reach.lines(first + second))
+
+
+def test_a_swarm_adds_no_fault_to_those_that_the_user_named():
+    sweep = prepare(settings.load(None, {"faults": list(DEFAULT_MIX)}), "campaign", variation="swarm")
+    assert {name for seed in range(30) for name in sweep.config_of(seed).faults} == set(DEFAULT_MIX)
 
 
 def test_a_system_without_a_disk_is_never_killed(sweep_of):
@@ -103,3 +148,17 @@ def test_the_printed_command_draws_the_same_plan(sweep_of, options):
         words = shlex.split(settings.rerun_command(plan.config, plan.seed))[1:]
         again, *_ = run.plan_of(cli.parser(["run"]).parse_args(words))
         assert again == plan
+
+
+@pytest.mark.parametrize(
+    ("line", "is_install"),
+    [
+        ("Getting a snapshot from leader 0x1", True),
+        ("[INFO] raft: Installed remote snapshot", True),
+        ("failed to install snapshot", False),
+        ("error receiving snapshot", False),
+        ("restoring the snapshot failed", False),
+    ],
+)
+def test_only_a_successful_snapshot_counts_by_default(line, is_install):
+    assert any(re.search(pattern, line) for pattern in System.snapshot_patterns) == is_install

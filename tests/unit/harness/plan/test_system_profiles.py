@@ -9,7 +9,8 @@ from splitbrain.harness import plan as plans
 from splitbrain.harness.config import Config
 from splitbrain.harness.config.system_profiles import PROFILES
 from splitbrain.harness.errors import ConfigError
-from splitbrain.harness.plan.profiles import profiled
+from splitbrain.harness.plan.run_kinds import configure_seed
+from splitbrain.harness.plan.sweep import Sweep
 from splitbrain.harness.run.in_memory import run_in_memory
 from splitbrain.harness.systems import payloads
 from splitbrain.harness.verdict.checks import merged
@@ -32,7 +33,7 @@ def config_with(tmp_path):
 
 
 def drawn(config, explicit=(), **options):
-    configs = [profiled(config, seed, explicit, **options) for seed in range(33, 53)]
+    configs = [configure_seed(Sweep(config, explicit, **options), seed) for seed in range(33, 53)]
     faults = {name for one in configs for name in one.faults}
     return (
         faults,
@@ -68,13 +69,13 @@ def test_an_adapter_of_an_earlier_release_keeps_small_integers_and_a_healthy_dis
 
 def test_settings_of_the_user_and_limits_of_the_machine_hold(config_with):
     config = replace(config_with(*ALL, cluster="local"), system_options={"limit": 9})
-    faults, sizes, limits = drawn(config, ["payload_bytes"], can_inject=lambda _: False)
+    faults, sizes, limits = drawn(config, ["payload_bytes"], can_inject_disk_faults=lambda _: False)
     assert ("power-loss" in faults, sizes, limits) == (False, {0}, {9})
 
 
 def test_the_payloads_of_a_list_together_fit_the_limit(config_with):
-    config = profiled(
-        replace(config_with(*ALL, "payload_bytes_max = 9000"), workload="set", keys=1), 0, ["keys"]
+    config = configure_seed(
+        Sweep(replace(config_with(*ALL, "payload_bytes_max = 9000"), workload="set", keys=1), ["keys"]), 0
     )
     adds = [op for op in plans.draw(config, 0).ops if op.f == "add"]
     assert 0 < config.payload_bytes * sum(op.key == adds[0].key for op in adds) <= 9000
@@ -89,7 +90,7 @@ def test_the_payloads_of_a_list_together_fit_the_limit(config_with):
 )  # fmt: skip
 def test_a_bad_declaration_is_named(config_with, line):
     with pytest.raises(ConfigError, match=f"has the {line.split()[0]} .*; "):
-        profiled(config_with(line), 0, ())
+        configure_seed(Sweep(config_with(line), ()), 0)
 
 
 @pytest.mark.parametrize("workload", payloads.WORKLOADS)

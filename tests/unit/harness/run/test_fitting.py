@@ -17,7 +17,8 @@ from splitbrain.harness.config import Config
 from splitbrain.harness.config.flags import command_of
 from splitbrain.harness.errors import ConfigError
 from splitbrain.harness.nightly import schedule, settings
-from splitbrain.harness.plan.profiles import profiled
+from splitbrain.harness.plan.run_kinds import configure_seed
+from splitbrain.harness.plan.sweep import Sweep
 from splitbrain.harness.run import calibration
 from splitbrain.harness.subjects.base import Task
 from splitbrain.harness.subjects.prepare import Prepared
@@ -230,7 +231,7 @@ def test_skewed_keys_favour_one_key():
 @pytest.mark.parametrize("seed", range(5))
 def test_a_leased_key_stays_in_use_for_longer_than_any_fault_in_every_load_profile(seed):
     config = Config(system="etcd", cluster="local", workload="lock-set", failover_s=2.0, restart_s=1.0)
-    config = profiled(fitted(config, ()), seed, ())
+    config = configure_seed(Sweep(fitted(config, ()), ()), seed)
     longest_s = max(event.stop_ms - event.start_ms for event in plans.draw(config, seed).faults) / 1000
     assert config.keys * config.ops_per_key / config.rate_hz > 2 * longest_s
 

@@ -1,0 +1,180 @@
+"""Deals the seeds of a sweep to its kinds of run (`harness.plan.run_table`).
+
+Rules
+    1. Consecutive seeds go to the groups in `GROUP_ORDER`, without the groups that have nothing to run. So a new kind
+       takes seeds only from its own group.
+    2. A group gives its turns to the entries of its round, in order.
+    3. Each row that concerns the system either runs or has a reason why it is left out.
+    4. In the simulator, for Maelstrom nodes and for a user's test, all seeds are of one kind.
+
+>>> kinds = kinds_of(Sweep(Config(cluster="local", nodes=1)))
+>>> [(kind.name, kind.why_skipped) for kind in kinds][0]
+('crashes', 'failpoints need --cluster virtual')
+"""
+
+from __future__ import annotations
+
+import itertools
+import math
+from collections import defaultdict
+from collections.abc import Callable, Sequence
+from dataclasses import dataclass
+from functools import partial
+
+from msgspec.structs import replace
+
+from splitbrain.harness.config import Config
+from splitbrain.harness.config.seeds import Streams
+from splitbrain.harness.plan import replication, run_table, search, storage
+from splitbrain.harness.plan.focus import PERIOD, ROUND
+from splitbrain.harness.plan.model import profile_of
+from splitbrain.harness.plan.run_table import Group, Row
+from splitbrain.harness.plan.storage import StorageFocus
+from splitbrain.harness.plan.sweep import Sweep
+from splitbrain.harness.systems.tuning import system_of
+from splitbrain.nemesis.draws import deck
+
+GROUP_ORDER = (Group.REPLICATION, Group.FULL, Group.STORAGE)
+
+
+@dataclass(frozen=True, slots=True)
+class RunKind:
+    """A kind of run in one sweep.
+
+    Attributes:
+        configure: returns the settings for one of its seeds; a basic check takes any seed.
+        why_skipped: why the sweep leaves it out; "" if it runs.
+        cycle: the number of seeds after which the kinds repeat.
+        offsets: its seeds among the first `cycle`; none for a basic check.
+    """
+
+    name: str
+    group: Group
+    configure: Callable[[int], Config]
+    why_skipped: str = ""
+    cycle: int = 1
+    offsets: Sequence[int] = ()
+
+    @property
+    def is_basic_check(self) -> bool:
+        return self.group is Group.BASIC
+
+    @property
+    def share(self) -> float:
+        """Its fraction of the sweep's seeds."""
+        return len(self.offsets) / self.cycle
+
+    def has(self, seed: int) -> bool:
+        """Whether a seed is of this kind."""
+        return seed % self.cycle in self.offsets
+
+    def seed_near(self, seed: int, turn: int | None = None) -> int:
+        """Return a seed of this kind from the cycle of any seed. Consecutive turns take all its variants in order."""
+        return seed - seed % self.cycle + self.offsets[(seed if turn is None else turn) % len(self.offsets)]
+
+
+def kinds_of(sweep: Sweep) -> list[RunKind]:
+    """Return the kinds that concern a sweep's system, the basic checks first."""
+    return [*basic_checks_of(sweep), *kinds_of_seeds(sweep)]
+
+
+def basic_checks_of(sweep: Sweep) -> list[RunKind]:
+    """Return only the basic checks."""
+    kinds = []
+    for row in run_table.BASIC_CHECKS:
+        if not _has_one_kind(sweep.config) and row.concerns(sweep):
+            configure = partial(configure_check, sweep, row.name)
+            why = (
+                row.why_skipped(sweep)
+                if sweep.config.basic_checks
+                else "`basic_checks` is off (--no-basic-checks)"
+            )
+            kinds.append(RunKind(row.name, row.group, configure, why or sweep.why_not_runnable(configure(0))))
+    return kinds
+
+
+def configure_check(sweep: Sweep, name: str, seed: int) -> Config:
+    """Return the settings of a basic check."""
+    return replication.for_basic_check(run_table.ROWS[name].focus, sweep.config, seed, sweep.explicit)
+
+
+def configure_seed(sweep: Sweep, seed: int) -> Config:
+    """Return the settings of a seed."""
+    config = sweep.config
+    if _has_one_kind(config):
+        return config if config.scenario is not None else search.varied(config, seed, sweep.explicit)
+    _, turn, entry = _Dealer(sweep).deal(seed)
+    if isinstance(entry, Row):
+        return _with_options(replication.for_seed(entry.focus, config, seed, sweep.explicit), turn)
+    # An application has time for few runs, so its full and short ones share the values of its options.
+    return storage.configure(
+        entry, sweep, _with_options(config, seed if sweep.has_dependent_roles() else turn), seed
+    )
+
+
+def _has_one_kind(config: Config) -> bool:
+    return (
+        config.scenario is not None
+        or config.cluster_kind.is_simulated
+        or not profile_of(config).fits_recovery_times
+    )
+
+
+def kinds_of_seeds(sweep: Sweep) -> list[RunKind]:
+    """Return the kinds other than basic checks."""
+    configure = partial(configure_seed, sweep)
+    if _has_one_kind(sweep.config):
+        name, cycle = (
+            "all profiles" if sweep.config.scenario is None else "the test",
+            math.lcm(PERIOD, len(ROUND)),
+        )
+        return [RunKind(name, Group.FULL, configure, cycle=cycle, offsets=range(cycle))]
+    rows = [row for row in run_table.ROWS.values() if row.group is not Group.BASIC and row.concerns(sweep)]
+    why_skipped = {row.name: row.why_skipped(sweep) for row in rows}
+    dealer, offsets = _Dealer(sweep), defaultdict(list)
+    for seed in range(dealer.cycle):
+        group, _, entry = dealer.deal(seed)
+        if isinstance(entry, Row):
+            row = entry
+        elif group is Group.FULL:
+            row = run_table.FULL_RUNS
+        else:
+            row = next(row for row in run_table.rows_for(entry) if not why_skipped[row.name])
+        offsets[row.name].append(seed)
+    return [
+        RunKind(row.name, row.group, configure, why_skipped[row.name], dealer.cycle, offsets[row.name])
+        for row in rows
+    ]
+
+
+class _Dealer:
+    """Applies rules 1 and 2."""
+
+    def __init__(self, sweep: Sweep) -> None:
+        def runnable(rows: Sequence[Row]) -> list[Row]:
+            return [row for row in rows if row.concerns(sweep) and not row.why_skipped(sweep)]
+
+        self._rounds: dict[Group, Sequence[Row | StorageFocus]] = {
+            Group.REPLICATION: runnable(run_table.REPLICATION_ROUND),
+            Group.FULL: [StorageFocus()] if run_table.FULL_RUNS.concerns(sweep) else [],
+            Group.STORAGE: storage.round_of(sweep),
+        }
+        self._order = [group for group in GROUP_ORDER if self._rounds[group]]
+        self.cycle = len(self._order) * math.lcm(*(len(self._rounds[group]) for group in self._order))
+
+    def deal(self, seed: int) -> tuple[Group, int, Row | StorageFocus]:
+        """Return the group of a seed, the number of lower seeds in that group, and the entry of its round."""
+        passes, position = divmod(seed, len(self._order))
+        group = self._order[position]
+        turn = passes * self._order.count(group) + self._order[:position].count(group)
+        return group, turn, self._rounds[group][turn % len(self._rounds[group])]
+
+
+def _with_options(config: Config, turn: int) -> Config:
+    """Give each option all its values in each block of consecutive turns, in a random order."""
+    drawn = {}
+    for name, values in system_of(config).option_values.items():
+        block, position = divmod(turn, len(values))
+        rng = Streams(block).stream(f"search/option/{name}")
+        drawn[name] = next(itertools.islice(deck(rng, values), position, None))
+    return replace(config, system_options=drawn | config.system_options)

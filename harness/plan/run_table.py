@@ -1,0 +1,258 @@
+"""The table of the kinds of run in a sweep of real servers. `harness.plan.run_kinds` deals the seeds to its rows.
+
+A *basic check* is a short run that forces one textbook situation, once, before the seeds. It passes only if the run is
+valid and the situation arose (`harness.verdict.situations`). All other rows are run by seeds.
+
+To add a kind, write its row and list it in `BASIC_CHECKS` or in a round. The manual's table is generated from these.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from dataclasses import dataclass, replace
+from enum import StrEnum
+from functools import partial
+
+from splitbrain.harness.config.situations import NO_FAULTS_CHECK, Situation
+from splitbrain.harness.config.system_profiles import DISK_ERROR, POWER_LOSS
+from splitbrain.harness.plan import storage
+from splitbrain.harness.plan.replication import ReplicationFocus
+from splitbrain.harness.plan.sweep import Sweep
+
+
+class Group(StrEnum):
+    """Kinds of run that share a part of a sweep's seeds."""
+
+    BASIC = "basic checks"
+    REPLICATION = "replication"
+    FULL = "full runs"
+    STORAGE = "storage"
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Row:
+    """A kind of run.
+
+    Attributes:
+        concerns: whether it means anything for a system. If not, it is neither run nor reported.
+        needs: each returns a reason to leave it out, or "".
+        families: the families of faults that the sweep must allow.
+        focus: its fault and its load. Runs that test storage take theirs from `harness.plan.storage`.
+        rule: for a basic check, the rule that it tests.
+        situations: for a basic check, what must arise in its run.
+    """
+
+    name: str
+    title: str
+    group: Group
+    concerns: Callable[[Sweep], bool] = Sweep.is_replicated
+    needs: tuple[Callable[[Sweep], str], ...] = ()
+    families: tuple[str, ...] = ()
+    focus: ReplicationFocus = ReplicationFocus()  # noqa: RUF009 - immutable
+    rule: str = ""
+    situations: tuple[Situation, ...] = ()
+
+    def why_skipped(self, sweep: Sweep) -> str:
+        """Return the first reason to leave it out of a sweep; "" if it runs."""
+        reasons = (*(need(sweep) for need in self.needs), *map(sweep.why_not_allowed, self.families))
+        return next(filter(None, reasons), "")
+
+
+# -- basic checks
+
+_check = partial(Row, group=Group.BASIC)
+_leader_check = partial(_check, needs=(Sweep.why_no_failover,), families=("partition",))
+
+BASIC_CHECKS = (
+    _check(
+        name=NO_FAULTS_CHECK,
+        title="no faults",
+        rule="A read through any node must see every write that was acknowledged before it began.",
+        focus=ReplicationFocus(
+            failovers=0, seconds=4, nodes=(), via="nodes", read_percents=(50,), ops_per_key=20
+        ),
+    ),
+    _leader_check(
+        name="isolated-leader",
+        title="a cut-off leader, with clients on both sides",
+        rule="A leader must hear from a majority before it acknowledges a write or answers a read.",
+        situations=(Situation.BOTH_SIDES,),
+        focus=ReplicationFocus(
+            fault="basic-isolated-leader",
+            failovers=6,
+            nodes=(),
+            ops_per_failover=30,
+            concurrency=25,
+            read_percents=(65,),
+            ops_per_key=60,
+        ),
+    ),
+    _leader_check(
+        name="pending-writes",
+        title="that leader's pending writes, after it returns",
+        rule="A deposed leader must discard its uncommitted entries, and must not acknowledge a write whose entry was "
+        "replaced.",
+        situations=(Situation.PENDING_WRITES,),
+        focus=ReplicationFocus(
+            fault="basic-pending-writes",
+            failovers=7,
+            ops_per_failover=20,
+            read_percents=(15,),
+            ops_per_key=4,
+            timeout_failovers=4,
+        ),
+    ),
+    _check(
+        name="restart",
+        title="a restart of all nodes",
+        rule="A node must save its entries, its term and its vote before it responds, and load them when it starts.",
+        situations=(Situation.FULL_RESTART,),
+        families=("kill",),
+        focus=ReplicationFocus(
+            fault="basic-restart",
+            failovers=4,
+            restarts=2,
+            ops_per_failover=8,
+            via="nodes",
+            read_percents=(40,),
+        ),
+    ),
+    _leader_check(
+        name="lagging-follower",
+        title="a follower that lags past a snapshot, and is then needed",
+        rule="A leader must bring every follower up to date, with a snapshot if it has discarded the missing entries.",
+        situations=(Situation.LAGGING_FOLLOWER, Situation.FOLLOWER_NEEDED, Situation.SNAPSHOT_TRANSFER),
+        focus=ReplicationFocus(
+            fault="basic-lagging-follower",
+            failovers=10,
+            ops_per_failover=18,
+            via="leader",
+            read_percents=(15,),
+            ops_per_key=12,
+            has_low_thresholds=True,
+            bare_majorities=True,
+        ),
+    ),
+    _leader_check(
+        name="lost-response",
+        title="a response that is lost across a change of leader",
+        rule="A request whose response was lost must take effect at most once, also if it is retried with the next "
+        "leader.",
+        situations=(Situation.LOST_RESPONSE,),
+        focus=ReplicationFocus(
+            fault="basic-lost-response",
+            failovers=8,
+            ops_per_failover=14,
+            concurrency=18,
+            via="leader",
+            ops_per_key=12,
+            timeout_failovers=4,
+        ),
+    ),
+)
+
+# -- replication
+
+_leader_changes = partial(Row, group=Group.REPLICATION, needs=(Sweep.why_no_leader_changes,))
+#: On real time, runs are too few for more kinds, and not every machine can drop the responses to clients.
+_virtual_leader_changes = partial(_leader_changes, needs=(Sweep.why_no_leader_changes, Sweep.why_not_virtual))
+_CUTS = ReplicationFocus(fault="succession", bare_majorities=True)
+
+_LOGS = _leader_changes(name="leader-changes", title="one leader after another is cut off", focus=_CUTS)
+REPLICATION_ROUND = (
+    _LOGS,
+    _leader_changes(
+        name="snapshots",
+        title="changes of leader, with the adapter's lowest thresholds",
+        focus=replace(_CUTS, ops_per_failover=8, concurrency=6, via="nodes", has_low_thresholds=True),
+    ),
+    _LOGS,
+    _leader_changes(
+        name="restarted-voters",
+        title="the other nodes restart while a new leader is cut off",
+        families=("kill",),
+        focus=replace(_CUTS, fault="succession-restart", nodes=(3, 3, 5)),
+    ),
+    replace(_LOGS, focus=replace(_CUTS, nodes=(5, 5, 3))),
+    _LOGS,
+    _leader_changes(
+        name="stale-leaders",
+        title="a leader is paused or delayed, and does not notice that it was replaced",
+        families=("pause",),
+        focus=replace(
+            _CUTS,
+            fault="succession-unnoticed",
+            nodes=(3, 3, 3, 5),
+            ops_per_failover=30,
+            read_percents=(50, 70),
+            ops_per_key=40,
+        ),
+    ),
+    _virtual_leader_changes(
+        name="retries",
+        title="responses to committed writes are lost, and a majority restarts before the clients can retry",
+        families=("kill",),
+        focus=replace(
+            _CUTS, fault="succession-retry", via="leader", timeout_failovers=5, has_low_thresholds=True
+        ),
+    ),
+    _virtual_leader_changes(
+        name="late-votes",
+        title="a candidate gets its votes only after the other nodes have elected a leader",
+        focus=replace(_CUTS, fault="succession-late-vote"),
+    ),
+)
+
+# -- storage
+
+FULL_RUNS = Row(
+    name="full-runs",
+    title="the long outages of an application's services, beside its short runs on `virtual`",
+    group=Group.FULL,
+    concerns=lambda sweep: sweep.has_dependent_roles() and sweep.config.cluster_kind.is_traced,
+)
+
+_storage = partial(Row, group=Group.STORAGE, concerns=lambda _sweep: True)
+_failpoints = partial(_storage, needs=(Sweep.why_no_failpoints,))
+
+_CRASHES = _failpoints(name="crashes", title="nodes are killed or held between two system calls")
+_RARE_CRASHES = _failpoints(
+    name="rare-crashes", title="the same, only at rare calls such as those of a snapshot"
+)
+_DISK_ROWS = {
+    POWER_LOSS: _storage(
+        name="power-losses",
+        title="unsynced data is lost",
+        needs=(partial(storage.why_no_disk_fault, POWER_LOSS),),
+    ),
+    DISK_ERROR: _storage(
+        name="disk-errors",
+        title="writes and syncs fail",
+        needs=(partial(storage.why_no_disk_fault, DISK_ERROR),),
+    ),
+}
+RANDOM_FAULTS = _storage(
+    name="random-faults",
+    title="the default or named faults at random times, if the sweep has no failpoints",
+    concerns=lambda sweep: bool(sweep.why_no_failpoints()),
+)
+
+
+def rows_for(focus: storage.StorageFocus) -> list[Row]:
+    """Return the kinds that a storage run can be. It is the first of them that the sweep does not leave out."""
+    disk_rows = [_DISK_ROWS[focus.disk_fault]] if focus.disk_fault else []
+    return [*disk_rows, _RARE_CRASHES if focus.failpoint == "failpoint-rare" else _CRASHES, RANDOM_FAULTS]
+
+
+ROWS = {
+    row.name: row
+    for row in (
+        *BASIC_CHECKS,
+        *REPLICATION_ROUND,
+        FULL_RUNS,
+        _CRASHES,
+        _RARE_CRASHES,
+        *_DISK_ROWS.values(),
+        RANDOM_FAULTS,
+    )
+}

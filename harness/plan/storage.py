@@ -1,0 +1,306 @@
+"""The runs of a sweep that test the storage of real servers: their loads, failpoints, disk faults and payloads.
+
+At the default rate a real database finishes most operations before the next one starts, which hides bugs that need
+concurrent operations on one key. Each load provokes a different kind of conflict. Settings that the user gave, named in
+`explicit`, are never changed.
+"""
+
+from __future__ import annotations
+
+import dataclasses
+import itertools
+import math
+from collections.abc import Collection, Mapping, Sequence
+from typing import Any
+
+from msgspec.structs import replace
+
+from splitbrain.harness import workloads
+from splitbrain.harness.config import Config
+from splitbrain.harness.config.requirements import draws_failpoints
+from splitbrain.harness.config.seeds import Streams, pick
+from splitbrain.harness.config.system_profiles import DISK_ERROR, LARGE_BYTES, MEDIUM_BYTES, POWER_LOSS
+from splitbrain.harness.plan import replication
+from splitbrain.harness.plan.model import catalogue_of, profile_of, timing_of
+from splitbrain.harness.plan.operations import PlannedOp
+from splitbrain.harness.plan.sweep import Sweep
+from splitbrain.harness.systems import payloads
+from splitbrain.harness.systems.tuning import system_of
+from splitbrain.nemesis.plan.kinds import FAULTS, kind
+from splitbrain.nemesis.plan.timing import is_disruptive
+
+SATURATING_HZ = 1_500.0
+OPERATIONS_MAX = 100_000  # in a saturated run, so that its history can still be checked in seconds
+TXN_LENGTHS = (4, 4, 2, 8)
+
+#: Overrides of `Config` fields. `SATURATING_HZ` stands for more than the system can serve.
+LOADS: Mapping[str, Mapping[str, Any]] = {
+    "fresh keys, saturated": {"keys": 3, "ops_per_key": 8, "rate_hz": SATURATING_HZ},
+    "steady": {},
+    "skewed keys, saturated": {"keys": 10, "key_skew": 2.0, "ops_per_key": 32, "rate_hz": SATURATING_HZ},
+    "hot key": {"keys": 2, "key_skew": 4.0, "rate_hz": 300.0},
+    "many long-lived keys": {"keys": 50},
+}
+#: An isolation anomaly needs transactions that overlap, and many need the first insert of a key.
+TRANSACTION_LOADS: Mapping[str, Mapping[str, Any]] = {
+    "fresh keys": LOADS["fresh keys, saturated"],
+    "fresh, skewed keys": {"keys": 6, "key_skew": 2.0, "ops_per_key": 6, "rate_hz": SATURATING_HZ},
+    "skewed keys": LOADS["skewed keys, saturated"],
+    "fresh, hot keys": {"keys": 2, "ops_per_key": 6, "rate_hz": SATURATING_HZ},
+    "steady": {},
+}
+MIX_INTENSITY = 1.5  # how much more often disruptive faults occur in a run with only some kinds
+
+#: On virtual time each operation costs CPU time, so loads are light. Failpoints make the operations overlap.
+#: Keys are replaced often, because a later write to a key would hide the loss of its value.
+VIRTUAL_LOADS: Sequence[Mapping[str, Any]] = (
+    {"keys": 2, "ops_per_key": 12},
+    {"keys": 10, "ops_per_key": 8},
+    {"keys": 3, "ops_per_key": 16},
+)
+#: Most keys are written once, and then read several times. So clients see a write before a crash, and again after it.
+INSERT_LOAD, INSERT_OPTIONS = {"keys": 1, "ops_per_key": 5}, {"reads": 70, "cas": False}
+VIRTUAL_RATE_HZ_MIN = 10.0
+SINGLE_NODE_OPERATIONS_MIN = 300  # without replication, operations are cheap beside restarts
+VIRTUAL_RUN_S_MIN = 12.0
+VIRTUAL_SLOTS = 2  # a run has time for this many episodes of a fault, the recovery, and normal service
+#: Limits the product of a run's operations, nodes and largest payload. The nodes store about a fifth of it.
+DATA_BYTES_MAX = 256 << 20
+#: The kind of fault that tests each promise of `System.survives` on real time.
+TIMED_DISK_FAULTS = {POWER_LOSS: "power-loss", DISK_ERROR: "disk"}
+#: In `StorageFocus.faults`, this stands for one of the adapter's own.
+ADAPTER_FAULT = "adapter"
+
+
+@dataclasses.dataclass(frozen=True, slots=True, kw_only=True)
+class StorageFocus:
+    """The choices for one run. By default it has the full length, and the configured faults and load.
+
+    Attributes:
+        failpoint: a kind of failpoint, for a short run on virtual time.
+        operations: the number of operations in such a run.
+        inserts: whether such a run of registers mostly writes new keys, instead of updating a few.
+        faults: the default faults to keep. Empty keeps none beside a failpoint, and otherwise all.
+        payload_bytes: the size of the largest values, if the system takes payloads.
+        disk_fault: `POWER_LOSS` or `DISK_ERROR`, which is injected if the system promises to survive it.
+        load: the index of a full run's load in `LOADS`; None keeps the configured one.
+        bare_majorities: the setting of that name, if the sweep tests replication.
+    """
+
+    failpoint: str = ""
+    operations: int = 180
+    inserts: bool = False
+    faults: tuple[str, ...] = ()
+    payload_bytes: int = 0
+    disk_fault: str = ""
+    load: int | None = None
+    bare_majorities: bool = False
+
+
+#: Guarantee: a crash between any two system calls loses nothing. Each operation costs CPU time. Races and snapshots
+#: need many; a crash needs few, which leaves time for more crashes.
+_CRASHES, _RARE_CRASHES = StorageFocus(failpoint="failpoint"), StorageFocus(failpoint="failpoint-rare")
+FAILPOINT_ROUND = (
+    dataclasses.replace(_CRASHES, payload_bytes=LARGE_BYTES, inserts=True),
+    dataclasses.replace(_CRASHES, operations=300, disk_fault=DISK_ERROR, inserts=True),
+    dataclasses.replace(
+        _RARE_CRASHES, operations=600, faults=("partition",), payload_bytes=MEDIUM_BYTES, bare_majorities=True
+    ),
+    dataclasses.replace(_CRASHES, payload_bytes=LARGE_BYTES, disk_fault=POWER_LOSS, inserts=True),
+    dataclasses.replace(_CRASHES, faults=(ADAPTER_FAULT,), payload_bytes=MEDIUM_BYTES, inserts=True),
+    dataclasses.replace(_CRASHES, operations=300, faults=("pause", "latency")),
+    dataclasses.replace(_RARE_CRASHES, operations=300, payload_bytes=LARGE_BYTES, inserts=True),
+    dataclasses.replace(_CRASHES, payload_bytes=LARGE_BYTES, disk_fault=DISK_ERROR),
+    dataclasses.replace(
+        _CRASHES, faults=("partition", "kill"), payload_bytes=MEDIUM_BYTES, inserts=True, bare_majorities=True
+    ),
+    dataclasses.replace(_CRASHES, faults=("partition",), disk_fault=POWER_LOSS),
+)
+#: A slow system has time for only two faults of each kind, so most seeds concentrate on one or two kinds. Restarting
+#: all nodes during a partition exposes what they had persisted, since no running node can supply it.
+_TIMED_FAULTS = ((), ("partition", "kill-all"), ("pause", "latency"), ("kill",))
+_TIMED_PAYLOADS = {1: LARGE_BYTES, 4: MEDIUM_BYTES, 11: LARGE_BYTES, 16: MEDIUM_BYTES}
+_TIMED_DISK_FAULTS = {4: POWER_LOSS, 8: DISK_ERROR, 12: POWER_LOSS, 16: DISK_ERROR}
+#: Each of the five loads with each choice of faults.
+TIMED_ROUND = tuple(
+    StorageFocus(
+        load=number % 5,
+        faults=_TIMED_FAULTS[number % 4],
+        payload_bytes=_TIMED_PAYLOADS.get(number, 0),
+        disk_fault=_TIMED_DISK_FAULTS.get(number, ""),
+    )
+    for number in range(20)
+)
+
+
+def round_of(sweep: Sweep) -> list[StorageFocus]:
+    """Return the choices that a sweep takes in turn, without those that do not suit its system."""
+    profile, survives = profile_of(sweep.config), sweep.system.survives
+    tests_replication = not sweep.why_no_leader_changes()
+    return [
+        dataclasses.replace(
+            focus,
+            faults=() if profile.has_dependent_roles else focus.faults,
+            load=focus.load if profile.varies_load else None,
+            disk_fault=focus.disk_fault if focus.disk_fault in survives else "",
+            bare_majorities=focus.bare_majorities and tests_replication,
+        )
+        for focus in (FAILPOINT_ROUND if sweep.config.cluster_kind.is_traced else TIMED_ROUND)
+    ]
+
+
+def configure(focus: StorageFocus, sweep: Sweep, config: Config, seed: int) -> Config:
+    """Apply a focus to the settings of a seed."""
+    streams, explicit = Streams(seed), sweep.explicit
+    if focus.bare_majorities:
+        config = replication.with_majority_check(config, explicit)
+    if not focus.failpoint:
+        config = _with_faults(_with_load(config, focus, streams, explicit), focus, sweep)
+    elif draws_failpoints(config, explicit):
+        config = _with_failpoints(_with_light_load(config, focus, streams, explicit), focus, streams)
+    elif not profile_of(
+        config
+    ).has_dependent_roles:  # services need a full run to recover from the user's faults
+        config = _with_light_load(config, focus, streams, explicit)
+    return config if "payload_bytes" in explicit else _with_payloads(config, focus, seed)
+
+
+def why_no_disk_fault(name: str, sweep: Sweep) -> str:
+    """Return why no seed injects `POWER_LOSS` or `DISK_ERROR`; "" if some do."""
+    config = sweep.config
+    if name not in sweep.system.survives:
+        return "the adapter's `survives` does not list the fault"
+    if config.cluster_kind.is_traced:
+        return sweep.why_no_failpoints()
+    if why := _why_faults_are_fixed(sweep):
+        return why
+    return (
+        "" if sweep.can_inject_disk_faults(_with_disk_fault(config, name)) else "the nodes get no FUSE disks"
+    )
+
+
+def _why_faults_are_fixed(sweep: Sweep) -> str:
+    return sweep.why_chosen("faults", "require_effect", "upgrade_to", "fault_interval_s", "fault_intensity")
+
+
+def _with_disk_fault(config: Config, name: str) -> Config:
+    return replace(config, faults=(*config.faults, TIMED_DISK_FAULTS[name]))
+
+
+def _with_payloads(config: Config, focus: StorageFocus, seed: int) -> Config:
+    """Use the focus's payloads, as far as they fit the system's limit for one key and ours for a run."""
+    key_bytes_max = system_of(config).payload_bytes_max
+    if not (focus.payload_bytes and key_bytes_max and config.workload in payloads.WORKLOADS):
+        return config
+    planned, _ = workloads.by_name(config.workload).plan(config, workloads.settings_of(config), Streams(seed))
+    operations = [(op.f, op.key, op.value) for op in itertools.starmap(PlannedOp, planned)]
+    size = min(
+        focus.payload_bytes,
+        key_bytes_max // payloads.values_per_key(config.workload, operations),
+        DATA_BYTES_MAX // max(1, len(operations) * config.nodes),
+    )
+    return replace(config, payload_bytes=size if size >= payloads.BYTES_MIN else 0)
+
+
+def _with_light_load(
+    config: Config, focus: StorageFocus, streams: Streams, explicit: Collection[str]
+) -> Config:
+    """Return a short run with little load, unless the workload or an upgrade needs the time."""
+    if workloads.has_leases(config) or config.upgrade_to or config.require_effect or config.fault_length_s:
+        return config
+    timing = timing_of(config)
+    length_s = max(VIRTUAL_RUN_S_MIN, math.ceil(VIRTUAL_SLOTS * timing.slot_ms / 1000) if timing else 0)
+    operations = max(focus.operations, SINGLE_NODE_OPERATIONS_MIN if config.nodes == 1 else 0)
+    drawn: dict[str, Any] = {
+        "rate_hz": max(VIRTUAL_RATE_HZ_MIN, operations // float(length_s)),
+        "time_limit_s": min(config.time_limit_s, length_s),
+        "recovery_s": replication.RECOVERY_S,
+    }
+    if workloads.has_interchangeable_clients(config):
+        drawn |= pick(streams.stream("search/load"), VIRTUAL_LOADS)
+    if config.workload == "register":
+        drawn["unique_values"] = True
+        if focus.inserts:
+            drawn |= INSERT_LOAD
+            declared = system_of(config).workload_defaults.get("register", {})
+            config = replace(
+                config, workload_options={**INSERT_OPTIONS, **declared, **config.workload_options}
+            )
+    return replace(config, **{name: value for name, value in drawn.items() if name not in explicit})
+
+
+def _with_failpoints(config: Config, focus: StorageFocus, streams: Streams) -> Config:
+    """Replace the default faults with those of a short run."""
+    failpoint = f"failpoint-{focus.disk_fault}" if focus.disk_fault else focus.failpoint
+    if catalogue_of(config)[failpoint] is not kind(failpoint):  # the adapter has a fault of that name
+        return config
+    others = [name for name in focus.faults if name in config.faults]
+    if (
+        config.nodes == 1 and "kill" in others
+    ):  # no node could fall behind, so a long outage only wastes the run
+        others.remove("kill")
+    if ADAPTER_FAULT in focus.faults and (adapter_faults := _safe_adapter_faults(config)):
+        others.append(pick(streams.stream("search/faults"), adapter_faults))
+    return replace(config, faults=(failpoint, *others))
+
+
+def _safe_adapter_faults(config: Config) -> list[str]:
+    """Return the adapter's faults that destroy no data, stop no node, and have no undo that a crash could prevent."""
+    system = system_of(config)
+    return [
+        name
+        for name, method in (system.service.faults if system.service is not None else {}).items()
+        if not (method.is_destructive or method.traits.stops or method.traits.has_undo)
+        and method.nodes_min <= config.nodes
+        and name not in system.inapplicable_faults
+    ]
+
+
+def _with_faults(config: Config, focus: StorageFocus, sweep: Sweep) -> Config:
+    """Add the focus's disk fault, or use its faults with an intensity that fills the time of the omitted kinds.
+
+    Kinds are omitted only if the system's restart time is known, since faults are then stretched to fit it. Other runs
+    have time for every kind.
+    """
+    if _why_faults_are_fixed(sweep):
+        return config
+    if focus.disk_fault:
+        return (
+            config
+            if why_no_disk_fault(focus.disk_fault, sweep)
+            else _with_disk_fault(config, focus.disk_fault)
+        )
+    mix = focus.faults or config.faults
+    families = {name.partition("-")[0] for name in mix}  # "kill" for "kill-all"
+    # The mix must omit some of the configured faults and add no others, and all of those must be built-in kinds.
+    narrows_faults = families < set(config.faults) and set(config.faults) <= FAULTS.keys()
+    if config.restart_s is None or not narrows_faults:
+        return config
+    disruptive_in_mix, disruptive_in_all = (
+        sum(is_disruptive(kind(name)) for name in kinds) for kinds in (mix, config.faults)
+    )
+    return replace(config, faults=mix, fault_intensity=MIX_INTENSITY * disruptive_in_all / disruptive_in_mix)
+
+
+def _with_load(config: Config, focus: StorageFocus, streams: Streams, explicit: Collection[str]) -> Config:
+    """Apply the focus's load, unless the workload's clients have state of their own."""
+    if (
+        focus.load is None
+        or not workloads.has_interchangeable_clients(config)
+        or workloads.has_leases(config)
+    ):
+        return config
+    options = workloads.by_name(config.workload).options
+    loads = TRANSACTION_LOADS if "txn_length" in options else LOADS  # only transactions have that option
+    drawn = dict(list(loads.values())[focus.load])
+    if "rate_hz" in drawn:
+        # Cap the profile's rate so that the history stays checkable, but never go below the configured rate.
+        drawn["rate_hz"] = max(config.rate_hz, min(drawn["rate_hz"], OPERATIONS_MAX // config.time_limit_s))
+        if config.workload == "register":  # with many timeouts, repeated values could explain any read
+            drawn["unique_values"] = True
+    config = replace(config, **{name: value for name, value in drawn.items() if name not in explicit})
+    if "txn_length" in options and "txn_length" not in config.workload_options:
+        length = pick(streams.stream("search/txn_length"), TXN_LENGTHS)
+        if length != options["txn_length"].default:
+            config = replace(config, workload_options=config.workload_options | {"txn_length": length})
+    return config

@@ -1,0 +1,101 @@
+"""The settings of a sweep, and what they allow it to do. Each `why_` method returns a reason, or "" for none."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Collection
+from dataclasses import dataclass
+from functools import cached_property
+
+from splitbrain.harness.config import Config
+from splitbrain.harness.config.requirements import draws_failpoints, fault_kinds
+from splitbrain.harness.config.table import SETTINGS
+from splitbrain.harness.plan import replication
+from splitbrain.harness.plan.model import profile_of
+from splitbrain.harness.systems.base import Driver
+from splitbrain.harness.systems.tuning import system_of
+from splitbrain.nemesis.plan.families import family_of
+
+#: Any value of these settings is the user's choice, since they are off by default.
+_SWITCHES = ("require_effect", "upgrade_to", "fault_length_s", "spared")
+
+
+@dataclass(frozen=True)
+class Sweep:
+    """A search over many seeds, by `sweep` or by a nightly suite.
+
+    Attributes:
+        config: the settings that all its runs start from.
+        explicit: the names of those that the user gave.
+        can_inject_disk_faults: whether this machine can inject those of a configuration.
+        why_not_runnable: why this machine cannot inject the faults of a configuration.
+    """
+
+    config: Config
+    explicit: Collection[str] = ()
+    can_inject_disk_faults: Callable[[Config], bool] = lambda _config: True
+    why_not_runnable: Callable[[Config], str] = lambda _config: ""
+
+    @cached_property
+    def system(self) -> Driver:
+        return system_of(self.config)
+
+    @cached_property
+    def _is_replicated(self) -> bool:
+        return replication.is_replicated(self.config)
+
+    def is_replicated(self) -> bool:
+        """Whether several servers hold the same data."""
+        return self._is_replicated
+
+    def has_dependent_roles(self) -> bool:
+        """Whether the system is an application, or has a fixed primary."""
+        return profile_of(self.config).has_dependent_roles
+
+    def why_chosen(self, *names: str) -> str:
+        """Name the first of these settings that the user has chosen."""
+        for name in names:
+            if getattr(self.config, name) if name in _SWITCHES else name in self.explicit:
+                return f"`{name}` is set ({SETTINGS[name].flag})"
+        return ""
+
+    def why_not_allowed(self, family: str) -> str:
+        """A family of faults is allowed if the sweep has a built-in kind of it that may hit any node."""
+        if self.config.spared:
+            return "some nodes are spared"
+        adapter_faults = self.system.service.faults if self.system.service is not None else {}
+        families = {family_of(name) for name in fault_kinds(self.config) if name not in adapter_faults}
+        if "succession" in families:
+            families.add("partition")
+        if family == "kill" and not self.system.persists_data:
+            return "the adapter sets persists_data = False"
+        if family in families:
+            return ""
+        if "faults" in self.explicit:
+            return f"`faults` is set (--fault), and has no {family} of any node"
+        return f"the fault {family} does not apply to the system"
+
+    def why_no_failover(self) -> str:
+        return replication.why_no_failover(self.config)
+
+    def why_no_scripts(self) -> str:
+        """Scripts replace the faults and the load of a seed, and leave the system few calm periods."""
+        if why := self.why_chosen("faults", *_SWITCHES):
+            return why
+        if not self.is_replicated() or self.has_dependent_roles():
+            return "the nodes are not equal replicas"
+        if replication.has_rare_operations(self.config):
+            return f"the workload {self.config.workload} needs calm periods"
+        return self.why_not_allowed("partition") or self.why_not_allowed("latency")
+
+    def why_no_leader_changes(self) -> str:
+        return self.why_no_failover() or self.why_no_scripts()
+
+    def why_no_failpoints(self) -> str:
+        if draws_failpoints(self.config, self.explicit):
+            return ""
+        if not self.config.cluster_kind.is_traced:
+            return "failpoints need --cluster virtual"
+        return self.why_chosen("faults", "require_effect", "upgrade_to") or "failpoints need kills and pauses"
+
+    def why_not_virtual(self) -> str:
+        return "" if self.config.cluster_kind.is_traced else "only --cluster virtual has time for them"

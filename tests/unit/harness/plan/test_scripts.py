@@ -1,0 +1,39 @@
+"""The name of a scripted fault means that script, with any timing and in any composition."""
+
+from random import Random
+
+import pytest
+
+from splitbrain.harness.config import Config, Resolved
+from splitbrain.harness.config.model import ScenarioConfig
+from splitbrain.harness.subjects.prepare import prepare
+from splitbrain.nemesis.plan.kinds import KINDS
+from splitbrain.nemesis.plan.schedule import draw
+from splitbrain.nemesis.plan.timing import Timing
+
+NODES = ("n1", "n2", "n3")
+
+
+def shapes(steps):
+    return {(type(step.fault), step.when is not None) for step in steps}
+
+
+@pytest.mark.parametrize(
+    "name", [name for name, kind in KINDS.items() if kind.draw_steps and not kind.draw_script]
+)
+@pytest.mark.parametrize("timing", [None, Timing(1000, 1000)])
+@pytest.mark.parametrize("form", ["{}", "mix({},pause)", "any({},pause)", "phases({},pause)"])
+def test_the_plan_has_the_script(name, timing, form):
+    events = draw([form.format(name)], NODES, 30_000, Random, timing=timing)
+    script = KINDS[name].draw_steps(NODES, Random(0), 10_000, 500)
+    assert shapes(event for event in events if event.kind == name) == shapes(script)
+
+
+def test_all_nodes_are_killed_once_without_a_failover_time():
+    assert len(draw(["basic-restart"], NODES, 20_000, Random)) == 1
+
+
+def test_a_scenario_names_the_substitute():
+    notes, config = [], Config(scenario=ScenarioConfig("a.py:test"), faults=("succession-late-vote", "kill"))
+    prepare(Resolved(config, ("faults",)), "run", log=notes.append)
+    assert ["`reorder` faults replace succession-late-vote" in note for note in notes] == [True]
