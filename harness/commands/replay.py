@@ -29,7 +29,7 @@ from splitbrain.harness.config.table import SETTINGS
 from splitbrain.harness.config.validation import mistakes
 from splitbrain.harness.errors import EXIT_CODES, EXIT_INTERNAL, JSON_VALID, ConfigError, SetupError
 from splitbrain.harness.plan import Plan
-from splitbrain.harness.record import moments, version
+from splitbrain.harness.record import files, moments, version
 from splitbrain.harness.reproduce.original import Original
 from splitbrain.harness.reproduce.replay import TRIES_AFTER_EXACT, Replay, forms_of
 from splitbrain.harness.run.execute import Execution
@@ -99,7 +99,7 @@ def main(args: argparse.Namespace) -> int:
         results.append(_replay(replay, source, args, console))
         if replay.shown.results.interrupted:
             break
-    if replays[0].saved is not None and replays[0].saved.exact is not None and args.until is None:
+    if (source / files.EXACT).exists() and args.until is None:
         for replay in replays[: len(results)]:
             form = "real" if replay.plan.config.repeatability == "statistical" else "exact"
             notes.append(f"the {form} form, on {replay.plan.config.cluster}: {replay.conclusion}")

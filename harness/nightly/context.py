@@ -18,7 +18,9 @@ from splitbrain.harness.nightly.findings import FAILING, Night
 from splitbrain.harness.nightly.recheck import Recheck
 from splitbrain.harness.nightly.settings import Settings, Suite
 from splitbrain.harness.plan import Plan
+from splitbrain.harness.process.interrupts import postponed
 from splitbrain.harness.reproduce import corpus, exact_form
+from splitbrain.harness.reproduce.forms import FormName, FormState
 from splitbrain.harness.subjects.base import DISAGREEMENT, Result, Task
 
 SAVE_EVERY_S = 10.0
@@ -54,16 +56,12 @@ class NightContext:
         self.night.ended = True
         self.night.seconds = time.monotonic() - self.started_s
 
-    def save_plan(self, recheck: Recheck, plan: Plan, story: str, *, is_exact_form: bool) -> None:
-        """Replace a failure's best plan or its exact form."""
+    def save_form(self, recheck: Recheck, name: FormName, plan: Plan, story: str, state: FormState) -> None:
+        """Add or replace a form of a failure."""
         suite = self.suites[recheck.finding.suite]
-        with self.writing():
-            if is_exact_form:
-                recheck.replace_plans(
-                    corpus.update_exact(recheck.saved, exact_suite(suite).applied_to(plan), story)
-                )
-            else:
-                recheck.replace_plans(corpus.update(recheck.saved, suite.applied_to(plan), story))
+        with self.writing(), postponed():
+            plan = (exact_suite(suite) if name is FormName.EXACT else suite).applied_to(plan)
+            recheck.replace_plans(corpus.update(recheck.saved, name, plan, story, state))
 
     def run_jobs(
         self, jobs: Iterable[tuple[Owner, Task]], *, is_parallel: bool, keep: bool = False

@@ -5,7 +5,6 @@ from __future__ import annotations
 import itertools
 import time
 from collections.abc import Sequence
-from functools import partial
 from pathlib import Path
 
 from msgspec.structs import replace
@@ -24,9 +23,9 @@ from splitbrain.harness.record.failure import Failure, is_same_failure
 from splitbrain.harness.record.results import find_results
 from splitbrain.harness.report.timeline import excerpt
 from splitbrain.harness.reproduce import exact_form, trials
-from splitbrain.harness.reproduce.corpus import Saved
+from splitbrain.harness.reproduce.forms import FormName, FormState, Move, Step
 from splitbrain.harness.subjects import subject_of
-from splitbrain.harness.subjects.base import Result, StoredRun
+from splitbrain.harness.subjects.base import Reduction, Result, StoredRun
 from splitbrain.harness.verdict.signature import Signature
 
 SHRINKING_SHARE = 0.4  # the fraction of the remaining time for one step
@@ -36,10 +35,12 @@ SHRINK_S_MIN, SHRUNK_LATE_MAX = 10.0, 3
 REAL_SHRINK_TRIES = 2  # for each candidate on real time
 #: The fraction at which reruns on a real cluster end. The first rerun of a failure may start until the budget ends.
 REAL_TRIES_END = 0.88
+_SHRUNK_BY = {Step.SHRINK_EXACT: FormName.EXACT, Step.SHRINK_BEST: FormName.BEST}
+_REDUCING = (Step.MOVE_TO_VIRTUAL_TIME, *_SHRUNK_BY)
 
 
 class Examiner:
-    """The work on failures within one nightly run's budget."""
+    """Performs the steps of `harness.reproduce.forms`, except for measuring, and allots their time."""
 
     def __init__(self, context: NightContext) -> None:
         self._context = context
@@ -47,24 +48,18 @@ class Examiner:
 
     def reduce(self, rechecks: Sequence[Recheck]) -> None:
         """Look for the exact form of each real failure, and shrink what no earlier nightly run has."""
-        waiting = [
-            recheck
-            for recheck in rechecks
-            if recheck.failure.needs_shrinking or _lacks_exact_tries(recheck.saved)
-        ]
+        waiting = [recheck for recheck in rechecks if recheck.next_step() in _REDUCING]
         for position, recheck in enumerate(waiting):
             least_s = SHRINK_S_MIN if self._shrunk_count < SHRUNK_LATE_MAX else 0.0
             self._shrunk_count += 1
-            allowance = partial(self._allowance, len(waiting) - position)
-            if _lacks_exact_tries(recheck.saved):
-                self._find_exact_form(recheck, allowance(least_s))
-            if recheck.failure.needs_shrinking:
-                has_exact = recheck.saved.exact is not None
-                is_done = not has_exact or self._shrink(recheck, allowance(least_s), is_exact_form=True)
-                is_done &= self._shrink(recheck, allowance(0.0 if has_exact else least_s))
-                recheck.update_record(needs_shrinking=not is_done)
-        for recheck in rechecks:
-            recheck.finding.exact_form = recheck.failure.exact_form or recheck.finding.exact_form
+            while (step := recheck.next_step()) and step in _REDUCING:
+                recheck.postponed.add(step)
+                seconds = self._allowance(len(waiting) - position, least_s)
+                if step is Step.MOVE_TO_VIRTUAL_TIME:
+                    self._find_exact_form(recheck, seconds)
+                elif seconds > 0:
+                    self._shrink(recheck, _SHRUNK_BY[step], seconds)
+                    least_s = 0.0  # one timeline is enough for the report
 
     def _allowance(self, failures_left: int, least_s: float) -> float:
         """Return the seconds for one step of an examination."""
@@ -80,74 +75,88 @@ class Examiner:
             tasks = exact_form.tries(saved, config, failure and failure.key, self._context.night.seed)
             subject_of(config).validate((first := next(tasks)).draw())
         except SplitbrainError as error:
-            finding.exact_form = f"not tried on virtual time: {error}"
+            recheck.record_move(
+                FormName.EXACT, Move(FormState.UNTRIED, f"not tried on virtual time: {error}")
+            )
             return
-        until_s, results = time.monotonic() + seconds, []
+        until_s, misses, is_found = time.monotonic() + seconds, [], False
         jobs = itertools.takewhile(
-            lambda _: recheck.saved.exact is None and time.monotonic() < until_s,
+            lambda _: not is_found and time.monotonic() < until_s,
             ((recheck, task) for task in itertools.chain([first], tasks)),
         )
         for _, task, result in self._context.run_jobs(jobs, is_parallel=True):
-            results.append(result)
-            if recheck.saved.exact is None and saved.failure.signature_in(result) == result.signature:
-                recheck.update_record(needs_shrinking=True)
-                self._context.save_plan(recheck, task.draw(), "", is_exact_form=True)
-                recheck.record_original(result)
-        finding.exact_form, is_final = exact_form.conclusion(recheck.saved, config.cluster, results)
-        recheck.update_record(exact_form=finding.exact_form if is_final else "")
+            if saved.failure.signature_in(result) != result.signature:
+                misses.append(result)
+            elif not is_found:
+                is_found = True
+                self._context.save_form(recheck, FormName.EXACT, task.draw(), "", FormState.UNSHRUNK)
+                if recheck.saved.plan_of(FormName.EXACT):  # it could be written
+                    recheck.record_move(
+                        FormName.EXACT, Move(FormState.UNSHRUNK, f"replays exactly on {config.cluster}")
+                    )
+                    recheck.record_original(result)
+        if not is_found:
+            recheck.record_move(FormName.EXACT, exact_form.conclusion(saved, config.cluster, misses))
         self._context.log(f"saved failure {finding.name}: {finding.exact_form}")
 
-    def _shrink(self, recheck: Recheck, seconds: float, *, is_exact_form: bool = False) -> bool:
-        """Shrink the best plan or the exact form; return whether later nightly runs can leave it as it is."""
-        saved, finding = recheck.saved, recheck.finding
-        plan = saved.exact if saved.exact is not None and is_exact_form else saved.plan
-        if seconds <= 0:
-            return False
+    def _shrink(self, recheck: Recheck, name: FormName, seconds: float) -> None:
+        """Shrink a form. It counts as shrunk if more time in a later nightly run would not help."""
+        finding, plan = recheck.finding, recheck.saved.plan_of(name)
+        assert plan is not None, "`next_step` shrinks only forms with a plan"
         try:
             with scratch.temporary("shrink") as directory:
                 start, stored = self._start_of_shrinking(recheck, plan, Path(directory))
                 reduction = subject_of(plan.config).shrink(start, seconds, stored)
-        except (
-            ConfigError,
-            SetupError,
-        ) as error:  # the failure is saved, and the other suites must still run
+        except (ConfigError, SetupError) as error:  # the other suites must still run
             self._context.night.add_problem(f"failure {finding.name} was not shrunk: {error}")
-            return False
-        if reduction is not None and reduction.is_interrupted and not reduction.search.cases:
+            return
+        is_interrupted = reduction is not None and reduction.is_interrupted
+        is_final = seconds >= SHRINK_S_MAX
+        if reduction is not None and (reduction.search.cases or not (stored or is_interrupted)):
+            is_kept = self._keep_reduction(recheck, name, plan, reduction)
+            is_final |= not is_kept or reduction.search.is_complete or not trials.is_parallel(plan.config)
+        if is_interrupted:
             raise KeyboardInterrupt
-        if reduction is None or (stored and not reduction.search.cases):
-            return seconds >= SHRINK_S_MAX
+        if is_final:
+            recheck.set_state(name, FormState.SHRUNK)
+        self._context.checkpoint(at_once=True)
+
+    def _keep_reduction(self, recheck: Recheck, name: FormName, plan: Plan, reduction: Reduction) -> bool:
+        """Replace a form's plan. Return false if the search has followed another bug of the same run."""
+        finding = recheck.finding
         kept, wanted = reduction.failure, Signature.parse(finding.signature)
         if kept is not None and not is_same_failure((kept.check, kept.anomaly), wanted[:2]):
-            return True  # the search has followed another bug of the same run
-        finding.story = finding.story if is_exact_form else reduction.story
-        self._context.save_plan(recheck, reduction.plan, reduction.story, is_exact_form=is_exact_form)
+            return False
+        # Replays are compared with a run of the new plan. For a simulated suite, `explain` makes that run.
+        needs_digest = name is FormName.EXACT or plan.config.repeatability == "checked"
+        result = self._run(recheck, reduction.plan) if needs_digest and not reduction.is_interrupted else None
+        self._context.save_form(recheck, name, reduction.plan, reduction.story, FormState.UNSHRUNK)
         self._context.log(
             f"saved failure {finding.name}: shrunk from {_size_text(plan)} to {_size_text(reduction.plan)} on "
             f"{plan.config.cluster}"
         )
-        if reduction.is_interrupted:
-            raise KeyboardInterrupt
-        self._context.checkpoint(at_once=True)
-        if is_exact_form or plan.config.repeatability == "checked":
-            self._record_events(recheck)
-        return seconds >= SHRINK_S_MAX or reduction.search.is_complete or not trials.is_parallel(plan.config)
-
-    def _record_events(self, recheck: Recheck) -> None:
-        """Run a shrunk plan for the digest with which replays are compared, as `explain` does for a simulated suite."""
-        exact = recheck.saved.exact
-        task = replace(trials.task_of(exact or recheck.saved.plan), keep=False)
-        for _, _, result in self._context.run_jobs([(recheck, task)], is_parallel=True):
+        if result is not None:
             recheck.record_original(result)
-            if exact is not None and not result.is_failure:
-                recheck.update_record(exact_form=f"recurs on {exact.config.cluster}, but not exactly")
+        if name is FormName.BEST:
+            finding.story = reduction.story
+        elif result is not None and not result.is_failure:
+            recheck.record_move(
+                name, Move(FormState.UNSHRUNK, f"recurs on {plan.config.cluster}, but not exactly")
+            )
+        return True
+
+    def _run(self, recheck: Recheck, plan: Plan) -> Result | None:
+        """Run a plan without storing it; None if the nightly run starts no more runs."""
+        job = recheck, replace(trials.task_of(plan), keep=False)
+        results = [result for _, _, result in self._context.run_jobs([job], is_parallel=False)]
+        return results[0] if results else None
 
     def _start_of_shrinking(
         self, recheck: Recheck, plan: Plan, directory: Path
     ) -> tuple[Plan, StoredRun | None]:
         """Return the plan to shrink and, for real servers, a run of it. A stored one saves running it once more."""
         kind, run_dir = plan.config.cluster_kind, recheck.finding.run_dir
-        if kind.is_simulated or plan is recheck.saved.exact:
+        if kind.is_simulated or plan is not recheck.saved.plan:
             return plan, None
         if kind.is_traced:
             return plan, StoredRun(Path(run_dir), directory, 1, lambda _step: None) if run_dir else None
@@ -183,18 +192,19 @@ class Examiner:
             elif not finding.story:
                 finding.story = subject_of(task.config).timeline(recheck.saved.plan)
                 if not recheck.saved.story:
-                    self._context.save_plan(recheck, recheck.saved.plan, finding.story, is_exact_form=False)
+                    state = recheck.saved.form(FormName.BEST).state
+                    self._context.save_form(recheck, FormName.BEST, recheck.saved.plan, finding.story, state)
 
     def try_on_real_cluster(self) -> None:
         """Rerun the virtual cluster's failures on a real cluster, in rotation."""
-        # The results of each failure's reruns. `is_traced` identifies the virtual cluster.
+        for recheck in self._context.rechecks:
+            recheck.postponed.update((*_REDUCING, Step.MEASURE))
         tries: dict[Recheck, list[Result]] = {
             recheck: []
             for recheck in self._context.rechecks
-            if recheck.finding.state in FAILING and recheck.saved.plan.config.cluster_kind.is_traced
+            if recheck.next_step() is Step.MOVE_TO_REAL_CLUSTER
         }
-        untried = [recheck for recheck in tries if not recheck.failure.real_cluster]
-        for recheck in untried * real_cluster.TRIES_MAX:  # up to `TRIES_MAX` rounds of one rerun each
+        for recheck in [*tries] * real_cluster.TRIES_MAX:  # up to `TRIES_MAX` rounds of one rerun each
             results = tries[recheck]
             until_s = self._context.time_at(REAL_TRIES_END if results else 1.0)
             if time.monotonic() >= until_s or real_cluster.is_settled(recheck.failure, results):
@@ -204,12 +214,8 @@ class Examiner:
                 result for _, _, result in self._context.run_jobs([(recheck, task)], is_parallel=False)
             ]
         for recheck, results in tries.items():
-            recheck.add_real_tries(results)
+            recheck.record_move(FormName.REAL, real_cluster.conclusion(recheck.saved, results))
             self._context.log(f"saved failure {recheck.saved.name}: {recheck.finding.real_cluster}")
-
-
-def _lacks_exact_tries(saved: Saved) -> bool:
-    return not (saved.plan.config.cluster_kind.has_virtual_time or saved.exact or saved.failure.exact_form)
 
 
 def _stored_failure(run_dir: str | None) -> Failure | None:

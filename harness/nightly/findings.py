@@ -23,6 +23,7 @@ from splitbrain.harness.nightly import quotas
 from splitbrain.harness.nightly.settings import Suite
 from splitbrain.harness.reproduce.corpus import Saved
 from splitbrain.harness.reproduce.evidence import CONFIDENCE, Evidence
+from splitbrain.harness.reproduce.forms import FormName
 from splitbrain.harness.reproduce.trials import Kind
 from splitbrain.harness.subjects.base import Result, reason_in
 
@@ -58,8 +59,7 @@ class Finding:
         accepted: the user's reason to tolerate it (`[accept]` in the settings); None if it counts as a failure.
         is_crash: the failure is a node's crash, so its verdict is unknown rather than invalid.
         server_version: as the last recheck reported it.
-        real_cluster: for a failure of the virtual cluster, whether a real one agrees, or why that is not known.
-        exact_form: for a failure of a real cluster, whether it recurs on virtual time, or why that is not known.
+        moves: describes this nightly run's tries on another kind of cluster.
         all_kinds: the kinds of trial of its saved plans and of its suite.
         uncovered: the kinds of trial that were given up, by name.
         notes: what has changed since it was measured.
@@ -80,8 +80,7 @@ class Finding:
     accepted: str | None = None
     is_crash: bool = False
     server_version: str | None = None
-    real_cluster: str = ""
-    exact_form: str = ""
+    moves: dict[FormName, str] = field(default_factory=dict)
     all_kinds: Sequence[Kind] = ()
     uncovered: dict[str, Uncovered] = field(default_factory=dict)
     notes: list[str] = field(default_factory=list)
@@ -92,6 +91,18 @@ class Finding:
         if self.accepted is not None or self.state in ("fixed", "passes"):
             return "valid"
         return "invalid" if self.state in FAILING and not self.is_crash else "unknown"
+
+    @property
+    def real_cluster(self) -> str:
+        """For a failure of the virtual cluster, whether a real one agrees, or why that is not known."""
+        stored = self.saved.failure.real_cluster if self.saved and self.state in FAILING else ""
+        return self.moves.get(FormName.REAL, stored)
+
+    @property
+    def exact_form(self) -> str:
+        """For a failure of a real cluster, whether it recurs on virtual time, or why that is not known."""
+        stored = self.saved.failure.exact_form if self.saved and self.state in FAILING else ""
+        return self.moves.get(FormName.EXACT, stored)
 
     @property
     def evidence(self) -> Evidence:

@@ -46,6 +46,7 @@ from splitbrain.harness.record import files, store
 from splitbrain.harness.record.version import checkout_commit
 from splitbrain.harness.reproduce import corpus, trials
 from splitbrain.harness.reproduce.corpus import FailureRecord
+from splitbrain.harness.reproduce.forms import FormName, FormState
 from splitbrain.harness.reproduce.trials import Kind
 from splitbrain.harness.subjects import subject_of
 from splitbrain.harness.subjects.base import Result, Task
@@ -55,8 +56,6 @@ from splitbrain.harness.verdict.signature import describe
 #: The fractions of the budget at which the rechecks and the fresh seeds end.
 RECHECKS_END, FRESH_END = 0.5, 0.8
 MEASURING_SHARE = 0.7  # the fraction of the remaining time in which the rates of failures are measured
-#: On real time a good plan can pass by chance, so another replaces it only after so many passes.
-REAL_MISSES_MAX = 3
 RUNS_KEPT = 3  # run directories of one finding
 NEW_MAX = 100  # new findings in one nightly run
 Trial = tuple[Sequence[Recheck], Kind]  # the failures for which a run counts, and its kind
@@ -201,12 +200,12 @@ class _NightRunner:
         """Adapt a saved failure's plans to its suite's current settings, and register a `Recheck` for it."""
         suite, saved = self._suites[finding.suite], finding.saved
         assert saved is not None, "only saved failures are rechecked"
-        finding.saved = saved.with_plans(suite.applied_to)._replace(exact=None)
-        if saved.exact is not None:
+        finding.saved = saved.with_plans(suite.applied_to)
+        if (exact := saved.plan_of(FormName.EXACT)) is not None:
             try:
-                exact = exact_suite(suite).applied_to(saved.exact)
+                exact = exact_suite(suite).applied_to(exact)
                 subject_of(exact.config).validate(exact)
-                finding.saved = finding.saved._replace(exact=exact)
+                finding.saved = finding.saved.with_plan(FormName.EXACT, exact)
             except SplitbrainError as error:
                 finding.uncovered[trials.EXACT] = Uncovered(str(error))
         finding.accepted = self._settings.reason_to_accept(finding.name, finding.signature)
@@ -317,7 +316,7 @@ class _NightRunner:
 
     def _on_reproduction(self, recheck: Recheck, task: Task, result: Result) -> None:
         """Handle a saved failure's first sighting in this nightly run: keep the run, and save its plan if it is new."""
-        finding, saved = recheck.finding, recheck.saved
+        finding = recheck.finding
         finding.accepted = finding.accepted or self._settings.reason_to_accept(
             finding.name, finding.signature
         )
@@ -327,24 +326,9 @@ class _NightRunner:
         ):
             self._night.findings.append(finding)
         finding.story = story_of(result)
-        known = {
-            kind.name
-            for kind in recheck.finding.all_kinds
-            if kind.plan and task.plan == trials.task_of(kind.plan).plan
-        }
-        is_exact_form = trials.is_parallel(task.config) and not trials.is_parallel(saved.plan.config)
-        if self._context.confirmation:
-            is_better = not known and not is_exact_form
-        elif is_exact_form:
-            is_better = not known
-        else:
-            has_missed = trials.is_parallel(task.config) or recheck.misses >= REAL_MISSES_MAX
-            is_better = not saved.story or (trials.BEST not in known and has_missed)
-        if is_better:
-            recheck.update_record(needs_shrinking=True)
-            self._context.save_plan(
-                recheck, _reproduction(task, result), finding.story, is_exact_form=is_exact_form
-            )
+        if name := recheck.form_to_replace(task):
+            state = FormState.REPRODUCED if name is FormName.RECURRENCE else FormState.UNSHRUNK
+            self._context.save_form(recheck, name, _reproduction(task, result), finding.story, state)
         recheck.record_original(result)
         self._unexamined.append(recheck)
         self._keep_run(finding, result)

@@ -18,6 +18,7 @@ from splitbrain.harness.record.files import PLAN
 from splitbrain.harness.record.performed import performed
 from splitbrain.harness.reproduce import trials
 from splitbrain.harness.reproduce.corpus import FailureRecord, Saved
+from splitbrain.harness.reproduce.forms import FormState, Move
 from splitbrain.harness.subjects.base import Result, Task
 
 TRIES_MAX = 5
@@ -35,7 +36,7 @@ def task_of(saved: Saved, run_dir: str | None) -> Task:
     `run_dir` is the failing virtual run, if it was stored. Each fault then hits the nodes that have the same roles
     (leader or follower) as its targets had in that run.
     """
-    plan = saved.original or saved.plan  # a shrunk plan needs exact timing, which a real cluster lacks
+    plan = saved.first_plan  # a shrunk plan needs exact timing, which a real cluster lacks
     if run_dir is not None:
         plan = performed(plans.read(Path(run_dir, PLAN), allow_code=True), Path(run_dir))
     return trials.task_of(replace(trials.moved(plan, cluster_for(saved)), is_detached=True))
@@ -48,23 +49,18 @@ def is_settled(failure: FailureRecord, results: Sequence[Result]) -> bool:
     )
 
 
-def conclusion(saved: Saved, results: Sequence[Result]) -> str:
-    """Describe the result of the tries; "" if none had a verdict. In a clean try, the failed check passed."""
-    failure, cluster = saved.failure, cluster_for(saved)
+def conclusion(saved: Saved, results: Sequence[Result]) -> Move:
+    """Return the result of the tries. In a clean try, the failed check passed."""
+    failure, cluster = saved.failure, f"the real cluster {cluster_for(saved)}"
     if any(map(failure.signature_in, results)):
-        return f"also fails on the real cluster {cluster}, at try {len(results)}"
+        return Move(FormState.REPRODUCED, f"also fails on {cluster}, at try {len(results)}")
     if other := next((result for result in results if result.is_failure), None):
-        return f"fails in a different way on the real cluster {cluster}: {other.signature}"
+        return Move(FormState.NOT_REPRODUCED, f"fails in a different way on {cluster}: {other.signature}")
     if clean := sum(trials.is_clean(result, failure.check) for result in results):
         tries = counted(clean, "try", "tries")
-        return f"not reproduced in {tries} on the real cluster {cluster}, which does not rule it out"
-    return ""
-
-
-def why_inconclusive(saved: Saved, results: Sequence[Result]) -> str:
-    """Describe tries without a `conclusion`."""
-    return (
-        f"no verdict on the real cluster {cluster_for(saved)}: {results[-1].reason}"
-        if results
-        else OUT_OF_TIME
+        return Move(
+            FormState.NOT_REPRODUCED, f"not reproduced in {tries} on {cluster}, which does not rule it out"
+        )
+    return Move(
+        FormState.UNTRIED, f"no verdict on {cluster}: {results[-1].reason}" if results else OUT_OF_TIME
     )

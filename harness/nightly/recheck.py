@@ -19,11 +19,12 @@ from collections.abc import Sequence
 
 from msgspec.structs import replace
 
-from splitbrain.harness.nightly import quotas, real_cluster
+from splitbrain.harness.nightly import quotas
 from splitbrain.harness.nightly.findings import FAILING, Finding, Uncovered
 from splitbrain.harness.reproduce import failpoints, trials
 from splitbrain.harness.reproduce.corpus import VERSION, FailureRecord, Saved
 from splitbrain.harness.reproduce.evidence import Evidence
+from splitbrain.harness.reproduce.forms import FormName, FormState, Move, Step, next_step
 from splitbrain.harness.reproduce.trials import Kind, Outcome
 from splitbrain.harness.subjects.base import Result, Task
 from splitbrain.harness.subjects.environment import environment_of
@@ -38,6 +39,8 @@ MEASURE_S = {True: 10.0, False: 300.0}
 USELESS_MAX = {"exact": 40, "checked": 10, "statistical": 4}
 #: Until a kind of trial has been timed: the seconds for a run's start and end, and for each second of its plan.
 GUESSED_SECONDS = {"exact": (0.1, 0.03), "checked": (1.5, 0.3), "statistical": (5.0, 1.0)}
+#: On real time a good plan can pass by chance, so another replaces it only after so many passes.
+REAL_MISSES_MAX = 3
 
 
 class Recheck:
@@ -54,6 +57,7 @@ class Recheck:
         written: the record as it is on disk.
         misses: how often `plan.json` has passed in this nightly run.
         seeds_failed: how many of the suite's fresh seeds have shown it.
+        postponed: the steps that have had their time in this nightly run.
     """
 
     def __init__(self, finding: Finding, suite_kinds: Sequence[Kind], code: str) -> None:
@@ -61,6 +65,7 @@ class Recheck:
         self.other_failures: dict[str, tuple[Task, Result]] = {}
         self.written = self.failure
         self.misses = self.seeds_failed = 0
+        self.postponed: set[Step] = set()
         self._suite_kinds, self._code = suite_kinds, code
         self._in_flight: Counter[str] = Counter()  # by kind: trials whose results have not arrived
         self._turns = Counter(
@@ -93,6 +98,38 @@ class Recheck:
     def update_record(self, **fields: object) -> None:
         self.finding.saved = self.saved._replace(failure=replace(self.failure, **fields))
 
+    def set_state(self, name: FormName, state: FormState) -> None:
+        self.finding.saved = self.saved.with_state(name, state)
+
+    def record_move(self, name: FormName, move: Move) -> None:
+        """Record the tries on another kind of cluster. Without a conclusion, a later nightly run tries again."""
+        self.finding.moves[name] = move.description
+        if move.state is not FormState.UNTRIED:
+            self.set_state(name, move.state)
+            self.update_record(
+                **{"exact_form" if name is FormName.EXACT else "real_cluster": move.description}
+            )
+
+    def next_step(self) -> Step | None:
+        """Return the work that is due, if the failure has shown in this nightly run."""
+        if self.finding.state not in FAILING:
+            return None
+        return next_step(self.saved.forms, self.postponed, is_measured=self._is_measured())
+
+    def form_to_replace(self, task: Task) -> FormName | None:
+        """Return the form that should take the plan of this nightly run's first sighting, if any."""
+        saved = self.saved
+        known = {
+            form.name for form in saved.forms if form.plan and task.plan == trials.task_of(form.plan).plan
+        }
+        is_parallel = trials.is_parallel(task.config)
+        if is_parallel and not trials.is_parallel(saved.plan.config):
+            return None if known or saved.confirmation else FormName.EXACT
+        if saved.confirmation:  # it only adds files
+            return None if known else FormName.RECURRENCE
+        has_missed = FormName.BEST not in known and (is_parallel or self.misses >= REAL_MISSES_MAX)
+        return FormName.BEST if has_missed or not saved.story else None
+
     def replace_plans(self, saved: Saved) -> None:
         """Continue with other plans, and forget the rates that were measured on those that they replace."""
         old = {kind.name: kind.plan for kind in self.finding.all_kinds}
@@ -109,14 +146,11 @@ class Recheck:
     def next_kind(self, *, is_parallel: bool) -> Kind | None:
         """Return the kind of the trial that would add most to what is known; None if none would."""
         finding = self.finding
-        kinds = [kind for kind in finding.kinds if kind.name not in finding.uncovered]
         if self.failure.state == "fixed":
             return None
         if finding.state in FAILING:
-            kinds = [
-                kind for kind in kinds if kind.group == kinds[0].group != "suite"
-            ]  # the exact form, if any
-            if not kinds or kinds[0].is_parallel is not is_parallel or self._is_measured(kinds):
+            kinds = self._measuring_kinds()
+            if self.next_step() is not Step.MEASURE or kinds[0].is_parallel is not is_parallel:
                 return None
             return min(
                 kinds,
@@ -124,7 +158,7 @@ class Recheck:
                     (self.failure.of_kind(kind.name).trials + self._in_flight[kind.name] + 1) / kind.weight
                 ),
             )
-        needed = finding.quotas
+        kinds, needed = self._usable_kinds(), finding.quotas
         shares_left = {
             kind.name: (needed[kind.name] - finding.passed(kind) - self._in_flight[kind.name])
             / needed[kind.name]
@@ -133,7 +167,17 @@ class Recheck:
         wanted = (kind for kind in kinds if kind.is_parallel is is_parallel and shares_left[kind.name] > 0)
         return max(wanted, key=lambda kind: shares_left[kind.name], default=None)
 
-    def _is_measured(self, kinds: Sequence[Kind]) -> bool:
+    def _usable_kinds(self) -> list[Kind]:
+        return [kind for kind in self.finding.kinds if kind.name not in self.finding.uncovered]
+
+    def _measuring_kinds(self) -> list[Kind]:
+        """Return the kinds of the cheapest group of saved plans."""
+        kinds = self._usable_kinds()
+        return [kind for kind in kinds if kind.group == kinds[0].group != "suite"]
+
+    def _is_measured(self) -> bool:
+        if not (kinds := self._measuring_kinds()):
+            return True
         is_deterministic = kinds[0].is_deterministic
         return (
             quotas.measured(self.failure, kinds).reproduced >= MEASURED_TIMES[is_deterministic]
@@ -162,7 +206,7 @@ class Recheck:
     def record_original(self, result: Result) -> None:
         """Record a failing run of `plan.json` or `exact.json` as the one with which replays are compared."""
         if result.events_sha256:
-            environment = environment_of((self.saved.exact or self.saved.plan).config) | result.environment
+            environment = environment_of(self.saved.repeatable_plan.config) | result.environment
             self.update_record(
                 events_sha256=result.events_sha256,
                 programs=result.programs,
@@ -303,18 +347,6 @@ class Recheck:
         if self.failure.check != failure.check:  # an old record has got its signature
             self._plan_trials()
         self._end_clean_streak(kind)
-
-    def add_real_tries(self, results: Sequence[Result]) -> None:
-        """Record the reruns of a virtual cluster's failure on a real cluster.
-
-        If they were inconclusive, nothing is saved, so a later nightly run tries again.
-        """
-        self.update_record(
-            real_cluster=self.failure.real_cluster or real_cluster.conclusion(self.saved, results)
-        )
-        self.finding.real_cluster = self.failure.real_cluster or real_cluster.why_inconclusive(
-            self.saved, results
-        )
 
     def conclude(self, day: str) -> None:
         """Mark the failure as fixed on this day if the evidence is sufficient. Called at the end of the nightly run."""

@@ -26,8 +26,9 @@ from __future__ import annotations
 import contextlib
 import json
 import re
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Mapping
 from pathlib import Path
+from types import MappingProxyType
 from typing import Literal, NamedTuple
 
 import msgspec
@@ -52,6 +53,7 @@ from splitbrain.harness.record.files import (
     write_atomically,
 )
 from splitbrain.harness.reproduce.evidence import Evidence
+from splitbrain.harness.reproduce.forms import Form, FormName, FormState
 from splitbrain.harness.subjects.base import Result
 from splitbrain.harness.verdict.signature import Signature
 
@@ -62,6 +64,8 @@ SAME_NAME_MAX = 1_000  # folders whose names differ only in a numeric suffix
 #: The marker is an empty file because a full disk usually has room for one, and git keeps it, unlike an empty folder.
 STILL_FAILS = "still-fails"
 _PLAN_SUFFIX = f".{PLAN}"
+_PLAN_FILES = {FormName.BEST: PLAN, FormName.ORIGINAL: ORIGINAL, FormName.EXACT: EXACT}
+_STORY_FILES = {FormName.BEST: STORY, FormName.EXACT: EXACT_STORY}
 _STATE_LINES = re.compile(rb'"state": "\w+",(\s+)"fixed": [^,]+,(?=\s+"commit")')
 _CONFLICT_MARKER = re.compile(rb"^(<{7}|>{7}) ", re.MULTILINE)
 _FOLDER_NAME = re.compile(r".+-seed\d+(-\d+)?")
@@ -83,17 +87,18 @@ class FailureRecord(msgspec.Struct, frozen=True, kw_only=True):
         next_trial: the number of the first trial that has not been run.
         version: the format's version. An old record stays at 1 until a failing run supplies its new signature.
         last_seen: when a recheck last showed it, in ISO 8601 and UTC; "" if none has.
-        real_cluster: for a failure of the virtual cluster, the result of its tries on a real one; "" before those.
+        real_cluster: describes the result of the move to a real cluster; "" before that.
         events_sha256: the digest of the events of the last failing run of `plan.json`, or of `exact.json`.
         programs, environment: the digests and versions of all that this run depended on.
-        needs_shrinking: no nightly run has had the time to shrink its plans.
+        needs_shrinking: some form is not shrunk yet.
         sites_digest: identifies the failpoint sites of that last failing run.
-        exact_form: for a failure of a real cluster, the result of its tries on virtual time; "" before those.
+        exact_form: describes the result of the move to virtual time; "" before that.
         by_kind: the counts for each kind of trial, which decide when it is fixed. Releases up to 0.6.0 kept none.
         in_suite: how many of the suite's seeds showed it, in the nightly runs that saw it.
         trial_seconds: the duration of the latest trial of each kind.
         code, failing_code: digests of the code on which the clean trials ran, and on which it last showed.
         confirmations: the files of `splitbrain confirm` that this record includes.
+        forms: the state of each form. Releases up to 0.7.0 kept none; see `state_of`.
     """
 
     suite: str
@@ -121,6 +126,24 @@ class FailureRecord(msgspec.Struct, frozen=True, kw_only=True):
     code: str = ""
     failing_code: str = ""
     confirmations: tuple[str, ...] = ()
+    forms: dict[FormName, FormState] = {}
+
+    def state_of(self, name: FormName, *, has_plan: bool) -> FormState:
+        """Return the state of a form.
+
+        The older fields decide if `forms` lacks it, or if the process was killed between writing a plan and the record.
+        """
+        stored = self.forms.get(name)
+        if name in (FormName.ORIGINAL, FormName.RECURRENCE):
+            return FormState.REPRODUCED
+        if has_plan:
+            is_shrunk = stored is FormState.SHRUNK or (stored is None and not self.needs_shrinking)
+            return FormState.SHRUNK if is_shrunk else FormState.UNSHRUNK
+        if stored is not None:
+            return stored
+        if description := self.exact_form if name is FormName.EXACT else self.real_cluster:
+            return FormState.REPRODUCED if description.startswith("also fails") else FormState.NOT_REPRODUCED
+        return FormState.UNTRIED
 
     def of_kind(self, name: str) -> Evidence:
         """Return the counts of one kind of trial."""
@@ -206,30 +229,18 @@ class FailureRecord(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class Saved(NamedTuple):
-    """A saved failure: its folder, its record, its best reproduction and the plan with which it was first found.
+    """A saved failure: its folder, its record, and the plans of its `forms`.
 
     Attributes:
-        original: None until `update` has written it, and in a folder from a release that did not keep it.
-        exact: its exact form (`harness.reproduce.exact_form`).
-        recurrence: the latest new plan with which `confirm` saw it.
+        plan: that of the best form, which every failure has.
         confirmation: while `confirm` runs, the stem of the files that it writes.
     """
 
     directory: Path
     failure: FailureRecord
     plan: Plan
-    original: Plan | None = None
-    exact: Plan | None = None
-    recurrence: Plan | None = None
+    other_plans: Mapping[FormName, Plan] = MappingProxyType({})
     confirmation: str = ""
-
-    def with_plans(self, change: Callable[[Plan], Plan]) -> Saved:
-        """Apply a change to all plans but the exact form, which is for another cluster."""
-        return self._replace(
-            plan=change(self.plan),
-            original=self.original and change(self.original),
-            recurrence=self.recurrence and change(self.recurrence),
-        )
 
     @property
     def name(self) -> str:
@@ -237,10 +248,51 @@ class Saved(NamedTuple):
         return self.directory.name
 
     @property
+    def forms(self) -> list[Form]:
+        """The forms that it has, and that on the other kind of cluster to which it can be moved."""
+        kind = self.plan.config.cluster_kind
+        moved = [FormName.REAL] if kind.is_traced else [] if kind.has_virtual_time else [FormName.EXACT]
+        return [self.form(name) for name in FormName if name in moved or self.plan_of(name)]
+
+    def form(self, name: FormName) -> Form:
+        plan = self.plan_of(name)
+        story_file = self.directory / _STORY_FILES[name] if name in _STORY_FILES else None
+        return Form(name, self.failure.state_of(name, has_plan=plan is not None), plan, story_file)
+
+    def plan_of(self, name: FormName) -> Plan | None:
+        return self.plan if name is FormName.BEST else self.other_plans.get(name)
+
+    @property
+    def first_plan(self) -> Plan:
+        """The plan with which it was found; early releases did not keep that."""
+        return self.other_plans.get(FormName.ORIGINAL, self.plan)
+
+    @property
+    def repeatable_plan(self) -> Plan:
+        """The plan to which `FailureRecord.events_sha256` belongs."""
+        return self.other_plans.get(FormName.EXACT, self.plan)
+
+    @property
     def story(self) -> str:
-        """The saved timeline; "" if there is none."""
-        file = self.directory / STORY
-        return file.read_text(encoding="utf-8", errors="replace") if file.is_file() else ""
+        """The timeline of the best form."""
+        return self.form(FormName.BEST).story
+
+    def with_plan(self, name: FormName, plan: Plan) -> Saved:
+        if name is FormName.BEST:
+            return self._replace(plan=plan)
+        return self._replace(other_plans={**self.other_plans, name: plan})
+
+    def with_plans(self, change: Callable[[Plan], Plan]) -> Saved:
+        """Apply a change to the plans for the suite's cluster, and leave out that of the exact form."""
+        others: dict[FormName, Plan] = {
+            name: change(plan) for name, plan in self.other_plans.items() if name is not FormName.EXACT
+        }
+        return self._replace(plan=change(self.plan), other_plans=others)
+
+    def with_state(self, name: FormName, state: FormState) -> Saved:
+        states = {form.name: form.state for form in self.forms} | {name: state}
+        needs_shrinking = FormState.UNSHRUNK in states.values()
+        return self._replace(failure=replace(self.failure, forms=states, needs_shrinking=needs_shrinking))
 
 
 def read(directory: Path) -> Saved:
@@ -250,10 +302,13 @@ def read(directory: Path) -> Saved:
         ConfigError: a file is missing or damaged.
     """
     failure = read_record(directory)
-    recurrence = max(directory.glob(f"{CONFIRMATION}*{_PLAN_SUFFIX}"), default=None)
-    others = (directory / ORIGINAL, directory / EXACT, recurrence)
-    original, exact, latest = (_read_plan(file) if file and file.exists() else None for file in others)
-    return Saved(directory, failure, _read_plan(directory / PLAN), original, exact, latest)
+    files = {name: directory / file for name, file in _PLAN_FILES.items()}
+    if recurrence := max(directory.glob(f"{CONFIRMATION}*{_PLAN_SUFFIX}"), default=None):
+        files[FormName.RECURRENCE] = recurrence
+    best = _read_plan(files.pop(FormName.BEST))
+    return Saved(
+        directory, failure, best, {name: _read_plan(file) for name, file in files.items() if file.exists()}
+    )
 
 
 def read_record(directory: Path) -> FailureRecord:
@@ -341,30 +396,23 @@ def save(folder: Path, failure: FailureRecord, plan: Plan, story: str = "") -> S
             with contextlib.suppress(FileExistsError):
                 directory.mkdir()
                 break
-    return update(Saved(directory, failure, plan), plan, story)
+    saved = Saved(directory, failure, plan)
+    return update(saved, FormName.BEST, plan, story, saved.form(FormName.BEST).state)
 
 
-def update(saved: Saved, plan: Plan, story: str = "") -> Saved:
-    """Replace the best reproduction and its story. The first plan that is replaced stays as the original."""
-    directory = saved.directory
+def update(saved: Saved, name: FormName, plan: Plan, story: str, state: FormState) -> Saved:
+    """Add or replace a form. The first best plan stays as the original."""
+    directory, repeatable = saved.directory, saved.repeatable_plan
     with _writing(directory, is_failing=True):
-        if saved.confirmation:
-            _write_plan(directory / f"{saved.confirmation}{_PLAN_SUFFIX}", plan)
-            return mark(saved._replace(recurrence=plan), saved.failure)
-        if saved.original is None:
+        if name is FormName.BEST and saved.plan_of(FormName.ORIGINAL) is None:
             _write_plan(directory / ORIGINAL, saved.plan)
-        _write_plan(directory / PLAN, plan)
-        _write_story(directory / STORY, story)
-    failure = saved.failure if plan == saved.plan or saved.exact else replace(saved.failure, events_sha256="")
-    return mark(saved._replace(plan=plan, original=saved.original or saved.plan), failure)
-
-
-def update_exact(saved: Saved, plan: Plan, story: str = "") -> Saved:
-    """Add or replace the exact form and its story."""
-    with _writing(saved.directory, is_failing=True):
-        _write_plan(saved.directory / EXACT, plan)
-        _write_story(saved.directory / EXACT_STORY, story)
-    return mark(saved._replace(exact=plan), replace(saved.failure, events_sha256=""))
+            saved = saved.with_plan(FormName.ORIGINAL, saved.plan)
+        _write_plan(directory / _PLAN_FILES.get(name, f"{saved.confirmation}{_PLAN_SUFFIX}"), plan)
+        if story_file := saved.form(name).story_file:
+            _write_story(story_file, story)
+    saved = saved.with_plan(name, plan).with_state(name, state)
+    is_digest_valid = saved.repeatable_plan == repeatable
+    return mark(saved, saved.failure if is_digest_valid else replace(saved.failure, events_sha256=""))
 
 
 def mark(saved: Saved, failure: FailureRecord) -> Saved:

@@ -19,6 +19,7 @@ from splitbrain.harness.errors import ConfigError
 from splitbrain.harness.plan import Plan
 from splitbrain.harness.reproduce import trials
 from splitbrain.harness.reproduce.corpus import Saved
+from splitbrain.harness.reproduce.forms import FormState, Move
 from splitbrain.harness.shrink import edits
 from splitbrain.harness.subjects.base import Result, Task
 from splitbrain.harness.systems.tuning import system_of
@@ -63,7 +64,7 @@ def config_of(config: Config) -> Config:
 
 def tries(saved: Saved, config: Config, key: Any, root_seed: int) -> Iterator[Task]:
     """Yield runs on the cluster of `config` (from `config_of`) that may show a real failure on this key."""
-    recorded = saved.original or saved.plan
+    recorded = saved.first_plan
     plans = [recorded] if len(recorded.ops) <= OPERATIONS_MAX else []
     if saved.plan != recorded:
         plans.insert(0, saved.plan)
@@ -79,16 +80,14 @@ def tries(saved: Saved, config: Config, key: Any, root_seed: int) -> Iterator[Ta
             yield replace(trials.task_of(trials.nearby(plan, seed, rng)), keep=False)
 
 
-def conclusion(saved: Saved, cluster: str, results: Sequence[Result]) -> tuple[str, bool]:
-    """Describe the result of the tries, and return whether it is final."""
-    if saved.exact is not None:
-        return f"replays exactly on {cluster}", True
+def conclusion(saved: Saved, cluster: str, results: Sequence[Result]) -> Move:
+    """Return the result of tries of which none showed the failure."""
+    state = FormState.NOT_REPRODUCED if len(results) >= TRIES_MAX[cluster] else FormState.UNTRIED
     if not results:
-        return f"not tried on {cluster}: the budget ran out", False
-    is_final = len(results) >= TRIES_MAX[cluster]
+        return Move(state, f"not tried on {cluster}: the budget ran out")
     if clean := sum(trials.is_clean(result, saved.failure.check) for result in results):
-        return f"not reproduced in {counted(clean, 'try', 'tries')} on {cluster}", is_final
-    return f"not reproduced on {cluster}: {results[-1].reason}", is_final
+        return Move(state, f"not reproduced in {counted(clean, 'try', 'tries')} on {cluster}")
+    return Move(state, f"not reproduced on {cluster}: {results[-1].reason}")
 
 
 def _moved(plan: Plan, config: Config) -> Plan:

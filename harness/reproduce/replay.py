@@ -37,6 +37,7 @@ from splitbrain.harness.record.performed import performed
 from splitbrain.harness.record.results import read_results
 from splitbrain.harness.reproduce import corpus, exact_form, failpoints, trials
 from splitbrain.harness.reproduce.corpus import FailureRecord, Saved
+from splitbrain.harness.reproduce.forms import FormName
 from splitbrain.harness.reproduce.trials import Outcome
 from splitbrain.harness.run.execute import Execution
 from splitbrain.harness.subjects import run_task, single_run
@@ -93,12 +94,11 @@ class Replay:
         plan, self.saved = _read_run(source, cluster) if self.is_run else _read_plan(source, saved)
         plan = _with_options(plan, system_options, image)
         if self.saved is not None:
+            exact = self.saved.plan_of(FormName.EXACT)
             self.saved = self.saved.with_plans(lambda other: _with_options(other, system_options, image))
-            if is_exact_form and self.saved.exact is not None:
-                plan = _with_options(
-                    self.saved.exact, system_options, exact_form.config_of(plan.config).image
-                )
-                self.saved = self.saved._replace(exact=plan)
+            if is_exact_form and exact is not None:
+                plan = _with_options(exact, system_options, exact_form.config_of(plan.config).image)
+                self.saved = self.saved.with_plan(FormName.EXACT, plan)
         self._group = "exact" if is_exact_form else "saved"
         self._unfired: list[str] | None = None
         self.notes: list[str] = []
@@ -280,7 +280,7 @@ def forms_of(
     """
     saved = corpus.read(source) if (source / files.EXACT).exists() else None
     replay = partial(Replay, source, tries, cluster, until_s, saved=saved, **options)
-    if saved is None or (exact := saved.exact) is None:
+    if saved is None or (exact := saved.plan_of(FormName.EXACT)) is None:
         return [replay()], []
     if (tries, cluster, until_s) != (None, None, None):
         return [replay(is_exact_form=cluster == exact.config.cluster if cluster else until_s is not None)], []

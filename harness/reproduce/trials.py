@@ -36,6 +36,7 @@ from splitbrain.harness.record.divergence import has_diverged
 from splitbrain.harness.record.performed import performed
 from splitbrain.harness.reproduce import failpoints
 from splitbrain.harness.reproduce.corpus import FailureRecord, Saved
+from splitbrain.harness.reproduce.forms import FormName
 from splitbrain.harness.subjects.base import Result, Task
 from splitbrain.harness.subjects.prepare import Prepared
 from splitbrain.nemesis.plan.faults import Hold
@@ -113,9 +114,9 @@ def kinds_of(saved: Saved, unfired: Collection[str] | None = None) -> list[Kind]
     If the server's sites have changed, `unfired` has those at which the best plan no longer injects its faults.
     A kind with the weight 0 has no trials: its plan only runs as it is.
     """
-    plan, original = saved.plan, saved.original or saved.plan
+    plan, original = saved.plan, saved.first_plan
     kinds = []
-    if (exact := saved.exact) is not None:
+    if (exact := saved.plan_of(FormName.EXACT)) is not None:
         new = new_exact_plans(original, exact.config)
         kinds.append(
             Kind(EXACT, "exact", exact.config, partial(varied, _with_final_read(exact, saved)), 3, exact)
@@ -136,7 +137,7 @@ def kinds_of(saved: Saved, unfired: Collection[str] | None = None) -> list[Kind]
     )
     is_too_long = is_virtual_application and original.config.time_limit_s > TRIAL_S_MAX
     for name, other, weight in (
-        (RECURRENCE, saved.recurrence, 1),
+        (RECURRENCE, saved.plan_of(FormName.RECURRENCE), 1),
         ("first plan", original, int(not is_too_long)),
     ):
         if other is not None and other != plan:

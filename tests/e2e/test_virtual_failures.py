@@ -63,9 +63,10 @@ def test_tries_without_a_verdict_say_nothing_about_a_failure():
     failure = FailureRecord(suite="s", signature="logs: x (db)", since="", found_by="", version=VERSION)
     unknown, valid = Result(seed=1, valid="unknown"), Result(seed=1, valid="valid")
     saved = Saved(Path(), failure, draw(Config(cluster="virtual", time_limit_s=1), 1))
-    assert real_cluster.conclusion(saved, [unknown]) == ""
-    assert "not reproduced in 1 try on the real cluster local" in real_cluster.conclusion(
-        saved, [unknown, valid]
+    assert real_cluster.conclusion(saved, [unknown]).state == "untried"
+    assert (
+        "not reproduced in 1 try on the real cluster local"
+        in real_cluster.conclusion(saved, [unknown, valid]).description
     )
 
 
