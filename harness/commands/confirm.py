@@ -42,7 +42,7 @@ def main(args: argparse.Namespace) -> int:
         suite for suite in config.suites if suite.name in {saved.failure.suite for saved in selected}
     )
     with locked(config.artifacts):
-        config = replace(config, suites=suites, accepted={})  # a failure that is tolerated is not fixed
+        config = replace(config, suites=suites)
         result = night.confirm(config, {saved.name for saved in selected}, jobs, console.print_plain)
     lines = []
     for finding in result.findings:

@@ -5,7 +5,7 @@ from __future__ import annotations
 import contextlib
 import itertools
 import time
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from typing import TypeVar
 
 from msgspec.structs import replace
@@ -17,6 +17,7 @@ from splitbrain.harness.errors import SetupError
 from splitbrain.harness.nightly.findings import FAILING, Night
 from splitbrain.harness.nightly.recheck import Recheck
 from splitbrain.harness.nightly.settings import Settings, Suite
+from splitbrain.harness.nightly.triage import Triage
 from splitbrain.harness.plan import Plan
 from splitbrain.harness.process.interrupts import postponed
 from splitbrain.harness.reproduce import corpus, exact_form
@@ -45,6 +46,7 @@ class NightContext:
         self.settings, self.night, self.log = settings, night, log
         self.suites = {suite.name: suite for suite in settings.suites}
         self.rechecks: list[Recheck] = []
+        self.triage = Triage(settings, self.rechecks)
         self.recheck_runs = 0
         self.confirmation = ""
         self.started_s = time.monotonic()
@@ -62,6 +64,22 @@ class NightContext:
         with self.writing(), postponed():
             plan = (exact_suite(suite) if name is FormName.EXACT else suite).applied_to(plan)
             recheck.replace_plans(corpus.update(recheck.saved, name, plan, story, state))
+
+    def unaccepted_bugs(self, suite: str, result: Result) -> list[Result]:
+        """Return the bugs of a run that are not accepted, and count the run for the entries that excuse the others."""
+        entries = [(bug, self.triage.entry_for(suite, bug)) for bug in result.by_bug()]
+        self.night.accepted_runs.update({entry for _, entry in entries if entry})
+        return [bug for bug, entry in entries if not entry]
+
+    def note_other_bugs(self, rechecks: Sequence[Recheck], task: Task, result: Result) -> bool:
+        """Note the further bugs in a run of saved failures; return whether one of them is the first of its kind."""
+        suite, is_first = rechecks[0].finding.suite, False
+        for bug, recheck in itertools.product(self.unaccepted_bugs(suite, result), rechecks):
+            if bug.signature not in recheck.other_failures and recheck not in self.triage.failures_of(
+                suite, bug
+            ):
+                recheck.other_failures[bug.signature], is_first = (task, bug), True
+        return is_first
 
     def run_jobs(
         self, jobs: Iterable[tuple[Owner, Task]], *, is_parallel: bool, keep: bool = False

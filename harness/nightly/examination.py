@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import itertools
 import time
-from collections.abc import Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from pathlib import Path
 
 from msgspec.structs import replace
@@ -25,7 +25,7 @@ from splitbrain.harness.report.timeline import excerpt
 from splitbrain.harness.reproduce import exact_form, trials
 from splitbrain.harness.reproduce.forms import FormName, FormState, Move, Step
 from splitbrain.harness.subjects import subject_of
-from splitbrain.harness.subjects.base import Reduction, Result, StoredRun
+from splitbrain.harness.subjects.base import Reduction, Result, StoredRun, Task
 from splitbrain.harness.verdict.signature import Signature
 
 SHRINKING_SHARE = 0.4  # the fraction of the remaining time for one step
@@ -69,7 +69,7 @@ class Examiner:
     def _find_exact_form(self, recheck: Recheck, seconds: float) -> None:
         """Try a real cluster's failure on virtual time. Without a conclusion, the next nightly run tries again."""
         saved, finding = recheck.saved, recheck.finding
-        failure = _stored_failure(finding.run_dir)
+        failure = _stored_failure(finding.run_dir, finding.signature)
         try:
             config = exact_form.config_of(saved.plan.config)
             tasks = exact_form.tries(saved, config, failure and failure.key, self._context.night.seed)
@@ -84,8 +84,8 @@ class Examiner:
             lambda _: not is_found and time.monotonic() < until_s,
             ((recheck, task) for task in itertools.chain([first], tasks)),
         )
-        for _, task, result in self._context.run_jobs(jobs, is_parallel=True):
-            if saved.failure.signature_in(result) != result.signature:
+        for _, task, result in self._run_jobs(jobs, is_parallel=True):
+            if self._context.triage.signature_in(result, recheck) != result.signature:
                 misses.append(result)
             elif not is_found:
                 is_found = True
@@ -124,12 +124,13 @@ class Examiner:
     def _keep_reduction(self, recheck: Recheck, name: FormName, plan: Plan, reduction: Reduction) -> bool:
         """Replace a form's plan. Return false if the search has followed another bug of the same run."""
         finding = recheck.finding
-        kept, wanted = reduction.failure, Signature.parse(finding.signature)
-        if kept is not None and not is_same_failure((kept.check, kept.anomaly), wanted[:2]):
+        if reduction.failure is not None and not _has_signature(reduction.failure, finding.signature):
             return False
-        # Replays are compared with a run of the new plan. For a simulated suite, `explain` makes that run.
-        needs_digest = name is FormName.EXACT or plan.config.repeatability == "checked"
-        result = self._run(recheck, reduction.plan) if needs_digest and not reduction.is_interrupted else None
+        # Replays are compared with a run of the new plan.
+        can_run = trials.is_parallel(plan.config) and not reduction.is_interrupted
+        result = self._run(recheck, reduction.plan) if can_run else None
+        if result and result.is_failure and not self._context.triage.signature_in(result, recheck):
+            return False
         self._context.save_form(recheck, name, reduction.plan, reduction.story, FormState.UNSHRUNK)
         self._context.log(
             f"saved failure {finding.name}: shrunk from {_size_text(plan)} to {_size_text(reduction.plan)} on "
@@ -145,10 +146,17 @@ class Examiner:
             )
         return True
 
+    def _run_jobs(
+        self, jobs: Iterable[tuple[Recheck, Task]], *, is_parallel: bool, keep: bool = False
+    ) -> Iterator[tuple[Recheck, Task, Result]]:
+        for recheck, task, result in self._context.run_jobs(jobs, is_parallel=is_parallel, keep=keep):
+            self._context.note_other_bugs([recheck], task, result)
+            yield recheck, task, result
+
     def _run(self, recheck: Recheck, plan: Plan) -> Result | None:
         """Run a plan without storing it; None if the nightly run starts no more runs."""
         job = recheck, replace(trials.task_of(plan), keep=False)
-        results = [result for _, _, result in self._context.run_jobs([job], is_parallel=False)]
+        results = [result for _, _, result in self._run_jobs([job], is_parallel=False)]
         return results[0] if results else None
 
     def _start_of_shrinking(
@@ -176,9 +184,7 @@ class Examiner:
             if recheck.finding.state in FAILING and recheck.saved.plan.config.repeatability == "exact"
         ]
         jobs = ((recheck, trials.task_of(recheck.saved.plan)) for recheck in failing)
-        for recheck, task, result in (
-            self._context.run_jobs(jobs, is_parallel=True, keep=True) if failing else ()
-        ):
+        for recheck, task, result in self._run_jobs(jobs, is_parallel=True, keep=True) if failing else ():
             finding = recheck.finding
             finding.run_dir = result.run_dir or finding.run_dir
             recheck.record_original(result)
@@ -210,24 +216,30 @@ class Examiner:
             if time.monotonic() >= until_s or real_cluster.is_settled(recheck.failure, results):
                 continue
             task = real_cluster.task_of(recheck.saved, recheck.finding.run_dir)
-            results += [
-                result for _, _, result in self._context.run_jobs([(recheck, task)], is_parallel=False)
-            ]
+            results += [result for _, _, result in self._run_jobs([(recheck, task)], is_parallel=False)]
         for recheck, results in tries.items():
             recheck.record_move(FormName.REAL, real_cluster.conclusion(recheck.saved, results))
             self._context.log(f"saved failure {recheck.saved.name}: {recheck.finding.real_cluster}")
 
 
-def _stored_failure(run_dir: str | None) -> Failure | None:
-    results = find_results(Path(run_dir)) if run_dir else None
-    return results.failure if results else None
+def _stored_failure(run_dir: str | None, signature: str) -> Failure | None:
+    """Return a stored run's failure with this signature, or else its first."""
+    if run_dir is None or (results := find_results(Path(run_dir))) is None:
+        return None
+    return next(
+        (failure for failure in results.failures or () if _has_signature(failure, signature)), results.failure
+    )
+
+
+def _has_signature(failure: Failure, signature: str) -> bool:
+    return is_same_failure((failure.check, failure.anomaly), Signature.parse(signature)[:2])
 
 
 def story_of(result: Result) -> str:
     """Return the timeline and the checks' output of a stored run. A simulated run gets its story when it is shrunk."""
     if result.run_dir is None:
         return ""
-    failure = _stored_failure(result.run_dir)
+    failure = _stored_failure(result.run_dir, result.signature)
     timeline = excerpt.read(Path(result.run_dir), failure).section() if failure else []
     return "".join(f"{line}\n" for line in (*timeline, *result.evidence))
 

@@ -11,10 +11,12 @@ and those that a killed process leaves behind must not say "valid".
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections import Counter
+from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, field
 from typing import Literal, NamedTuple
 
+from splitbrain.checkers.verdict.words import counted
 from splitbrain.harness.campaign.tally import Tally
 from splitbrain.harness.config.credentials.masking import mask
 from splitbrain.harness.config.requirements import Requirements
@@ -26,6 +28,7 @@ from splitbrain.harness.reproduce.evidence import CONFIDENCE, Evidence
 from splitbrain.harness.reproduce.forms import FormName
 from splitbrain.harness.reproduce.trials import Kind
 from splitbrain.harness.subjects.base import Result, reason_in
+from splitbrain.harness.verdict.reach import TOO_FEW_SEEDS
 
 PROBLEMS_MAX = 100
 
@@ -62,7 +65,8 @@ class Finding:
         moves: describes this nightly run's tries on another kind of cluster.
         all_kinds: the kinds of trial of its saved plans and of its suite.
         uncovered: the kinds of trial that were given up, by name.
-        notes: what has changed since it was measured.
+        notes: what has changed since it was measured, and what the user should edit.
+        entry: the key of `[accept]` that applies to it, also in `confirm`, where it is not `accepted`.
     """
 
     suite: str
@@ -84,6 +88,11 @@ class Finding:
     all_kinds: Sequence[Kind] = ()
     uncovered: dict[str, Uncovered] = field(default_factory=dict)
     notes: list[str] = field(default_factory=list)
+    entry: str | None = None
+
+    @property
+    def is_accepted_by_folder(self) -> bool:
+        return self.entry == self.name
 
     @property
     def valid(self) -> Valid:
@@ -191,6 +200,7 @@ class SuiteCampaign:
     Attributes:
         tally: their results. If the suite keeps the default faults, at least one fault must be shown to take effect.
         first_failure_s: the time from the start of the nightly run to the suite's first failing run.
+        cut_short: how many runs an accepted failure kept from testing all of their plan.
     """
 
     def __init__(self, suite: Suite) -> None:
@@ -201,11 +211,29 @@ class SuiteCampaign:
         # Requiring an effect of each kind of fault already implies an effect of some fault.
         self.tally.requires_any_fault = required.any_fault and not required.each_fault
         self.first_failure_s: float | None = None
+        self.cut_short = 0
 
-    def add(self, result: Result) -> None:
-        """Count a run."""
-        self.tally.add(result)
+    def add(self, result: Result, *, is_accepted: bool = False) -> None:
+        """Count a run. If all its bugs are accepted, its other checks decide."""
+        self.cut_short += is_accepted and result.is_cut_short
+        self.tally.add(result.excused() if is_accepted else result)
         self.tally.give_up_if_futile()
+
+    def left_out(self) -> Iterator[str]:
+        """Describe what a pass of the suite does not cover."""
+        checks = self.tally.checklist.entries()
+        outcomes = {
+            "not run": "did not run",
+            "not reached": "did not reach the situation",
+            "skipped": "were skipped",
+        }
+        for status, outcome in outcomes.items():
+            if names := [check.name for check in checks if check.status == status]:
+                yield f"{len(names)} of {len(checks)} basic checks {outcome} ({', '.join(names)})"
+        if kinds := sum(why == TOO_FEW_SEEDS for why in self.tally.exercise.left_out.values()):
+            yield f"{counted(kinds, 'kind')} of run got no seed"
+        if self.cut_short:
+            yield f"an accepted failure cut {counted(self.cut_short, 'run')} short"
 
     @property
     def is_given_up(self) -> bool:
@@ -241,6 +269,7 @@ class Night:
         has_refused_call: a suite could not be calibrated, because its system needs a call that the harness refuses.
         commit: the commit of the checkout that is tested.
         arguments: the command-line arguments that select the settings and the suites, for the rerun command.
+        accepted_runs: for each key of `[accept]`, the number of runs in which it excused a bug.
     """
 
     seed: int
@@ -256,6 +285,7 @@ class Night:
     has_refused_call: bool = False
     commit: str | None = None
     arguments: tuple[str, ...] = ()
+    accepted_runs: Counter[str] = field(default_factory=Counter)
 
     @property
     def day(self) -> str:

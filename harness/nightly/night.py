@@ -1,7 +1,8 @@
 """One nightly run, phase by phase (`_NightRunner.run`).
 
-It rechecks the failures that are saved in the regression corpus, runs each suite with fresh (newly drawn) seeds, and
-saves the new failures. Each is shrunk and measured before the search goes on. `confirm` performs only the rechecks.
+It rechecks the failures that are saved in the regression corpus, runs each suite's basic checks and fresh (newly
+drawn) seeds, and saves the new failures. Each is shrunk and measured before further seeds run.
+`confirm` performs only the rechecks.
 
 Terms
     suite       one configuration to test. Its *campaign* holds the results of its fresh seeds.
@@ -15,7 +16,7 @@ Terms
 and "statistical" on real time. If two checkers disagree about a run, which is an internal error, no new batch starts.
 
 Workers run the tasks, and only this process writes the corpus. No run starts after the time budget, except that each
-saved plan and each suite runs once, and the first new failures are shrunk.
+saved plan runs once, each suite gets one basic check and one seed, and the first new failures are shrunk.
 """
 
 from __future__ import annotations
@@ -35,12 +36,14 @@ from splitbrain.checkers.verdict.words import counted
 from splitbrain.harness.config import Resolved
 from splitbrain.harness.errors import RefusedCall, SplitbrainError
 from splitbrain.harness.nightly import schedule, suite_trials, tested_code
+from splitbrain.harness.nightly.backlog import Backlog
 from splitbrain.harness.nightly.context import Log, NightContext, Save, exact_suite
 from splitbrain.harness.nightly.examination import Examiner, story_of
 from splitbrain.harness.nightly.findings import FAILING, Finding, Night, SuiteCampaign, Uncovered
 from splitbrain.harness.nightly.recheck import Recheck
-from splitbrain.harness.nightly.reports import sites_file
+from splitbrain.harness.nightly.reports import NIGHTS, sites_file
 from splitbrain.harness.nightly.settings import Settings, Suite
+from splitbrain.harness.nightly.triage import difference
 from splitbrain.harness.plan import Plan
 from splitbrain.harness.record import files, store
 from splitbrain.harness.record.version import checkout_commit
@@ -55,6 +58,7 @@ from splitbrain.harness.verdict.signature import describe
 
 #: The fractions of the budget at which the rechecks and the fresh seeds end.
 RECHECKS_END, FRESH_END = 0.5, 0.8
+CHECKS_SHARE = 0.5  # of the time for fresh seeds; basic checks that do not fit get what the seeds leave
 MEASURING_SHARE = 0.7  # the fraction of the remaining time in which the rates of failures are measured
 RUNS_KEPT = 3  # run directories of one finding
 NEW_MAX = 100  # new findings in one nightly run
@@ -105,7 +109,9 @@ class _NightRunner:
     def __init__(self, context: NightContext) -> None:
         self._context, self._night, self._settings = context, context.night, context.settings
         self._suites, self._rechecks, self._log = context.suites, context.rechecks, context.log
-        self._examiner = Examiner(context)
+        self._examiner, self._triage = Examiner(context), context.triage
+        self._backlog = Backlog(self._settings.artifacts / NIGHTS)
+        self._kept_runs: set[str | None] = set()
         self._unexamined: list[Recheck] = []  # they have shown, and are yet to be shrunk and measured
         #: By suite: its kinds of trial, and the digest of its code.
         self._suite_trials: dict[str, tuple[list[Kind], str]] = {}
@@ -116,8 +122,10 @@ class _NightRunner:
         self._context.checkpoint(at_once=True)
         self._fit_suites()
         self._recheck_saved(self._load_corpus(), self._context.time_at(RECHECKS_END))
-        self._examine()
-        self._run_fresh_seeds(self._context.time_at(FRESH_END))
+        now_s, fresh_end_s = time.monotonic(), self._context.time_at(FRESH_END)
+        self._run_basic_checks(now_s + CHECKS_SHARE * (fresh_end_s - now_s))
+        self._run_fresh_seeds(fresh_end_s)
+        self._run_basic_checks(fresh_end_s)
         self._examiner.explain()
         failing = [recheck for recheck in self._rechecks if recheck.finding.state in FAILING]
         for recheck, campaign in itertools.product(failing, self._night.campaigns):
@@ -128,6 +136,7 @@ class _NightRunner:
                 )
         self._run_trials(failing, self._context.time_at(1.0))
         self._examiner.try_on_real_cluster()
+        self._add_other_failures()
         self._conclude()
 
     def confirm(self, names: Collection[str]) -> None:
@@ -143,9 +152,11 @@ class _NightRunner:
 
     def _examine(self) -> None:
         """Shrink and measure the failures that have just shown. Without a rate, a fix would need many more trials."""
-        rechecks, self._unexamined = self._unexamined, []
-        self._examiner.reduce(rechecks)
-        self._run_trials(rechecks, self._context.time_after(MEASURING_SHARE))
+        while self._unexamined:  # each failure is examined once
+            rechecks, self._unexamined = self._unexamined, []
+            self._examiner.reduce(rechecks)
+            self._run_trials(rechecks, self._context.time_after(MEASURING_SHARE))
+            self._add_other_failures()
 
     def _fit_suites(self) -> None:
         """Scale each suite's faults to its system's recovery times, which may have to be measured first.
@@ -201,6 +212,9 @@ class _NightRunner:
         suite, saved = self._suites[finding.suite], finding.saved
         assert saved is not None, "only saved failures are rechecked"
         finding.saved = saved.with_plans(suite.applied_to)
+        # Its runs must get past other accepted failures. Otherwise they stay as they are, and so replay exactly.
+        if self._settings.accepted.keys() - {finding.name, finding.signature} and suite.config.keep_going:
+            finding.saved = finding.saved.with_plans(_continued)
         if (exact := saved.plan_of(FormName.EXACT)) is not None:
             try:
                 exact = exact_suite(suite).applied_to(exact)
@@ -208,12 +222,12 @@ class _NightRunner:
                 finding.saved = finding.saved.with_plan(FormName.EXACT, exact)
             except SplitbrainError as error:
                 finding.uncovered[trials.EXACT] = Uncovered(str(error))
-        finding.accepted = self._settings.reason_to_accept(finding.name, finding.signature)
         if suite.name not in self._suite_trials:
             code = tested_code.digest(self._settings, suite, finding.saved.plan)
             self._suite_trials[suite.name] = suite_trials.kinds_of(suite), code
-        self._rechecks.append(Recheck(finding, *self._suite_trials[suite.name]))
-        return self._rechecks[-1]
+        self._rechecks.append(recheck := Recheck(finding, *self._suite_trials[suite.name]))
+        self._triage.apply_entries(recheck)
+        return recheck
 
     def _recheck_saved(self, rechecks: Sequence[Recheck], until_s: float) -> None:
         self._run_saved_plans(rechecks)
@@ -221,19 +235,19 @@ class _NightRunner:
         for recheck in rechecks:
             if not self._context.confirmation:
                 self._log(f"saved failure {recheck.saved.name}: {recheck.finding.status}")
-        # A saved failure did not show, but one of its runs failed in another way: that is a finding of its own.
-        shown = {
-            (finding.suite, finding.signature) for finding in self._night.findings if finding.state in FAILING
-        }
-        others = {
-            (recheck.finding.suite, signature): run
-            for recheck in rechecks
-            if recheck.finding.state not in FAILING
-            for signature, run in recheck.other_failures.items()
-        }
-        for (suite, signature), run in others.items():
-            if (suite, signature) not in shown:
-                self._add_failure(suite, *run)
+        self._add_other_failures()
+
+    def _add_other_failures(self) -> None:
+        """Make findings of the further bugs in the runs of saved failures, unless those fail the nightly run anyway."""
+        for recheck in list(self._rechecks):
+            finding = recheck.finding
+            if finding.state in FAILING and finding.accepted is None:
+                continue
+            for task, bug in recheck.other_failures.values():
+                if not any(
+                    other.finding.state in FAILING for other in self._triage.failures_of(finding.suite, bug)
+                ):
+                    self._add_bug(finding.suite, task, bug)
 
     def _run_saved_plans(self, rechecks: Sequence[Recheck]) -> None:
         """Run the plans of each failure as they are, the cheapest first, until one fails."""
@@ -294,32 +308,41 @@ class _NightRunner:
         """Run tasks for saved failures, record the results, and keep or delete each run's directory."""
         for (rechecks, kind), task, result in self._context.run_jobs(jobs, is_parallel=is_parallel):
             self._context.recheck_runs += 1
-            is_needed = False
             for recheck in rechecks:
-                was_failing = recheck.finding.state in FAILING
-                if not recheck.add(kind, task, result, is_trial=is_trial):
-                    # A run that failed in another way may become a separate finding, which needs its directory.
-                    is_needed |= recheck.other_failures.get(result.signature) == (task, result)
-                    continue
-                is_needed = True
-                if not was_failing:
-                    recheck.finding.notes.append(
-                        f"it recurred on {kind.config.cluster}, in a run of this kind: {kind.name}"
-                    )
-                    self._on_reproduction(recheck, task, result)
-                    continue
-                if not is_trial:
-                    recheck.record_original(result)
-                self._keep_run(recheck.finding, result)
-            if result.run_dir is not None and not is_needed:
-                store.discard(Path(result.run_dir))
+                self._add_recheck_result(recheck, kind, task, result, is_trial=is_trial)
+            if self._context.note_other_bugs(rechecks, task, result):
+                self._kept_runs.add(result.run_dir)
+            self._discard_unless_kept(result)
+
+    def _add_recheck_result(
+        self, recheck: Recheck, kind: Kind, task: Task, result: Result, *, is_trial: bool
+    ) -> None:
+        finding, signature = recheck.finding, self._triage.signature_in(result, recheck)
+        was_failing = finding.state in FAILING
+        if signature:
+            result = result.as_bug(signature)
+        elif self._is_only_accepted(finding.suite, result) and not recheck.may_be_same_bug(kind, result):
+            result = result.excused()
+        if not recheck.add(kind, task, result, signature, is_trial=is_trial):
+            return
+        if not was_failing:
+            finding.notes.append(f"it recurred on {kind.config.cluster}, in a run of this kind: {kind.name}")
+            self._on_reproduction(recheck, task, result)
+        elif not is_trial:
+            recheck.record_original(result)
+        self._keep_run(finding, result)
+
+    def _is_only_accepted(self, suite: str, result: Result) -> bool:
+        """Whether a run has tested its whole plan, and failed only in ways that are accepted."""
+        bugs = result.by_bug()
+        return (
+            bool(bugs) and not result.is_cut_short and all(self._triage.entry_for(suite, bug) for bug in bugs)
+        )
 
     def _on_reproduction(self, recheck: Recheck, task: Task, result: Result) -> None:
-        """Handle a saved failure's first sighting in this nightly run: keep the run, and save its plan if it is new."""
+        """Handle a saved failure's first sighting in this nightly run, and save its plan if it is new."""
         finding = recheck.finding
-        finding.accepted = finding.accepted or self._settings.reason_to_accept(
-            finding.name, finding.signature
-        )
+        self._triage.apply_entries(recheck)
         # Another shard may recheck it. `confirm` reports an open failure only if it was asked to.
         if finding not in self._night.findings and (
             finding.state == "back" or not self._context.confirmation
@@ -331,7 +354,6 @@ class _NightRunner:
             self._context.save_form(recheck, name, _reproduction(task, result), finding.story, state)
         recheck.record_original(result)
         self._unexamined.append(recheck)
-        self._keep_run(finding, result)
         self._context.checkpoint(at_once=True)
 
     def _conclude(self) -> None:
@@ -347,95 +369,95 @@ class _NightRunner:
                 for new_finding in new_findings
             ):
                 recheck.conclude(self._night.day)
+        for finding in self._night.findings:
+            finding.notes += self._triage.advice(finding)
 
     # -- fresh seeds ----------------------------------------------------------------------------------------------
 
-    def _run_fresh_seeds(self, until_s: float) -> None:
-        """Run the suites that can run in parallel, then the others; each group gets time by its suites' shares."""
+    def _groups(self, until_s: float) -> Iterator[tuple[bool, list[SuiteCampaign], float]]:
+        """Yield the suites that can run in parallel, then the others, each group with the end of its share of time."""
         campaigns = self._night.campaigns
         shares_left = sum(campaign.suite.share for campaign in campaigns)
         for is_parallel in (True, False):
-            group = {
-                campaign.suite.name: campaign
-                for campaign in campaigns
-                if trials.is_parallel(campaign.suite.config) is is_parallel
-            }
-            if not group:
-                continue
-            shares, now_s = sum(campaign.suite.share for campaign in group.values()), time.monotonic()
-            ends_s = now_s + (until_s - now_s) * shares / shares_left
-            shares_left -= shares
-            tasks = schedule.fresh_tasks(
-                list(group.values()), self._night.seed, ends_s, self._settings.runs_max
-            )
-            self._search(((group[task.suite], task) for task in tasks), is_parallel=is_parallel)
+            if group := [
+                campaign for campaign in campaigns if trials.is_parallel(campaign.suite.config) is is_parallel
+            ]:
+                shares, now_s = sum(campaign.suite.share for campaign in group), time.monotonic()
+                yield is_parallel, group, now_s + (until_s - now_s) * shares / shares_left
+                shares_left -= shares
 
-    def _search(self, jobs: Iterator[tuple[SuiteCampaign, Task]], *, is_parallel: bool) -> None:
+    def _run_basic_checks(self, until_s: float) -> None:
+        """Run the checks that have not run yet. Failures are examined only afterwards, so they cost no check."""
+        for is_parallel, group, ends_s in self._groups(until_s):
+            jobs = schedule.basic_checks(group, self._night.seed, ends_s, self._backlog)
+            if first := next(jobs, None):
+                self._search(itertools.chain([first], jobs), is_parallel=is_parallel)
+        self._examine()
+
+    def _run_fresh_seeds(self, until_s: float) -> None:
         """Run fresh seeds, with a pause to examine each new failure."""
 
-        def until_failure() -> Iterator[tuple[SuiteCampaign, Task]]:
+        def until_failure(jobs: Iterator[schedule.Job]) -> Iterator[schedule.Job]:
             while not self._unexamined and (job := next(jobs, None)):
                 yield job
 
-        for first in jobs:
-            batch = itertools.chain([first], until_failure())
-            for campaign, task, result in self._context.run_jobs(batch, is_parallel=is_parallel):
-                finding = self._add_failure(campaign.suite.name, task, result) if result.is_failure else None
-                for recheck in self._rechecks:
-                    recheck.seeds_failed += recheck.finding is finding
-                if finding is not None and campaign.first_failure_s is None:
-                    campaign.first_failure_s = time.monotonic() - self._context.started_s
-                is_accepted = finding is not None and finding.accepted is not None
-                # A failure that the user accepts (`[accept]` in the settings) counts as a valid run of its suite.
-                campaign.add(
-                    replace(result, valid="valid", signature="", checks={}) if is_accepted else result
-                )
-            if self._night.has_disagreement:
-                return
-            self._examine()
+        for is_parallel, group, ends_s in self._groups(until_s):
+            jobs = schedule.fresh_seeds(
+                group, self._night.seed, ends_s, self._settings.runs_max, self._backlog
+            )
+            for first in jobs:
+                self._search(itertools.chain([first], until_failure(jobs)), is_parallel=is_parallel)
+                if self._night.has_disagreement:
+                    return
+                self._examine()
 
-    def _add_failure(self, suite: str, task: Task, result: Result) -> Finding | None:
-        """Count a failing run toward the known failure with its signature, or save it as a new one at once."""
-        known = [recheck for recheck in self._rechecks if recheck.finding.suite == suite]
-        # An accepted failure must not hide another bug of the same run.
-        result = next((bug for bug in result.by_bug() if not self._is_accepted(bug, known)), result)
-        for recheck in known:  # a failure behind the run's first is not fixed either
-            signature = recheck.failure.signature_in(result)
-            if signature and signature != result.signature and recheck.finding.state == "not-reproduced":
+    def _search(self, jobs: Iterable[schedule.Job], *, is_parallel: bool) -> None:
+        for campaign, task, result in self._context.run_jobs(jobs, is_parallel=is_parallel):
+            if result.is_failure:
+                self._add_failing_run(campaign, task, result)
+            else:
+                campaign.add(result)
+
+    def _add_failing_run(self, campaign: SuiteCampaign, task: Task, result: Result) -> None:
+        """Count a run for its first bug that is not accepted, or else for its first."""
+        suite = campaign.suite.name
+        unaccepted = self._context.unaccepted_bugs(suite, result)
+        bug = unaccepted[0] if unaccepted else result
+        campaign.add(bug, is_accepted=not unaccepted)
+        if campaign.first_failure_s is None:
+            campaign.first_failure_s = time.monotonic() - self._context.started_s
+        finding = self._add_bug(suite, task, bug)
+        for recheck in self._rechecks:
+            recheck.seeds_failed += recheck.finding is finding
+            # Another failure that the run shows is not fixed either.
+            is_open = recheck.finding.suite == suite and recheck.finding.state == "not-reproduced"
+            if is_open and (signature := self._triage.signature_in(result, recheck)):
                 recheck.record_sighting(result, signature)
-        # If several known failures match, prefer one that has already shown in this nightly run.
-        for recheck in sorted(known, key=lambda candidate: candidate.finding.state not in FAILING):
-            if recheck.failure.signature_in(result) == result.signature:
-                was_failing = recheck.finding.state in FAILING
-                recheck.record_sighting(result, result.signature)
-                if was_failing:
-                    self._keep_run(recheck.finding, result)
-                else:
-                    self._on_reproduction(recheck, task, result)
-                return recheck.finding
-        # No saved failure matches.
-        new_findings = [finding for finding in self._night.findings if finding.state == "new"]
-        finding = next(
-            (
-                candidate
-                for candidate in new_findings
-                if (candidate.suite, candidate.signature) == (suite, result.signature)
-            ),
-            None,
-        )
-        if finding is not None:  # it was found earlier in this nightly run, but could not be saved
-            finding.count += 1
-        elif len(new_findings) < NEW_MAX:
-            finding = self._save_new(suite, task, result)
-        self._keep_run(finding, result)
-        return finding
+        self._discard_unless_kept(result)
 
-    def _is_accepted(self, result: Result, known: Iterable[Recheck]) -> bool:
-        """Whether `[accept]` lists the run's first signature, or a saved failure that has it."""
-        return self._settings.reason_to_accept("", result.signature) is not None or any(
-            recheck.finding.accepted is not None and recheck.failure.signature_in(result) == result.signature
-            for recheck in known
-        )
+    def _add_bug(self, suite: str, task: Task, bug: Result) -> Finding | None:
+        """Count a bug toward the saved failure that it shows, or save it as a new one at once."""
+        new = [finding for finding in self._night.findings if finding.state == "new"]
+        unsaved = {(finding.suite, finding.signature): finding for finding in new if finding.saved is None}
+        if known := self._triage.failures_of(suite, bug):
+            # Prefer one that is not accepted, and then one that has already shown in this nightly run.
+            recheck = min(
+                known, key=lambda other: (bool(other.finding.entry), other.finding.state not in FAILING)
+            )
+            finding, was_failing = recheck.finding, recheck.finding.state in FAILING
+            recheck.record_sighting(bug, bug.signature)
+            if not was_failing:
+                self._on_reproduction(recheck, task, bug)
+        elif (suite, bug.signature) in unsaved:
+            finding = unsaved[suite, bug.signature]
+            finding.count += 1
+        elif len(new) < NEW_MAX:
+            finding = self._save_new(suite, task, bug)
+        else:
+            self._night.add_problem(f"only the first {NEW_MAX} new failures were saved; fix some of them")
+            return None
+        self._keep_run(finding, bug)
+        return finding
 
     def _save_new(self, suite: str, task: Task, result: Result) -> Finding:
         night = self._night
@@ -447,8 +469,14 @@ class _NightRunner:
             suite=suite, signature=result.signature, since=night.day, found_by=splitbrain.__version__,
             commit=night.commit, server_version=result.server_version, version=corpus.VERSION,
             programs=result.programs, needs_shrinking=True,
+            circumstances=tuple(sorted(result.circumstances_of(result.signature))),
         )  # fmt: skip
         finding.story = story_of(result)
+        finding.notes += (
+            f"the accepted failure {other.saved.name} has this signature too, but does not cover it: "
+            f"{difference(other, result)}"
+            for other in self._triage.with_signature(suite, result)
+        )
         with self._context.writing():
             plan = self._suites[suite].applied_to(_reproduction(task, result))
             finding.saved = corpus.save(self._settings.failures, failure, plan, finding.story)
@@ -460,16 +488,21 @@ class _NightRunner:
         self._context.checkpoint(at_once=True)
         return finding
 
-    def _keep_run(self, finding: Finding | None, result: Result) -> None:
-        """Keep the directory of a failing run if it is among its finding's first `RUNS_KEPT`; else delete it."""
-        if result.run_dir is None:
-            return
-        if finding is None or finding.count > RUNS_KEPT:
-            store.discard(Path(result.run_dir))
-        else:
+    def _keep_run(self, finding: Finding, result: Result) -> None:
+        """Keep the directory of a failing run if it is among its finding's first `RUNS_KEPT`."""
+        if finding.count <= RUNS_KEPT:
+            self._kept_runs.add(result.run_dir)
             finding.run_dir = finding.run_dir or result.run_dir
+
+    def _discard_unless_kept(self, result: Result) -> None:
+        if result.run_dir is not None and result.run_dir not in self._kept_runs:
+            store.discard(Path(result.run_dir))
 
 
 def _reproduction(task: Task, result: Result) -> Plan:
     """Return the plan to save for a failing run."""
     return trials.reproduction_of(task.draw(), Path(result.run_dir)) if result.run_dir else task.draw()
+
+
+def _continued(plan: Plan) -> Plan:
+    return replace(plan, config=replace(plan.config, keep_going=True))

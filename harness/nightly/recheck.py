@@ -52,8 +52,8 @@ class Recheck:
 
     Attributes:
         finding: the failure's state so far.
-        other_failures: the first run for each other signature. It becomes a separate finding, unless the rechecked
-            failure still fails too.
+        other_failures: the first of its runs with each other bug that is not accepted. That becomes a separate
+            finding, unless the rechecked failure fails the nightly run anyway.
         written: the record as it is on disk.
         misses: how often `plan.json` has passed in this nightly run.
         seeds_failed: how many of the suite's fresh seeds have shown it.
@@ -223,8 +223,11 @@ class Recheck:
                 trial_seconds=self.failure.trial_seconds | {"suite": round(seconds / seeds, 2)},
             )
 
-    def add(self, kind: Kind, task: Task, result: Result, *, is_trial: bool) -> bool:
-        """Take the result of a saved plan or of a trial; return whether it shows this failure."""
+    def add(self, kind: Kind, task: Task, result: Result, signature: str | None, *, is_trial: bool) -> bool:
+        """Take the result of a saved plan or of a trial; return whether it shows this failure.
+
+        `signature` comes from `Triage.signature_in`.
+        """
         finding = self.finding
         self._in_flight[kind.name] -= is_trial
         finding.seconds += result.wall_seconds
@@ -239,8 +242,9 @@ class Recheck:
                 trial_seconds=self.failure.trial_seconds | {kind.name: round(result.wall_seconds, 2)}
             )
         # An old record's signature cannot be compared, so any failure of its saved plan is taken for this one.
-        is_old_record_failing = not is_trial and self.failure.version < VERSION and result.is_failure
-        if signature := self.failure.signature_in(result) or (is_old_record_failing and result.signature):
+        if not signature and not is_trial and self.failure.version < VERSION and result.is_failure:
+            signature = result.signature
+        if signature:
             self._useless_in_a_row[kind.name] = 0
             self.record_sighting(result, signature, kind if is_evidence else None)
             return True
@@ -253,8 +257,7 @@ class Recheck:
         if outcome is Outcome.PASSED and (not why_harmless or self.failure.state == "fixed"):
             self._useless_in_a_row[kind.name] = 0
             self._record_clean(kind if is_evidence else None)
-        elif outcome is Outcome.OTHER_FAILURE:
-            self.other_failures.setdefault(result.signature, (task, result))
+        elif result.is_failure:
             self._record_other_failure(kind, result)
         else:  # a fix may leave a saved plan without a verdict, but the suite must have one
             why = why_harmless if outcome is Outcome.PASSED else result.reason
@@ -279,11 +282,14 @@ class Recheck:
         self.finding.notes.append(f"{change}; trials aim at nearby calls, and its rate counts as unmeasured")
         self._plan_trials()
 
-    def _record_other_failure(self, kind: Kind, result: Result) -> None:
+    def may_be_same_bug(self, kind: Kind, result: Result) -> bool:
         """Timing can decide whether one bug is a stale read or a lost write, so a shrunk plan must show neither."""
+        is_shrunk = kind.name.startswith((trials.BEST, trials.EXACT))
+        return is_shrunk and self.failure.check == "linearizable" and self.failure.check in result.broken
+
+    def _record_other_failure(self, kind: Kind, result: Result) -> None:
         failure, why = self.failure, f"the runs failed in a different way: {result.signature}"
-        is_alike = kind.name.startswith((trials.BEST, trials.EXACT)) and failure.check == "linearizable"
-        if is_alike and failure.check in result.broken and self.finding.state not in FAILING:
+        if self.may_be_same_bug(kind, result) and self.finding.state not in FAILING:
             self.finding.uncovered[kind.name] = Uncovered(why)
             self.update_record(
                 by_kind=failure.by_kind | {kind.name: replace(failure.of_kind(kind.name), clean=0)}
@@ -338,6 +344,10 @@ class Recheck:
             self.update_record(
                 by_kind={name: Evidence(clean=counts.clean) for name, counts in self.failure.by_kind.items()}
             )
+        # The user accepts what the first report and the saved plan show, and not what joins them later.
+        if finding.state == "new" or not (finding.count or finding.is_accepted_by_folder):
+            known = self.saved.circumstances | result.circumstances_of(signature)
+            self.update_record(circumstances=tuple(sorted(known)))
         if not finding.count:
             finding.why, finding.is_crash = result.evidence, result.valid != "invalid"
             self.update_record(last_seen=dt.datetime.now(dt.UTC).isoformat(timespec="milliseconds"))

@@ -2,7 +2,7 @@
 
     nightly/
         summary.md       the verdict, the findings and the suites; a CI job's page shows it
-        junit.xml        a test case for each finding and each suite; an unknown verdict is an error, never skipped
+        junit.xml        a test case for each finding, basic check and suite; an unknown verdict is an error
         nightly.json     the same information as JSON
         nights/          the nightly.json of every nightly run, from which `splitbrain serve` shows trends
         runs/            run directories of failures
@@ -123,7 +123,10 @@ def unwritable(folder: Path, error: OSError) -> SetupError:
 
 def markdown(night: Night) -> str:
     """Return the text of `summary.md`."""
-    lines = [f"# {_HEADLINES[night.valid]}: nightly run of {night.day}", "", _headline(night), ""]
+    checks = [check for campaign in night.campaigns for check in campaign.tally.checklist.entries()]
+    unrun = sum(check.status == "not run" for check in checks)
+    gap = f", without {unrun} of its {len(checks)} basic checks" if unrun else ""
+    lines = [f"# {_HEADLINES[night.valid]}: nightly run of {night.day}{gap}", "", _headline(night), ""]
     if night.interrupted:
         lines += ["The nightly run was interrupted. Its findings so far are below.", ""]
     elif not night.ended:
@@ -157,8 +160,16 @@ def markdown(night: Night) -> str:
         "|---|---|---:|---:|---:|---:|",
     ]
     lines += [_suite_row(campaign) for campaign in night.campaigns]
-    if any(finding.accepted is not None for finding in night.findings):
-        lines += ["", "Failures that the configuration lists under `[accept]` do not affect these verdicts."]
+    if night.accepted_runs:
+        lines += [
+            "",
+            "These entries of `[accept]` have excused a bug; the runs' other checks still count:",
+            "",
+        ]
+        lines += [
+            f"- {_code_span(key)} covered {counted(runs, 'run')}"
+            for key, runs in sorted(night.accepted_runs.items())
+        ]
     lines += ["", *(line for campaign in night.campaigns for line in _coverage(campaign))]
     lines += [line for campaign in night.campaigns for line in _unknown_runs(campaign)]
     rerun_command = shell_command("splitbrain", "nightly", *night.arguments, "--seed", str(night.seed))
@@ -183,9 +194,12 @@ def _headline(night: Night) -> str:
         counts.append(f"{accepted} of them accepted")
     runs = sum(campaign.tally.seeds for campaign in night.campaigns)
     failures = f"Failures: {', '.join(counts)}." if counts else "No failure."
-    return (
-        f"{failures} Tested {counted(runs, 'new random seed')}; the nightly run took {night.seconds:.0f} s."
+    gaps = "".join(
+        f" Left out in `{campaign.suite.name}`: {'; '.join(left_out)}."
+        for campaign in night.campaigns
+        if (left_out := list(campaign.left_out()))
     )
+    return f"{failures} Tested {counted(runs, 'new random seed')}; the nightly run took {night.seconds:.0f} s.{gaps}"
 
 
 def _finding_section(finding: Finding) -> list[str]:
@@ -314,7 +328,7 @@ def _unknown_runs(campaign: SuiteCampaign) -> Iterator[str]:
 
 
 def junit(night: Night) -> bytes:
-    """Return `junit.xml`: for each suite a `testsuite`, with one case for its new seeds and one for each finding."""
+    """Return `junit.xml`: for each suite a `testsuite`, with cases for its new seeds, basic checks and findings."""
     root = ET.Element("testsuites", name="splitbrain nightly", time=f"{night.seconds:.3f}")
     for campaign in night.campaigns:
         suite_findings = [finding for finding in night.findings if finding.suite == campaign.suite.name]
@@ -324,6 +338,14 @@ def junit(night: Night) -> bytes:
         if campaign.without_evidence or campaign.unclear:
             why = campaign.without_evidence or "runs without a verdict"
             _add_outcome(seeds_case, "error", why, [why, *list(campaign.unclear)[:WHY_LINES]])
+        if left_out := list(campaign.left_out()):
+            _add_outcome(
+                _add_case(suite, campaign.suite.name, "left out", 0.0),
+                "skipped",
+                "; ".join(left_out),
+                left_out,
+            )
+        _add_basic_checks(suite, campaign)
         for finding in suite_findings:
             case = _add_case(suite, campaign.suite.name, finding.name, finding.seconds)
             if finding.valid != "valid":
@@ -351,12 +373,27 @@ def junit(night: Night) -> bytes:
         )
     if problems:
         suite = ET.SubElement(root, "testsuite", name="nightly")
-        for problem in problems:
-            _add_outcome(_add_case(suite, "nightly", "settings and failures", 0.0), "error", problem, ())
+        for number, problem in enumerate(problems, 1):  # GitLab shows only the first of equal names
+            name = "settings and failures" + (f" ({number})" if number > 1 else "")
+            _add_outcome(_add_case(suite, "nightly", name, 0.0), "error", problem, ())
         _set_counts(suite)
     _set_counts(root)
     text: bytes = ET.tostring(root, encoding="utf-8", xml_declaration=True)
     return text + b"\n"
+
+
+def _add_basic_checks(suite: ET.Element, campaign: SuiteCampaign) -> None:
+    """Add a case for each check. It is skipped if it neither passed nor affects the verdict."""
+    checklist = campaign.tally.checklist
+    for check in checklist.entries():
+        result = checklist.results.get(check.name)
+        case = _add_case(
+            suite, campaign.suite.name, f"basic check {check.name}", result.wall_seconds if result else 0.0
+        )
+        if result is not None and result.valid != "valid" and not result.is_thin:
+            _add_outcome(case, "failure" if result.valid == "invalid" else "error", check.text(), ())
+        elif check.status != "passed":
+            _add_outcome(case, "skipped", check.text(), ())
 
 
 def _add_case(suite: ET.Element, suite_name: str, name: str, seconds: float) -> ET.Element:
@@ -373,7 +410,12 @@ def _add_outcome(case: ET.Element, kind: str, message: str, lines: Sequence[str]
 
 
 def _set_counts(element: ET.Element) -> None:
-    for name, tag in (("tests", "testcase"), ("failures", "failure"), ("errors", "error")):
+    for name, tag in (
+        ("tests", "testcase"),
+        ("failures", "failure"),
+        ("errors", "error"),
+        ("skipped", "skipped"),
+    ):
         element.set(name, str(sum(1 for _ in element.iter(tag))))
 
 
@@ -397,6 +439,7 @@ def to_json(night: Night) -> dict[str, Any]:
         "interrupted": night.interrupted,
         "commit": night.commit,
         "problems": night.problems,
+        "accepted_runs": dict(sorted(night.accepted_runs.items())),
         "findings": [
             {
                 "name": finding.name,
@@ -443,6 +486,7 @@ def to_json(night: Night) -> dict[str, Any]:
                 "first_failure_s": campaign.first_failure_s and round(campaign.first_failure_s, 3),
                 "unclear": campaign.unclear,
                 "without_evidence": campaign.without_evidence,
+                "left_out": list(campaign.left_out()),
                 "exercised": msgspec.to_builtins(campaign.tally.exercise),
                 "basic_checks": campaign.tally.checklist.to_json(),
                 "reach": reach.to_json(campaign.tally.exercise),

@@ -13,11 +13,11 @@ from collections.abc import Iterator, Sequence
 from msgspec.structs import replace
 
 from splitbrain.harness.config.seeds import Streams
+from splitbrain.harness.nightly.backlog import Backlog
 from splitbrain.harness.nightly.findings import SuiteCampaign
 from splitbrain.harness.nightly.settings import Suite
 from splitbrain.harness.plan import timing_of
-from splitbrain.harness.plan.focus import FULL_RUN
-from splitbrain.harness.plan.profiles import focus_of
+from splitbrain.harness.plan.run_table import FULL_RUNS
 from splitbrain.harness.reproduce.trials import SEED_MAX
 from splitbrain.harness.subjects.base import Task
 from splitbrain.harness.subjects.prepare import Prepared
@@ -27,19 +27,17 @@ SHORT_S = 5.0  # the time limit of a short run outside the simulator
 FIRST_SHORT_RUNS = 4
 LONG_EVERY = 8  # every eighth run of a suite has the suite's full time limit
 
+Job = tuple[SuiteCampaign, Task]
 
-def fresh_tasks(
-    campaigns: Sequence[SuiteCampaign], seed: int, until_s: float, runs_max: int | None
-) -> Iterator[Task]:
+
+def fresh_seeds(
+    campaigns: Sequence[SuiteCampaign], seed: int, until_s: float, runs_max: int | None, backlog: Backlog
+) -> Iterator[Job]:
     """Yield tasks until the monotonic time `until_s`, each for the suite that has used the least of its time share.
 
-    The suites' basic checks come first. Every suite then gets at least one seed, even after `until_s`, and at most
-    `runs_max`.
+    Every suite gets at least one seed, even after `until_s`, and at most `runs_max`.
     """
-    yield from _basic_checks(campaigns, seed, until_s)
-    streams = {
-        campaign.suite.name: Streams(seed).stream(campaign.suite.stream_name) for campaign in campaigns
-    }
+    seeds = {campaign: _seeds(campaign.suite, seed, runs_max, backlog) for campaign in campaigns}
     runs_started: Counter[str] = Counter()
 
     def wants_run(campaign: SuiteCampaign) -> bool:
@@ -57,30 +55,52 @@ def fresh_tasks(
         suite = campaign.suite
         runs_started[suite.name] += 1
         task = task_of(suite, is_long=runs_started[suite.name] % LONG_EVERY == 0)
-        run_seed = int(streams[suite.name].random() * SEED_MAX)
-        if (
-            runs_max is None
-            and runs_started[suite.name] <= FIRST_SHORT_RUNS
-            and suite.config.cluster_kind.is_traced
-        ):
-            # Full and short runs alternate.
-            run_seed += focus_of(suite.config, run_seed, suite.explicit) is FULL_RUN
-        yield replace(task, seed=run_seed, covered_sites=campaign.tally.sites.covered())
-
-
-def _basic_checks(campaigns: Sequence[SuiteCampaign], seed: int, until_s: float) -> Iterator[Task]:
-    """Yield the checks of all suites in turn, for at most half of the time."""
-    deadline_s = (time.monotonic() + until_s) / 2
-    checks = []
-    for campaign in campaigns:
-        check_seed = int(Streams(seed).stream(f"{campaign.suite.stream_name}/basic").random() * SEED_MAX)
-        checks.append(
-            campaign.tally.checklist.open(replace(task_of(campaign.suite, is_long=True), seed=check_seed))
+        yield (
+            campaign,
+            replace(task, seed=next(seeds[campaign]), covered_sites=campaign.tally.sites.covered()),
         )
-    for tasks in itertools.zip_longest(*checks):
+
+
+def _seeds(suite: Suite, root_seed: int, runs_max: int | None, backlog: Backlog) -> Iterator[int]:
+    """Yield a suite's seeds, beginning with the kinds of run that the last night did not reach."""
+    stream = Streams(root_seed).stream(suite.stream_name)
+    drawn = (int(stream.random() * SEED_MAX) for _ in itertools.count())
+    if not suite.config.cluster_kind.is_simulated:
+        kinds = {kind.name: kind for kind in task_of(suite, is_long=False).prepared.kinds() if kind.share}
+        for name in backlog.missed_kinds(suite.name, kinds, root_seed):
+            yield kinds[name].seed_near(next(drawn))
+        if runs_max is None and suite.config.cluster_kind.is_traced and (full := kinds.get(FULL_RUNS.name)):
+            # A short run follows each full one.
+            yield from (seed + full.has(seed) for seed in itertools.islice(drawn, FIRST_SHORT_RUNS))
+    yield from drawn
+
+
+def basic_checks(
+    campaigns: Sequence[SuiteCampaign], seed: int, until_s: float, backlog: Backlog
+) -> Iterator[Job]:
+    """Yield the remaining checks of all suites in turn. Each suite gets its first even after `until_s`."""
+    queues = [_checks_of(campaign, seed, backlog) for campaign in campaigns]
+    for turn, tasks in enumerate(itertools.zip_longest(*queues)):
         for campaign, task in zip(campaigns, tasks, strict=True):
-            if task is not None and not campaign.is_given_up and time.monotonic() < deadline_s:
-                yield task
+            is_first = turn == 0 and not campaign.tally.checklist.results
+            if task is not None and not campaign.is_given_up and (is_first or time.monotonic() < until_s):
+                yield campaign, task
+
+
+def _checks_of(campaign: SuiteCampaign, seed: int, backlog: Backlog) -> list[Task]:
+    """Return the checks that this shard has yet to run for a suite."""
+    suite, checklist = campaign.suite, campaign.tally.checklist
+    check_seed = int(Streams(seed).stream(f"{suite.stream_name}/basic").random() * SEED_MAX)
+    tasks = {
+        task.basic_check: task
+        for task in checklist.open(replace(task_of(suite, is_long=True), seed=check_seed))
+    }
+    applicable = [entry.name for entry in checklist.entries() if entry.status != "skipped"]
+    for position, name in enumerate(applicable):
+        if position % suite.parts != suite.part:
+            checklist.skip(name, "another shard runs it")
+            del tasks[name]
+    return [tasks[name] for name in backlog.checks_in_order(suite.name, tasks)]
 
 
 def task_of(suite: Suite, *, is_long: bool) -> Task:

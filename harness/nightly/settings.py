@@ -146,18 +146,17 @@ class Settings(msgspec.Struct, frozen=True):
     other_suites: frozenset[str] = frozenset()
     accepted: dict[str, str] = {}
 
-    def reason_to_accept(self, name: str, signature: str) -> str | None:
-        """Return the user's reason to tolerate a failure, or None if `[accept]` does not list it."""
+    def entry_for(self, signature: str, *, of_any_system: bool = False) -> str | None:
+        """Return the key of `[accept]` that is this signature, or its name in an earlier release."""
+        if signature in self.accepted:
+            return signature
         found = Signature.parse(signature)
-        earlier_names = (
-            key
-            for key in self.accepted
-            if (saved := Signature.parse(key))._replace(anomaly=found.anomaly) == found
-            and names_anomaly(saved.anomaly, found.anomaly)
-        )
-        return next(
-            (self.accepted[key] for key in (name, signature, *earlier_names) if key in self.accepted), None
-        )
+        for key in self.accepted:
+            listed = Signature.parse(key)
+            is_same_check = listed.check == found.check and (of_any_system or listed.system == found.system)
+            if is_same_check and names_anomaly(listed.anomaly, found.anomaly):
+                return key
+        return None
 
 
 class _File(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
@@ -247,7 +246,11 @@ def read(
     parts = _parts_of(selected, shard)
     return Settings(
         suites=tuple(
-            replace(_suite(file, name, *suites[name], artifacts), part=part, parts=count)
+            replace(
+                _suite(file, name, *suites[name], artifacts, keeps_going=bool(parsed.accept)),
+                part=part,
+                parts=count,
+            )
             for name, (part, count) in parts.items()
         ),
         budget_s=configs.seconds(budget if budget is not None else str(parsed.budget), "budget"),
@@ -322,7 +325,9 @@ def _parts_of(suites: Sequence[str], shard: str | None) -> dict[str, tuple[int, 
     return {suites[suite_index]: (part, len(range(suite_index, count, len(suites))))}
 
 
-def _suite(file: Path, name: str, table: str, given: Mapping[str, Any], artifacts: Path) -> Suite:
+def _suite(
+    file: Path, name: str, table: str, given: Mapping[str, Any], artifacts: Path, *, keeps_going: bool
+) -> Suite:
     """Validate and build one suite. `table` is the name of its TOML table, and `given` holds its settings."""
     where = f"{file}: suite {name!r}"
     if not _NAME.fullmatch(name):
@@ -350,6 +355,8 @@ def _suite(file: Path, name: str, table: str, given: Mapping[str, Any], artifact
         # Pin the time limit, so that it is not scaled: only a slow system on real nodes gets longer runs.
         if config.cluster_kind.is_simulated:
             explicit = tuple(sorted({*explicit, "time_limit_s"}))
+        elif keeps_going:  # a run that stopped at an accepted failure would hide all later ones
+            config = replace(config, keep_going=True)
         # Draw a plan to find configuration errors early. If the machine lacks something (`SetupError`), this suite's
         # runs will report that, and the other suites can still run.
         with contextlib.suppress(SetupError):

@@ -251,5 +251,3 @@ ROUND = (
 PERIOD = 12
 #: Profiles that replace the one from `ROUND`, keyed by `seed % PERIOD`.
 PERIODIC: Mapping[int, Focus] = {6: COMMANDS, 10: FILES}
-
-FULL_RUN = "full-runs"  # see `harness.plan.profiles`

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import contextlib
 import json
+import re
 from collections.abc import Iterable, Mapping, Sequence
 from pathlib import Path
 from typing import Any
@@ -20,6 +21,7 @@ from splitbrain.checkers.formats.unpack import open_lines
 from splitbrain.checkers.history import Op
 from splitbrain.checkers.verdict.words import BEFORE
 from splitbrain.harness.record import files
+from splitbrain.harness.record.circumstance import Circumstance
 from splitbrain.harness.record.failure import CRASH, INVARIANT, NODE_CHECKS, Failure
 from splitbrain.harness.record.fault_events import FaultJournal
 from splitbrain.harness.record.results import Results, StoredFault
@@ -162,3 +164,13 @@ def deaths_of(faults: Iterable[StoredFault], nodes: Iterable[str]) -> list[tuple
         if fault.description.startswith("kill ") and fault.start_s is not None
         for node in names.intersection(fault.description.split())
     ]
+
+
+def circumstances_in(story: str) -> set[Circumstance]:
+    """Return the role in the timeline of a stale read that 0.7.0 has saved.
+
+    >>> [*map(str, circumstances_in("read k2 -> null (via n1, which did not lead)   <== violation"))]
+    ['follower']
+    """
+    roles = re.findall(r"(was the leader|still claimed to lead|did not lead)\) +<== violation", story)
+    return {Circumstance.FOLLOWER if role == "did not lead" else Circumstance.LEADER for role in roles}

@@ -40,7 +40,8 @@ from splitbrain.harness.config.table import SETTINGS
 from splitbrain.harness.errors import ConfigError, SetupError
 from splitbrain.harness.plan import Plan
 from splitbrain.harness.plan.documents import PLAN_BYTES_MAX, read_json
-from splitbrain.harness.record import links
+from splitbrain.harness.record import legacy, links
+from splitbrain.harness.record.circumstance import Circumstance
 from splitbrain.harness.record.failure import is_same_failure
 from splitbrain.harness.record.files import (
     CONFIRMATION,
@@ -99,6 +100,8 @@ class FailureRecord(msgspec.Struct, frozen=True, kw_only=True):
         code, failing_code: digests of the code on which the clean trials ran, and on which it last showed.
         confirmations: the files of `splitbrain confirm` that this record includes.
         forms: the state of each form. Releases up to 0.7.0 kept none; see `state_of`.
+        circumstances: those in which it showed before it was accepted. Releases up to 0.7.0 kept none.
+        ended_acceptance: the reason of its entry in `[accept]` at the time when it returned after a fix.
     """
 
     suite: str
@@ -127,6 +130,8 @@ class FailureRecord(msgspec.Struct, frozen=True, kw_only=True):
     failing_code: str = ""
     confirmations: tuple[str, ...] = ()
     forms: dict[FormName, FormState] = {}
+    circumstances: tuple[Circumstance, ...] = ()
+    ended_acceptance: str | None = None
 
     def state_of(self, name: FormName, *, has_plan: bool) -> FormState:
         """Return the state of a form.
@@ -168,6 +173,7 @@ class FailureRecord(msgspec.Struct, frozen=True, kw_only=True):
             "trial_seconds",
             "code",
             "failing_code",
+            "ended_acceptance",
         )
         return replace(
             merged,
@@ -276,6 +282,12 @@ class Saved(NamedTuple):
     def story(self) -> str:
         """The timeline of the best form."""
         return self.form(FormName.BEST).story
+
+    @property
+    def circumstances(self) -> frozenset[Circumstance]:
+        """The circumstances in which it is known to show."""
+        of_plan = Circumstance.AFTER_FAULT if self.plan.faults else Circumstance.NO_FAULT
+        return frozenset({of_plan, *(self.failure.circumstances or legacy.circumstances_in(self.story))})
 
     def with_plan(self, name: FormName, plan: Plan) -> Saved:
         if name is FormName.BEST:

@@ -19,6 +19,7 @@ from splitbrain.checkers.validity import Validity
 from splitbrain.harness.config import Config
 from splitbrain.harness.config.credentials.masking import mask
 from splitbrain.harness.config.own_code import short
+from splitbrain.harness.record.circumstance import Circumstance
 from splitbrain.harness.record.failure import CRASH, Failure
 from splitbrain.harness.subjects.prepare import Prepared
 from splitbrain.harness.verdict.checks import Check, merged, weak_passes
@@ -41,6 +42,8 @@ DISAGREEMENT = "internal error: the checkers disagree"
 CRASH_SIGNATURE = "harness: crash: "
 #: For a check, those that report its bug a second time. For example, a node that logs a panic also exits.
 _ECHOES = {"logs": ("harness",), "linearizable": ("online", "linearizable-with-log", "revisions")}
+#: The failures that end a test or take a part of its system out of service, so that other checks may lack a verdict.
+_DISRUPTIVE = frozenset({CRASH, "harness", "recovery", "liveness", "online", "test", "nodes"})
 
 
 class Task(msgspec.Struct, frozen=True):
@@ -108,6 +111,8 @@ class Result(msgspec.Struct, frozen=True):
         warnings: for a pass, why it is weak.
         code: why the run is unknown (`checkers.verdict.unknown`); else empty.
         never_succeeded: the number of attempts of each kind of operation that never succeeded.
+        circumstances: for a failure of a cluster, those of each signature.
+        remainder: for a failure, the result of the checks that show no bug, unless that is valid.
     """
 
     seed: int
@@ -139,6 +144,8 @@ class Result(msgspec.Struct, frozen=True):
     warnings: tuple[str, ...] = ()
     code: str = ""
     never_succeeded: dict[str, int] = {}
+    circumstances: dict[str, tuple[Circumstance, ...]] = {}
+    remainder: Result | None = None
 
     def labelled(self, task: Task) -> Result:
         """Return the result with the suite and the basic check of its task."""
@@ -153,14 +160,41 @@ class Result(msgspec.Struct, frozen=True):
         """Return the result once for each of its bugs, under that bug's signature."""
         echoes = {echo for check in self.broken for echo in _ECHOES.get(check, ())}
         return [
-            msgspec.structs.replace(
-                self,
-                signature=text,
-                other_signatures=tuple(other for other in self.signatures if other != text),
-            )
+            self.as_bug(text)
             for text in self.signatures
-            if text == self.signature or Signature.parse(text).check not in echoes
+            if text == self.signature
+            or Signature.parse(text).check not in echoes
+            or Circumstance.WITHOUT_PANIC in self.circumstances_of(text)
         ]
+
+    def as_bug(self, signature: str) -> Result:
+        """Return the result with this one of its signatures first."""
+        others = tuple(other for other in self.signatures if other != signature)
+        return msgspec.structs.replace(self, signature=signature, other_signatures=others)
+
+    def circumstances_of(self, signature: str) -> frozenset[Circumstance]:
+        of_run = Circumstance.AFTER_FAULT if self.faults else Circumstance.NO_FAULT
+        return frozenset(self.circumstances.get(signature, (of_run,)))
+
+    def excused(self) -> Result:
+        """Return the result of a run whose bugs are all accepted. If that is valid, `broken` still names them."""
+        rest = self.remainder or Result(self.seed, Validity.VALID, broken=self.broken)
+        fields = (
+            "valid",
+            "signature",
+            "other_signatures",
+            "evidence",
+            "checks",
+            "code",
+            "broken",
+            "remainder",
+        )
+        return msgspec.structs.replace(self, **{field: getattr(rest, field) for field in fields})
+
+    @property
+    def is_cut_short(self) -> bool:
+        """Whether a bug kept the run from testing all of its plan."""
+        return "stopped" in self.checks or not _DISRUPTIVE.isdisjoint(self.broken)
 
     @property
     def is_failure(self) -> bool:
@@ -275,7 +309,7 @@ def result_of(seed: int, checks: Sequence[Check], system: str) -> Result:
     failing = by_relevance(checks)
     has_crash = any(check.name == "harness" and check.shows_bug for check in checks)
     crash = [CRASH] if has_crash else []
-    return Result(
+    result = Result(
         seed,
         verdict,
         signature=signature(checks, system),
@@ -288,6 +322,17 @@ def result_of(seed: int, checks: Sequence[Check], system: str) -> Result:
         ),
         checks={short(check.name): Validity(check.valid) for check in checks},
     )
+    if not result.is_failure:
+        return result
+    # A bug that cuts a run short explains a missing verdict, but never excuses operations that did not succeed once.
+    others = [
+        Check(check.name, "valid")
+        if check.shows_bug or (result.is_cut_short and check.name != "stats")
+        else check
+        for check in checks
+    ]
+    remainder = result_of(seed, others, system)
+    return result if remainder.valid == "valid" else msgspec.structs.replace(result, remainder=remainder)
 
 
 def effects_of(kinds: Sequence[str], checks: Sequence[Check]) -> dict[str, str]:

@@ -17,6 +17,7 @@ from pathlib import Path
 
 from msgspec.structs import replace
 
+from splitbrain.checkers import read_history
 from splitbrain.harness import clusters
 from splitbrain.harness.clusters.base import Cluster
 from splitbrain.harness.config.requirements import fault_kinds
@@ -30,7 +31,7 @@ from splitbrain.harness.errors import (
 from splitbrain.harness.plan import Plan
 from splitbrain.harness.plan.run_kinds import kinds_of_seeds
 from splitbrain.harness.process.interrupts import UNINTERRUPTED
-from splitbrain.harness.record import store
+from splitbrain.harness.record import files, node_events, store
 from splitbrain.harness.record.divergence import events_of, events_sha256
 from splitbrain.harness.report.artifacts import present
 from splitbrain.harness.run.execute import Execution, execute, online_check
@@ -46,11 +47,13 @@ from splitbrain.harness.subjects.base import (
     result_of,
     with_digest,
 )
+from splitbrain.harness.subjects.circumstances import with_circumstances
 from splitbrain.harness.subjects.coverage import Observer
 from splitbrain.harness.subjects.settings import rerun_command
 from splitbrain.harness.subjects.stored_failures import note_stored
 from splitbrain.harness.verdict import exercise, reach
 from splitbrain.harness.verdict.checks import Check
+from splitbrain.harness.verdict.failures import failures_of
 
 
 class ClusterSubject:
@@ -153,6 +156,14 @@ class ClusterSubject:
             run_dir = store.create(Path(plan.config.store), plan)
             execution = self._record(plan, run_dir, QuietProgress())
             result = _with_kinds(_with_command(summarize(execution), plan, task), task)
+            if result.is_failure:
+                ops, events = (
+                    read_history(run_dir / files.HISTORY).lines,
+                    node_events.read(run_dir / files.EVENTS),
+                )
+                result = with_circumstances(
+                    result, execution.checks, execution.results.failures or (), ops, events
+                )
             if result.is_failure and plan.config.repeatability != "statistical":
                 environment = execution.results.facts.environment
                 result = replace(result, events_sha256=events_sha256(run_dir), environment=environment)
@@ -236,6 +247,8 @@ def _run_simulated(plan: Plan, task: Task) -> Result:
         recovered_ms=None if recovered_ns is None else round(recovered_ns / 1e6, 3),
         features=observer.features(ops),
     )
+    if result.is_failure:
+        result = with_circumstances(result, checks, failures_of(checks, ops, record), ops, record.events)
     if not (result.is_failure and task.keep):
         return result
     with UNINTERRUPTED:

@@ -44,9 +44,14 @@ _CLOCK_SLACK_NS = 1_000  # timers are rounded to microseconds
 
 @dataclass(frozen=True, slots=True)
 class ModelCheck(Check):
-    """An invalid check against a model, with a failure for each name in ``details["other_anomalies"]``."""
+    """An invalid check against a model, with a failure for each name in ``details["other_anomalies"]``.
+
+    Attributes:
+        symptoms: the first violation of each key, without its proof.
+    """
 
     other_failures: tuple[Failure, ...] = ()
+    symptoms: tuple[Failure, ...] = ()
 
 
 def actual_load_end_ns(ops: Sequence[Op], limit_ns: int, recovery_s: float) -> int:
@@ -192,6 +197,7 @@ def check_model(
         failure=failure,
         hints=cause_hints,
         other_failures=tuple(others),
+        symptoms=tuple(_failure_at(anomaly, ops, model) for anomaly in anomalies),
     )
 
 

@@ -11,6 +11,7 @@ import io
 import itertools
 import os
 import re
+from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
 from typing import BinaryIO
 
@@ -24,7 +25,9 @@ LINE_BYTES_MAX = 64 << 10  # a longer line is searched in pieces
 POLL_BYTES_MAX = 128 << 10  # `search_new` reads at most this much of each log, so as not to stall the clients
 SHOWN_CHARS = 300  # reported lines are cut to this length
 LINES_AFTER = 8  # the lines of context that are reported after a match
-MATCHES_MAX = 10  # for each node; excused and unexcused matches are counted separately
+#: For each node: the matches with one message, and the messages. Excused matches are counted separately.
+MATCHES_MAX = 10
+_NUMBER = re.compile(r"\b[a-f]*\d\w*|\d+")  # decimal or hexadecimal; messages may differ in these
 
 
 class LogPatterns:
@@ -80,13 +83,13 @@ class LogPatterns:
 
     def _matches(self, node: str, file: BinaryIO, base: int = 0) -> Iterator[LogMatch]:
         """Yield the matches in `file`, which holds the node's log from the byte offset `base` on."""
-        counts = {True: 0, False: 0}  # the matches so far, by whether they are excused
+        # By whether they are excused. Repeats of a panic that the user accepts must not hide another.
+        counts: dict[bool, Counter[str]] = {True: Counter(), False: Counter()}
         for line_number, raw_line in self._candidates(file):
             line = raw_line.decode(errors="replace").rstrip("\r\n")
             match = next(filter(None, (pattern.search(line) for pattern in self._patterns)), None)
             offset = base + file.tell() - len(raw_line)
-            if match and counts[is_excused := self.is_excused(node, offset)] < MATCHES_MAX:
-                counts[is_excused] += 1
+            if match and len(counts[is_excused := self.is_excused(node, offset)]) < MATCHES_MAX:
                 masked = mask(line)
                 # Masking secrets can change the line's length, so find where the match begins in the masked line.
                 start = len(os.path.commonprefix([masked, mask(line[: match.start()])]))  # noqa: RUF071 - no paths
@@ -96,8 +99,10 @@ class LogPatterns:
                 following = _peek(file)
                 if message.rstrip().endswith(":"):  # as in Rust, the message is on the next line
                     message = f"{message.rstrip()} {next(filter(None, following), '').strip()}".rstrip()
-                yield LogMatch(node, line_number, message, (shown, *following), is_excused, offset)
-            if counts[False] == MATCHES_MAX:  # enough unexcused matches
+                counts[is_excused][kind := _NUMBER.sub("", message)] += 1
+                if counts[is_excused][kind] <= MATCHES_MAX:
+                    yield LogMatch(node, line_number, message, (shown, *following), is_excused, offset)
+            if len(counts[False]) == MATCHES_MAX:  # enough unexcused matches
                 return
 
     def _candidates(self, file: BinaryIO) -> Iterator[tuple[int, bytes]]:

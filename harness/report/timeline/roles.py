@@ -47,6 +47,11 @@ class NodeRoles:
         """Leave out the failures whose node is known to have had another role."""
         return [failure for failure in failures if role is None or self.of_failure(failure) in (role, None)]
 
+    def is_near_election(self, at_s: float) -> bool:
+        """Whether a leadership began or ended so close to this time that polls may have missed another."""
+        changes_s = (time_s for period in self._leaderships for time_s in (period.start_s, _end_s(period)))
+        return any(time_s > STARTUP_S and abs(time_s - at_s) < POLL_LAG_S for time_s in changes_s)
+
     def _role(self, completion: Op) -> Role | None:
         if completion.node not in self._nodes or completion.type != "ok":
             return None

@@ -78,7 +78,7 @@ def test_each_panic_has_a_signature_and_released_ones_still_match(tmp_path):
             artifacts_size=1,
             accepted={key: "known"},
         )
-        assert settings.reason_to_accept("name", gap) == reason
+        assert settings.accepted.get(settings.entry_for(gap)) == reason
     display = SweepDisplay(Tally(), 1, Console())
     display.tally.add(result)
     assert "cycle in log" in display.closing_lines()[1]

@@ -1,0 +1,68 @@
+"""What earlier nightly runs have left out, from their stored JSON. The next one begins with that."""
+
+from __future__ import annotations
+
+import contextlib
+import itertools
+from collections.abc import Iterable, Sequence
+from pathlib import Path
+
+import msgspec
+
+NIGHTS_READ = 40  # more than a suite has kinds of run, so that even one run a night reaches them all
+
+
+class _Check(msgspec.Struct):
+    name: str
+    status: str
+
+
+class _Exercise(msgspec.Struct):
+    kinds: dict[str, int] = {}
+
+
+class _Suite(msgspec.Struct):
+    name: str
+    basic_checks: list[_Check] = []
+    exercised: _Exercise = msgspec.field(default_factory=_Exercise)
+
+
+class _Night(msgspec.Struct):
+    seed: int
+    suites: list[_Suite]
+
+
+class Backlog:
+    """The latest nightly runs in a folder. One that cannot be read is left out, since it only affects an order."""
+
+    def __init__(self, folder: Path) -> None:
+        self._nights: list[_Night] = []
+        for file in sorted(folder.glob("*.json"))[-NIGHTS_READ:]:
+            with contextlib.suppress(OSError, ValueError, RecursionError, msgspec.DecodeError):
+                self._nights.append(msgspec.json.decode(file.read_bytes(), type=_Night))
+
+    def checks_in_order(self, suite: str, names: Iterable[str]) -> list[str]:
+        """Order a suite's basic checks: the one that has waited longest comes first."""
+        ran = [
+            [check.name for check in record.basic_checks if check.status not in ("not run", "skipped")]
+            for record in _records_of(suite, self._nights)
+        ]
+        return _longest_waiting_first(names, ran)
+
+    def missed_kinds(self, suite: str, names: Iterable[str], seed: int) -> list[str]:
+        """Return the kinds of run that the last night did not reach, in that order.
+
+        A repeated root seed must give the same runs, so only the nights before its first use count.
+        """
+        earlier = itertools.takewhile(lambda night: night.seed != seed, self._nights)
+        ran = [record.exercised.kinds for record in _records_of(suite, earlier)]
+        return [name for name in _longest_waiting_first(names, ran) if ran and name not in ran[-1]]
+
+
+def _records_of(suite: str, nights: Iterable[_Night]) -> list[_Suite]:
+    return [record for night in nights for record in night.suites if record.name == suite]
+
+
+def _longest_waiting_first(names: Iterable[str], ran_by_night: Sequence[Iterable[str]]) -> list[str]:
+    last_night = {name: number for number, ran in enumerate(ran_by_night) for name in ran}
+    return sorted(names, key=lambda name: last_night.get(name, -1))

@@ -1,0 +1,84 @@
+"""Finds the circumstances of each bug in a cluster's run. One that is not evident is left out."""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Iterator, Sequence
+
+from msgspec.structs import replace
+
+from splitbrain.checkers import Op
+from splitbrain.harness.clusters.real.log_patterns import MATCHES_MAX
+from splitbrain.harness.record.circumstance import Circumstance
+from splitbrain.harness.record.failure import Failure, is_same_failure
+from splitbrain.harness.record.node_events import NodeEvent, leaderships
+from splitbrain.harness.report.timeline.roles import STARTUP_S, NodeRoles, Role
+from splitbrain.harness.subjects.base import CRASH_SIGNATURE, Result
+from splitbrain.harness.verdict.checks import Check
+from splitbrain.harness.verdict.linearizable import ModelCheck
+from splitbrain.harness.verdict.signature import Signature
+
+PANIC_TO_EXIT_S = 5.0  # the longest time between a panic and the exit that it causes
+
+
+def with_circumstances(
+    result: Result,
+    checks: Sequence[Check],
+    failures: Sequence[Failure],
+    ops: Sequence[Op],
+    events: Sequence[NodeEvent],
+) -> Result:
+    """Add the circumstances of each signature. They cover the first violation of every key."""
+    symptoms = [
+        *failures,
+        *(symptom for check in checks if isinstance(check, ModelCheck) for symptom in check.symptoms),
+    ]
+    roles, calm_until_s = NodeRoles(ops, events), _calm_until_s(ops, events)
+    has_one_bug = len(result.by_bug()) == 1
+
+    def of_symptom(symptom: Failure) -> Iterator[Circumstance]:
+        if symptom.time_ns / 1e9 >= calm_until_s:
+            yield Circumstance.AFTER_FAULT
+        elif has_one_bug or not symptom.inside:  # all failures inside the nodes have the time of the first
+            yield Circumstance.NO_FAULT
+        yield from _role_of(symptom, roles)
+
+    def of_signature(signature: str) -> Iterator[Circumstance]:
+        if calm_until_s == math.inf:
+            yield Circumstance.NO_FAULT
+        if signature.startswith(CRASH_SIGNATURE) and _has_crash_without_panic(events):
+            yield Circumstance.WITHOUT_PANIC
+        for symptom in symptoms:
+            if is_same_failure((symptom.check, symptom.anomaly), Signature.parse(signature)[:2]):
+                yield from of_symptom(symptom)
+
+    return replace(
+        result, circumstances={text: tuple(sorted(set(of_signature(text)))) for text in result.signatures}
+    )
+
+
+def _role_of(symptom: Failure, roles: NodeRoles) -> Iterator[Circumstance]:
+    """Yield the role of the node that gave a wrong answer, which only the check of a model identifies."""
+    role = roles.of_failure(symptom) if symptom.check == "linearizable" else None
+    if role in (Role.LEADER, Role.OLD_LEADER):
+        yield Circumstance.LEADER
+    elif role is Role.OTHER and not roles.is_near_election(symptom.time_ns / 1e9):
+        yield Circumstance.FOLLOWER
+
+
+def _calm_until_s(ops: Sequence[Op], events: Sequence[NodeEvent]) -> float:
+    """Return the time of the first fault or election. A busy machine can cause an election, too."""
+    faults_s = (
+        op.time_ns / 1e9 for op in ops if not isinstance(op.process, int) and op.f.startswith("start-")
+    )
+    elections_s = (period.start_s for period in leaderships(events)[1:] if period.start_s > STARTUP_S)
+    return min(next(faults_s, math.inf), next(elections_s, math.inf))
+
+
+def _has_crash_without_panic(events: Sequence[NodeEvent]) -> bool:
+    panics = [event for event in events if event.event == "panic"]
+    for crash in (event for event in events if event.event == "exited" and not event.fields.get("excuse")):
+        delays_s = [abs(crash.at_s - panic.at_s) for panic in panics if panic.node == crash.node]
+        if len(delays_s) < MATCHES_MAX and min(delays_s, default=math.inf) > PANIC_TO_EXIT_S:
+            return True
+    return False
