@@ -16,7 +16,7 @@ from splitbrain.harness.commands.console import Console
 from splitbrain.harness.commands.nightly import locked
 from splitbrain.harness.config.paths import from_here
 from splitbrain.harness.errors import EXIT_CODES, EXIT_INTERNAL, ConfigError
-from splitbrain.harness.nightly import night, reports, settings
+from splitbrain.harness.nightly import night, relocation, reports, settings
 from splitbrain.harness.nightly.findings import FAILING, Night
 from splitbrain.harness.record.files import REPORT, command
 from splitbrain.harness.reproduce import corpus
@@ -37,13 +37,12 @@ def main(args: argparse.Namespace) -> int:
     """Exit with 0 if all these failures are fixed, with 1 if one still fails, and otherwise with 2."""
     jobs, console = pool.job_count(args.jobs), Console(stderr=args.json)
     config = settings.read(args.config or settings.default_file(), budget=args.budget)
+    relocation.require_failures_in_place(config)
     selected = _select(args.folders, config)
-    suites = tuple(
-        suite for suite in config.suites if suite.name in {saved.failure.suite for saved in selected}
-    )
+    suites = tuple(suite for suite in config.suites if suite in selected.values())
     with locked(config.artifacts):
         config = replace(config, suites=suites)
-        result = night.confirm(config, {saved.name for saved in selected}, jobs, console.print_plain)
+        result = night.confirm(config, {folder.name for folder in selected}, jobs, console.print_plain)
     lines = []
     for finding in result.findings:
         lines += [f"{finding.name}: {finding.status}", *(f"  {line}" for line in finding.coverage)]
@@ -70,23 +69,28 @@ def _next_step(result: Night, config: settings.Settings) -> str:
     return f"commit {from_here(config.failures)}, so that the next nightly run has this result"
 
 
-def _select(folders: Sequence[Path], config: settings.Settings) -> list[corpus.Saved]:
-    suites, failures = {suite.name for suite in config.suites}, from_here(config.failures)
-    entries = list(corpus.read_all(config.failures))
-    if not entries:
+def _select(folders: Sequence[Path], config: settings.Settings) -> dict[Path, settings.Suite]:
+    """Return the saved failures to confirm, each with its suite."""
+    directories, failures = corpus.directories(config.failures), from_here(config.failures)
+    if not directories:
         raise ConfigError(
             f"{failures} has no saved failure; fetch them with git, or `splitbrain failures restore`"
         )
-    # The recheck reports the entries that cannot be read.
-    own = [saved for saved in entries if not isinstance(saved, str) and saved.failure.suite in suites]
-    by_folder = {saved.directory.resolve(): saved for saved in own}
+    # The recheck reports those that cannot be read.
+    own = {
+        folder.resolve(): suite for folder in directories if (suite := relocation.suite_in(config, folder))
+    }
     for folder in folders:
-        if folder.resolve() not in by_folder:
-            if folder.is_dir() and folder.resolve().parent == config.failures:
-                corpus.read(folder)  # raises the reason, if it is damaged
-            raise ConfigError(
-                f"{folder} is no saved failure of these suites; give a folder in {failures}, or another --config"
-            )
-    return [by_folder[folder.resolve()] for folder in folders] or [
-        saved for saved in own if saved.failure.state == "open"
+        if folder.resolve() in own:
+            continue
+        if folder.is_dir() and folder.resolve().parent == config.failures:
+            name = corpus.read_record(folder).suite  # raises the reason, if it is damaged
+            if name not in config.other_suites:
+                raise ConfigError(relocation.missing_suite(folder, name))
+        raise ConfigError(
+            f"{folder} is no saved failure of these suites; give a folder in {failures}, or another --config"
+        )
+    wanted = [*map(Path.resolve, folders)] or [
+        folder for folder in own if corpus.read_record(folder).state == "open"
     ]
+    return {folder: own[folder] for folder in wanted}

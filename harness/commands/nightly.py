@@ -18,7 +18,7 @@ from splitbrain.harness.campaign import pool
 from splitbrain.harness.commands.console import Console
 from splitbrain.harness.config.seeds import MAX_SEED, fresh_seed
 from splitbrain.harness.errors import EXIT_CODES, EXIT_INTERNAL, ConfigError, SetupError, SplitbrainError
-from splitbrain.harness.nightly import night, reports, settings
+from splitbrain.harness.nightly import night, relocation, reports, settings
 from splitbrain.harness.nightly.findings import Night
 from splitbrain.harness.nightly.settings import Settings
 from splitbrain.harness.record.files import try_lock
@@ -61,6 +61,7 @@ def main(args: argparse.Namespace) -> int:
     jobs = pool.job_count(args.jobs)
     file = args.settings or settings.default_file()
     nightly_settings = settings.read(file, budget=args.budget, only=args.suite, shard=args.shard)
+    relocation.require_failures_in_place(nightly_settings)
     with locked(nightly_settings.artifacts):
         reports.prepare(nightly_settings.artifacts)
         return _run_and_report(args, nightly_settings, jobs)

@@ -12,6 +12,7 @@ import json
 import shutil
 import sys
 from collections.abc import Callable, Iterator
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -27,7 +28,14 @@ from splitbrain.harness.config.credentials import masking
 from splitbrain.harness.config.paths import from_here
 from splitbrain.harness.config.table import SETTINGS
 from splitbrain.harness.config.validation import mistakes
-from splitbrain.harness.errors import EXIT_CODES, EXIT_INTERNAL, JSON_VALID, ConfigError, SetupError
+from splitbrain.harness.errors import (
+    EXIT_CODES,
+    EXIT_INTERNAL,
+    JSON_VALID,
+    ConfigError,
+    SetupError,
+    SplitbrainError,
+)
 from splitbrain.harness.plan import Plan
 from splitbrain.harness.record import files, moments, version
 from splitbrain.harness.reproduce.original import Original
@@ -83,14 +91,7 @@ def main(args: argparse.Namespace) -> int:
     """Replay and compare; the exit code is the verdict's, or 255 for nondeterminism within one version."""
     source: Path = unpack.stored(args.run_dir)  # the path itself, or its compressed version
     _check_arguments(source, args)
-    replays, notes = forms_of(
-        source,
-        args.tries,
-        args.cluster,
-        None if args.until is None else moments.time_of(args.until, source),
-        debugged_node=args.debug,
-        **flags.options_of(args, ["system_options", "image"]),
-    )
+    replays, notes = _forms_of(source, args)
     console = Console(stderr=args.json)
     results = []
     for replay in replays:
@@ -114,6 +115,28 @@ def main(args: argparse.Namespace) -> int:
         forms = [{name: values[name] for name in fields} for _, values in results]
         sys.stdout.write(json.dumps(summary | {"forms": forms}) + "\n")
     return code
+
+
+def _forms_of(source: Path, args: argparse.Namespace) -> tuple[list[Replay], list[str]]:
+    """Prepare the replays. A saved failure that cannot run with its own files takes those of its suite."""
+    prepare = partial(
+        forms_of,
+        source,
+        args.tries,
+        args.cluster,
+        None if args.until is None else moments.time_of(args.until, source),
+        debugged_node=args.debug,
+        **flags.options_of(args, ["system_options", "image"]),
+    )
+    try:
+        return prepare()
+    except SplitbrainError:
+        from splitbrain.harness.nightly import relocation  # noqa: PLC0415 - rarely needed
+
+        if not (source / files.FAILURE).exists() or (suite := relocation.find_suite(source)) is None:
+            raise
+    replays, notes = prepare(saved=relocation.read_in_suite(source, suite))
+    return replays, [*notes, f"its saved files are gone, so those of the suite {suite.name} were used"]
 
 
 def _replay(

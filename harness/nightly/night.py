@@ -34,8 +34,8 @@ from msgspec.structs import replace
 import splitbrain
 from splitbrain.checkers.verdict.words import counted
 from splitbrain.harness.config import Resolved
-from splitbrain.harness.errors import RefusedCall, SplitbrainError
-from splitbrain.harness.nightly import schedule, suite_trials, tested_code
+from splitbrain.harness.errors import ConfigError, RefusedCall, SplitbrainError
+from splitbrain.harness.nightly import relocation, schedule, suite_trials, tested_code
 from splitbrain.harness.nightly.backlog import Backlog
 from splitbrain.harness.nightly.context import Log, NightContext, Save, exact_suite
 from splitbrain.harness.nightly.examination import Examiner, story_of
@@ -183,29 +183,27 @@ class _NightRunner:
 
     def _load_corpus(self) -> list[Recheck]:
         """Read the saved failures of the selected suites; return those that this shard (parallel CI job) rechecks."""
-        shard_rechecks = []
-        for saved in corpus.read_all(self._settings.failures):
-            if isinstance(saved, str):  # the error message for an entry that cannot be read
-                self._night.add_problem(saved)
-            elif (suite := self._suites.get(saved.failure.suite)) is not None:
-                failure = saved.failure
-                finding = Finding(
-                    suite.name,
-                    saved.name,
-                    failure.signature,
-                    "unclear",
-                    failure.since,
-                    saved=saved._replace(confirmation=self._context.confirmation),
-                )
-                recheck = self._track(finding)
-                if suite.rechecks(saved.name):
-                    shard_rechecks.append(recheck)
-                    self._night.findings.append(finding)
-            elif saved.failure.suite not in self._settings.other_suites:
-                self._night.add_problem(
-                    f"failure {saved.name}: there is no suite {saved.failure.suite!r}; add it, or remove the folder"
-                )
-        return shard_rechecks
+        for directory in corpus.directories(self._settings.failures):
+            try:
+                self._load(directory)
+            except ConfigError as error:
+                self._night.add_problem(str(error))
+        return [recheck for recheck in self._rechecks if recheck.finding in self._night.findings]
+
+    def _load(self, directory: Path) -> None:
+        failure = corpus.read_record(directory)
+        if (suite := self._settings.suite_named(failure.suite)) is not None:
+            saved = relocation.read_in_suite(directory, suite)._replace(
+                confirmation=self._context.confirmation
+            )
+            finding = Finding(
+                suite.name, saved.name, failure.signature, "unclear", failure.since, saved=saved
+            )
+            self._track(finding).update_record(suite=suite.name)
+            if suite.rechecks(saved.name):
+                self._night.findings.append(finding)
+        elif failure.suite not in self._settings.other_suites:
+            self._night.add_problem(relocation.missing_suite(directory, failure.suite))
 
     def _track(self, finding: Finding) -> Recheck:
         """Adapt a saved failure's plans to its suite's current settings, and register a `Recheck` for it."""

@@ -13,6 +13,7 @@ artifacts_size = "100MB"     # the size limit of that folder; one run of each fa
 
 [suites.registers]           # any setting of `splitbrain run --config`, and:
 share = 2                    # the suite's weight when the time is divided among the suites
+renamed_from = "kv"          # its earlier name or names, whose saved failures it keeps
 workload = "register"
 faults = ["partition", "kill"]
 
@@ -56,6 +57,7 @@ from splitbrain.harness.verdict.signature import Signature
 DEFAULT_FILE = Path("splitbrain.toml")
 _FILES_MAX = 100  # TOML files of one folder that are searched for suites
 BUDGET = "10m"
+FAILURES = "failures"
 ARTIFACTS_SIZE = "100MB"  # the default limit on artifacts of a self-hosted GitLab
 TIME_LIMIT_S = 20.0  # of one run, unless the suite sets another
 SUITE_NAME_CHARS_MAX = 60
@@ -70,6 +72,7 @@ class Suite(msgspec.Struct, frozen=True):
         config: the settings of its runs.
         explicit: the names of the settings in the file; each seed draws the others (`harness.plan.search`).
         part, parts: `parts` shards run this suite, and this shard is number `part` of them, counted from 0.
+        former_names: from `renamed_from`.
     """
 
     name: str
@@ -78,6 +81,7 @@ class Suite(msgspec.Struct, frozen=True):
     explicit: tuple[str, ...] = ()
     part: int = 0
     parts: int = 1
+    former_names: tuple[str, ...] = ()
 
     @property
     def is_simulated(self) -> bool:
@@ -146,6 +150,11 @@ class Settings(msgspec.Struct, frozen=True):
     other_suites: frozenset[str] = frozenset()
     accepted: dict[str, str] = {}
 
+    def suite_named(self, name: str) -> Suite | None:
+        """Return this job's suite that has, or else had, the name in a saved failure."""
+        named = [suite for suite in self.suites if suite.name == name]
+        return next(iter(named or [suite for suite in self.suites if name in suite.former_names]), None)
+
     def entry_for(self, signature: str, *, of_any_system: bool = False) -> str | None:
         """Return the key of `[accept]` that is this signature, or its name in an earlier release."""
         if signature in self.accepted:
@@ -165,7 +174,7 @@ class _File(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     suites: dict[str, dict[str, Any]]
     budget: str | int | float = BUDGET
     runs: int | None = None
-    failures: str = "failures"
+    failures: str = FAILURES
     artifacts: str = "nightly"
     artifacts_size: str | int = ARTIFACTS_SIZE
     accept: dict[str, str] = {}
@@ -194,7 +203,7 @@ def _suites_by_file(folder: Path) -> dict[Path, list[str]]:
             if isinstance(suites, dict) and suites:
                 names_by_file[file] = list(suites)
                 # If the versions are invalid, the names of the tables remain.
-                names_by_file[file] += _expand_versions(file, suites)
+                names_by_file[file] += _all_names(file, _expand_versions(file, suites))
     return names_by_file
 
 
@@ -259,7 +268,7 @@ def read(
         artifacts_size=bytes_of(str(parsed.artifacts_size), f"{file}: artifacts_size"),
         runs_max=parsed.runs,
         folder=folder,
-        other_suites=frozenset(suites).union(*_suites_by_file(folder).values()),
+        other_suites=frozenset(_all_names(file, suites)).union(*_suites_by_file(folder).values()),
         accepted=parsed.accept,
     )
 
@@ -306,6 +315,22 @@ def _expand_versions(file: Path, tables: Mapping[str, Any]) -> dict[str, tuple[s
     return suites
 
 
+def _former_names(file: Path, name: str, table: str, given: Mapping[str, Any]) -> tuple[str, ...]:
+    """Read `renamed_from`, which names earlier suites, or earlier tables with the same versions."""
+    value = given.get("renamed_from", [])
+    names = value if isinstance(value, list) else [value]
+    if not all(isinstance(former, str) for former in names):
+        raise ConfigError(
+            f"{file}: suite {name!r}: renamed_from is {value!r}; give a suite's earlier name, or a list of names"
+            f"{line_of(file, 'renamed_from', table)}"
+        )
+    return (*names, *(former + name.removeprefix(table) for former in names))
+
+
+def _all_names(file: Path, suites: Mapping[str, tuple[str, Mapping[str, Any]]]) -> list[str]:
+    return [*suites, *(former for name in suites for former in _former_names(file, name, *suites[name]))]
+
+
 def _parts_of(suites: Sequence[str], shard: str | None) -> dict[str, tuple[int, int]]:
     """Return the suites of a shard, each with `Suite.part` and `Suite.parts`.
 
@@ -343,7 +368,9 @@ def _suite(
     if "store" in given:
         raise ConfigError(f"{where}: nightly runs are stored in the artifacts folder; remove store")
     options = {**given, "store": str(paths.from_here(artifacts / "runs"))}
-    options.pop("share", None)
+    former_names = _former_names(file, name, table, given)
+    for key in ("share", "renamed_from"):
+        options.pop(key, None)
     if "seed" in options:
         raise ConfigError(
             f"{where}: a nightly run draws new seeds; remove seed, and use --seed to repeat a run"
@@ -362,7 +389,7 @@ def _suite(
         with contextlib.suppress(SetupError):
             sample = prepare(Resolved(config, explicit), "campaign", times="ignored", log=lambda _note: None)
             subject_of(config).validate(sample.plan(0))
-        return Suite(name, float(share), config, explicit)
+        return Suite(name, float(share), config, explicit, former_names=former_names)
     except ConfigError as error:
         line = line_of(file, error.setting, table) if error.setting else ""
         raise ConfigError(f"{where}: {error}{line}") from None

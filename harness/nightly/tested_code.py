@@ -37,14 +37,18 @@ def digest(settings: Settings, suite: Suite, plan: Plan) -> str:
     return hashlib.sha256(repr(parts).encode(errors="replace")).hexdigest()[:16]
 
 
-def _project_files(folder: Path) -> list[Path]:
-    """Return the files that git tracks; without any, the Python files near the settings."""
+def tracked_files(folder: Path) -> list[Path]:
+    """Return the files of the git checkout that contains a folder; none outside a checkout."""
     with contextlib.suppress(OSError, subprocess.SubprocessError):
         command = ["git", "ls-files", "-z", ":/"]
         names = subprocess.run(  # noqa: S603
             command, cwd=folder, capture_output=True, check=True, timeout=version.GIT_TIMEOUT_S
         ).stdout.split(b"\0")[:-1]
-        if names:
-            return [Path(os.path.normpath(folder / os.fsdecode(name))) for name in names]
+        return [Path(os.path.normpath(folder / os.fsdecode(name))) for name in names]
+    return []
+
+
+def _project_files(folder: Path) -> list[Path]:
+    """Return the files that git tracks; without any, the Python files near the settings."""
     near = (file for depth in range(4) for file in folder.glob(f"{'[!.]*/' * depth}*.py"))
-    return list(itertools.islice(near, UNTRACKED_FILES_MAX))
+    return tracked_files(folder) or list(itertools.islice(near, UNTRACKED_FILES_MAX))

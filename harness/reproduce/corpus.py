@@ -40,6 +40,7 @@ from splitbrain.harness.config.table import SETTINGS
 from splitbrain.harness.errors import ConfigError, SetupError
 from splitbrain.harness.plan import Plan
 from splitbrain.harness.plan.documents import PLAN_BYTES_MAX, read_json
+from splitbrain.harness.plan.model import read_adapted
 from splitbrain.harness.record import legacy, links
 from splitbrain.harness.record.circumstance import Circumstance
 from splitbrain.harness.record.failure import is_same_failure
@@ -307,8 +308,8 @@ class Saved(NamedTuple):
         return self._replace(failure=replace(self.failure, forms=states, needs_shrinking=needs_shrinking))
 
 
-def read(directory: Path) -> Saved:
-    """Read one saved failure.
+def read(directory: Path, adapt: Callable[[Plan], Plan] = lambda plan: plan) -> Saved:
+    """Read one saved failure. `adapt` changes each plan before the code that it names is imported.
 
     Raises:
         ConfigError: a file is missing or damaged.
@@ -317,9 +318,12 @@ def read(directory: Path) -> Saved:
     files = {name: directory / file for name, file in _PLAN_FILES.items()}
     if recurrence := max(directory.glob(f"{CONFIRMATION}*{_PLAN_SUFFIX}"), default=None):
         files[FormName.RECURRENCE] = recurrence
-    best = _read_plan(files.pop(FormName.BEST))
+    best = _read_plan(files.pop(FormName.BEST), adapt)
     return Saved(
-        directory, failure, best, {name: _read_plan(file) for name, file in files.items() if file.exists()}
+        directory,
+        failure,
+        best,
+        {name: _read_plan(file, adapt) for name, file in files.items() if file.exists()},
     )
 
 
@@ -333,9 +337,9 @@ def read_record(directory: Path) -> FailureRecord:
     return failure.reopened() if (directory / STILL_FAILS).exists() else failure
 
 
-def _read_plan(file: Path) -> Plan:
+def _read_plan(file: Path, adapt: Callable[[Plan], Plan]) -> Plan:
     try:
-        return plans.read(file, allow_code=True)
+        return read_adapted(file, adapt, allow_code=True)
     except ConfigError:
         _reject_conflict(file)
         raise
@@ -376,13 +380,9 @@ def _read_record_file(file: Path) -> FailureRecord:
     )  # version 1 called it fixed without a trial
 
 
-def read_all(folder: Path) -> Iterator[Saved | str]:
-    """Yield the saved failures by name, and an error message for each that cannot be read."""
-    for directory in sorted(filter(_is_failure_folder, folder.glob("*"))):
-        try:
-            yield read(directory)
-        except ConfigError as error:
-            yield str(error)
+def directories(folder: Path) -> list[Path]:
+    """Return the folders of the saved failures, by name."""
+    return sorted(filter(_is_failure_folder, folder.glob("*")))
 
 
 def _is_failure_folder(directory: Path) -> bool:

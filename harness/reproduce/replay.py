@@ -272,13 +272,19 @@ class Replay:
 
 
 def forms_of(
-    source: Path, tries: int | None, cluster: str | None, until_s: float | None, **options: Any
+    source: Path,
+    tries: int | None,
+    cluster: str | None,
+    until_s: float | None,
+    saved: Saved | None = None,
+    **options: Any,
 ) -> tuple[list[Replay], list[str]]:
     """Return the replays of a source, its exact form first, and a note for a form that cannot run here.
 
     The arguments are those of `Replay`. `tries`, `cluster` and `until_s` each select one form.
     """
-    saved = corpus.read(source) if (source / files.EXACT).exists() else None
+    if saved is None and (source / files.EXACT).exists():
+        saved = corpus.read(source)
     replay = partial(Replay, source, tries, cluster, until_s, saved=saved, **options)
     if saved is None or (exact := saved.plan_of(FormName.EXACT)) is None:
         return [replay()], []

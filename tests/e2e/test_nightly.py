@@ -236,7 +236,7 @@ def test_an_interrupted_night_keeps_what_it_found(tmp_path):
     done = nights.run(wanted, 2, 1, lambda _line: None, save)
     assert (done.interrupted, done.valid, seen) == (True, "invalid", [1])
     assert "valid order" in reports.markdown(done), "why, though there was no time for a story"
-    (saved,) = corpus.read_all(wanted.failures)
+    (saved,) = map(corpus.read, corpus.directories(wanted.failures))
     assert (
         run_task(Task(Prepared(saved.plan.config), saved.plan.seed, keep=False, plan=saved.plan)).valid
         == "invalid"

@@ -258,7 +258,7 @@ def test_the_recorded_histories_sites_and_accepted_failure_of_3b43b6ff_open_whol
     sites.load(file)
     sites.save(place / "again.json")
     assert json.loads((place / "again.json").read_text()) == json.loads(file.read_text())
-    (saved,) = corpus.read_all(place / "failures")
+    (saved,) = map(corpus.read, corpus.directories(place / "failures"))
     assert nightly_settings.read(place / "splitbrain.toml").entry_for(saved.failure.signature)
 
 

@@ -342,3 +342,22 @@ def test_a_replay_on_real_nodes_injects_every_fault_in_order_or_is_unknown(cli, 
     Path("crowded.json").write_text(json.dumps(plan | {"is_recording": False}))
     assert cli("replay", "crowded.json").returncode == 2
     assert "could not inject" in Path("store/latest/report.txt").read_text()
+
+
+@pytest.mark.integration
+@pytest.mark.usefixtures("short_measurement")
+def test_a_saved_failure_follows_its_code_its_suite_and_its_settings(cli, night):
+    _, (found,) = night(runs=30)
+    Path("tests").mkdir()
+    Path("cases.py").rename("tests/moved.py").write_text(SCENARIO.replace("def rare", "def seldom"))
+    suite = 'runs = 1\n[suites.seldom]\nscenario = "tests/moved.py:seldom"\n'
+    edit = 'renamed_from = "rare"'
+    commands = (["replay", found["directory"]], ["confirm", found["directory"]], ["nightly", "--seed", 1])
+    Path("splitbrain.toml").write_text(suite.replace(":seldom", ":healthy"))
+    for done in (cli(*command) for command in commands):
+        assert (done.returncode in (2, 254), edit in done.stdout + done.stderr) == (True, True), done
+    Path("splitbrain.toml").write_text(suite + edit)
+    assert [cli(*command).returncode for command in commands] == [1, 1, 1]
+    assert [*map(str, Path("failures").iterdir())] == [found["directory"]]
+    Path("splitbrain.toml").rename("tests/splitbrain.toml").write_text(suite)
+    assert "move it to tests/failures" in cli("nightly", "tests/splitbrain.toml").stderr

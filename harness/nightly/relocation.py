@@ -1,0 +1,94 @@
+"""Connects saved failures with their suites after the files of a project were moved or renamed."""
+
+from __future__ import annotations
+
+import contextlib
+import itertools
+from collections.abc import Iterator
+from pathlib import Path
+
+from msgspec.structs import replace
+
+from splitbrain.harness.config import paths, read_toml
+from splitbrain.harness.errors import ConfigError
+from splitbrain.harness.nightly import settings
+from splitbrain.harness.nightly.settings import Settings, Suite
+from splitbrain.harness.nightly.tested_code import tracked_files
+from splitbrain.harness.plan import Plan
+from splitbrain.harness.record.files import FAILURE
+from splitbrain.harness.reproduce import corpus
+from splitbrain.harness.reproduce.corpus import Saved
+
+FILES_MAX = 1_000  # of one name pattern that are examined
+
+
+def read_in_suite(directory: Path, suite: Suite) -> Saved:
+    """Read a saved failure with the files that its suite names today; the saved ones may be gone."""
+
+    def with_current_files(plan: Plan) -> Plan:
+        config = paths.with_files_of(plan.config, suite.config)
+        if plan.config.cluster != suite.config.cluster:  # an exact form has its own image
+            config = replace(config, image=plan.config.image)
+        return replace(plan, config=config)
+
+    return corpus.read(directory, with_current_files)
+
+
+def find_suite(directory: Path) -> Suite | None:
+    """Return the suite of a saved failure, from the settings that keep their failures in its parent.
+
+    Raises:
+        ConfigError: there are such settings, but they lack the suite or are invalid.
+    """
+    folder, name = directory.resolve().parent, corpus.read_record(directory).suite
+    files = list(_settings_files(folder))
+    for file in files:
+        if suite := settings.read(file).suite_named(name):
+            return suite
+    if files:
+        raise ConfigError(missing_suite(directory, name))
+    return None
+
+
+def missing_suite(directory: Path, name: str) -> str:
+    return (
+        f"failure {directory.name}: there is no suite {name!r}; if it has a new name, add "
+        f'renamed_from = "{name}" to it, or else remove the folder'
+    )
+
+
+def require_failures_in_place(config: Settings) -> None:
+    """Raise `ConfigError` if the settings have moved away from their saved failures, which would then be forgotten."""
+    if config.failures.exists():
+        return
+    for file in _project_files(config.folder, f"{config.failures.name}/*/{FAILURE}"):
+        folder = file.parents[1]
+        if suite_in(config, file.parent) and not any(_settings_files(folder)):
+            raise ConfigError(
+                f"{paths.from_here(folder)} has saved failures of these suites, but no settings use it; move it to "
+                f"{paths.from_here(config.failures)}, or remove it"
+            )
+
+
+def suite_in(config: Settings, directory: Path) -> Suite | None:
+    """Return the suite of a saved failure; None if these settings lack it, or its record cannot be read."""
+    with contextlib.suppress(ConfigError):
+        return config.suite_named(corpus.read_record(directory).suite)
+    return None
+
+
+def _settings_files(failures: Path) -> Iterator[Path]:
+    """Yield the project's TOML files whose saved failures are in this folder."""
+    for file in _project_files(failures.parent, "*.toml"):
+        with contextlib.suppress(ConfigError, OSError, ValueError):  # the file may belong to another tool
+            table = read_toml(file)
+            folder = file.parent / str(table.get("failures", settings.FAILURES))
+            if table.keys() & {"suites", "system"} and folder.resolve() == failures:
+                yield file
+
+
+def _project_files(folder: Path, pattern: str) -> list[Path]:
+    """Return the matching files of this folder, of the current one, and of the checkout."""
+    tracked = (file for file in tracked_files(folder) if file.match(pattern))
+    files = itertools.chain(sorted(folder.glob(pattern)), sorted(Path.cwd().glob(pattern)), tracked)
+    return list(dict.fromkeys(itertools.islice(files, FILES_MAX)))

@@ -1,0 +1,364 @@
+"""Weeks of nights with a fake runner: bugs appear, are accepted, fixed and return, and files move."""
+
+import json
+import shutil
+import tempfile
+from pathlib import Path
+from types import SimpleNamespace
+from xml.etree import ElementTree as ET
+
+import hypothesis
+import pytest
+from hypothesis import strategies as st
+from hypothesis.stateful import RuleBasedStateMachine, initialize, invariant, rule, run_state_machine_as_test
+from msgspec.structs import replace
+
+from splitbrain.harness.nightly import (
+    context,
+    examination,
+    night,
+    recheck,
+    reports,
+    schedule,
+    settings,
+    suite_trials,
+    tested_code,
+)
+from splitbrain.harness.record.circumstance import Circumstance
+from splitbrain.harness.reproduce import corpus
+from splitbrain.harness.reproduce.evidence import Evidence
+from splitbrain.harness.subjects.base import Reduction, result_of
+from splitbrain.harness.subjects.cluster import ClusterSubject
+from splitbrain.harness.verdict.checks import Check, anomaly_details
+from splitbrain.harness.verdict.signature import Signature
+
+pytestmark = pytest.mark.usefixtures("host_tracer")
+
+ADAPTER = """
+import splitbrain
+
+class {}(splitbrain.System):
+    port, failover_s, restart_s = 7000, 0.2, 0.2
+    def start(self, node): return ["true"]
+    def leads(self, node): ...
+    def connect(self, node, timeout_s): ...
+    def read(self, db, key): ...
+    def write(self, db, key, value): ...
+"""
+#: Each bug's check, anomaly and role.
+BUGS = {
+    "panic": ("logs", "panic", None),
+    "other-panic": ("logs", "other panic", None),
+    "leader-read": ("linearizable", "stale read", Circumstance.LEADER),
+    "any-read": ("linearizable", "stale read", Circumstance.FOLLOWER),
+}
+
+
+class Project:
+    """A project whose runs are computed from its `bugs`. Each run takes a second of a fake clock."""
+
+    def __init__(self, folder, patch):
+        self.folder, self.bugs, self.accepted = folder, set(), {}
+        self.moves, self.nights, self.now_s = 0, 0, 0.0
+        self.cluster, self.has_basic_checks = "virtual", False
+        self.other_checks, self.shows = [], lambda _bug, _task: True
+        patch.setattr(context, "run_tasks", lambda tasks, *_, **__: (self._run(task) for task in tasks))
+        patch.setattr(ClusterSubject, "shrink", self._shrink)
+        patch.setattr(ClusterSubject, "validate", lambda *_: None)
+        patch.setattr(Evidence, "needed", lambda *_, **__: 2)
+        patch.setattr(suite_trials, "kinds_of", lambda _: [])
+        patch.setattr(tested_code, "digest", lambda *_: repr(sorted(self.bugs)))
+        patch.setattr(night, "checkout_commit", lambda _: None)
+        patch.setitem(recheck.MEASURED_TIMES, False, 1)
+        for module in (context, examination, night, schedule):
+            patch.setattr(module, "time", SimpleNamespace(monotonic=lambda: self.now_s))
+
+    def _spend(self, seconds):
+        self.steps += 1
+        if self.steps == self.cancelled_at:
+            raise KeyboardInterrupt
+        self.now_s += seconds
+
+    def _run(self, task):
+        self._spend(1)
+        self.tasks.append(task)
+        bugs = sorted(bug for bug in self.bugs if self.shows(bug, task))
+        self.shown.update(bugs)
+        checks = [Check("harness", "valid"), *self.other_checks]
+        for name in ("linearizable", "logs"):
+            anomalies = [BUGS[bug][1] for bug in bugs if BUGS[bug][0] == name]
+            checks.append(Check(name, "invalid" if anomalies else "valid", (), anomaly_details(anomalies)))
+        result = result_of(task.seed, checks, task.config.system)
+        roles = (Circumstance.AFTER_FAULT, *filter(None, (BUGS[bug][2] for bug in bugs)))
+        circumstances = {text: roles for text in result.signatures if text.startswith("linearizable")}
+        return replace(result, faults=1, effects={"kill": ""}, circumstances=circumstances).labelled(task)
+
+    def _shrink(self, plan, seconds, _stored):
+        self._spend(seconds)
+        search = SimpleNamespace(cases=[plan], is_complete=True, is_interrupted=False)
+        return Reduction(replace(plan, ops=plan.ops[:1]), "a timeline", search)
+
+    def _start(self, cancelled_at=None, **options):
+        """Write the files, in which the adapter, its class and the suite have a new name after each move."""
+        self.shown, self.tasks, self.steps, self.cancelled_at = set(), [], 0, cancelled_at
+        for file in self.folder.glob("*.py"):
+            file.unlink()
+        (self.folder / f"db{self.moves}.py").write_text(ADAPTER.format(f"Db{self.moves}"))
+        lines = [
+            "runs = 1",
+            f"[suites.s{self.moves}]",
+            f"renamed_from = {[f's{number}' for number in range(self.moves)]}",
+            f"system = 'db{self.moves}.py:Db{self.moves}'",
+            f"cluster = '{self.cluster}'",
+            "nodes = 3\nrate_hz = 1\ntime_limit_s = 6",
+            "" if self.has_basic_checks else "basic_checks = false\nfaults = ['kill']",
+            "[accept]",
+            *(f"{json.dumps(key)} = '{reason}'" for key, reason in self.accepted.items()),
+        ]
+        (self.folder / "splitbrain.toml").write_text("\n".join(lines))
+        return settings.read(self.folder / "splitbrain.toml", **options)
+
+    def night(self, **options):
+        self.nights += 1
+        config = self._start(**options)
+        result = night.run(config, 1000 + self.nights, 1, lambda _line: None)
+        assert result.problems == []
+        reports.write(result, config.artifacts)
+        return result
+
+    def confirm(self):
+        return night.confirm(self._start(), self.records(), 1, lambda _line: None)
+
+    def records(self):
+        return {
+            folder.name: corpus.read_record(folder) for folder in corpus.directories(self.folder / "failures")
+        }
+
+    def accept_all(self):
+        self.accepted = dict.fromkeys(self.records(), f"known since night {self.nights}")
+
+
+@pytest.fixture
+def project(tmp_path, monkeypatch):
+    return Project(tmp_path, monkeypatch)
+
+
+def bugs_of(record):
+    """Return the bugs that a user accepts with a saved failure. If any node serves stale reads, so do leaders."""
+    anomaly = Signature.parse(record.signature).anomaly
+    bugs = {bug for bug in BUGS if BUGS[bug][1] == anomaly}
+    return bugs if Circumstance.FOLLOWER in record.circumstances else bugs - {"any-read"}
+
+
+class Team(RuleBasedStateMachine):
+    def __init__(self, folder):
+        super().__init__()
+        self.patch = pytest.MonkeyPatch()
+        self.project = Project(Path(tempfile.mkdtemp(dir=folder)), self.patch)
+        self.saved = set()
+        self.tolerated = {}  # by folder: the bugs that the user has accepted with it, until it is fixed
+
+    def teardown(self):
+        self.patch.undo()
+
+    @initialize(bug=st.sampled_from(sorted(BUGS)))
+    def first_failure(self, bug):
+        self.edit_and_run_a_night({bug}, None, is_rare=False)
+        self.accept()
+
+    @rule(
+        changed=st.sets(st.sampled_from(sorted(BUGS)), max_size=2),
+        cancelled_at=st.none() | st.integers(1, 12),
+        is_rare=st.booleans(),
+    )
+    def edit_and_run_a_night(self, changed, cancelled_at, is_rare):
+        """Add or fix bugs. A rare one shows only in the runs of saved plans."""
+        project = self.project
+        project.bugs ^= changed
+        project.shows = lambda bug, task: task.plan is not None or not (is_rare and bug in changed)
+        is_settled = project.records().keys() == self.tolerated.keys()
+        result = project.night(cancelled_at=cancelled_at)
+        if project.shown - set().union(*self.tolerated.values()) or result.interrupted:
+            assert result.valid != "valid"
+        elif is_settled and not changed and "leader-read" not in project.bugs:
+            assert result.valid == "valid"
+
+    @rule()
+    def accept(self):
+        for name, record in self.project.records().items():
+            if record.state == "open" and name not in self.tolerated:
+                self.project.accepted[name] = self.project.accepted.get(name, "known") + " again"
+                self.tolerated[name] = bugs_of(record)
+
+    @rule()
+    def confirm(self):
+        assert self.project.confirm().problems == []
+
+    @rule()
+    def move(self):
+        self.project.moves += 1
+
+    @invariant()
+    def no_saved_failure_is_lost(self):
+        records = self.project.records()
+        assert self.saved <= records.keys()
+        self.saved = set(records)
+        self.tolerated = {
+            name: bugs for name, bugs in self.tolerated.items() if records[name].state == "open"
+        }
+
+
+@pytest.mark.parametrize(
+    "examples", [pytest.param(12, marks=pytest.mark.integration), pytest.param(200, marks=pytest.mark.long)]
+)
+def test_no_night_is_green_after_a_bug_that_is_not_accepted(tmp_path, examples):
+    options = hypothesis.settings(
+        max_examples=examples,
+        stateful_step_count=12,
+        derandomize=True,
+        deadline=None,
+        suppress_health_check=list(hypothesis.HealthCheck),
+    )
+    run_state_machine_as_test(lambda: Team(tmp_path), settings=options)
+
+
+@pytest.mark.integration
+@pytest.mark.parametrize(
+    ("cluster", "moved"), [("virtual", {"real": "reproduced"}), ("local", {"exact": "shrunk"})]
+)
+def test_interrupted_nights_reach_the_state_of_one_whole_night(project, cluster, moved):
+    def state():
+        (saved,) = map(corpus.read, corpus.directories(project.folder / "failures"))
+        forms = {form.name: (form.state, form.story) for form in saved.forms}
+        shutil.rmtree(saved.directory)
+        return (
+            forms,
+            len(saved.plan.ops),
+            saved.failure.needs_shrinking,
+            saved.failure.evidence.reproduced > 0,
+        )
+
+    project.cluster, project.bugs = cluster, {"panic"}
+    project.night()
+    expected = state()
+    assert {name: form[0] for name, form in expected[0].items()} == {
+        "best": "shrunk",
+        "original": "reproduced",
+    } | moved
+    for step in range(1, project.steps + 1):
+        assert project.night(cancelled_at=step).interrupted
+        project.night()
+        assert state() == expected, step
+
+
+@pytest.fixture
+def accepted(project):
+    """Return a function that lets a night find a bug, and accepts its folder."""
+
+    def accept(bug):
+        project.bugs = {bug}
+        assert project.night().valid == "invalid"
+        project.accept_all()
+        assert project.night().valid == "valid"
+        return next(iter(project.accepted))
+
+    return accept
+
+
+@pytest.mark.parametrize(
+    ("check", "valid"), [(Check("stats", "unknown"), "unknown"), (Check("recovery", "invalid"), "invalid")]
+)
+def test_a_run_continues_past_an_accepted_failure_and_its_other_checks_count(project, accepted, check, valid):
+    accepted("panic")
+    assert project.tasks[-1].draw().config.keep_going
+    project.other_checks = [check]
+    assert project.night().valid == valid
+
+
+@pytest.mark.integration
+@pytest.mark.parametrize(("known", "new"), [("leader-read", "any-read"), ("panic", "other-panic")])
+def test_a_failure_beside_an_accepted_one_is_saved_and_can_be_fixed(project, accepted, known, new):
+    accepted(known)
+    project.bugs.add(new)
+    project.shows = lambda bug, task: bug == known or task.plan is None or task.seed != project.tasks[0].seed
+    assert [project.night().valid, len(project.records())] == ["invalid", 2]
+    project.bugs.remove(new)
+    first_seed = int(next(iter(project.accepted)).rpartition("seed")[2])
+    project.shows = lambda bug, task: bug == "panic" or task.plan is None or task.seed == first_seed
+    result = project.night()
+    assert (result.valid, sorted(finding.state for finding in result.findings)) == (
+        "valid",
+        ["fixed", "known"],
+    )
+
+
+@pytest.mark.integration
+def test_a_fixed_failure_that_returns_is_red_until_it_gets_a_new_reason(project, accepted):
+    name = accepted("panic")
+    project.bugs = set()
+    assert f'remove "{name}" from [accept]' in project.confirm().findings[0].notes
+    project.bugs = {"panic"}
+    assert [project.night().valid for _ in range(2)] == ["invalid"] * 2
+    project.accept_all()
+    assert project.night().valid == "valid"
+
+
+def test_a_signature_covers_every_such_bug_and_counts_its_runs(project):
+    signature = "linearizable: stale read (Db0)"
+    project.accepted = {signature: "known"}
+    for bug in ("leader-read", "any-read"):
+        project.bugs = {bug}
+        result = project.night()
+        assert (result.valid, result.accepted_runs) == ("valid", {signature: len(project.tasks)})
+    assert f"covered {len(project.tasks)} runs" in reports.markdown(result)
+    project.moves += 1
+    assert 'to "linearizable: stale read (Db1)"' in project.night().findings[0].notes[-1]
+
+
+def checks_run(project):
+    return [task.basic_check for task in project.tasks if task.basic_check]
+
+
+def applicable_checks(result):
+    return [
+        entry.name for entry in result.campaigns[0].tally.checklist.entries() if entry.status != "skipped"
+    ]
+
+
+@pytest.mark.integration
+def test_short_nights_report_the_checks_that_they_left_out_and_begin_with_them(project):
+    project.has_basic_checks = True
+    result = project.night(budget="1s")
+    names, ran = applicable_checks(result), checks_run(project)
+    assert (result.valid, ran) == ("valid", names[:1])
+    assert f"without {len(names) - 1} of its" in reports.markdown(result).splitlines()[0]
+    assert ", ".join(names[1:]) in reports.to_json(result)["suites"][0]["left_out"][0]
+    cases = {case.get("name"): [*case] for case in ET.fromstring(reports.junit(result)).iter("testcase")}
+    assert [len(cases[f"basic check {name}"]) for name in names] == [0] + [1] * len(names[1:])
+    for _ in names[1:]:
+        project.night(budget="1s")
+        ran += checks_run(project)
+    assert ran == names
+
+
+@pytest.mark.integration
+def test_shards_divide_the_checks_and_shrinking_takes_none_of_their_time(project):
+    project.has_basic_checks, project.bugs = True, {"panic"}
+    names = applicable_checks(project.night(budget="40s"))
+    assert [task.basic_check for task in project.tasks[: len(names)]] == names
+    ran = []
+    for shard in ("1/2", "2/2"):
+        project.night(shard=shard)
+        ran += checks_run(project)
+    assert sorted(ran) == sorted(names)
+
+
+@pytest.mark.integration
+def test_a_night_begins_with_a_kind_of_run_that_the_last_did_not_reach(project):
+    project.has_basic_checks = True
+    project.night(budget="1s")
+    *reached, missed = (kind for kind in project.tasks[-1].prepared.kinds() if kind.share)
+    suite = {"name": "s0", "exercised": {"kinds": {kind.name: 1 for kind in reached}}}
+    (project.folder / "nightly/nights/9.json").write_text(json.dumps({"seed": 0, "suites": [suite]}))
+    project.night(budget="1s")
+    assert missed.has(project.tasks[-1].seed)
