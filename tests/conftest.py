@@ -16,6 +16,7 @@ from hypothesis.internal.conjecture import providers
 
 from splitbrain.harness.campaign import pool
 from splitbrain.harness.clusters.virtual.provider import require_tracer
+from splitbrain.harness.config.credentials.detection import is_secret_name
 from splitbrain.harness.errors import SetupError
 from splitbrain.harness.sim.isolation import global_state
 from splitbrain.harness.sim.kernel import gc_control
@@ -124,6 +125,15 @@ def collect_garbage_of_system_tests(request):
 def unload_user_code():
     """Many test modules load a `mine.py` of their own, and must not find that of an earlier one."""
     with user_code_unloaded():
+        yield
+
+
+@pytest.fixture(scope="session", autouse=True)
+def without_inherited_secrets():
+    """With a token in the developer's shell, no run on `local` would keep its nodes' data."""
+    with pytest.MonkeyPatch.context() as patch:
+        for name in set(filter(is_secret_name, os.environ)) - {"PWD"}:
+            patch.delenv(name)
         yield
 
 

@@ -1,4 +1,4 @@
-"""Finds the secrets of a Compose deployment or a running container, and registers them for masking.
+"""Finds the secrets of a Compose deployment, a running container or our environment, and registers them for masking.
 
 Only the credential itself is registered, never the URL or the command around it. The names of services, images, users
 and databases are declared public, because a development stack often reuses one of them as its password.
@@ -85,6 +85,11 @@ def register_unresolved_secrets(file: Path) -> None:
     """Register the secrets in the text of a Compose file that Compose has rejected, since its error may quote them."""
     _register(secret for line in _read(file).splitlines() for secret in _in_text(line))
     _register(_in_variables(_read_variables(file.parent / ".env")))
+
+
+def register_inherited_secrets() -> None:
+    """Register the secrets in this process's environment, for nodes that inherit it."""
+    _register(_in_variables(os.environ))
 
 
 def register_container_secrets(name: str, config: Mapping[str, Any]) -> None:

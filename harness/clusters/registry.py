@@ -13,6 +13,7 @@ from typing import Protocol, cast
 
 from splitbrain.harness.clusters.abilities import Examination
 from splitbrain.harness.clusters.base import Cluster
+from splitbrain.harness.clusters.deployment_secrets import register_inherited_secrets
 from splitbrain.harness.config import Config
 from splitbrain.harness.config.cluster_kinds import CLUSTER_KINDS, cluster_kind
 from splitbrain.harness.config.credentials.settings import require_variables
@@ -90,6 +91,8 @@ def check(plan: Plan) -> None:
 def make_cluster(plan: Plan, system: Driver, run_dir: Path | None = None) -> Cluster:
     """Create the cluster for a plan, not yet opened. Only a simulated one can do without a run directory."""
     _check_driver(plan.config, system)
+    if system.command:  # Maelstrom nodes
+        register_inherited_secrets()
     return provider_of(plan.config.cluster).create(plan, system, run_dir)
 
 

@@ -26,7 +26,7 @@ def read_in_suite(directory: Path, suite: Suite) -> Saved:
     """Read a saved failure with the files that its suite names today; the saved ones may be gone."""
 
     def with_current_files(plan: Plan) -> Plan:
-        config = paths.with_files_of(plan.config, suite.config)
+        config = replace(paths.with_files_of(plan.config, suite.config), store=plan.config.store)
         if plan.config.cluster != suite.config.cluster:  # an exact form has its own image
             config = replace(config, image=plan.config.image)
         return replace(plan, config=config)

@@ -196,7 +196,7 @@ def test_a_failure_is_rechecked_the_next_night_on_a_protected_branch(project, so
             failed += [(done.returncode, "splitbrain nightly" in step["run"])] * bool(done.returncode)
         assert failed == [(1, True)]
         assert expected in (clone / "nightly/summary.md").read_text()
-    assert project.calls("sudo env" if source == "init" else "sysctl -w kernel.apparmor_restrict")
+    assert any("-w kernel.apparmor_restrict" in call for call in project.calls("sysctl"))
     assert len(project.calls("gh pr create")) == 1
     assert source != "action" or "pip install one two>=2" in project.calls("pip")
 
@@ -246,3 +246,40 @@ def test_wheels_are_attached_to_the_release_of_their_version(project, tag, uploa
     done = subprocess.run(argv, cwd=project.folder, env=os.environ | {"TAG": tag}, check=False)
     assert (done.returncode == 0) == bool(uploads)
     assert [".whl" in call for call in project.calls(f"gh release upload {tag}")] == [True] * uploads
+
+
+def test_the_job_for_a_subdirectory_is_at_the_root_and_runs_splitbrain_as_the_user(project):
+    directory = "tests/faults #1"
+    assert project.cli("init", "kv", "--directory", directory, cwd=project.user).returncode == 0
+    (job,) = yaml.safe_load((project.user / ".github/workflows/kv-nightly.yml").read_text())["jobs"].values()
+    (upload,) = (step for step in job["steps"] if "upload-artifact" in step.get("uses", ""))
+    paths = (
+        job["defaults"]["run"]["working-directory"],
+        upload["with"]["path"],
+        job["env"]["CACHED"].split("\n")[0],
+    )
+    assert paths == (directory, f"{directory}/nightly", f"{directory}/nightly/nights")
+    assert [step["run"].split()[1] for step in job["steps"] if "sudo" in step.get("run", "")] == ["sysctl"]
+
+
+def test_a_commit_wins_over_the_cache_of_the_gitlab_job(project):
+    text = re.findall(r"```yaml\n(.*?)```", (ROOT / "docs/nightly.md").read_text(), re.DOTALL)[1]
+    script = ["bash", "-eo", "pipefail", "-c", "\n".join(yaml.safe_load(text)["nightly"]["before_script"])]
+
+    def write(checkout, names, text):
+        for name in names.split():
+            (checkout / "failures" / name).mkdir(parents=True, exist_ok=True)
+            (checkout / "failures" / name / "failure.json").write_text(text)
+
+    write(project.user, "deleted confirmed open", "old")
+    project.commit()
+    subprocess.run(script, cwd=(first := project.clone()), check=True)
+    write(first, "deleted confirmed open new", "cached")
+    shutil.rmtree(project.user / "failures/deleted")
+    write(project.user, "confirmed", "committed")
+    project.commit()
+    second = shutil.copytree(
+        first, project.clone(), ignore=shutil.ignore_patterns(".git"), dirs_exist_ok=True
+    )
+    subprocess.run(script, cwd=second, check=True)
+    assert contents(second / "failures") == {"confirmed": "committed", "open": "cached", "new": "cached"}

@@ -49,9 +49,14 @@ UP_TIMEOUT_S = 900.0  # images may have to be pulled
 _numbers = itertools.count(1)  # tells apart the projects of one process
 
 
-@functools.cache
 def compose_command() -> tuple[str, ...]:
     """Return the command of the installed Compose, or raise `SetupError`."""
+    return _installed_compose()[0]
+
+
+@functools.cache
+def _installed_compose() -> tuple[tuple[str, ...], bool]:
+    """Return the command, and whether it is docker-compose 1, which is written in Python."""
     for command in (("docker", "compose"), ("docker-compose",)):
         with contextlib.suppress(OSError, subprocess.TimeoutExpired):
             result = subprocess.run(  # noqa: S603 - fixed words
@@ -60,7 +65,10 @@ def compose_command() -> tuple[str, ...]:
             if not result.returncode:
                 # docker-compose 1 ignores DOCKER_CONTEXT.
                 context = context_name()
-                return command if context == "default" else (command[0], "--context", context, *command[1:])
+                options = () if context == "default" else ("--context", context)
+                return (command[0], *options, *command[1:]), result.stdout.startswith(
+                    b"docker-compose version 1."
+                )
     raise SetupError(
         "neither docker compose nor docker-compose found; on Debian: apt-get install docker-compose"
     )
@@ -101,7 +109,11 @@ def document_of(*files: Path) -> Any:
     for file in files:
         if not file.is_file():
             raise ConfigError(f"compose file {file}: no such file; give it with --file")
-    return yaml.safe_load(run_compose(files, "config"))
+    _, is_version_1 = _installed_compose()
+    if is_version_1:
+        return yaml.safe_load(run_compose(files, "config"))
+    # Go writes some strings without quotes that PyYAML would read as numbers or dates.
+    return json.loads(run_compose(files, "config", "--format=json"))
 
 
 def container_names(*files: Path) -> ContainerNames:

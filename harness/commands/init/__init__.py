@@ -20,12 +20,11 @@ from string import Template
 from splitbrain._origin import requirement
 from splitbrain.checkers.verdict.text import shell_command
 from splitbrain.harness.commands.init.entry_service import EntryService, entry_service
-from splitbrain.harness.commands.init.ignore_files import ignore_outputs
+from splitbrain.harness.commands.init.ignore_files import ignore_outputs, repository_of
 from splitbrain.harness.errors import EXIT_VALID, ConfigError, SetupError
 
 APPLICATION_NAME = "deployment"
 NAME_CHARS_MAX = 60  # it also names a nightly suite
-_AS_ROOT = 'sudo env "PATH=$PATH" "XDG_CACHE_HOME=$HOME/.cache"'
 _NAME = re.compile(rf"[A-Za-z][A-Za-z0-9_-]{{0,{NAME_CHARS_MAX - 1}}}")
 #: Reserved names: NAME.py would shadow these modules, or other tools would read NAME.toml.
 _RESERVED = frozenset(
@@ -72,7 +71,7 @@ def main(args: argparse.Namespace) -> int:
         command = ["sweep", "--cluster", "virtual", "--system", f"{adapter}:{klass}", "--seeds", "10"]
     else:
         files = {f"{name}.py": "adapter.txt", f"test_{name}.py": "test.txt", f"{name}.toml": "suites.txt"}
-        fields["verify_step"] = f"      - run: {_AS_ROOT} splitbrain verify {name}.py:{klass}\n"
+        fields["verify_step"] = f"      - run: splitbrain verify {name}.py:{klass}\n"
         command = ["verify", f"{adapter}:{klass}"]
     _write_with_job(args.directory, files, fields)
     ignore_outputs(args.directory, ())
@@ -119,23 +118,35 @@ def _init_application(args: argparse.Namespace) -> int:
 
 def _write_with_job(directory: Path, templates: Mapping[str, str], fields: Mapping[str, str]) -> None:
     """Write the files, and the CI job that runs their suites every night."""
-    job = f".github/workflows/{fields['name']}-nightly.yml"
+    # GitHub reads workflows only at the root of a repository.
+    root = repository_of(directory.resolve()) or directory.resolve()
+    subdirectory = directory.resolve().relative_to(root)
+    job = (
+        Path(os.path.relpath(root)) if subdirectory.parts else directory
+    ) / f".github/workflows/{fields['name']}-nightly.yml"
     source = requirement()  # what to give pip to install this splitbrain
-    job_fields = {"requirement": shell_command(source), "as_root": _AS_ROOT, "verify_step": ""}
-    _write_all(directory, {**templates, job: "nightly.txt"}, {**job_fields, **fields})
+    job_fields = {
+        "requirement": shell_command(source),
+        "verify_step": "",
+        "directory": json.dumps(subdirectory.as_posix(), ensure_ascii=False),
+        "artifacts": json.dumps((subdirectory / "nightly").as_posix(), ensure_ascii=False),
+        "nights": (subdirectory / "nightly/nights").as_posix(),
+    }
+    files = {directory / file: template for file, template in templates.items()}
+    _write_all({**files, job: "nightly.txt"}, {**job_fields, **fields})
     if "file://" in source:
         sys.stdout.write(
             f"note: {job} installs {source!r}; in that file, replace the file:// URL with one that your CI can reach\n"
         )
 
 
-def _write_all(directory: Path, templates: Mapping[str, str], fields: Mapping[str, str]) -> None:
+def _write_all(templates: Mapping[Path, str], fields: Mapping[str, str]) -> None:
     """Fill in the templates, given by the file that each becomes. Write nothing if one of these files exists."""
-    if existing := [file for file in templates if (directory / file).exists()]:
-        raise ConfigError(f"{directory / existing[0]} already exists; remove it, or choose another name")
+    if existing := [file for file in templates if file.exists()]:
+        raise ConfigError(f"{existing[0]} already exists; remove it, or choose another name")
     for file, template in templates.items():
         text = resources.files(__name__).joinpath(template).read_text(encoding="utf-8")
-        _write(directory / file, Template(text).substitute(fields))
+        _write(file, Template(text).substitute(fields))
 
 
 def _names(given: str) -> tuple[str, str]:

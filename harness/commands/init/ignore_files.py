@@ -23,7 +23,7 @@ def ignore_outputs(directory: Path, builds: Iterable[tuple[Path, Path]]) -> None
     directory = directory.resolve()
     outputs = [directory / name for name in OUTPUTS]
     # The commands that `init` suggests store their runs in the current directory.
-    if directory != Path.cwd() and (root := _repository_of(directory)) and root == _repository_of(Path.cwd()):
+    if directory != Path.cwd() and (root := repository_of(directory)) and root == repository_of(Path.cwd()):
         outputs.append(Path.cwd() / "store")
     for path in list(filter(_is_taken, outputs)):
         outputs.remove(path)
@@ -42,7 +42,7 @@ def ignore_outputs(directory: Path, builds: Iterable[tuple[Path, Path]]) -> None
             _extend(override, context.resolve(), outputs)
 
 
-def _repository_of(directory: Path) -> Path | None:
+def repository_of(directory: Path) -> Path | None:
     return next((path for path in (directory, *directory.parents) if (path / ".git").exists()), None)
 
 

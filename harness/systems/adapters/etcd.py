@@ -41,6 +41,7 @@ class Etcd(Coordination, Guarded, System):
         serializable: whether any member answers reads from its own state.
         snapshot_count: the number of entries between two snapshots, and from etcd 3.5.14 on also of those kept
             after one; 0 for etcd's defaults.
+        has_experimental_flags: false from etcd 3.7 on, where the second of these settings has another name.
     """
 
     port = 2379
@@ -54,6 +55,7 @@ class Etcd(Coordination, Guarded, System):
     log_patterns = (*PANICS, r"\bC \| .*(?:corrupt|mismatch|out of range)", r'"level":"panic"')
     serializable = False
     snapshot_count = 0
+    has_experimental_flags = True
     option_values: Mapping[str, Sequence[Any]] = {"snapshot_count": (0, 5, 5, 30)}
 
     @property
@@ -61,10 +63,12 @@ class Etcd(Coordination, Guarded, System):
         """Shorten the log that a leader keeps; by default, only a lag of 5,000 entries makes it send a snapshot.
 
         Older versions ignore an unknown variable, but would reject the flag.
+        Version 3.6 takes either name, but not both.
         """
         if not self.snapshot_count:
             return {}
-        return {"ETCD_EXPERIMENTAL_SNAPSHOT_CATCHUP_ENTRIES": str(self.snapshot_count)}
+        prefix = "ETCD_EXPERIMENTAL" if self.has_experimental_flags else "ETCD"
+        return {f"{prefix}_SNAPSHOT_CATCHUP_ENTRIES": str(self.snapshot_count)}
 
     def start(self, node: Node) -> list[str]:
         members = ",".join(f"{name}=http://{address}:2380" for name, address in node.nodes.items())
