@@ -9,6 +9,7 @@ import pytest
 
 from splitbrain.checkers.formats.commit_log import read_log
 from splitbrain.checkers.linear.commit_log import encode_log
+from tests.tiers import found_within
 
 SHORT = ("--time-limit=8", "--seed=3", "--nodes=3")
 WRITTEN_ONCE = ("--unique-values", "--option=cas=false")
@@ -71,11 +72,10 @@ def test_online_ends_the_run_early(cli, tmp_path):
     code, summary, _ = run(cli, tmp_path, *WRITTEN_ONCE, "--online")
     assert code == 0
     assert checks_of(summary)["online"] is True
-    code, summary, _ = run(
-        cli, tmp_path, *WRITTEN_ONCE, "--online", "--bug=read-before-own-commit", "--time-limit=30",
-        "--nodes=5", "--seed=1",
-    )  # fmt: skip
-    assert code == 1
+    options = (*WRITTEN_ONCE, "--online", "--bug=follower-stale-read", "--time-limit=30")
+    _, summary, _ = found_within(
+        10, lambda seed: run(cli, tmp_path, *options, f"--seed={seed}"), until=lambda outcome: outcome[0] == 1
+    )
     checks = checks_of(summary)
     assert checks["online"] is False
     assert checks["linearizable"] is False

@@ -8,6 +8,7 @@ import pytest
 
 import splitbrain
 from splitbrain.checkers.verdict import Verdict, excerpts, merge
+from tests.tiers import failing_plan
 
 
 def serial(*operations):
@@ -77,8 +78,8 @@ def test_a_merged_verdict_leads_with_its_first_failure():
 
 
 def test_a_run_names_the_anomaly_of_its_signature(tmp_path):
-    config = splitbrain.Config(bug="follower-stale-read", seed=1, time_limit_s=3, faults=())
-    run = splitbrain.run(config, store_in=tmp_path)
+    config = splitbrain.Config(bug="follower-stale-read", time_limit_s=3, faults=())
+    run = splitbrain.run(failing_plan(config), store_in=tmp_path)
     assert "invalid: not linearizable (stale read) with model etcd-register" in run.report
 
 

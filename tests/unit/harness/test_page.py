@@ -128,8 +128,8 @@ def test_the_time_axis_has_all_operations_leaders_faults_and_lost_messages(faile
 
 @pytest.mark.integration
 def test_what_nodes_did_wrong_is_told_on_the_clock_of_the_run_with_who_led(tmp_path):
-    config = Config(bug="read-changes-state", seed=1, time_limit_s=5.0, rate_hz=100.0)
-    found = run(config, store_in=tmp_path)
+    config = Config(bug="read-changes-state", time_limit_s=5.0, rate_hz=100.0)
+    found = run(failing_plan(config, "invariants"), store_in=tmp_path)
     results = json.loads((found.directory / "results.json").read_text())
     seen = Seen((found.directory / "report.html").read_text())
     assert re.search(rf"Equal States: .*detected at {results['wrong_s']:.3f} s", seen.said)
