@@ -126,9 +126,19 @@ class Netns:
         target = str(self._holder.pid)
         inside = f"/proc/{target}/root{self._directory}/{node}" if node else f"/proc/{target}/ns/net"
         user = ["--user", "--preserve-credentials"] if self._rootless else []
-        label = f"{OWNER_VARIABLE}={identity(os.getpid())}"
+        variables = [f"{OWNER_VARIABLE}={identity(os.getpid())}", f"PATH={_search_path()}"]
         mounts = ["--mount", "--root", "--wd"] if sees_mounts else []
-        return ["nsenter", f"--target={target}", *user, *mounts, f"--net={inside}", "--", "env", label, *argv]
+        return [
+            "nsenter",
+            f"--target={target}",
+            *user,
+            *mounts,
+            f"--net={inside}",
+            "--",
+            "env",
+            *variables,
+            *argv,
+        ]
 
     def run(self, node: str | None, argv: Sequence[str], stdin: str = "") -> str:
         """Run a command in a namespace and return its output; raise `NetnsError` if it fails."""

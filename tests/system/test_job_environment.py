@@ -5,6 +5,8 @@ from pathlib import Path
 
 import pytest
 
+from splitbrain.nemesis.linux.netns import Netns
+
 pytestmark = pytest.mark.system
 
 ADAPTER = f"""
@@ -29,3 +31,9 @@ def test_kept_files_are_readable_and_hold_no_inherited_secret(cli, tmp_path, mon
     for name in ("n1.log", "n1/private/id"):
         assert (run_dir / "nodes" / name).read_text().startswith("*********** north")
     assert len({path.stat().st_mode & stat.S_IROTH for path in (run_dir, *run_dir.glob("nodes/**/*"))}) == 1
+
+
+def test_network_tools_are_found_with_the_path_of_an_ordinary_user(monkeypatch):
+    monkeypatch.setenv("PATH", "/usr/bin:/bin")
+    with Netns(("n1",)) as net:
+        assert "qdisc" in net.run("n1", ["sh"], "tc qdisc show")
