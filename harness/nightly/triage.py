@@ -8,17 +8,20 @@ Rules
     4. Such an entry ends when its failure is fixed. If the failure returns, only a new reason accepts it again.
     5. If several saved failures could explain a bug, and one of them is accepted by its folder, the most specific ones
        get it. So the others can be fixed while that one still fails.
+    6. A lost write first looks like a stale read. So its folder also excuses the stale reads of a run that shows it.
 """
 
 from __future__ import annotations
 
 from collections.abc import Sequence
 
+from splitbrain.checkers.linear.anomalies import LOST_WRITE, STALE_READ
 from splitbrain.harness.nightly.findings import Finding
 from splitbrain.harness.nightly.recheck import Recheck
 from splitbrain.harness.nightly.settings import Settings
 from splitbrain.harness.record.circumstance import Circumstance
 from splitbrain.harness.subjects.base import Result
+from splitbrain.harness.verdict.signature import Signature
 
 
 class Triage:
@@ -52,8 +55,21 @@ class Triage:
 
     def entry_for(self, suite: str, bug: Result) -> str | None:
         """Return the key of `[accept]` that excuses a bug, or None."""
-        entries = [recheck.finding.entry for recheck in self.failures_of(suite, bug)]
+        failures = self.failures_of(suite, bug) or self._lost_writes_behind(suite, bug)
+        entries = [recheck.finding.entry for recheck in failures]
         return self._settings.entry_for(bug.signature) or (entries[0] if entries and all(entries) else None)
+
+    def _lost_writes_behind(self, suite: str, bug: Result) -> list[Recheck]:
+        """Return the failures that excuse a bug by rule 6."""
+        signature = Signature.parse(bug.signature)
+        lost_write = str(signature._replace(anomaly=LOST_WRITE))
+        if signature.anomaly != STALE_READ or lost_write not in bug.signatures:
+            return []
+        return [
+            recheck
+            for recheck in self.failures_of(suite, bug.as_bug(lost_write))
+            if recheck.finding.is_accepted_by_folder and not difference(recheck, bug)
+        ]
 
     def apply_entries(self, recheck: Recheck) -> None:
         """Decide whether a saved failure is accepted, after it was read or has shown."""

@@ -303,6 +303,16 @@ def test_a_fixed_failure_that_returns_is_red_until_it_gets_a_new_reason(project,
     assert project.night().valid == "valid"
 
 
+@pytest.mark.integration
+def test_a_lost_write_covers_only_the_stale_reads_of_its_own_runs(project, accepted, monkeypatch):
+    monkeypatch.setitem(BUGS, "a-loss", ("linearizable", "lost write", None))
+    accepted("a-loss")
+    project.bugs.add("leader-read")
+    assert project.night().valid == "valid"
+    project.shows = lambda bug, task: bug != "a-loss" or task.plan is not None
+    assert project.night().valid == "invalid"
+
+
 def test_a_signature_covers_every_such_bug_and_counts_its_runs(project):
     signature = "linearizable: stale read (Db0)"
     project.accepted = {signature: "known"}
