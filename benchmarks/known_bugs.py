@@ -109,6 +109,18 @@ TINYRAFT_BUGS = (
 )
 RAFTKV = VIRTUAL + "benchmarks/raftkv/adapter.py:RaftKv"
 SAMPLE = VIRTUAL + "benchmarks/sample/adapter.py:Store"
+DESIGN = "--nodes 3 " + VIRTUAL + "benchmarks/designs/adapters.py:"
+#: The adapter of each bug in the servers that do not use Raft.
+DESIGN_BUGS = {
+    "evict": "Abd",
+    "no-write-back": "Abd",
+    "sloppy": "Abd",
+    "push-only": "Crdt --workload set",
+    "wall-clock": "LeaseAnyClock",
+    "from-ack": "Lease",
+    "forget-lease": "Lease",
+    "forget-promise": "Paxos",
+}
 WITH_DISK_ERRORS, WITHOUT_DISK_ERRORS = "failpoint-disk-error", "^(?!.*failpoint-disk-error)"
 ROWS = {
     "turso-checkpoint": Row("could not be opened", TURSO, command=WITHOUT_DISK_ERRORS),
@@ -118,12 +130,16 @@ ROWS = {
     ),
     "beanstalkd-torn-job": Row("", BEANSTALK, command=WITHOUT_DISK_ERRORS),
     "beanstalkd-wrong-tube": Row("total-queue", BEANSTALK, anomaly="unexpected", command=WITH_DISK_ERRORS),
-    # Planted bugs. Any failure of tinyraft, raftkv or the sample counts, because `CONTROLS` has each without a bug.
+    # Planted bugs. Any failure of these servers counts, because `CONTROLS` has each without a bug.
     **{
         f"tinyraft-{bug}": Row("", Subject(f"{TINYRAFT} --system-option bugs={bug}")) for bug in TINYRAFT_BUGS
     },
     **{f"raftkv-{bug}": Row("", Subject(f"{RAFTKV} --system-option bug={bug}")) for bug in RAFTKV_BUGS},
     **{f"sample-{bug}": Row("", Subject(f"{SAMPLE} --system-option bug={bug}")) for bug in SAMPLE_BUGS},
+    **{
+        f"design-{bug}": Row("", Subject(f"{DESIGN}{adapter} --system-option bugs={bug}"))
+        for bug, adapter in DESIGN_BUGS.items()
+    },
     "early-vote": Row(
         "Election Safety", Subject(f"{SMALL_RAFT} --system-option defect=early-vote"), Subject(SMALL_RAFT)
     ),
@@ -239,6 +255,10 @@ CONTROLS = {
     "tinyraft": Subject(TINYRAFT),
     "raftkv": Subject(RAFTKV),
     "sample": Subject(SAMPLE),
+    "abd": Subject(f"{DESIGN}Abd"),
+    "paxos": Subject(f"{DESIGN}Paxos"),
+    "lease": Subject(f"{DESIGN}LeaseAnyClock"),
+    "crdt": Subject(f"{DESIGN}Crdt --workload set"),
     "etcd": Subject("--cluster virtual --system etcd"),
     "nomad": Subject("--cluster virtual --system nomad", "nomad"),
     "pysyncobj": Subject(f"--cluster virtual {PYSYNCOBJ}", pypi="pysyncobj==0.3.17"),

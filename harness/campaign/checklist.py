@@ -10,13 +10,24 @@ from msgspec.structs import replace
 from splitbrain.harness.config.situations import NOT_REACHED
 from splitbrain.harness.errors import Valid
 from splitbrain.harness.subjects.base import Result, Task
-from splitbrain.harness.verdict.signature import describe
+from splitbrain.harness.verdict.signature import Signature, describe
 
 Status = Literal["passed", "failed", "unknown", "not reached", "skipped", "not run"]
+#: A basic check's rule is about what clients are told, or about catching up. It explains no failure of other checks.
+_RECOVERY_CHECKS = ("recovery", "replicas", "convergence")
+_UNEXPLAINED_CHECKS = (
+    "harness",
+    "logs",
+    "property",
+    "invariants",
+    "eventual-set",
+    "eventual-counter",
+    "eventual-register",
+)
 
 
 class Entry(NamedTuple):
-    """The outcome of one check, with the reason unless it has passed."""
+    """The outcome of one check, with the reason unless it has passed. A failure has the rule only if that fits it."""
 
     name: str
     title: str
@@ -27,7 +38,7 @@ class Entry(NamedTuple):
 
     def text(self) -> str:
         status = "FAILED" if self.status == "failed" else self.status
-        rule = f". The rule under test: {self.rule}" if self.status == "failed" else ""
+        rule = f". The rule under test: {self.rule}" if self.status == "failed" and self.rule else ""
         return f"[{status}] {self.title}{self.reason and ': '}{self.reason}{rule}"
 
 
@@ -74,8 +85,14 @@ class Checklist:
             why = self._why_skipped.get(name, "")
             return Entry(*about, "skipped" if why else "not run", why)
         if result.broken:  # a failure that the user accepts has no signature
+            failed = Signature.parse(result.signature).check
+            fits = (
+                check.is_rule_of_recovery if failed in _RECOVERY_CHECKS else failed not in _UNEXPLAINED_CHECKS
+            )
             return Entry(
-                *about,
+                name,
+                check.title,
+                check.rule if fits else "",
                 "failed",
                 describe(result.signature) if result.signature else "accepted",
                 result.run_dir,

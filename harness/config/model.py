@@ -146,6 +146,7 @@ class Config(msgspec.Struct, metaclass=_ConfigMeta, frozen=True, dict=True, forb
         basic_checks: whether the sweep or nightly suite of a replicated system opens with them; see docs/sweeps.md.
         strict: whether the verdict is unknown if the checks ignore anything that was recorded.
         fields: what errors and results mean, as in `splitbrain check --field`: `absent=`, `mismatch=` or `assume=`.
+        leaderless: whether the system has no leader, although its adapter has `leads`.
     """
 
     cluster: str = "sim"
@@ -211,6 +212,7 @@ class Config(msgspec.Struct, metaclass=_ConfigMeta, frozen=True, dict=True, forb
     basic_checks: bool = True
     strict: bool = False
     fields: tuple[str, ...] = ()
+    leaderless: bool = False
 
     def replace(self, **changes: Any) -> Self:
         """Return a copy with these settings changed. They count as set explicitly, as do the original's keywords.

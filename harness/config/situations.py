@@ -20,6 +20,8 @@ class Situation(StrEnum):
     SNAPSHOT_TRANSFER = "snapshot-transfers"
     LOST_RESPONSE = "lost-responses"
     BARE_MAJORITIES = "bare-majority-checks"
+    LONG_PARTITION = "long-partitions"
+    LEADER_CLOCK = "leader-clock-steps"
 
 
 #: What to say if a situation that a basic check needs did not arise.
@@ -27,11 +29,13 @@ NOT_REACHED = {
     Situation.BOTH_SIDES: "no request reached the cut-off leader after its successor had acknowledged a write",
     Situation.PENDING_WRITES: "no leader was replaced, and reconnected, while it had an unacknowledged write",
     Situation.FULL_RESTART: "no write was acknowledged before the restart, or nothing was answered after it",
-    Situation.LAGGING_FOLLOWER: "too few writes were acknowledged while followers were cut off",
-    Situation.FOLLOWER_NEEDED: "a follower lagged, but no later write depended on it",
+    Situation.LAGGING_FOLLOWER: "too few writes were acknowledged while a minority was cut off",
+    Situation.FOLLOWER_NEEDED: "a node lagged, but no later write depended on it",
     Situation.SNAPSHOT_TRANSFER: (
         "a follower lagged and was then needed, but it logged no snapshot; list a low threshold in the adapter's "
         "`option_values`, or set its `snapshot_patterns`"
     ),
     Situation.LOST_RESPONSE: "no response to a write was dropped before a change of leader",
+    Situation.LONG_PARTITION: "no requests reached both sides late in a long partition",
+    Situation.LEADER_CLOCK: "no leader was seen to read a stepped clock while it was cut off",
 }

@@ -8,7 +8,7 @@ from dataclasses import dataclass, replace
 from splitbrain.harness.config.model import APPLICATION_FAULTS, DEFAULT_FAULTS
 
 #: What an adapter can declare in `System.survives`.
-POWER_LOSS, DISK_ERROR = "power-loss", "disk-error"
+POWER_LOSS, DISK_ERROR, CLOCK = "power-loss", "disk-error", "clock"
 MEDIUM_BYTES, LARGE_BYTES = 8 << 10, 256 << 10
 SETTLE_S = 30.0  # longer than common retry intervals
 

@@ -306,6 +306,11 @@ GROUPS: Mapping[str, tuple[Setting, ...]] = {
             "failover is declared and none can be measured",
         ),
         Setting(
+            "leaderless", "--leaderless",
+            help="test the system as one without a leader. This is set when the recovery times are measured, if the "
+            "adapter's `leads` is true on every node",
+        ),
+        Setting(
             "restart_s", "--restart", "TIME", limits=(0, 3600),
             help="how long the system takes to serve clients after a restart of all nodes (default: from the "
             "adapter, or measured)",

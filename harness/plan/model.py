@@ -43,6 +43,7 @@ from splitbrain.harness.sim.messages.disk import DiskParams
 from splitbrain.harness.systems.base import Service
 from splitbrain.harness.systems.node_roles import roles_of
 from splitbrain.harness.workloads.base import OpTuple
+from splitbrain.nemesis.plan import designs
 from splitbrain.nemesis.plan.composition import names_in, parse
 from splitbrain.nemesis.plan.failovers import FAILOVER_MS_MIN
 from splitbrain.nemesis.plan.faults import FaultError
@@ -158,6 +159,8 @@ def draw(config: Config, seed: int | None = None) -> Plan:
             faults = maelstrom.draw_faults(config, nodes, streams)
         else:
             faults = _draw_faults(config, workload.faults, nodes, streams)
+        if not has_leader(config):
+            faults = designs.without_leader(faults)
     except FaultError as error:
         raise ConfigError(str(error)) from None
     return Plan(
@@ -215,6 +218,12 @@ def layout_of(config: Config, nodes: Sequence[str] = ()) -> Layout:
 
 def _service_of(config: Config) -> Service | None:
     return None if config.cluster_kind.is_simulated else systems.by_name(config.system).service
+
+
+def has_leader(config: Config) -> bool:
+    """Return False for real servers that are known to have no leader."""
+    service = _service_of(config)
+    return service is None or (service.has_leader and not config.leaderless)
 
 
 def _roles(config: Config, nodes: Sequence[str]) -> Mapping[str, str]:

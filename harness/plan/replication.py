@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import math
-from collections.abc import Collection, Sequence
+from collections.abc import Callable, Collection, Sequence
 from dataclasses import dataclass
 from typing import Any
 
@@ -15,7 +15,7 @@ from splitbrain.harness.config.requirements import waived
 from splitbrain.harness.config.seeds import Streams, pick
 from splitbrain.harness.config.system_profiles import APPLICATION
 from splitbrain.harness.config.table import SETTINGS
-from splitbrain.harness.plan.model import has_several_roles, profile_of, turn_s
+from splitbrain.harness.plan.model import has_leader, has_several_roles, profile_of, turn_s
 from splitbrain.harness.plan.search import WORKLOAD_OPS_MIN
 from splitbrain.harness.systems.tuning import system_of
 from splitbrain.nemesis.plan.failovers import WINDOW
@@ -34,12 +34,14 @@ class ReplicationFocus:
     Attributes:
         fault: the kind of fault; "" for none.
         failovers, restarts: the length of the run, in multiples of the system's recovery times.
-        seconds: a further, fixed part of the length.
+        seconds: returns a further part of the length, for the settings and a seed.
+        fault_share: if not 0, each fault lasts for this fraction of the run.
         nodes: empty keeps the configured number. Three real servers cost about half as much as five, and their
             majorities always barely overlap.
         ops_per_failover: the rate on virtual time. On real time operations are cheap, and keep the configured rate.
-        concurrency, via: the settings of the same names.
-        read_percents, ops_per_key: for registers. A later write to a key would hide the loss of its value.
+        operations: if not 0, the number of operations on virtual time, in place of that rate.
+        concurrency, via, fault_intensity: the settings of the same names.
+        read_percents, keys, ops_per_key: for registers. A later write to a key would hide the loss of its value.
         timeout_failovers: the least timeout of an operation.
         has_low_thresholds: whether the adapter's `option_values` take their lowest values.
         bare_majorities: the setting of that name, if any majority must serve.
@@ -48,21 +50,27 @@ class ReplicationFocus:
     fault: str = ""
     failovers: float = VIRTUAL_WINDOWS * WINDOW
     restarts: float = 0.0
-    seconds: float = 0.0
+    seconds: Callable[[Config, int], float] = lambda _config, _seed: 0.0
+    fault_share: float = 0.0
+    fault_intensity: float = 1.0
     nodes: Sequence[int] = (3,)
     ops_per_failover: float = 12.0
+    operations: int = 0
     concurrency: int = 15
     via: str = "own"
     read_percents: Sequence[int] = (30,)
+    keys: int = 1
     ops_per_key: int = 6
     timeout_failovers: float = 2.0
     has_low_thresholds: bool = False
     bare_majorities: bool = False
 
-    def length_s(self, config: Config) -> int:
+    def length_s(self, config: Config, seed: int) -> int:
         """Return the length of the run for a system."""
         return math.ceil(
-            self.seconds + self.failovers * turn_s(config) + self.restarts * (config.restart_s or 1.0)
+            self.seconds(config, seed)
+            + self.failovers * turn_s(config)
+            + self.restarts * (config.restart_s or 1.0)
         )
 
 
@@ -79,6 +87,8 @@ def why_no_failover(config: Config) -> str:
     service = system_of(config).service
     if service is None or not service.has_leader:
         return "the adapter has no `leads`"
+    if config.leaderless:
+        return "the system has no leader"
     if config.failover_s == 0:
         return "the system has no failover"
     return "there are fewer than 3 nodes" if config.nodes < 3 else ""
@@ -92,13 +102,15 @@ def has_rare_operations(config: Config) -> bool:
 def for_seed(focus: ReplicationFocus, config: Config, seed: int, explicit: Collection[str]) -> Config:
     """Return the settings of a seed. On real time it keeps the configured length."""
     if config.cluster_kind.is_traced and "time_limit_s" not in explicit:
-        config = replace(config, time_limit_s=min(VIRTUAL_S_MAX, focus.length_s(config)))
+        config = replace(config, time_limit_s=min(VIRTUAL_S_MAX, focus.length_s(config, seed)))
+    if focus.fault_share:
+        config = replace(config, fault_length_s=math.floor(focus.fault_share * config.time_limit_s))
     return _with_focus(config, focus, seed, explicit)
 
 
 def for_basic_check(focus: ReplicationFocus, config: Config, seed: int, explicit: Collection[str]) -> Config:
     """Return the settings of a basic check. It keeps those that the user gave, except for its length and its faults."""
-    length_s = SETTINGS["time_limit_s"].capped(focus.length_s(config))
+    length_s = SETTINGS["time_limit_s"].capped(focus.length_s(config, seed))
     config = replace(
         waived(config), time_limit_s=length_s, upgrade_to=None, fault_length_s=None, liveness=False
     )
@@ -106,6 +118,8 @@ def for_basic_check(focus: ReplicationFocus, config: Config, seed: int, explicit
         not focus.fault and config.failover_s
     ):  # so that the check is the same before and after the measurement
         config = replace(config, failover_s=None)
+    if focus.operations and config.cluster_kind.is_traced:  # the user's rate is meant for much shorter runs
+        config = replace(config, rate_hz=min(config.rate_hz, _rate_hz(config, focus)))
     return _with_focus(config, focus, seed, explicit)
 
 
@@ -116,6 +130,7 @@ def _with_focus(config: Config, focus: ReplicationFocus, seed: int, explicit: Co
     drawn: dict[str, Any] = {"recovery_s": RECOVERY_S} if config.cluster_kind.is_traced else {}
     if config.faults and config.failover_s is None:  # our own store, which is never measured
         drawn["failover_s"] = turn_s(config)
+    drawn["fault_intensity"] = config.fault_intensity * focus.fault_intensity
     if focus.nodes and not (system.node_count or config.hosts or config.damaged_nodes):
         drawn["nodes"] = pick(streams.stream("search/nodes"), focus.nodes)
     timeout_ms = max(
@@ -149,20 +164,24 @@ def with_majority_check(config: Config, explicit: Collection[str]) -> Config:
 def serves_with_majority(config: Config) -> bool:
     """Whether any majority of the nodes must be able to serve. That is not assumed of nodes with different roles."""
     return (
-        not why_no_failover(config)
+        (not why_no_failover(config) if has_leader(config) else config.nodes >= 3)
         and system_of(config).serves_with_majority
         and not has_several_roles(config)
         and config.nodes <= VOTERS_MAX
     )
 
 
+def _rate_hz(config: Config, focus: ReplicationFocus) -> float:
+    rate_hz = focus.operations / config.time_limit_s or focus.ops_per_failover / turn_s(config)
+    return round(min(max(rate_hz, RATE_HZ_MIN), profile_of(config).rate_hz_max), 2)
+
+
 def _load(config: Config, focus: ReplicationFocus) -> dict[str, Any]:
-    rate_hz = min(max(focus.ops_per_failover / turn_s(config), RATE_HZ_MIN), profile_of(config).rate_hz_max)
-    load: dict[str, Any] = {"rate_hz": round(rate_hz, 2)} if config.cluster_kind.is_traced else {}
+    load: dict[str, Any] = {"rate_hz": _rate_hz(config, focus)} if config.cluster_kind.is_traced else {}
     if workloads.has_interchangeable_clients(config):
         load |= {"concurrency": focus.concurrency, "via": focus.via}
     if config.workload == "register":
-        load |= {"keys": 1, "ops_per_key": focus.ops_per_key, "unique_values": True}
+        load |= {"keys": focus.keys, "ops_per_key": focus.ops_per_key, "unique_values": True}
     return load
 
 

@@ -34,7 +34,9 @@ from splitbrain.harness.plan.sweep import Sweep
 from splitbrain.harness.systems.tuning import system_of
 from splitbrain.nemesis.draws import deck
 
-GROUP_ORDER = (Group.REPLICATION, Group.FULL, Group.STORAGE)
+_MAIN_GROUPS = (Group.REPLICATION, Group.FULL, Group.STORAGE)
+#: Replication and storage each get two seeds in five, so that each keeps about a third of the time or more.
+GROUP_ORDER = (*_MAIN_GROUPS, Group.TIMEOUTS, *_MAIN_GROUPS)
 
 
 @dataclass(frozen=True, slots=True)
@@ -158,6 +160,7 @@ class _Dealer:
             Group.REPLICATION: runnable(run_table.REPLICATION_ROUND),
             Group.FULL: [StorageFocus()] if run_table.FULL_RUNS.concerns(sweep) else [],
             Group.STORAGE: storage.round_of(sweep),
+            Group.TIMEOUTS: runnable(run_table.TIMEOUTS_ROUND),
         }
         self._order = [group for group in GROUP_ORDER if self._rounds[group]]
         self.cycle = len(self._order) * math.lcm(*(len(self._rounds[group]) for group in self._order))

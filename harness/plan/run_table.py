@@ -13,11 +13,14 @@ from dataclasses import dataclass, replace
 from enum import StrEnum
 from functools import partial
 
+from splitbrain.harness.config import Config
+from splitbrain.harness.config.seeds import Streams
 from splitbrain.harness.config.situations import NO_FAULTS_CHECK, Situation
-from splitbrain.harness.config.system_profiles import DISK_ERROR, POWER_LOSS
+from splitbrain.harness.config.system_profiles import CLOCK, DISK_ERROR, POWER_LOSS
 from splitbrain.harness.plan import storage
 from splitbrain.harness.plan.replication import ReplicationFocus
 from splitbrain.harness.plan.sweep import Sweep
+from splitbrain.nemesis.draws import log_uniform
 
 
 class Group(StrEnum):
@@ -27,6 +30,7 @@ class Group(StrEnum):
     REPLICATION = "replication"
     FULL = "full runs"
     STORAGE = "storage"
+    TIMEOUTS = "timeouts"
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -39,6 +43,7 @@ class Row:
         families: the families of faults that the sweep must allow.
         focus: its fault and its load. Runs that test storage take theirs from `harness.plan.storage`.
         rule: for a basic check, the rule that it tests.
+        is_rule_of_recovery: whether that rule is about catching up, and not only about what clients are told.
         situations: for a basic check, what must arise in its run.
     """
 
@@ -50,6 +55,7 @@ class Row:
     families: tuple[str, ...] = ()
     focus: ReplicationFocus = ReplicationFocus()  # noqa: RUF009 - immutable
     rule: str = ""
+    is_rule_of_recovery: bool = False
     situations: tuple[Situation, ...] = ()
 
     def why_skipped(self, sweep: Sweep) -> str:
@@ -60,6 +66,26 @@ class Row:
 
 # -- basic checks
 
+NO_FAULTS_S = 4.0
+#: The length of the run with a long partition, which takes four fifths of it. Without a failover, nothing is known
+#: about the system's failure detector, and some wait for more than a minute.
+LONG_REAL_S, LONG_VIRTUAL_S, LONG_WITHOUT_FAILOVER_S = 15.0, 40.0, 130.0
+
+
+def _long_partition_s(config: Config, _seed: int) -> float:
+    if not config.cluster_kind.is_traced:
+        return LONG_REAL_S
+    return LONG_WITHOUT_FAILOVER_S if config.failover_s == 0 or config.leaderless else LONG_VIRTUAL_S
+
+
+_LONG_PARTITION = ReplicationFocus(
+    fault="basic-long-partition",
+    failovers=4,
+    seconds=_long_partition_s,
+    operations=200,
+    read_percents=(50,),
+    ops_per_key=20,
+)
 _check = partial(Row, group=Group.BASIC)
 _leader_check = partial(_check, needs=(Sweep.why_no_failover,), families=("partition",))
 
@@ -69,7 +95,12 @@ BASIC_CHECKS = (
         title="no faults",
         rule="A read through any node must see every write that was acknowledged before it began.",
         focus=ReplicationFocus(
-            failovers=0, seconds=4, nodes=(), via="nodes", read_percents=(50,), ops_per_key=20
+            failovers=0,
+            seconds=lambda _config, _seed: NO_FAULTS_S,
+            nodes=(),
+            via="nodes",
+            read_percents=(50,),
+            ops_per_key=20,
         ),
     ),
     _leader_check(
@@ -105,7 +136,7 @@ BASIC_CHECKS = (
     _check(
         name="restart",
         title="a restart of all nodes",
-        rule="A node must save its entries, its term and its vote before it responds, and load them when it starts.",
+        rule="A node must save what it acknowledges or promises before it responds, and load it when it starts.",
         situations=(Situation.FULL_RESTART,),
         families=("kill",),
         focus=ReplicationFocus(
@@ -121,6 +152,7 @@ BASIC_CHECKS = (
         name="lagging-follower",
         title="a follower that lags past a snapshot, and is then needed",
         rule="A leader must bring every follower up to date, with a snapshot if it has discarded the missing entries.",
+        is_rule_of_recovery=True,
         situations=(Situation.LAGGING_FOLLOWER, Situation.FOLLOWER_NEEDED, Situation.SNAPSHOT_TRANSFER),
         focus=ReplicationFocus(
             fault="basic-lagging-follower",
@@ -149,6 +181,49 @@ BASIC_CHECKS = (
             timeout_failovers=4,
         ),
     ),
+    _check(
+        name="lagging-replica",
+        title="a replica that misses many writes, and is then needed",
+        rule="A replica that has missed writes must get them, or must not answer without them.",
+        is_rule_of_recovery=True,
+        situations=(Situation.LAGGING_FOLLOWER, Situation.FOLLOWER_NEEDED),
+        concerns=Sweep.is_leaderless,
+        needs=(Sweep.why_no_majority,),
+        families=("partition",),
+        focus=ReplicationFocus(
+            fault="basic-lagging-replica",
+            failovers=12,
+            ops_per_failover=18,
+            concurrency=24,
+            ops_per_key=12,
+            has_low_thresholds=True,
+            bare_majorities=True,
+        ),
+    ),
+    _leader_check(
+        name="leader-clock",
+        title="a cut-off leader whose wall clock is set back",
+        rule="A lease must be measured on a monotonic clock.",
+        situations=(Situation.BOTH_SIDES, Situation.LEADER_CLOCK),
+        concerns=Sweep.tests_leader_clock,
+        families=(CLOCK,),
+        focus=ReplicationFocus(
+            fault="basic-leader-clock",
+            failovers=9,
+            ops_per_failover=24,
+            concurrency=24,
+            read_percents=(65,),
+            ops_per_key=200,
+        ),
+    ),
+    _check(
+        name="long-partition",
+        title="a partition that outlasts failure detectors, with clients on both sides",
+        rule="However long a peer is silent, the two sides of a partition must not both act alone.",
+        situations=(Situation.LONG_PARTITION,),
+        families=("partition",),
+        focus=_LONG_PARTITION,
+    ),
 )
 
 # -- replication
@@ -159,6 +234,28 @@ _virtual_leader_changes = partial(_leader_changes, needs=(Sweep.why_no_leader_ch
 _CUTS = ReplicationFocus(fault="succession", bare_majorities=True)
 
 _LOGS = _leader_changes(name="leader-changes", title="one leader after another is cut off", focus=_CUTS)
+_quorums = partial(
+    Row,
+    group=Group.REPLICATION,
+    concerns=Sweep.is_leaderless,
+    needs=(Sweep.why_no_scripts, Sweep.why_no_majority),
+)
+_CONTENTION = _quorums(
+    name="contention",
+    title="two sides compete for keys, while the one node that both reach restarts again and again",
+    families=("kill",),
+    focus=ReplicationFocus(
+        fault="kill-bridge",
+        failovers=4,
+        restarts=20,
+        operations=700,
+        concurrency=48,
+        read_percents=(50, 65),
+        keys=12,
+        timeout_failovers=4,
+        bare_majorities=True,
+    ),
+)
 REPLICATION_ROUND = (
     _LOGS,
     _leader_changes(
@@ -200,6 +297,59 @@ REPLICATION_ROUND = (
         name="late-votes",
         title="a candidate gets its votes only after the other nodes have elected a leader",
         focus=replace(_CUTS, fault="succession-late-vote"),
+    ),
+    _CONTENTION,
+    _quorums(
+        name="changing-quorums",
+        title="partitions of all shapes, also one-way, with clients on every side",
+        focus=ReplicationFocus(
+            fault="partition",
+            fault_intensity=3,
+            failovers=40,
+            concurrency=24,
+            read_percents=(50, 70),
+            ops_per_key=20,
+            bare_majorities=True,
+        ),
+    ),
+    _CONTENTION,
+)
+
+# -- timeouts
+
+LONG_RUN_S = (30.0, 360.0)
+
+
+def _long_run_s(_config: Config, seed: int) -> float:
+    return log_uniform(Streams(seed).stream("search/time_limit_s"), *LONG_RUN_S)
+
+
+_LONG_RUN = replace(_LONG_PARTITION, seconds=_long_run_s, bare_majorities=True)
+_long_runs = partial(Row, group=Group.TIMEOUTS, needs=(Sweep.why_not_long,))
+_LEASES = _leader_changes(
+    name="leases",
+    title="a leader is cut off after late renewals, or while the other nodes restart; its keys stay in use",
+    group=Group.TIMEOUTS,
+    families=("kill",),
+    focus=ReplicationFocus(
+        fault="succession-lease",
+        failovers=18,
+        ops_per_failover=50,
+        concurrency=30,
+        read_percents=(60,),
+        ops_per_key=300,
+        timeout_failovers=0,
+    ),
+)
+TIMEOUTS_ROUND = (
+    _LEASES,
+    _long_runs(name="long-partitions", title="a partition of up to five minutes", focus=_LONG_RUN),
+    _LEASES,
+    _long_runs(
+        name="long-outages",
+        title="a minority is down for up to three minutes",
+        families=("kill",),
+        focus=replace(_LONG_RUN, fault="kill-minority", fault_share=0.5, restarts=4, via="nodes"),
     ),
 )
 
@@ -254,5 +404,6 @@ ROWS = {
         _RARE_CRASHES,
         *_DISK_ROWS.values(),
         RANDOM_FAULTS,
+        *TIMEOUTS_ROUND,
     )
 }

@@ -136,7 +136,7 @@ TIMED_ROUND = tuple(
 def round_of(sweep: Sweep) -> list[StorageFocus]:
     """Return the choices that a sweep takes in turn, without those that do not suit its system."""
     profile, survives = profile_of(sweep.config), sweep.system.survives
-    tests_replication = not sweep.why_no_leader_changes()
+    tests_replication = not sweep.why_no_scripts()
     return [
         dataclasses.replace(
             focus,

@@ -8,9 +8,10 @@ from functools import cached_property
 
 from splitbrain.harness.config import Config
 from splitbrain.harness.config.requirements import draws_failpoints, fault_kinds
+from splitbrain.harness.config.system_profiles import CLOCK
 from splitbrain.harness.config.table import SETTINGS
 from splitbrain.harness.plan import replication
-from splitbrain.harness.plan.model import profile_of
+from splitbrain.harness.plan.model import has_leader, profile_of
 from splitbrain.harness.systems.base import Driver
 from splitbrain.harness.systems.tuning import system_of
 from splitbrain.nemesis.plan.families import family_of
@@ -47,6 +48,15 @@ class Sweep:
         """Whether several servers hold the same data."""
         return self._is_replicated
 
+    def is_leaderless(self) -> bool:
+        """Whether several servers hold the same data, and none of them leads."""
+        return self.is_replicated() and not has_leader(self.config)
+
+    def tests_leader_clock(self) -> bool:
+        """A system that assumes bounded clocks must not be blamed, so this needs a declaration or a named fault."""
+        is_wanted = CLOCK in self.system.survives or not self.why_not_allowed(CLOCK)
+        return is_wanted and self.is_replicated() and has_leader(self.config)
+
     def has_dependent_roles(self) -> bool:
         """Whether the system is an application, or has a fixed primary."""
         return profile_of(self.config).has_dependent_roles
@@ -66,6 +76,8 @@ class Sweep:
         families = {family_of(name) for name in fault_kinds(self.config) if name not in adapter_faults}
         if "succession" in families:
             families.add("partition")
+        if CLOCK in self.system.survives and "faults" not in self.explicit:
+            families.add(CLOCK)
         if family == "kill" and not self.system.persists_data:
             return "the adapter sets persists_data = False"
         if family in families:
@@ -76,6 +88,13 @@ class Sweep:
 
     def why_no_failover(self) -> str:
         return replication.why_no_failover(self.config)
+
+    def why_no_majority(self) -> str:
+        return "there are fewer than 3 nodes" if self.config.nodes < 3 else ""
+
+    def why_not_long(self) -> str:
+        """A run of minutes needs virtual time and a low rate."""
+        return self.why_no_scripts() or self.why_not_virtual() or self.why_chosen("time_limit_s", "rate_hz")
 
     def why_no_scripts(self) -> str:
         """Scripts replace the faults and the load of a seed, and leave the system few calm periods."""

@@ -18,6 +18,7 @@ import contextlib
 import itertools
 from collections.abc import Callable, Iterable, Sequence
 from pathlib import Path
+from typing import NamedTuple
 
 from msgspec.structs import replace
 
@@ -58,6 +59,13 @@ SETTLE_S_MAX = 25.0
 Log = Callable[[str], object]
 
 
+class Measurement(NamedTuple):
+    """The recovery times of a system, and whether all nodes of its healthy cluster claimed to lead."""
+
+    timing: Timing
+    all_lead: bool = False
+
+
 class NoFailoverError(SetupError):
     """The system stopped serving when its leader was paused, although it holds elections or must fail over."""
 
@@ -70,7 +78,7 @@ def measure(
     adapter: System,
     log: Log = lambda _line: None,
     present: Callable[[Execution], object] = lambda _run: None,
-) -> Timing:
+) -> Measurement:
     """Start the plan's cluster, and measure those of the two times that its configuration does not give.
 
     `present` is called with each failed measurement that is stored as a run, to show it to the user.
@@ -95,7 +103,7 @@ def measure(
         else:
             store.discard(calibration.run_dir)
         if failover_s is not None:
-            return Timing(1000 * failover_s, 1000 * restart_s)
+            return Measurement(Timing(1000 * failover_s, 1000 * restart_s), calibration.all_lead)
         # Keep the restart time, so that the next cluster is not restarted.
         plan = replace(plan, config=replace(plan.config, restart_s=restart_s))
     raise SetupError(
@@ -134,6 +142,13 @@ class _Calibration:
         self._limit_s = cluster.machines.service.ready_timeout_s
         self._has_dependent_roles = profile_in(plan).has_dependent_roles
         self._first_answer_s = self._limit_s if self._has_dependent_roles else FIRST_ANSWER_S
+
+    @property
+    def all_lead(self) -> bool:
+        """Whether every node claimed to lead, and none named a term, as the leader of a shard would."""
+        monitor = self._cluster.monitor
+        has_terms = any(term is not None for term in monitor.first_leaders.values())
+        return self._cluster.machines.service.has_leader and monitor.claims.is_leaderless and not has_terms
 
     def run(self) -> tuple[float | None, float]:
         """Return the failover time, None if it could not be measured, and the restart time."""

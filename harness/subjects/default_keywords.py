@@ -52,6 +52,7 @@ def with_workable_keywords(resolved: Resolved, purpose: Purpose) -> Resolved:
         config,
         failover_s=fitted_config.failover_s,
         restart_s=fitted_config.restart_s,
+        leaderless=fitted_config.leaderless,
         assume_fixed_primary=fitted_config.assume_fixed_primary,
     )
     return Resolved(config, tuple(name for name in explicit if name not in dropped))

@@ -169,7 +169,7 @@ def with_declared_times(config: Config, *, will_measure: bool) -> Config:
     return declared if will_measure or declared.failover_s is not None else config
 
 
-def with_measured_times(config: Config, log: Log) -> Config:
+def with_measured_times(config: Config, explicit: Collection[str], log: Log) -> Config:
     """Measure the times that the faults need and the configuration lacks, which may start a cluster."""
     system = system_of(config)
     adapter = system.adapter
@@ -189,17 +189,18 @@ def with_measured_times(config: Config, log: Log) -> Config:
     )
     plan = plans.draw(replace(load, faults=(), liveness=False), 0)
 
-    def measure() -> Timing:
+    def measure() -> calibration.Measurement:
         what = "restart; --restart skips this"
         if config.failover_s is None:
             what = "fail over and to restart; --failover and --restart skip this"
         log(f"measuring how long {system.name} takes to {what}")
-        return Timing(
-            *map(_rounded_up_ms, calibration.measure(plan, resolve(plan.config), adapter, log, present))
-        )
+        return calibration.measure(plan, resolve(plan.config), adapter, log, present)
 
-    timing = measurement_cache.get_or_measure(_cache_key(plan), measure, Timing)
-    if config.failover_s is None and not timing.failover_ms:  # no failover was measured
+    measured = measurement_cache.get_or_measure(_cache_key(plan), measure, calibration.Measurement)
+    timing = Timing(*map(_rounded_up_ms, measured.timing))
+    if measured.all_lead and "leaderless" not in explicit:
+        config = replace(config, leaderless=True)
+    elif config.failover_s is None and not timing.failover_ms:  # no failover was measured
         log(f"warning: {FIXED_PRIMARY_NOTE}")
         config = replace(config, assume_fixed_primary=True)
     return replace(

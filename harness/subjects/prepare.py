@@ -234,7 +234,7 @@ def _steps(request: Prepared, times: Times, log: Callable[[str], object]) -> Ite
                     (config := fitting.with_declared_times(config, will_measure=times == "measured")),
                 )
                 if times == "measured":
-                    yield "measured", (config := fitting.with_measured_times(config, log))
+                    yield "measured", (config := fitting.with_measured_times(config, explicit, log))
                 yield "scaled", (config := fitting.scale_to_times(config, explicit))
     if request.purpose == "run":
         yield "requirements", with_failover_decided(config)

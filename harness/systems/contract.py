@@ -219,8 +219,8 @@ class System(OldAttributeNames):
             Sweeps then send large strings in place of small integers, to reach checkpoints and compaction.
         payload_bytes_max: the most payload data that the system accepts under one key, in one value or in a list.
         option_values: for some of the adapter's options, the values from which each seed of a sweep draws one.
-        survives: the disk faults that acknowledged writes survive, `"power-loss"` and `"disk-error"`. Sweeps inject
-            those.
+        survives: the further faults under which the system stays correct: `"power-loss"`, `"disk-error"`, and
+            `"clock"` for steps of the wall clock. Sweeps inject those.
         persists_data: whether the nodes keep their data on disk. If not, the default faults and the basic checks kill
             no node.
         serves_with_majority: whether any bare majority of the nodes can serve clients. Set it to False if the system

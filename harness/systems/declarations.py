@@ -7,6 +7,7 @@ from typing import Any
 
 from splitbrain.harness.config.system_profiles import (
     APPLICATION,
+    CLOCK,
     DATABASE,
     DISK_ERROR,
     FIXED_PRIMARY,
@@ -50,10 +51,14 @@ def payload_bytes_max(system: System) -> int:
 
 
 def survives(system: System) -> tuple[str, ...]:
-    """Return the disk faults that acknowledged writes must survive."""
+    """Return the faults of disks and clocks under which the system must stay correct."""
     names = _declared(system, "survives")
-    if not isinstance(names, list | tuple) or any(name not in (POWER_LOSS, DISK_ERROR) for name in names):
-        raise _bad(system, "survives", f'give a list with "{POWER_LOSS}", "{DISK_ERROR}" or both')
+    if not isinstance(names, list | tuple) or any(
+        name not in (POWER_LOSS, DISK_ERROR, CLOCK) for name in names
+    ):
+        raise _bad(
+            system, "survives", f'give a list with any of "{POWER_LOSS}", "{DISK_ERROR}" and "{CLOCK}"'
+        )
     return tuple(names)
 
 

@@ -8,7 +8,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from splitbrain.checkers import Op
 from splitbrain.harness.config import Config
 from splitbrain.harness.config.situations import Situation
-from splitbrain.harness.config.system_profiles import DISK_ERROR, POWER_LOSS
+from splitbrain.harness.config.system_profiles import CLOCK, DISK_ERROR, POWER_LOSS
 from splitbrain.harness.plan import replication
 from splitbrain.harness.plan.operations import keys_of
 from splitbrain.harness.plan.storage import TIMED_DISK_FAULTS
@@ -135,17 +135,22 @@ def _replication_gaps(config: Config, record: RunRecord, situations: Mapping[str
     for situation, applies, remedy in (
         (Situation.DEPOSED_LEADER, has_failover, "--fault succession"),
         (Situation.FULL_RESTART, can_restart, "--fault kill-all"),
+        (Situation.LONG_PARTITION, "partition" not in system.inapplicable_faults, "--fault-length 60s"),
         (
             Situation.BARE_MAJORITIES,
-            has_failover and replication.serves_with_majority(config),
+            replication.serves_with_majority(config),
             "--bare-majorities",
         ),
     ):
         if applies and not situations[situation]:
             gaps[situation.value] = f"sweep with the default faults, or give {remedy}"
+    if has_failover and not situations[Situation.LEADER_CLOCK] and CLOCK not in system.inapplicable_faults:
+        gaps[Situation.LEADER_CLOCK.value] = (
+            'the basic checks do that with "clock" in the adapter\'s `survives`, or with --fault clock'
+        )
     if config.bare_majorities and not situations[Situation.BARE_MAJORITIES]:
         gaps[Situation.BARE_MAJORITIES.value] = (
-            "that needs three undamaged nodes, a single leader, and unconditional writes that succeed"
+            "that needs three undamaged nodes, no shards, and unconditional writes that succeed"
         )
     return gaps
 

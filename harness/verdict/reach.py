@@ -22,6 +22,8 @@ _DESCRIPTIONS = {
     Situation.DEPOSED_LEADER: "no leader was replaced while it was alive",
     Situation.FULL_RESTART: "the nodes were never all restarted at once",
     Situation.BARE_MAJORITIES: "not every node had to serve in a bare majority after the faults",
+    Situation.LONG_PARTITION: "no partition lasted 10 s, so failure detectors may not have fired",
+    Situation.LEADER_CLOCK: "the clock of a cut-off leader was never set back, so leases may rely on it",
     DIGESTS: "replicas were not compared",
     LEADS: "no fault was aimed at a leader",
     TERMS: "election safety was not checked",
@@ -57,14 +59,8 @@ def lines(figures: Exercise | None) -> list[str]:
     if seen:
         remedy = "; a sweep with more --seeds aims at the others" if crashed < seen else ""
         text.append(f"reach: nodes were crashed at {crashed} of {counted(seen, 'site')}{remedy}")
-    if counts := reach["situations"]:
-        text.append(
-            f"replication: {counted(counts[Situation.DEPOSED_LEADER], 'live leader')} deposed, "
-            f"{counted(counts[Situation.FULL_RESTART], 'restart')} of all nodes, "
-            f"{counted(counts[Situation.LAGGING_FOLLOWER], 'lagging follower')} "
-            f"({counts[Situation.SNAPSHOT_TRANSFER]} logged a snapshot), "
-            f"each node in a bare majority in {counted(counts[Situation.BARE_MAJORITIES], 'run')}"
-        )
+    if figures is not None and figures.situations:
+        text.append(_replication_line(figures.situations, has_leader=figures.leader_changes is not None))
     if unfired := [f"{name} ({counted(count, 'time')})" for name, count in reach["never_fired"].items()]:
         text.append(f"armed, but never fired: {', '.join(unfired)}")
     if services := [
@@ -75,6 +71,16 @@ def lines(figures: Exercise | None) -> list[str]:
         text.append(f"faults not tried: {', '.join(faults)}")
     text += fallbacks(reach["refused_calls"])
     return text + [f"not reached: {gap}; {gaps[name]}" for name, gap in _DESCRIPTIONS.items() if name in gaps]
+
+
+def _replication_line(counts: Mapping[str, int], *, has_leader: bool) -> str:
+    deposed = f"{counted(counts[Situation.DEPOSED_LEADER], 'live leader')} deposed, " if has_leader else ""
+    return (
+        f"replication: {deposed}{counted(counts[Situation.FULL_RESTART], 'restart')} of all nodes, "
+        f"{counted(counts[Situation.LAGGING_FOLLOWER], 'lagging follower' if has_leader else 'lagging replica')} "
+        f"({counts[Situation.SNAPSHOT_TRANSFER]} logged a snapshot), "
+        f"each node in a bare majority in {counted(counts[Situation.BARE_MAJORITIES], 'run')}"
+    )
 
 
 def _kind_lines(seeds: Mapping[str, int], left_out: Mapping[str, str]) -> Iterator[str]:

@@ -15,10 +15,11 @@ from splitbrain.harness.record.facts import FaultRecord, RunRecord
 from splitbrain.harness.record.node_events import RESTORED, leaderships
 from splitbrain.harness.verdict.availability import is_read
 from splitbrain.harness.verdict.effect import NEVER_NS
-from splitbrain.nemesis.plan.faults import Loss, Partition
+from splitbrain.nemesis.plan.faults import ClockSkew, Loss, Partition
 from splitbrain.nemesis.target import CLIENTS
 
 LAG_MIN = 20  # a follower lags if it has missed this many acknowledged writes
+LONG_PARTITION_NS = 10 * 10**9
 _ENDS_PROCESS = ("killed", "exited", "crashed", "started")
 
 
@@ -75,6 +76,8 @@ class _Run:
             elif fault.hit_leader and isinstance(fault.event.fault, Partition):
                 yield from self._of_isolated_leader(fault)
             yield from self._of_lagging_nodes(fault)
+            yield from self._of_long_partition(fault)
+            yield from self._of_clock_step(fault)
         if recovery is not None and recovery.served_in_majority == nodes:
             yield Situation.BARE_MAJORITIES
 
@@ -136,6 +139,23 @@ class _Run:
             for request in at_leader
         ):
             yield Situation.PENDING_WRITES
+
+    def _of_long_partition(self, fault: FaultRecord) -> Iterator[Situation]:
+        """Look for requests on both sides, once the partition has become long. A timeout may name no node."""
+        if not isinstance(partition := fault.event.fault, Partition):
+            return
+        start_ns, stop_ns = _period(fault)
+        side = {*(fault.cut_off or partition.nodes)}
+        nodes = {request.node for request in self._between(start_ns + LONG_PARTITION_NS, stop_ns)}
+        if len(nodes) > 1 and (None in nodes or (nodes & side and nodes - side)):
+            yield Situation.LONG_PARTITION
+
+    def _of_clock_step(self, fault: FaultRecord) -> Iterator[Situation]:
+        step = fault.event.fault
+        if isinstance(step, ClockSkew) and step.offset_ms < 0 and fault.leader in fault.reached:
+            cuts = (_period(other) for other in self._faults if other.hit_leader and not other.killed)
+            if any(start_ns <= _period(fault)[0] < stop_ns for start_ns, stop_ns in cuts):
+                yield Situation.LEADER_CLOCK
 
     def _of_lost_responses(self, fault: FaultRecord) -> Iterator[Situation]:
         """Look for a write that the leader had ample time to commit, and that got no response in that time."""

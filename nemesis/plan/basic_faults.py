@@ -8,14 +8,17 @@ from __future__ import annotations
 from collections.abc import Iterator
 from random import Random
 
-from splitbrain.nemesis.draws import shuffled
+from splitbrain.nemesis.draws import log_uniform, shuffled
 from splitbrain.nemesis.plan.failovers import Step, Turn
-from splitbrain.nemesis.plan.faults import Kill, Partition
+from splitbrain.nemesis.plan.faults import ClockSkew, Kill, Partition
 from splitbrain.nemesis.plan.grudges import majority
 from splitbrain.nemesis.plan.variants import Nodes
 
 TURNS = 3  # if the run has time for them
 SERVING = 1.0  # the time without a fault before each turn
+CLOCK_STEP = (3.0, 100.0)  # far enough to extend a lease beyond the next election
+#: The start of a long partition, as a fraction of the time for faults. It lasts for all the rest.
+LONG_PARTITION_START = 0.1
 
 
 def _turns(nodes: Nodes, random: Random, failover_ms: float, linger: float) -> Iterator[Turn]:
@@ -29,6 +32,22 @@ def isolated_leader(nodes: Nodes, random: Random, span_ms: float, failover_ms: f
     """Keep the leader cut off while its successor commits writes."""
     for turn in _turns(nodes, random, failover_ms, linger=2.5):
         yield Step(0, span_ms, turn.cut(), turn.until_replaced())
+
+
+def leader_clock(nodes: Nodes, random: Random, span_ms: float, failover_ms: float) -> Iterator[Step]:
+    """Cut off the leader, and set its wall clock back meanwhile."""
+    for turn in _turns(nodes, random, failover_ms, linger=1.5):
+        step = ClockSkew(
+            aim="trigger", nodes=turn.order[:1], offset_ms=-turn.ms(log_uniform(random, *CLOCK_STEP))
+        )
+        yield Step(0, span_ms, turn.cut(), turn.until_replaced())
+        yield Step(0, span_ms, step, turn.until_replaced())
+
+
+def long_partition(nodes: Nodes, random: Random, span_ms: float, _failover_ms: float) -> Iterator[Step]:
+    """Cut off half of the nodes, rounded down, for most of the run. If there is a leader, it is among them."""
+    side = shuffled(random, nodes)[: len(nodes) // 2]
+    yield Step(LONG_PARTITION_START * span_ms, span_ms, Partition(topology="leader", nodes=side))
 
 
 def pending_writes(nodes: Nodes, random: Random, span_ms: float, failover_ms: float) -> Iterator[Step]:

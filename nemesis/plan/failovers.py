@@ -42,6 +42,10 @@ SEQUENCES = (
     (COMMITS, ROUND_TRIPS),
     *[(COMMITS, UNHEARD, ROUND_TRIPS)] * 4,
 )
+#: A lease is somewhat shorter than a failover. Responses that come much later than this no longer renew it.
+RENEWAL_DELAY = (0.2, 0.55)
+RENEWALS = 0.3  # a leader asks for a renewal at least once in this time
+LEASE_LINGER = 0.5  # how long the holder of a lease stays cut off after its successor's election
 
 
 class Step(NamedTuple):
@@ -168,6 +172,22 @@ def restart_voters(turn: Turn, random: Random) -> Faults:
     yield Kill(aim="others", nodes=turn.order[1:]), turn.lasting(0.01)
 
 
+def delay_renewals(turn: Turn, random: Random) -> Faults:
+    """Let the leader renew its lease with late responses, and then silence it while the last are still on their way."""
+    delay = uniform(random, *RENEWAL_DELAY)
+    turn = replace(turn, tenure=turn.tenure + delay, linger=LEASE_LINGER)
+    yield (
+        turn.delay(turn.cut().nodes, "in", delay),
+        turn.lasting(RENEWALS + 2 * delay, earlier=RENEWALS + delay),
+    )
+    yield turn.cut("mute"), turn.until_replaced()
+
+
+def restart_grantors(turn: Turn, random: Random) -> Faults:
+    """Restart all other nodes while the leader, which is cut off, may still hold the lease that they have granted."""
+    yield from restart_voters(replace(turn, linger=LEASE_LINGER), random)
+
+
 def lose_responses(turn: Turn, random: Random) -> Faults:
     """Let the leader commit writes whose responses are lost, and restart a majority before the clients can retry."""
     length = uniform(random, 0.7, 1.2)
@@ -187,7 +207,9 @@ def _tenure(moment: str, random: Random, link_delay: float) -> float:
     return uniform(random, *COMMIT_TENURE)
 
 
-def _script(actions: Sequence[Action], sequences: Sequence[Sequence[str]] = SEQUENCES) -> DrawSteps:
+def _script(
+    actions: Sequence[Action], sequences: Sequence[Sequence[str]] = SEQUENCES, *, has_slow_links: bool = True
+) -> DrawSteps:
     """Return a script whose turns are dealt these actions."""
 
     def draw(nodes: Nodes, random: Random, span_ms: float, failover_ms: float) -> Iterator[Step]:
@@ -198,7 +220,8 @@ def _script(actions: Sequence[Action], sequences: Sequence[Sequence[str]] = SEQU
             stop_ms = (window + 1) * length_ms
             link_delay = log_uniform(random, *LINK_DELAY)
             distance = Latency(aim="all", nodes=tuple(nodes), delay_ms=round(link_delay * failover_ms, 1))
-            yield Step(start_ms, stop_ms, distance)
+            if has_slow_links:
+                yield Step(start_ms, stop_ms, distance)
             moments = islice(chain.from_iterable(deck(random, sequences)), TURNS + 1)
             tenures = [_tenure(moment, random, link_delay) for moment in moments]
             for number, (tenure, next_tenure) in enumerate(pairwise(tenures)):
@@ -214,5 +237,7 @@ def _script(actions: Sequence[Action], sequences: Sequence[Sequence[str]] = SEQU
 cuts = _script((swap, swap, drop_acknowledgements))
 restarts = _script((restart_voters, swap, hold_voter_traffic))
 late_votes = _script((hold_votes,), [[COMMITS]])
+# A successor must commit before the old lease ends, for which slow links would leave no time.
+leases = _script((delay_renewals, delay_renewals, restart_grantors), [[COMMITS]], has_slow_links=False)
 retries = _script((lose_responses,), [[COMMITS]])
 unnoticed = _script((pause, hold_leader_traffic, hold_leader_traffic, drop_acknowledgements), [[COMMITS]])

@@ -10,7 +10,8 @@ FAMILIES = {
         "nodes are cut off from each other",
         (
             "moving-majority delay-then-cut isolate-new-leader split-in-change "
-            "basic-isolated-leader basic-pending-writes basic-lagging-follower"
+            "basic-isolated-leader basic-pending-writes basic-lagging-follower "
+            "basic-lagging-replica basic-long-partition"
         ),
     ),
     "latency": ("messages are delayed", "jitter distance stragglers rate late-response"),
@@ -24,7 +25,7 @@ FAMILIES = {
     "pause": ("processes are paused or slowed down", "slow"),
     "upgrade": ("nodes restart with another version", ""),
     "failpoint": ("faults just before a chosen system call", ""),
-    "clock": ("clocks jump or drift", "timer-drift"),
+    "clock": ("clocks jump or drift", "timer-drift basic-leader-clock"),
     "disk": ("writes and syncs are slow, or fail", ""),
     "power-loss": ("unsynced data is lost", "torn-write lying-disk"),
     "bit-flip": ("stored data is damaged", "misdirected-write truncate"),

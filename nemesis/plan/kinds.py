@@ -30,7 +30,7 @@ from typing import Literal, NamedTuple
 from splitbrain.nemesis.abilities import CRASH_POINTS
 from splitbrain.nemesis.draws import chance, integer, log_uniform, pick, uniform
 from splitbrain.nemesis.old_order import init_accepts_old_order
-from splitbrain.nemesis.plan import basic_faults, failovers, failpoints, succession
+from splitbrain.nemesis.plan import basic_faults, contention, failovers, failpoints, succession
 from splitbrain.nemesis.plan.fault_base import FaultError
 from splitbrain.nemesis.plan.faults import Topology
 from splitbrain.nemesis.plan.trigger import Trigger
@@ -193,6 +193,7 @@ class FaultKind:
         draw_steps: draws all faults of a run, or of one turn in a `mix` (see `nemesis.plan.failovers`). A kind that
             also has `draw_script` uses that in a `mix`, and if the system's failover time is unknown. Scenarios and
             Maelstrom nodes report no elections, so `draw` is the substitute there.
+        scales_with_restarts: whether `draw_steps` gets the restart time in place of the failover time.
     """
 
     name: str
@@ -215,6 +216,7 @@ class FaultKind:
     targets: tuple[str, ...] = ()
     allows_restart: bool = False
     draw_steps: failovers.DrawSteps | None = None
+    scales_with_restarts: bool = False
 
     @property
     def base_name(self) -> str:
@@ -690,6 +692,16 @@ _SERVER_KINDS = (
         "a candidate gets its votes only after the others have a leader",
         draw_stragglers, nodes_min=3, draw_steps=failovers.late_votes,
     ),
+    FaultKind(
+        "succession-lease",
+        "each new leader is cut off while it may hold a lease: after late renewals, or while the others restart",
+        draw_partitions(("leader",)), nodes_min=3, draw_steps=failovers.leases,
+    ),
+    FaultKind(
+        "kill-bridge", "the only node that connects two sides answers slowly, and restarts again and again",
+        draw_kills(("one",)), nodes_min=3, category="process", draw_steps=contention.restarting_bridge,
+        scales_with_restarts=True,
+    ),
 )  # fmt: skip
 #: The faults of a sweep's basic checks.
 _BASIC_KINDS = (
@@ -712,6 +724,18 @@ _BASIC_KINDS = (
     FaultKind(
         "basic-lost-response", "the leader's responses to clients are dropped, and then it is cut off",
         draw_lost_responses, nodes_min=3, draw_steps=basic_faults.lost_response,
+    ),
+    FaultKind(
+        "basic-lagging-replica", "a minority is cut off for half of the run, and later another one is",
+        draw_partitions(("halves",)), nodes_min=3, draw_steps=basic_faults.lagging_follower,
+    ),
+    FaultKind(
+        "basic-long-partition", "the network is split in two for most of the run",
+        draw_partitions(("halves",)), nodes_min=2, draw_steps=basic_faults.long_partition,
+    ),
+    FaultKind(
+        "basic-leader-clock", "the leader is cut off, and its wall clock is set back",
+        draw_clocks, nodes_min=3, category="clock", draw_steps=basic_faults.leader_clock,
     ),
 )  # fmt: skip
 BASIC_NAMES = frozenset(fault_kind.name for fault_kind in _BASIC_KINDS)

@@ -368,7 +368,7 @@ class _Drawer:
         self._interval_ms = interval_ms
         self._intensity = intensity
         self._window_ms = WINDOW_MS
-        self._failover_ms: float | None = None  # if it is known
+        self._known_timing: Timing | None = None
         self._stream_uses: Counter[str] = Counter()  # how often each stream name has been used
         self._event_counts: Counter[str] = Counter()  # the events so far, by kind
 
@@ -394,16 +394,16 @@ class _Drawer:
             yield from self._place(self._mixed_episodes(composition, span_ms), start_ms, end_ms)
 
     def _is_one_script(self, fault_kind: FaultKind) -> bool:
-        return fault_kind.uses_steps(has_timing=self._failover_ms is not None)
+        return fault_kind.uses_steps(has_timing=self._known_timing is not None)
 
-    @property
-    def _turn_ms(self) -> float:
-        """The failover time to which scripts are scaled."""
-        return max(self._failover_ms or 0.0, FAILOVER_MS_MIN)
+    def _script_unit_ms(self, fault_kind: FaultKind) -> float:
+        """Return the time to which a script is scaled."""
+        failover_ms, restart_ms = self._known_timing or (0.0, 0.0)
+        return max(restart_ms if fault_kind.scales_with_restarts else failover_ms, FAILOVER_MS_MIN)
 
     def _steps(self, fault_kind: FaultKind, random: Random, span_ms: float) -> Iterator[Step]:
         assert fault_kind.draw_steps is not None, "only a script has steps"
-        return fault_kind.draw_steps(self._nodes, random, span_ms, self._turn_ms)
+        return fault_kind.draw_steps(self._nodes, random, span_ms, self._script_unit_ms(fault_kind))
 
     def _place_steps(
         self, fault_kind: FaultKind, steps: Iterable[Step], start_ms: float
@@ -414,7 +414,7 @@ class _Drawer:
     def _scripted_episodes(self, fault_kind: FaultKind, span_ms: float) -> _Episodes:
         """Yield a script again and again, short enough that the other kinds of a `mix` get a turn."""
         random = self._random(fault_kind.name)
-        length_ms = min(WINDOW * self._turn_ms, span_ms / (len(self._kinds) + 1))
+        length_ms = min(WINDOW * self._script_unit_ms(fault_kind), span_ms / (len(self._kinds) + 1))
         while True:
             steps = self._steps(fault_kind, random, length_ms)
             yield fault_kind, _Episode(0.0, [(0.0, length_ms)], iter(()), steps=steps), random
@@ -579,7 +579,7 @@ class _TimedDrawer(_Drawer):
     ) -> None:
         super().__init__(nodes, stream, interval_ms, intensity, kinds)
         self._timing = timing
-        self._failover_ms = timing.failover_ms
+        self._known_timing = timing
         self._window_ms = WINDOW_RESTARTS * max(timing.failover_ms, timing.restart_ms)
         #: The kinds that can make the system unavailable. Their first episodes are staggered in this order.
         self._disruptive_kinds = [fault_kind.name for fault_kind in kinds if is_disruptive(fault_kind)]

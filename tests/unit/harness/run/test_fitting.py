@@ -90,7 +90,11 @@ def test_the_reference_raft_keeps_its_defaults():
 def test_times_are_measured_once_and_again_when_the_server_changes(of, tmp_path, monkeypatch):
     measurements = []
     monkeypatch.setattr(clusters, "check", lambda _plan: None)
-    monkeypatch.setattr(calibration, "measure", lambda *_: measurements.append(1) or Timing(2_700, 900))
+    monkeypatch.setattr(
+        calibration,
+        "measure",
+        lambda *_: measurements.append(1) or calibration.Measurement(Timing(2_700, 900)),
+    )
     configs = [fitted(of("Measured"), (), log=lambda _: None) for _ in range(2)]
     assert ([(config.failover_s, config.restart_s) for config in configs], measurements) == (
         [(3, 1)] * 2,
