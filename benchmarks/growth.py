@@ -61,6 +61,7 @@ STORES_OF_CHECKERS = {
     "bank": stores.Bank,
     "counter": Counter,
     "eventual-counter": partial(Counter, final_reads=("final-read",)),
+    "eventual-register": stores.EventualRegister,
     "answered:share=1.0": stores.Refusals,
     "echo": stores.Echo,
     "unique-ids": partial(stores.Tickets, f="generate"),

@@ -4,7 +4,7 @@ Releases come from conda-forge (with `micromamba` on the PATH) and PyPI. The row
 Debian's redis-server, etcd-server, mariadb-server, galera-4, rsync and lsof; the control of `etcd-early-ack` is Debian
 12's etcd 3.4.23. The virtual rows need its beanstalkd, nats-server 2.9.10 and zookeeper 3.8.0; for the
 control of the latter, put the jars of Debian's libzookeeper-java 3.9.6 into DIR/zookeeper.
-The rows with power losses need the extra `fuse`, and those of raftkv a C compiler.
+The rows with power losses need the extra `fuse`, and those of raftkv a C compiler. Mnesia needs erlang-mnesia.
 
 The hunt needs programs of Debian's unstable suite: etcd and nats-server in DIR/newest, and the demos of go-dqlite and
 go-cowsql on the PATH; their adapters need a C compiler.
@@ -140,6 +140,8 @@ ROWS = {
         f"design-{bug}": Row("", Subject(f"{DESIGN}{adapter} --system-option bugs={bug}"))
         for bug, adapter in DESIGN_BUGS.items()
     },
+    # By design, a table without the option `majority` stays writable on both sides of a partition.
+    "mnesia-split-brain": Row("linearizable", Subject(VIRTUAL + "benchmarks/designs/mnesia.py:Mnesia")),
     "early-vote": Row(
         "Election Safety", Subject(f"{SMALL_RAFT} --system-option defect=early-vote"), Subject(SMALL_RAFT)
     ),

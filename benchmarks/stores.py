@@ -64,6 +64,17 @@ class Register(Store):
         return self.earlier[0]
 
 
+class EventualRegister(Register):
+    observers = final_reads = ("final-read",)
+    final_read = Register.read
+
+    def __init__(self, size):
+        super().__init__(size, ("read", "write"))
+
+    def wrong(self, _argument, _result):
+        return -1
+
+
 class Strings(Store):
     observers, text = ("get",), ""
 

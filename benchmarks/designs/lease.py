@@ -71,7 +71,10 @@ def keep_lease():
 
 
 def on_client(m):
-    global sequence
+    global sequence, is_member
+    if m["op"] == "bootstrap":
+        is_member = True
+        return {}
     if m["op"] == "status":
         return {"leads": leads() or False} if is_member else {"refused": "offline"}
     key = m["key"]

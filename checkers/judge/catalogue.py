@@ -154,6 +154,14 @@ CHECKERS: Mapping[str, CheckerEntry] = MappingProxyType(
             uses=_ADDITIONS,
             needs=("final-read",),
         ),
+        "eventual-register": CheckerEntry(
+            "every node converges to the same written value",
+            _deferred("workloads.convergence", "check_eventual_register"),
+            {},
+            ("write", "read", "final-read"),
+            uses={"write": Use.ARGUMENT},
+            needs=("final-read",),
+        ),
         "answered": CheckerEntry(
             "at least this fraction of the operations succeeded",
             _deferred("workloads.availability", "check_answered"),

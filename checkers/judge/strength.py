@@ -38,7 +38,7 @@ NO_SESSION_ORDER = (
 #: The checkers whose objects start empty, or at the history's initial value.
 _COUNTED_CHECKERS = frozenset({
     "list-append", "rw-register", "set", "set-full", "counter", "eventual-set", "eventual-counter", "queue",
-    "total-queue", "session", "causal", "causal-reverse",
+    "total-queue", "session", "causal", "causal-reverse", "eventual-register",
 })  # fmt: skip
 #: The checkers that do not look at the results of reads.
 _BLIND_CHECKERS = frozenset({"answered", "revisions"})

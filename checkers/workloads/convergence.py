@@ -1,4 +1,4 @@
-"""Checkers for eventually consistent sets and counters: nodes may disagree for a while, but must converge.
+"""Checkers for eventually consistent sets, counters and registers: nodes may disagree, but must converge.
 
 A ``final-read`` is issued after all additions, once all faults are healed and the nodes have had time to synchronize.
 Other reads serve only as evidence of which elements existed.
@@ -20,11 +20,18 @@ Other reads serve only as evidence of which elements existed.
     That is cheap even for many additions, as long as their amounts are small. If the sums spread beyond `SPREAD_MAX`,
     only the minimum and maximum are kept, and a read between those gives ``unknown``.
 
+`eventual-register`
+    Any write may win, since clocks or versions may order writes differently from real time.
+
+    lost        a final read returns the initial value, although a write was acknowledged before it began
+    diverged    two final reads differ
+    unexpected  a read returns a value whose write failed, or had not begun when the read ended
+
 Rules
     1. The verdict is ``unknown`` if a final read did not succeed, since its node's state is unknown; also if there are
        no final reads, or nothing was added.
     2. Failed additions never count. Those still in flight when the first final read began are indeterminate.
-    3. Each key is a separate set or counter.
+    3. Each key is a separate set, counter or register.
 
 Times are positions in the order of events: `Call.call` is that of an operation's invocation, and `Call.ret` that of its
 completion, or None if it is indeterminate.
@@ -49,6 +56,7 @@ from splitbrain.checkers.workloads.sets import latency_notes
 
 SET = "eventual-set"
 COUNTER = "eventual-counter"
+REGISTER = "eventual-register"
 FINAL = "final-read"
 SPREAD_MAX = 1 << 24  # the maximum distance between the lowest and highest sum, in multiples of the unit
 _NEVER = 1 << 62  # a time after all events
@@ -132,6 +140,47 @@ def _check_set(key: Any, calls: Sequence[Call], findings: Findings) -> int:
             )
             checked += sum(at < call.call for at in acknowledged.values()) + len(diverged)
     return checked
+
+
+def check_eventual_register(history: History) -> Verdict:
+    """Check that the final reads of a register agree on a value that was written.
+
+    Raises:
+        HistoryError: the history is malformed.
+    """
+    findings = Findings()
+    groups = _by_key(calls_of(history))
+    for key, calls in groups.items():
+        _check_register(key, calls, hashable(history.initial), findings)
+    has_write = any(call.f == "write" and call.status == "ok" for calls in groups.values() for call in calls)
+    cause = _unknown_cause(groups, "" if has_write else "no write was acknowledged")
+    return findings.verdict(REGISTER, sum(map(len, groups.values())), len(groups), cause)
+
+
+def _check_register(key: Any, calls: Sequence[Call], initial: Any, findings: Findings) -> None:
+    writes = [call for call in calls if call.f == "write" and call.status != "fail"]
+    begun = {hashable(call.argument): call.call for call in sorted(writes, key=lambda call: -call.call)}
+    first_write = min(writes, key=lambda call: call.ret or _NEVER, default=None)
+    reads = [call for call in calls if call.f in ("read", FINAL) and call.status == "ok"]
+    first_final = next((call for call in reads if call.f == FINAL), None)
+    for_key = f" for key {format_values([key])}" if key is not None else ""
+
+    def report(anomaly: str, read: Call, reason: str, *proof: Call) -> None:
+        message = f"{_describe_read(read)}{for_key} returned {format_values([read.result])}, {reason}"
+        findings.add(anomaly, read.complete.index, message, proof=proof)
+
+    for call in reads:
+        value = hashable(call.result)
+        is_written = begun.get(value, _NEVER) < (call.ret or 0)
+        if not is_written and value != initial:
+            report("unexpected", call, "which was not written before that read ended")
+        elif call.f != FINAL:
+            continue
+        elif not is_written and first_write is not None and (first_write.ret or _NEVER) < call.call:
+            report("lost", call, f"although the write {first_write.span} was acknowledged", first_write)
+        elif first_final is not None and value != hashable(first_final.result):
+            other = f"{_describe_read(first_final)} returned {format_values([first_final.result])}"
+            report("diverged", call, f"but {other}", first_final)
 
 
 def check_eventual_counter(history: History) -> Verdict:

@@ -25,6 +25,7 @@ from splitbrain.harness.clusters.real.clients import Clients
 from splitbrain.harness.clusters.real.cluster import RealCluster
 from splitbrain.harness.plan.model import profile_in
 from splitbrain.harness.systems.contract import System, serves
+from splitbrain.harness.verdict.hints import EVENTUAL_HINT
 from splitbrain.nemesis.target import HEALTHY, LinkRule, Ruleset
 
 TIMEOUT_S = 1.0  # of one operation
@@ -131,7 +132,11 @@ class Verifier:
             self._check_retries,
         ]
         # `serves` requires every method of the workload, including the one for cas.
-        if "register" in self._served and serves(self._system, "register"):
+        if (
+            "register" in self._served
+            and serves(self._system, "register")
+            and not self._system.is_eventually_consistent
+        ):
             checks.insert(2, self._check_cas)  # after the check of the leaders
         checks += [self._check_timeouts, self._check_late_responses]
         machines = self._cluster.machines
@@ -140,7 +145,9 @@ class Verifier:
         # The stale-read check does not apply if writes become visible late by design. Nor does it apply to an
         # application (different services, not one replicated database) in which fewer than three nodes serve clients.
         has_no_quorum = profile_in(machines.plan).is_ready_by_ports and len(self._cluster.client_nodes) < 3
-        if not self._settle_s and not has_no_quorum:
+        if self._system.is_eventually_consistent and len(self._cluster.client_nodes) > 1:
+            checks.append(self._check_convergence)
+        elif not self._settle_s and not has_no_quorum:
             checks.append(self._check_stale_reads)
         without_writes = (self._check_reads, self._check_leaders)
         for check in checks:
@@ -423,6 +430,34 @@ class Verifier:
                 )
         return Finding(what, "ok")
 
+    @asynccontextmanager
+    async def _isolated(self, node: str, others: Sequence[str]) -> AsyncIterator[None]:
+        links = {pair: LinkRule(blocked=True) for other in others for pair in ((other, node), (node, other))}
+        try:
+            await self._cluster.set_network(Ruleset(links))
+            yield
+        finally:
+            await self._cluster.set_network(HEALTHY)
+
+    async def _check_convergence(self, probe: Probe) -> Finding:
+        what = "a node gets the write that it missed while it was isolated"
+        (*others, isolated), key = await self._leader_first(), self._new_key()
+        async with self._isolated(isolated, others):
+            written = await self._retry(
+                await self._open(others, probe.workload), *_on_key(probe.write(1), key)
+            )
+            await asyncio.sleep(TIMEOUT_S)
+        if written.type != "ok":
+            return Finding(what, "unknown", f"no write was accepted without {isolated}: {_describe(written)}")
+        read = await self._read_written(await self._open([isolated], probe.workload), probe, key, 1)
+        if read.type == "ok" and probe.shows(read.value, 1):
+            return Finding(what, "ok")
+        why = (
+            f"{self._settle_s:g} s after the heal, a read on {isolated} ended with {_describe(read)}; if the replicas "
+            "only need more time, raise `settle_s`"
+        )
+        return Finding(what, "wrong", why, may_be_server=True)
+
     async def _check_stale_reads(self, probe: Probe) -> Finding:
         """Write 1, isolate a follower, and write 2 to the majority: a read from the follower must fail or show 2."""
         what = "an isolated node serves no stale reads"
@@ -433,34 +468,24 @@ class Verifier:
         client = await self._open(others, probe.workload)
         await self._retry(client, *_on_key(probe.write(1), key))
         await self._retry(await self._open([isolated], probe.workload), *_on_key(probe.read, key))
-        links = {
-            pair: LinkRule(blocked=True)
-            for other in others
-            for pair in ((other, isolated), (isolated, other))
-        }
-        try:
-            await self._cluster.set_network(Ruleset(links))
+        async with self._isolated(isolated, others):
             written = await self._retry(client, *_on_key(probe.write(2), key))
             read = await self._perform(
                 await self._open([isolated], probe.workload), *_on_key(probe.read, key)
             )
-        finally:
-            await self._cluster.set_network(HEALTHY)
         if written.type != "ok":
             return Finding(
                 what, "unknown", f"the majority accepted no write without {isolated}: {_describe(written)}"
             )
         if read.type == "ok" and not probe.shows(read.value, 2):
-            why = (
-                f"the isolated node {isolated} returned the stale value {read.value!r} after 2 was written "
-                "elsewhere; request a linearizable read, or "
+            remedy = (
+                f"request a linearizable read; {EVENTUAL_HINT}"
+                if self._cluster.monitor.claims.is_leaderless
+                else "request a linearizable read, or read from the leader. If your adapter already does, this is a "
+                "bug in your database"
             )
-            return Finding(
-                what,
-                "wrong",
-                f"{why}read from the leader. If your adapter already does, this is a bug in your database",
-                may_be_server=True,
-            )
+            why = f"the isolated node {isolated} returned the stale value {read.value!r} after 2 was written elsewhere"
+            return Finding(what, "wrong", f"{why}; {remedy}", may_be_server=True)
         return Finding(what, "ok")
 
 

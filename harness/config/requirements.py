@@ -66,7 +66,7 @@ class Requirements:
     def of_campaign(cls, config: Config, explicit: Collection[str]) -> Requirements:
         """Return the requirements that some seed of a campaign must meet."""
         any_fault = bool(config.faults) and config.require_effect is not False
-        is_named = _names_faults(config, explicit) and not draws_failpoints(config, explicit)
+        is_named = _names_faults(config, explicit) and not _has_fitted_defaults(config, explicit)
         return cls(
             each_fault=any_fault and is_named, any_fault=any_fault, failover=not waives_failover(config)
         )
@@ -78,11 +78,14 @@ def draws_failpoints(config: Config, explicit: Collection[str]) -> bool:
     A *failpoint* suspends a thread, or kills or pauses a node, just before a system call. Only the cluster `virtual`
     (`is_traced`) supports that. A system whose default faults exclude kills or pauses gets no failpoints.
     """
-    faults = set(config.faults)
-    is_default = "faults" not in explicit and {"kill", "pause"} <= faults <= set(APPLICATION_FAULTS)
-    return (
-        is_default and config.cluster_kind.is_traced and not config.require_effect and config.scenario is None
-    )
+    can_crash = config.cluster_kind.is_traced and {"kill", "pause"} <= set(config.faults)
+    return can_crash and _has_fitted_defaults(config, explicit)
+
+
+def _has_fitted_defaults(config: Config, explicit: Collection[str]) -> bool:
+    """Whether real servers get those of the default faults that apply to them, which a seed may replace."""
+    is_default = "faults" not in explicit and set(config.faults) <= set(APPLICATION_FAULTS)
+    return is_default and not (config.cluster_kind.is_simulated or config.require_effect or config.scenario)
 
 
 def for_single_run(config: Config, explicit: Collection[str] = (), *, has_fault_plan: bool = False) -> Config:

@@ -19,6 +19,13 @@ from splitbrain.nemesis.site_filter import SiteFilter
 
 #: The checker of the revision numbers that some stores, such as etcd, return with each response.
 REVISIONS = CheckerCall("revisions")
+#: For an eventually consistent system, the checker that replaces the model and the checkers of a workload.
+EVENTUAL_CHECKERS = {
+    "register": "eventual-register",
+    "set": "eventual-set",
+    "set-full": "eventual-set",
+    "counter": "eventual-counter",
+}
 
 
 @dataclass(frozen=True, slots=True)
@@ -32,6 +39,7 @@ class Components:
         model: the workload's model; None if it has only checkers.
         checkers: the requested checkers, plus `revisions` if the system reports revisions.
         requested: the names of the checkers that the workload or the user requested.
+        is_eventual: whether one of `EVENTUAL_CHECKERS` applies.
     """
 
     config: Config
@@ -42,6 +50,11 @@ class Components:
     model: Model | None
     checkers: tuple[CheckerCall, ...]
     requested: frozenset[str]
+    is_eventual: bool = False
+
+    @property
+    def model_name(self) -> str:
+        return "" if self.model is None else self.workload.model
 
 
 def resolve(config: Config) -> Components:
@@ -68,6 +81,14 @@ def resolve(config: Config) -> Components:
         )
     if config.fields:
         declared_mapping(config.fields)
+    settings = workloads.settings_of(config)
+    if is_eventual := system.is_eventually_consistent and config.workload in EVENTUAL_CHECKERS:
+        if config.workload_options.get("cas"):
+            raise ConfigError(
+                f"{system.name} is eventually consistent, so a cas cannot be checked; give --option cas=false"
+            )
+        users_checkers = requested[len(workload.checkers(settings)) :]
+        requested = (CheckerCall(EVENTUAL_CHECKERS[config.workload]), *users_checkers)
     checkers = requested
     contract = workloads.contract_of(config.workload)
     # If reads report a revision ("store" or "key" says whose), run the revisions checker with that option.
@@ -76,8 +97,6 @@ def resolve(config: Config) -> Components:
         checkers = tuple(revisions if call == REVISIONS else call for call in requested)
         if all(call.name != REVISIONS.name for call in requested):
             checkers += (revisions,)
-    model = model_by_name(workload.model) if workload.model else None
+    model = model_by_name(workload.model) if workload.model and not is_eventual else None
     names = frozenset(call.name for call in requested)
-    return Components(
-        config, system, workload, contract, workloads.settings_of(config), model, checkers, names
-    )
+    return Components(config, system, workload, contract, settings, model, checkers, names, is_eventual)

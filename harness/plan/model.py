@@ -26,7 +26,7 @@ from splitbrain.harness import systems, workloads
 from splitbrain.harness.config import Config, located, paths, validate
 from splitbrain.harness.config.credentials.settings import concealed
 from splitbrain.harness.config.own_code import MAELSTROM
-from splitbrain.harness.config.seeds import Reseed, Streams, fresh_seed
+from splitbrain.harness.config.seeds import Reseed, Streams, fresh_seed, pick
 from splitbrain.harness.config.system_profiles import (
     DATABASE,
     FIXED_PRIMARY,
@@ -161,6 +161,10 @@ def draw(config: Config, seed: int | None = None) -> Plan:
             faults = _draw_faults(config, workload.faults, nodes, streams)
         if not has_leader(config):
             faults = designs.without_leader(faults)
+        if _service_of(config) is not None and not systems.by_name(config.system).survives_total_outage:
+            faults = designs.without_total_outage(
+                faults, nodes, pick(streams.stream("nemesis/survivor"), nodes)
+            )
     except FaultError as error:
         raise ConfigError(str(error)) from None
     return Plan(

@@ -18,7 +18,7 @@ from splitbrain.harness.config.seeds import Streams
 from splitbrain.harness.config.situations import NO_FAULTS_CHECK, Situation
 from splitbrain.harness.config.system_profiles import CLOCK, DISK_ERROR, POWER_LOSS
 from splitbrain.harness.plan import storage
-from splitbrain.harness.plan.replication import ReplicationFocus
+from splitbrain.harness.plan.replication import ReplicationFocus, why_no_failover
 from splitbrain.harness.plan.sweep import Sweep
 from splitbrain.nemesis.draws import log_uniform
 
@@ -75,7 +75,7 @@ LONG_REAL_S, LONG_VIRTUAL_S, LONG_WITHOUT_FAILOVER_S = 15.0, 40.0, 130.0
 def _long_partition_s(config: Config, _seed: int) -> float:
     if not config.cluster_kind.is_traced:
         return LONG_REAL_S
-    return LONG_WITHOUT_FAILOVER_S if config.failover_s == 0 or config.leaderless else LONG_VIRTUAL_S
+    return LONG_WITHOUT_FAILOVER_S if why_no_failover(config) else LONG_VIRTUAL_S
 
 
 _LONG_PARTITION = ReplicationFocus(
@@ -138,6 +138,7 @@ BASIC_CHECKS = (
         title="a restart of all nodes",
         rule="A node must save what it acknowledges or promises before it responds, and load it when it starts.",
         situations=(Situation.FULL_RESTART,),
+        needs=(Sweep.why_no_total_outage,),
         families=("kill",),
         focus=ReplicationFocus(
             fault="basic-restart",
@@ -317,11 +318,13 @@ REPLICATION_ROUND = (
 
 # -- timeouts
 
-LONG_RUN_S = (30.0, 360.0)
+#: The heartbeats of a system that fails over make its idle time expensive.
+LONG_RUN_S, LONG_RUN_WITHOUT_FAILOVER_S = (30.0, 180.0), (30.0, 360.0)
 
 
-def _long_run_s(_config: Config, seed: int) -> float:
-    return log_uniform(Streams(seed).stream("search/time_limit_s"), *LONG_RUN_S)
+def _long_run_s(config: Config, seed: int) -> float:
+    limits_s = LONG_RUN_WITHOUT_FAILOVER_S if why_no_failover(config) else LONG_RUN_S
+    return log_uniform(Streams(seed).stream("search/time_limit_s"), *limits_s)
 
 
 _LONG_RUN = replace(_LONG_PARTITION, seconds=_long_run_s, bare_majorities=True)

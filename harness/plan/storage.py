@@ -136,11 +136,14 @@ TIMED_ROUND = tuple(
 def round_of(sweep: Sweep) -> list[StorageFocus]:
     """Return the choices that a sweep takes in turn, without those that do not suit its system."""
     profile, survives = profile_of(sweep.config), sweep.system.survives
+    substitutes = {} if sweep.system.survives_total_outage else {"kill-all": "kill"}
     tests_replication = not sweep.why_no_scripts()
     return [
         dataclasses.replace(
             focus,
-            faults=() if profile.has_dependent_roles else focus.faults,
+            faults=()
+            if profile.has_dependent_roles
+            else tuple(substitutes.get(name, name) for name in focus.faults),
             load=focus.load if profile.varies_load else None,
             disk_fault=focus.disk_fault if focus.disk_fault in survives else "",
             bare_majorities=focus.bare_majorities and tests_replication,

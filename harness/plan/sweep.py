@@ -89,6 +89,13 @@ class Sweep:
     def why_no_failover(self) -> str:
         return replication.why_no_failover(self.config)
 
+    def why_no_total_outage(self) -> str:
+        return (
+            ""
+            if self.system.survives_total_outage
+            else "the adapter says that a total outage needs an operator"
+        )
+
     def why_no_majority(self) -> str:
         return "there are fewer than 3 nodes" if self.config.nodes < 3 else ""
 

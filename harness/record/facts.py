@@ -209,6 +209,7 @@ class RunRecord:
         profile: the profile of real servers.
         follows_elections: see `Plan`.
         assumed_settle_s: how long the final reads waited, if the system cannot report that delayed effects are done.
+        settled_index: the length of the history when delayed effects were over; None if the run did not wait for any.
     """
 
     faults: list[FaultRecord] = field(default_factory=list)
@@ -238,6 +239,7 @@ class RunRecord:
     positions: dict[int, int] = field(default_factory=dict)
     disk_losses: Sequence[DiskLoss] = ()
     assumed_settle_s: float = 0.0
+    settled_index: int | None = None
     site_faults: SiteFaults = field(default_factory=dict)
     has_rewritten_files: bool = False
     profile: SystemProfile | None = None

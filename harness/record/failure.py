@@ -24,6 +24,7 @@ NODE_CHECKS = {
     "logs": "A node must not panic, unless its disk fails.",
     "property": "The assertions of a server must hold.",
     "replicas": "Nodes at the same position of the system's history must hold the same data, and none may stay behind.",
+    "agreement": "Once the system is quiet, all nodes must return the same data.",
     "recovery": "After all faults are healed, every node must become ready, and reads and writes must succeed.",
 }
 

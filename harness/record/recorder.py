@@ -59,7 +59,7 @@ class Recorder:
             raise SetupError(f"history {path}: {error.strerror}; give a store that can be written") from None
         self._write(encode_header(model or None, checkers=checkers, fields=fields))
 
-    def record(
+    def record(  # noqa: PLR0913 - the fields of an event
         self,
         process: int | str,
         type_: Any,
@@ -69,12 +69,14 @@ class Recorder:
         error: str | None = None,
         node: str | None = None,
         revision: int | None = None,
+        *,
+        final: bool = False,
     ) -> Op:
         """Append an event with the next index and the current time."""
         time_ns = self._now_ns()
         if self.ops and time_ns <= self.ops[-1].time_ns:  # on virtual time, many events are simultaneous
             time_ns = self.ops[-1].time_ns + 1
-        op = Op(len(self.ops), time_ns, process, type_, f, key, value, error, node, revision)
+        op = Op(len(self.ops), time_ns, process, type_, f, key, value, error, node, revision, final=final)
         self.append(op)
         return op
 

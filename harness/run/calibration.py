@@ -42,6 +42,7 @@ from splitbrain.harness.run.progress import waiting
 from splitbrain.harness.systems.base import Client, ClientOptions
 from splitbrain.harness.systems.contract import System
 from splitbrain.harness.verdict.checks import Check
+from splitbrain.harness.verdict.hints import OPERATOR_HINT
 from splitbrain.nemesis.node_exits import unexcused
 from splitbrain.nemesis.plan.faults import Fault, Kill, Pause
 from splitbrain.nemesis.plan.schedule import FaultEvent
@@ -132,7 +133,7 @@ class _Calibration:
         self._log = log
         self._cluster = cluster
         self._recorder = Recorder(
-            self.run_dir / store.HISTORY, model=components.workload.model, now_ns=cluster.now_ns
+            self.run_dir / store.HISTORY, model=components.model_name, now_ns=cluster.now_ns
         )
         self._faults: list[FaultRecord] = []
         self._ops = itertools.cycle(plan.ops)
@@ -271,12 +272,15 @@ class _Calibration:
     async def _restart_s(self) -> float:
         """Kill and restart all nodes, and return the time until they serve again.
 
-        Return 0 if they never do, because longer pauses between faults would not help such a system.
+        Return 0 if they never do, because longer pauses between faults would not help such a system. If a total outage
+        needs an operator, only one node is restarted, and the time lasts until it is ready.
         """
         cluster, limit_s = self._cluster, self._limit_s
         if "kill" in self._adapter.inapplicable_faults:
             return 0.0
         killed_ns = cluster.now_ns()
+        if not self._components.system.survives_total_outage:
+            return await self._rejoin_s(cluster.nodes[-1]) if len(cluster.nodes) > 1 else 0.0
         await asyncio.gather(*map(cluster.kill, cluster.nodes))
         await asyncio.gather(*map(cluster.start, cluster.nodes))
         self._note_fault(Kill(aim="named", nodes=tuple(cluster.nodes)), "kill all nodes", killed_ns)
@@ -284,9 +288,25 @@ class _Calibration:
             restart_s = await self._served_within(cluster.client_nodes, limit_s)
         if restart_s is None:
             self.failure = (
-                f"{self._adapter.name} did not serve within {limit_s:g} s after a restart of all nodes"
+                f"{self._adapter.name} did not serve within {limit_s:g} s after a restart of all nodes; "
+                f"{OPERATOR_HINT}"
             )
         return restart_s or 0.0
+
+    async def _rejoin_s(self, node: str) -> float:
+        cluster = self._cluster
+        killed_ns = cluster.now_ns()
+        await cluster.kill(node)
+        await cluster.start(node)
+        self._note_fault(Kill(aim="named", nodes=(node,)), f"kill {node}", killed_ns)
+        with waiting(self._log, "the restarted node to be ready", self._limit_s):
+            recovery = await cluster.recover()
+        if recovery.unready:
+            self.failure = (
+                f"{self._adapter.name} was not ready within {self._limit_s:g} s after a restart of {node}"
+            )
+            return 0.0
+        return max(POLL_S, (cluster.now_ns() - killed_ns) / 1e9)
 
     def _note_fault(self, fault: Fault, text: str, started_ns: int, leader: str | None = None) -> None:
         """Record a fault that has just been healed."""

@@ -90,7 +90,7 @@ def _execute(plan: Plan, run_dir: Path, progress: Progress, load: LoadSource) ->
     cluster = make_cluster(plan, components.system, run_dir)
     recorder = Recorder(
         run_dir / store.HISTORY,
-        model=components.workload.model,
+        model=components.model_name,
         checkers=components.checkers,
         now_ns=cluster.now_ns,
         online=online_check(plan),
@@ -144,7 +144,7 @@ def _prefix_checks(plan: Plan, components: Components, run_dir: Path) -> Iterato
         return
     from splitbrain.harness.run.prefix_checker import PrefixChecker  # noqa: PLC0415 - only for real nodes
 
-    checker = PrefixChecker(run_dir / store.HISTORY, components.workload.model, components.checkers)
+    checker = PrefixChecker(run_dir / store.HISTORY, components.model_name, components.checkers)
     with contextlib.closing(checker):
         yield checker.poll
 

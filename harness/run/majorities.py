@@ -5,6 +5,9 @@ includes the leader, so no election is needed. Its writes follow the final reads
 
 A node that a fault has damaged or removed need not serve. One that a fault may have removed is probed last, because its
 failure proves nothing.
+
+Without a leader, no failover has shown that a majority suffices. So a node is blamed only if some majority serves, and
+none of those with that node does.
 """
 
 from __future__ import annotations
@@ -14,8 +17,9 @@ import functools
 import itertools
 from collections.abc import Iterator
 
+from splitbrain.harness.plan.model import has_leader
 from splitbrain.harness.plan.operations import PlannedOp
-from splitbrain.harness.record.facts import BARE_MAJORITY, FaultRecord
+from splitbrain.harness.record.facts import BARE_MAJORITY, FaultRecord, Recovery
 from splitbrain.harness.run import write_probe
 from splitbrain.harness.run.context import RunContext
 from splitbrain.harness.run.injector import Injector
@@ -36,13 +40,56 @@ async def probe_majorities(run: RunContext, injector: Injector) -> None:
     usable = [op for op in run.plan.majority_writes if run.recorder.outcomes[op.f, "ok"]]
     if recovery is None or run.record.problems or not recovery.is_healed or not usable:
         return
-    if isinstance(run.cluster, PrimariesTarget) and len(await run.cluster.primaries()) > 1:
+    is_led = has_leader(run.plan.config)
+    if is_led and isinstance(run.cluster, PrimariesTarget) and len(await run.cluster.primaries()) > 1:
         return  # with shards, a majority of all nodes may lack some of the data
-    writes, served = itertools.cycle(usable), recovery.served_in_majority
     candidates = [node for node in nodes if node not in (*recovery.damaged, *recovery.removed)]
     size = majority(len(nodes))
     if size == len(nodes) or size > len(candidates):
         return
+    probe_all = _probe_with_leader if is_led else _probe_without_leader
+    await probe_all(run, injector, recovery, candidates, itertools.cycle(usable))
+
+
+async def _probe_without_leader(
+    run: RunContext,
+    injector: Injector,
+    recovery: Recovery,
+    candidates: list[str],
+    writes: Iterator[PlannedOp],
+) -> None:
+    """Probe neighbours on a ring, since any two nodes are together in one such majority."""
+    size, served = majority(len(run.plan.nodes)), recovery.served_in_majority
+    majorities = [tuple((candidates * 2)[first : first + size]) for first in range(len(candidates))]
+    errors: dict[tuple[str, ...], str] = {}
+    for is_retry, share in ((False, FIRST_SHARE), (True, SECOND_SHARE)):
+        for members in itertools.filterfalse(served.issuperset, majorities):
+            if is_retry:
+                await asyncio.sleep(PAUSE_SHARE * recovery.timeout_s)
+            error = await _probe(run, injector, members, writes, share * recovery.timeout_s)
+            if injector.problems:
+                return
+            if error is not None:
+                errors[members] = error
+                continue
+            served.update(members)
+            if is_retry:
+                recovery.slow_majorities.append(members)
+        if not served:
+            return
+    if stuck := next(itertools.filterfalse(served.issuperset, majorities), None):
+        recovery.stuck_majority = tuple(sorted(stuck, key=lambda node: node not in served))
+        recovery.write_error = errors[stuck]
+
+
+async def _probe_with_leader(
+    run: RunContext,
+    injector: Injector,
+    recovery: Recovery,
+    candidates: list[str],
+    writes: Iterator[PlannedOp],
+) -> None:
+    size, served = majority(len(run.plan.nodes)), recovery.served_in_majority
     while unserved := set(candidates) - served:
         leader = await run.cluster.leader()
         if recovery.damaged and leader not in candidates:

@@ -211,6 +211,8 @@ class FinalPhase:
             )
         if problem:
             record.add_problems(problem, code="not-settled")
+        else:
+            record.settled_index = len(self._run.recorder.ops)
         # Unless the adapter confirmed that the system had settled, the verdict relies on the settle time.
         record.assumed_settle_s = 0.0 if settling.is_declared else settling.time_s
         return not problem

@@ -5,13 +5,15 @@ A system has *settled* when its adapter's method `is_settled` returns true, or w
 
 The state is observed by *trial reads*: unrecorded runs of the final reads. That is impossible if a final operation may
 change the state, as the drain of a queue does. If there is no `is_settled` either, the whole settle time is slept.
+
+Trial reads go to one node after another. Nodes that differ, but each keep their state, have settled too: the final
+reads then show the difference (`harness.verdict.agreement`).
 """
 
 from __future__ import annotations
 
 import asyncio
 import contextlib
-import json
 from collections.abc import Callable, Sequence
 from typing import Any
 
@@ -23,6 +25,7 @@ from splitbrain.harness.plan.model import profile_in
 from splitbrain.harness.plan.operations import PlannedOp
 from splitbrain.harness.systems.base import Client
 from splitbrain.harness.systems.contract import IS_SETTLED, System, has_operation, operation_of
+from splitbrain.harness.verdict.agreement import unordered
 
 PROGRESS_FACTOR = 3  # the state may keep changing for so many settle times, or for as long as the load lasted
 #: If `is_settled` stays false, the system still counts as settled after this many settle times without any change.
@@ -31,13 +34,15 @@ POLL_S = 0.5
 TRIALS = 10  # the number of trial reads in one settle time
 #: How often in a row `is_settled` must be true. One call can miss work that is just moving between two queues.
 ANSWERS_IN_A_ROW = 2
+_UNREAD = object()
 
 
 def declared_settle_s(config: Config, adapter: System | None) -> float | None:
     """Return the longest delay of an effect; None if neither the settings nor the adapter mention delayed effects."""
     if config.settle_s is not None or adapter is None:
         return config.settle_s
-    return SETTLE_S if adapter.settle_s is None and has_operation(adapter, IS_SETTLED) else adapter.settle_s
+    has_delays = adapter.is_eventually_consistent or has_operation(adapter, IS_SETTLED)
+    return SETTLE_S if adapter.settle_s is None and has_delays else adapter.settle_s
 
 
 class Settling:
@@ -96,7 +101,7 @@ class Settling:
         streak = 0
         while streak < ANSWERS_IN_A_ROW:
             await asyncio.sleep(POLL_S)
-            (answer,) = await _results([PlannedOp(0, 0, IS_SETTLED)], connect)
+            ((_, answer),) = await _results([PlannedOp(0, 0, IS_SETTLED)], connect)
             streak = streak + 1 if answer is True else 0
             self._obstacles[IS_SETTLED] = f"{IS_SETTLED}: {answer}"
         self.is_declared = True
@@ -104,22 +109,29 @@ class Settling:
     async def _until_unchanged(self, final: Sequence[PlannedOp], connect: Callable[[], Client]) -> None:
         """Return once all trial reads succeed, and their results have been the same for long enough."""
         now_s = asyncio.get_running_loop().time
-        previous: dict[int, object] = {}  # the last successful result of each read, by its index
+        # The last successful result of each read, by its index: from any node, and from each node.
+        latest: dict[int, object] = {}
+        latest_by_node: dict[tuple[int, str | None], object] = {}
         first_s = changed_s = now_s()
         while True:
             began_s = now_s()
             results = await _results(final, connect)
-            latest = {
-                index: _unordered(result)
-                for index, result in enumerate(results)
-                if not isinstance(result, _Failure)
-            }
-            updated = previous | latest
-            if updated != previous:  # a result is new, or has changed
-                previous, changed_s = updated, now_s()
+            has_changed, failure = False, None
+            for index, (node, result) in enumerate(results):
+                if isinstance(result, _Failure):
+                    failure = result
+                    continue
+                value = unordered(result)
+                has_changed |= value not in (
+                    latest.get(index, _UNREAD),
+                    latest_by_node.get((index, node), _UNREAD),
+                )
+                latest[index] = latest_by_node[index, node] = value
+            if has_changed:
+                changed_s = now_s()
                 self._obstacles["reads"] = f"its state still changed after {changed_s - first_s:.0f} s"
-            elif len(latest) < len(final):
-                self._obstacles["reads"] = f"a read fails: {results[-1]}"
+            elif failure is not None:
+                self._obstacles["reads"] = f"a read fails: {failure}"
             elif began_s - changed_s >= self.time_s * self._quiet_factor:
                 return
             await asyncio.sleep(self.time_s / TRIALS)
@@ -131,20 +143,15 @@ class _Failure(str):
     __slots__ = ()
 
 
-async def _results(ops: Sequence[PlannedOp], connect: Callable[[], Client]) -> list[Any]:
-    """Perform operations with a new client, up to the first that fails."""
-    results: list[Any] = []
+async def _results(ops: Sequence[PlannedOp], connect: Callable[[], Client]) -> list[tuple[str | None, Any]]:
+    """Perform operations with a new client, up to the first that fails. Return the node and the result of each."""
+    results: list[tuple[str | None, Any]] = []
     async with contextlib.AsyncExitStack() as stack:
         client = connect()
         stack.push_async_callback(client.close)
         for op in ops:
             outcome = await client.invoke(op.f, op.key, op.value)
             if outcome.type != "ok":
-                return [*results, _Failure(outcome.error or outcome.type)]
-            results.append(outcome.value)
+                return [*results, (outcome.node, _Failure(outcome.error or outcome.type))]
+            results.append((outcome.node, outcome.value))
     return results
-
-
-def _unordered(result: Any) -> object:
-    """Ignore the order of a list, which many queries leave open."""
-    return sorted(json.dumps(item, sort_keys=True) for item in result) if isinstance(result, list) else result

@@ -58,7 +58,10 @@ class Worker:
     async def perform(self, op: PlannedOp) -> str:
         """Perform and record an operation; return ok, fail, info, or ``mismatch`` if its condition did not hold."""
         run = self._run
-        invoked = run.recorder.record(self.process, "invoke", op.f, key=op.key, value=op.value)
+        is_final = run.components.is_eventual and run.record.settled_index is not None
+        invoked = run.recorder.record(
+            self.process, "invoke", op.f, key=op.key, value=op.value, final=is_final
+        )
         # Remember which operation of the plan this invocation is; `run.positions` has their indexes by `id`.
         if id(op) in run.positions:
             run.record.positions[invoked.index] = run.positions[id(op)]

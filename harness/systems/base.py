@@ -178,6 +178,7 @@ class Service(OldAttributeNames, ABC):
         client_roles, supervised_roles: as in `System`.
         profile: the system's profile if it `declares_profile`, or if its nodes have several roles.
         has_leader: whether a node can report that it leads.
+        has_operator_step: whether the adapter defines `recover_from_total_outage`.
         keep: the files of a node's directory that are stored with the run; None leaves the directory as it is.
         remove_if_empty, volatile_files: as in `System`.
         is_bundled: whether the server is part of splitbrain, so that nothing else must be installed or examined.
@@ -208,6 +209,7 @@ class Service(OldAttributeNames, ABC):
     client_roles: tuple[str, ...] = ()
     supervised_roles: tuple[str, ...] = ()
     has_leader = True
+    has_operator_step = False
     keep: tuple[str, ...] | None = None
     remove_if_empty: tuple[str, ...] = ()
     volatile_files: tuple[str, ...] = ()
@@ -350,6 +352,8 @@ class Driver(OldAttributeNames, ABC):
         node_count: the number of nodes that it must have; 0 for any.
         payload_bytes_max: the most payload data under one key; 0 if the system takes no payloads.
         option_values, survives, persists_data, serves_with_majority: as in `System`; sweeps on real servers use them.
+        is_eventually_consistent: as in `System`.
+        survives_total_outage: whether the cluster returns after all nodes were down, if need be by the adapter's step.
     """
 
     name: str
@@ -372,7 +376,8 @@ class Driver(OldAttributeNames, ABC):
     payload_bytes_max = 0
     option_values: Mapping[str, Sequence[Any]] = {}
     survives: Sequence[str] = ()
-    persists_data = serves_with_majority = True
+    persists_data = serves_with_majority = survives_total_outage = True
+    is_eventually_consistent = False
 
     @abstractmethod
     def client(

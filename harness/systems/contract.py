@@ -227,6 +227,10 @@ class System(OldAttributeNames):
             needs more, such as all replicas, a replica of each shard, or particular roles.
         snapshot_patterns: regular expressions for the line that a follower logs when it installs a snapshot. Without a
             match, the basic check of a lagging follower is reported as not reached.
+        is_eventually_consistent: whether reads may be stale. Registers, sets and counters must then only agree on all
+            nodes once the system has been quiet for `settle_s`, and lose nothing that was acknowledged.
+        total_outage_needs_operator: whether the cluster stays down after all nodes were down at once. Unless the
+            adapter defines `recover_from_total_outage`, each run then has one node that no fault kills.
     """
 
     name: ClassVar[str] = ""
@@ -270,6 +274,8 @@ class System(OldAttributeNames):
     persists_data: bool = True
     serves_with_majority: bool = True
     snapshot_patterns: Sequence[str] = SNAPSHOT_INSTALLS
+    is_eventually_consistent: bool = False
+    total_outage_needs_operator: bool = False
 
     # The names that `inapplicable_faults`, `bypasses_libc` and `status_timeout_s` had up to release 0.4.0.
     unfelt: Mapping[str, str]
@@ -317,6 +323,13 @@ class System(OldAttributeNames):
         """Set up a new cluster whose nodes are running: for example, join them or create a table.
 
         It is called with the first node, before any client connects, and is retried until it returns without raising.
+        """
+
+    def recover_from_total_outage(self, node: Node) -> Any:
+        """Do what an operator does after all nodes were down at once, such as to bootstrap the most advanced one.
+
+        It is called with the first node once all nodes run again, and is retried until it returns without raising.
+        Clients and faults continue meanwhile, so it must do nothing if the cluster has recovered.
         """
 
     def leads(self, node: Node) -> int | bool:

@@ -63,7 +63,7 @@ def survives(system: System) -> tuple[str, ...]:
 
 
 def guarantee(system: System, name: str) -> bool:
-    """Return a guarantee that holds by default. A built-in adapter that waives one does so for its subclasses too."""
+    """Return a declaration that can waive a guarantee. A built-in adapter does so for its subclasses too."""
     is_given = getattr(system, name)
     if not isinstance(is_given, bool):
         raise _bad(system, name, "give True or False")

@@ -46,7 +46,7 @@ from splitbrain.harness.systems.contract import (
 )
 from splitbrain.harness.systems.custom_faults import faults_of
 from splitbrain.harness.systems.embedded.adapter import Embedded, host_commands
-from splitbrain.harness.systems.options import options_of, register_secrets_of, with_options
+from splitbrain.harness.systems.options import options_of, register_secrets_of, sets_attribute, with_options
 from splitbrain.harness.systems.transport import Transport
 from splitbrain.nemesis.abilities import MEMBERSHIP
 from splitbrain.nemesis.linux.programs import ENTRY_POINT, Order
@@ -78,6 +78,9 @@ class ExternalService(Service):
         self.status_timeout_s = system.status_timeout_s
         self.volatile_files = tuple(system.volatile_files)
         self.tells_digests = type(system).digests is not System.digests  # whether the adapter overrides it
+        self.has_operator_step = (
+            type(system).recover_from_total_outage is not System.recover_from_total_outage
+        )
         self.roles = tuple(system.roles)
         settle_s: Any = system.settle_s
         if settle_s is not None and not (
@@ -96,12 +99,12 @@ class ExternalService(Service):
         declared = declarations.declared_profile(system)
         self.declares_profile = declared is not None
         self.profile = declared or declarations.profile_with_roles(system, has_leader=self.has_leader)
-        has_own_timeout = _sets_attribute(system, "ready_timeout_s")
+        has_own_timeout = sets_attribute(system, "ready_timeout_s")
         self.ready_timeout_s = system.ready_timeout_s if has_own_timeout else self.profile.ready_timeout_s
 
         self.bypasses_libc = system.bypasses_libc
         self.has_unique_terms = system.has_unique_terms
-        self.may_have_shards = not _sets_attribute(system, "has_unique_terms")
+        self.may_have_shards = not sets_attribute(system, "has_unique_terms")
         self.reports_version = type(system).server_version is not System.server_version
         self.clock_exit_message = system.clock_exit_message
         self.assertions_file = system.environment.get(SDK_OUTPUT_VARIABLE, "")
@@ -193,11 +196,6 @@ class ExternalService(Service):
         return term
 
 
-def _sets_attribute(system: System, name: str) -> bool:
-    """Return whether an adapter sets an attribute, even to its default."""
-    return any(name in vars(owner) for owner in (system, *type(system).__mro__) if owner is not System)
-
-
 def _role_names(system: System, attribute: str) -> tuple[str, ...]:
     names: Any = getattr(system, attribute)
     if not isinstance(names, list | tuple) or not all(isinstance(name, str) for name in names):
@@ -281,7 +279,11 @@ class ExternalDriver(Driver):
         self.service = ExternalService(system, place, binaries, image)
         self.inapplicable_faults = system.inapplicable_faults
         self.workload_defaults = system.workload_defaults
-        if missing(system, "register") == ["cas"]:  # the workload can run with only reads and writes
+        self.is_eventually_consistent = declarations.guarantee(system, "is_eventually_consistent")
+        # The workload can run with only reads and writes. A cas on a stale replica could not be checked.
+        if missing(system, "register") == ["cas"] or (
+            self.is_eventually_consistent and "register" in self.contracts
+        ):
             self.contracts = {"register": OPERATIONS["register"], **self.contracts}
             options = {"cas": False, **system.workload_defaults.get("register", {})}
             self.workload_defaults = {**system.workload_defaults, "register": options}
@@ -291,6 +293,8 @@ class ExternalDriver(Driver):
         self.survives = declarations.survives(system)
         self.persists_data = declarations.guarantee(system, "persists_data")
         self.serves_with_majority = declarations.guarantee(system, "serves_with_majority")
+        needs_operator = declarations.guarantee(system, "total_outage_needs_operator")
+        self.survives_total_outage = self.service.has_operator_step or not needs_operator
 
     def with_options(self, options: Mapping[str, Any]) -> ExternalDriver:
         """Return a driver whose adapter has these options, also in the clients' process."""

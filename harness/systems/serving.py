@@ -14,6 +14,7 @@ standard output, `[number, response]`, in any order.
     digests NODE                     {"digests": {position: digest or {name: digest}}}, or {"error": message}
     version NODE                     {"version": text}, or {"error": message}
     fault NAME STEP NODE ARGUMENTS   {"result": true or false}, or {"error": message}; see `custom_faults`
+    recover NODE                     call `System.recover_from_total_outage`: {}, or {"error": message}
     open CLIENT NODES SECONDS WORKLOAD SETTINGS [RETURNS [PAYLOAD_BYTES]]
                                      no response; NODES in the order in which they are tried. Unless RETURNS is false,
                                      the client goes back to the first one after it was rejected there
@@ -410,7 +411,7 @@ class Server:
             client = self._clients.pop(name)
             client.is_closed = True
             self._run_on_loop(self._close(client))
-        elif kind in ("tap", "arm", "stall", "untap", "seen", "fault"):
+        elif kind in ("tap", "arm", "stall", "untap", "seen", "fault", "recover"):
             self._run_on_loop(self._answer(number, getattr(self, f"_{kind}")(*fields)))
         elif kind in ("look", "digests", "version"):
             work = self._answer(number, getattr(self, f"_{kind}")(Node(*fields[0])))
@@ -551,6 +552,13 @@ class Server:
             return {"error": self._errors.short(error)}
         finally:
             self._fault_calls_in_flight.discard(fault_and_node)
+
+    async def _recover(self, node: list[Any]) -> dict[str, Any]:
+        try:
+            await call(self._fault_threads, self._system.recover_from_total_outage, Node(*node))
+        except (Exception, SystemExit) as error:  # noqa: BLE001 - the harness tries again
+            return {"error": self._errors.short(error)}
+        return {}
 
     # -- for `splitbrain verify` ----------------------------------------------------------------------------------
 

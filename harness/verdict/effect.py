@@ -112,14 +112,16 @@ def without_effect(
     """Return the kinds that had no effect, each with the reason.
 
     A user's test may wait while a fault is active, and look afterwards at what is left. So in a run that a test drives,
-    a fault counts as active until the end. `overlaps` is None for a scenario, a simulated test that need not record
-    operations; every injected fault then counts as overlapped.
+    a fault counts as active until the end. So does any kill, however brief: the node has lost its memory for good.
+    `overlaps` is None for a scenario, a simulated test that need not record operations; every injected fault then
+    counts as overlapped.
     """
     missing: dict[str, FaultWithoutEffect] = {}
     for kind in kinds:
         of_kind = [fault for fault in faults if fault.kind == kind]
-        if is_test_driven:
-            of_kind = [replace(fault, stopped_ns=None) for fault in of_kind]
+        of_kind = [
+            replace(fault, stopped_ns=None) if is_test_driven or fault.killed else fault for fault in of_kind
+        ]
         injected = [fault for fault in of_kind if fault.started_ns is not None]
         overlapped = [fault for fault in injected if overlaps is None or overlaps.count(fault)]
         if is_test_driven and not overlapped:

@@ -61,6 +61,7 @@ class Exercise(msgspec.Struct, frozen=True, omit_defaults=True):
         name_words: of a single run; see `nemesis.live.site_names.SiteNames.words`.
         kinds: in a search of real servers, the number of seeds of each kind of run (`harness.plan.run_table`).
         left_out: the kinds that the search skips, or of which no seed has run, each with the reason.
+        hints: declarations that would explain a failure (`harness.verdict.hints`).
     """
 
     failover_s: float | None = None
@@ -89,6 +90,7 @@ class Exercise(msgspec.Struct, frozen=True, omit_defaults=True):
     name_words: dict[str, list[str]] = {}
     kinds: dict[str, int] = {}
     left_out: dict[str, str] = {}
+    hints: tuple[str, ...] = ()
 
     def __add__(self, other: Exercise) -> Exercise:
         changes = [count for count in (self.leader_changes, other.leader_changes) if count is not None]
@@ -98,6 +100,7 @@ class Exercise(msgspec.Struct, frozen=True, omit_defaults=True):
         kinds = _summed(self.kinds, other.kinds)
         return Exercise(
             kinds=kinds,
+            hints=tuple(dict.fromkeys((*self.hints, *other.hints))),
             left_out={
                 name: why for name, why in (self.left_out | other.left_out).items() if name not in kinds
             },

@@ -144,13 +144,17 @@ def _replication_gaps(config: Config, record: RunRecord, situations: Mapping[str
     ):
         if applies and not situations[situation]:
             gaps[situation.value] = f"sweep with the default faults, or give {remedy}"
+    if can_restart and not system.survives_total_outage and not situations[Situation.FULL_RESTART]:
+        gaps[Situation.FULL_RESTART.value] = (
+            "that needs an operator, so define `recover_from_total_outage` in the adapter"
+        )
     if has_failover and not situations[Situation.LEADER_CLOCK] and CLOCK not in system.inapplicable_faults:
         gaps[Situation.LEADER_CLOCK.value] = (
             'the basic checks do that with "clock" in the adapter\'s `survives`, or with --fault clock'
         )
     if config.bare_majorities and not situations[Situation.BARE_MAJORITIES]:
         gaps[Situation.BARE_MAJORITIES.value] = (
-            "that needs three undamaged nodes, no shards, and unconditional writes that succeed"
+            "that needs three undamaged nodes, no shards, and unconditional writes that succeed in some majority"
         )
     return gaps
 
@@ -196,7 +200,12 @@ def _faults_by_service(record: RunRecord) -> dict[str, int]:
 
 
 def untested(figures: Exercise, config: Config, record: RunRecord) -> Iterator[str]:
-    """Yield a line on each part of leadership that a run did not test."""
+    """Yield a line on the faults, and on each part of leadership, that a run did not test."""
+    if late := sum(fault.is_late for fault in record.faults):
+        yield (
+            f"{late} of {len(record.faults)} faults were not injected: outages or slow injections delayed them until "
+            "the load was over; raise --time-limit"
+        )
     if failover_gap := figures.failover_gap():
         yield failover_gap
     elif config.failover_s == 0 and config.assume_fixed_primary:

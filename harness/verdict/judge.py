@@ -3,6 +3,7 @@
     linearizable   the history fits the workload's model, if it has one
     ...            the workload's checkers, each under its own name (`checkers.judge.catalogue`); and `revisions`, if
                    the system gives each change a revision number
+    agreement      after delayed effects were over, all nodes answered the final reads alike
     invariants     no term had two leaders; in the simulator, all invariants of the protocol held after each event
     replicas       nodes at the same log position held the same data, and none stayed behind, if they report digests
     logs           no line of a node's output matches the system's patterns for panics and failed assertions
@@ -53,6 +54,7 @@ from splitbrain.harness.record.facts import BARE_MAJORITY, EarlyStop, RunRecord
 from splitbrain.harness.record.recorder import Recorder
 from splitbrain.harness.record.refused_calls import possible_refusals, quoted_in
 from splitbrain.harness.verdict import availability, effect, exercise
+from splitbrain.harness.verdict.agreement import check_agreement
 from splitbrain.harness.verdict.checks import Check, anomaly_details, merged
 from splitbrain.harness.verdict.disk import check_disk, limits_of_run
 from splitbrain.harness.verdict.effect import Span
@@ -64,6 +66,7 @@ from splitbrain.harness.verdict.findings import (
     ReplicaBehind,
     ReplicasDiffer,
 )
+from splitbrain.harness.verdict.hints import hints_for
 from splitbrain.harness.verdict.linearizable import check_model, checker_failure, crashed, details, judge_run
 from splitbrain.harness.verdict.proofs import find_proof
 from splitbrain.harness.verdict.recovery import REMEDY, check_recovery
@@ -94,7 +97,9 @@ def check_run(
     """Run all checks of a run. `confirm` selects which keys a second, independent checker decides again."""
     config = components.config
     spans = effect.spans_of(ops)
-    workload_checks = check_workload(ops, components, confirm=confirm)
+    workload_checks = check_workload(ops, components, confirm=confirm) + check_agreement(
+        ops, components, record
+    )
     stats = check_operations(ops, record.node_errors, possible_refusals(record.facts))
     checks = [
         *workload_checks,
@@ -107,10 +112,11 @@ def check_run(
         *check_online(recorder, config),
         *check_log(ops, components, record, confirm=confirm),
     ]
+    hints = tuple(hints_for(checks, components, record))
     availability_check = check_availability(spans, config, record, ops)
     checks += [
         availability_check,
-        check_exercise(ops, config, record, availability.Availability(**availability_check.details)),
+        check_exercise(ops, config, record, availability.Availability(**availability_check.details), hints),
     ]
     if record.assumed_settle_s and merged(workload_checks) == "invalid":
         note = f"delayed effects were given {record.assumed_settle_s:g} s; if they may take longer, raise --settle"
@@ -144,7 +150,9 @@ def _adjust_for_early_stop(checks: Sequence[Check], stop: EarlyStop) -> tuple[Ch
     coverage_checks = ("availability", "faults", exercise.CHECK)
     return (
         *(
-            Check(check.name, "valid", (), check.details) if check.name in coverage_checks else check
+            Check(check.name, "valid", tuple(check.details.get("hints", ())), check.details)
+            if check.name in coverage_checks
+            else check
             for check in checks
         ),
         Check("stopped", "valid", (f"{stopped} because of a violation; --keep-going runs the whole plan",)),
@@ -360,19 +368,23 @@ def check_availability(
 
 
 def check_exercise(
-    ops: Sequence[Op], config: Config, record: RunRecord, available: availability.Availability
+    ops: Sequence[Op],
+    config: Config,
+    record: RunRecord,
+    available: availability.Availability,
+    hints: tuple[str, ...] = (),
 ) -> Check:
     """Check that faults on the leader caused a failover.
 
     In a run that is one of many seeds, such as in a sweep, a missing failover is only a note.
     """
-    figures = exercise_of(ops, config, record, available)
+    figures = msgspec.structs.replace(exercise_of(ops, config, record, available), hints=hints)
     failover_gap = figures.failover_gap()
     valid: Valid = "unknown" if failover_gap and Requirements.of_run(config).failover else "valid"
     return Check(
         exercise.CHECK,
         valid,
-        tuple(untested(figures, config, record)),
+        (*untested(figures, config, record), *hints),
         msgspec.to_builtins(figures),
         code="no-failover",
     )

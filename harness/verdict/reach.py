@@ -52,14 +52,14 @@ def to_json(figures: Exercise | None) -> dict[str, Any] | None:
 
 def lines(figures: Exercise | None) -> list[str]:
     """Return the reach for a summary."""
-    if (reach := to_json(figures)) is None:
+    if figures is None or (reach := to_json(figures)) is None:
         return []
     gaps, seen, crashed = reach["gaps"], reach["sites_seen"], reach["sites_crashed"]
     text = [f"profile: {reach['profile']}", *_kind_lines(reach["kinds"], reach["left_out"])]
     if seen:
         remedy = "; a sweep with more --seeds aims at the others" if crashed < seen else ""
         text.append(f"reach: nodes were crashed at {crashed} of {counted(seen, 'site')}{remedy}")
-    if figures is not None and figures.situations:
+    if figures.situations:
         text.append(_replication_line(figures.situations, has_leader=figures.leader_changes is not None))
     if unfired := [f"{name} ({counted(count, 'time')})" for name, count in reach["never_fired"].items()]:
         text.append(f"armed, but never fired: {', '.join(unfired)}")
@@ -70,7 +70,8 @@ def lines(figures: Exercise | None) -> list[str]:
     if faults := [f"{name} ({remedy})" for name, remedy in gaps.items() if name not in _DESCRIPTIONS]:
         text.append(f"faults not tried: {', '.join(faults)}")
     text += fallbacks(reach["refused_calls"])
-    return text + [f"not reached: {gap}; {gaps[name]}" for name, gap in _DESCRIPTIONS.items() if name in gaps]
+    text += [f"not reached: {gap}; {gaps[name]}" for name, gap in _DESCRIPTIONS.items() if name in gaps]
+    return text + [f"note: {hint}" for hint in figures.hints]
 
 
 def _replication_line(counts: Mapping[str, int], *, has_leader: bool) -> str:

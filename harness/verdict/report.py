@@ -45,7 +45,7 @@ _SHAPERS = {"netem": "tc netem", "nfqueue": "NFQUEUE (this kernel has no netem)"
 #: What a check requires, if its name does not say.
 _PURPOSES = {
     "stats": "every kind of operation succeeds at least once",
-    "harness": "faults are injected as planned, no node crashes, and the run completes",
+    "harness": "no injection of a fault fails, no node crashes, and the run completes",
     "availability": "outages do not take up most of the run",
     "exercised": "if faults hit the leader, another node takes over at least once",
     "faults": "every kind of fault has an effect",
@@ -282,6 +282,8 @@ def text(result: Results, checks: Sequence[Check], timeline: Sequence[str] = ())
     if result.code:
         lines.insert(1, f"code: {result.code}")
     for check in checks:
+        if check.name == exercise.CHECK and result.facts.is_leaderless and not check.lines:
+            continue  # its rule is about the leader
         if check.lines:
             is_note = check.valid == "valid" and not check.lines[0].startswith("valid: ")
             prefix = "note: " if is_note else ""

@@ -6,8 +6,28 @@ from collections.abc import Sequence
 
 from msgspec.structs import replace
 
-from splitbrain.nemesis.plan.faults import GROUP_TOPOLOGIES, Fault, Partition, wants_leader
+from splitbrain.nemesis.plan.faults import (
+    GROUP_TOPOLOGIES,
+    Crash,
+    Disk,
+    Fault,
+    FaultError,
+    Kill,
+    LyingDisk,
+    Partition,
+    PowerLoss,
+    Stop,
+    wants_leader,
+)
 from splitbrain.nemesis.plan.schedule import FaultEvent, Plan
+
+_ENDS_PROCESSES = (Kill, Stop, Crash, PowerLoss, LyingDisk, Disk)
+_TOTAL_OUTAGES = ("kill-all", "basic-restart")
+#: A run with only one of these kinds always has a node that works.
+_PARTIAL_OUTAGES = (
+    "kill-leader", "kill-new-leader", "kill-minority", "kill-bridge", "rolling-restart", "succession-restart",
+    "succession-lease",
+)  # fmt: skip
 
 
 def without_leader(events: Sequence[FaultEvent]) -> Plan:
@@ -21,3 +41,36 @@ def _at_drawn_nodes(fault: Fault) -> Fault:
     if wants_leader(fault) and fault.topology in GROUP_TOPOLOGIES:
         return replace(fault, topology="one" if len(fault.nodes) == 1 else "halves")
     return fault
+
+
+def without_total_outage(events: Sequence[FaultEvent], nodes: Sequence[str], survivor: str) -> Plan:
+    """Keep the survivor out of all faults that may end a process, since several of them may overlap.
+
+    Raises:
+        FaultError: a kind of fault is a total outage by definition.
+    """
+    kinds = {event.kind for event in events if isinstance(event.fault, _ENDS_PROCESSES)}
+    if total := sorted(kinds.intersection(_TOTAL_OUTAGES)):
+        raise FaultError(
+            f"fault {total[0]!r} kills all nodes, but the adapter sets total_outage_needs_operator; use the fault "
+            "kill, or define `recover_from_total_outage`"
+        )
+    if len(kinds) == 1 and kinds.issubset(_PARTIAL_OUTAGES):
+        return tuple(events)
+    return tuple(filter(None, (_sparing(event, nodes, survivor) for event in events)))
+
+
+def _sparing(event: FaultEvent, nodes: Sequence[str], survivor: str) -> FaultEvent | None:
+    """Return the event with another node in the survivor's place, if there is one; None if it can hit no node."""
+    fault = event.fault
+    if not isinstance(fault, _ENDS_PROCESSES):
+        return event
+    targets = tuple(node for node in event.targets or nodes if node != survivor)
+    preferred = dict.fromkeys(node for node in (*fault.nodes, *targets) if node != survivor)
+    if not (hit := tuple(preferred)[: len(fault.nodes)]):
+        return None
+    return replace(
+        event,
+        targets=targets,
+        fault=replace(fault, nodes=hit, aim="named" if fault.aim == "all" else fault.aim),
+    )

@@ -173,14 +173,13 @@ def restart_voters(turn: Turn, random: Random) -> Faults:
 
 
 def delay_renewals(turn: Turn, random: Random) -> Faults:
-    """Let the leader renew its lease with late responses, and then silence it while the last are still on their way."""
-    delay = uniform(random, *RENEWAL_DELAY)
-    turn = replace(turn, tenure=turn.tenure + delay, linger=LEASE_LINGER)
+    """Let the leader renew its lease with late responses, and then silence it. It hears late of its successor too."""
+    delay, turn = uniform(random, *RENEWAL_DELAY), replace(turn, linger=LEASE_LINGER)
     yield (
         turn.delay(turn.cut().nodes, "in", delay),
-        turn.lasting(RENEWALS + 2 * delay, earlier=RENEWALS + delay),
+        replace(turn, tenure=turn.tenure - RENEWALS).until_replaced(),
     )
-    yield turn.cut("mute"), turn.until_replaced()
+    yield turn.cut("mute"), replace(turn, tenure=turn.tenure + delay).until_replaced()
 
 
 def restart_grantors(turn: Turn, random: Random) -> Faults:

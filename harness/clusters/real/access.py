@@ -68,6 +68,10 @@ class NodeAccess(ABC):
         """Perform a step of a fault that the system defines."""
         raise NotImplementedError
 
+    async def recover_from_total_outage(self) -> bool:
+        """Perform the operator's step; return whether it succeeded."""
+        raise NotImplementedError
+
     @abstractmethod
     async def close(self) -> None:
         """Close all connections."""
@@ -138,6 +142,7 @@ class AdapterAccess(NodeAccess):
     def __init__(self, machines: Machines) -> None:
         super().__init__(machines)
         self.clients = Clients(machines)
+        self._operator_error = ""
 
     def transport(self) -> ClientsTransport:
         return ClientsTransport(self.clients)
@@ -149,8 +154,10 @@ class AdapterAccess(NodeAccess):
         # An empty error means that the status poll succeeded, so it must be the port check that failed.
         why = (
             self.clients.errors.get(nodes[0], "it was not asked")
-            or f"port {self._service.client_port} is closed"
+            or f"TCP port {self._service.client_port} is closed"
         )
+        if self._operator_error:
+            why += f"; `recover_from_total_outage` failed: {self._operator_error}"
         return f"{nodes[0]} is not ready ({why})"
 
     async def digests(self, node: str) -> Digests | str:
@@ -164,6 +171,11 @@ class AdapterAccess(NodeAccess):
 
     async def fault(self, name: str, step: CustomStep, node: str, arguments: Mapping[str, Any]) -> bool:
         return await self.clients.fault(name, step, node, arguments)
+
+    async def recover_from_total_outage(self) -> bool:
+        response = await self.clients.ask("recover", self.clients.node(next(iter(self._machines.nodes))))
+        self._operator_error = response.get("error", "")
+        return not self._operator_error
 
     async def close(self) -> None:
         await self.clients.close()

@@ -105,6 +105,8 @@ class RealCluster(RealTarget, OptionalFeatures):
         self._loop.start_clock()
         self.supervisor.restarts.note_ready()
         self.monitor.start()
+        if machines.service.has_operator_step:
+            self._tasks.append(asyncio.create_task(self.operator.attend()))
         has_virtual_time = machines.plan.config.cluster_kind.has_virtual_time
         if machines.service.logs_events or not has_virtual_time:  # there the tracer reports new output
             self._tasks.append(asyncio.create_task(self.events.follow_logs(self._on_membership_change)))

@@ -21,6 +21,7 @@ from splitbrain.harness.clusters.real.events import EventStream
 from splitbrain.harness.clusters.real.faults import interposition
 from splitbrain.harness.clusters.real.machines import Machines
 from splitbrain.harness.clusters.real.monitor import Monitor
+from splitbrain.harness.clusters.real.operator import Operator
 from splitbrain.harness.clusters.real.run_loop import RunLoop
 from splitbrain.harness.clusters.real.supervisor import Supervisor
 from splitbrain.harness.systems.base import (
@@ -61,6 +62,7 @@ class RealTarget:
         self.events = EventStream(machines.service, machines.nodes, loop)
         self.supervisor = Supervisor(machines, self.events, loop.now_ns)
         self.monitor = Monitor(machines, self.access, self.supervisor, self.events, loop.now_ns)
+        self.operator = Operator(machines, self.access)
         # How many packets each link has carried while it had a fault, up to the last `set_network`.
         self._packets_met: Counter[Link] = Counter()
         # The nodes to kill at their next membership change.
@@ -110,6 +112,7 @@ class RealTarget:
     async def start(self, node: str) -> None:
         if await self.supervisor.start(node):
             self.monitor.versions.started(node)
+            self.operator.note_restart()
 
     async def shut_down(self, node: str) -> None:
         await self.supervisor.shut_down(node, self.machines.specs[node].stop_grace_s)

@@ -27,6 +27,7 @@ GUARANTEES: Mapping[str, str] = {
     "g2": "If two transactions each check for the other's write, one of them must see it.",
     "eventual-set": "Each acknowledged add must reach every node once the network has healed.",
     "eventual-counter": "Each acknowledged increment must be in every node's final sum.",
+    "eventual-register": "All nodes must end with the same written value once the network has healed.",
     "answered": "Every request must get a response.",
     "echo": "The response must equal the request.",
     "unique-ids": "No identifier may be issued twice.",
@@ -139,6 +140,6 @@ def _no_progress(record: LivenessRecord) -> str:
     kinds = sorted(set(record.silent.values())) or ["request"]  # of operations that a client never completed
     return (
         f"After the workload ended, a majority ({', '.join(record.plan.core)}) was healthy and connected for "
-        f"{record.plan.bound_ms / 1000:g} s. That is enough to elect a leader and commit a write, yet some "
+        f"{record.plan.bound_ms / 1000:g} s. That is enough to commit a write, yet some "
         f"clients got no response to any {' or any '.join(kinds)}."
     )

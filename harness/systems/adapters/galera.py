@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import contextlib
 import shlex
+import time
 from typing import Any
 
 import pymysql
@@ -13,17 +15,55 @@ from splitbrain.harness.systems.contract import Node, Refused
 
 #: The start script, modelled on Galera's own service file. On a restart, it first runs InnoDB's recovery to learn the
 #: node's position in the cluster's history. Only the very first start of the first node bootstraps a new cluster.
+#: If the server exits while the file `hold` exists, the script publishes its position and waits for the operator.
 START = """\
-if [ -e started ]; then
+if [ ! -e started ]; then
+  touch started
+  exec "$@" $FIRST_START
+fi
+rm -f hold position bootstrap server.pid
+while :; do
+  trap - TERM
   rm -f recovery.log
   "$@" --wsrep-recover --log-error="$PWD/recovery.log"
   position=$(sed -n 's/.*Recovered position: *//p' recovery.log | tail -n 1)
-  exec "$@" ${position:+--wsrep-start-position=$position}
-fi
-touch started
-exec "$@" $FIRST_START
+  echo "$position" > position
+  while [ -e hold ]; do sleep 0.2; done
+  new_cluster=
+  if [ -e bootstrap ]; then
+    sed -i 's/^safe_to_bootstrap:.*/safe_to_bootstrap: 1/' db/grastate.dat
+    new_cluster=--wsrep-new-cluster
+  fi
+  rm -f position bootstrap
+  trap : TERM
+  sh -c 'echo $$ > server.pid; exec "$@"' sh "$@" $new_cluster ${position:+--wsrep-start-position=$position}
+  status=$?
+  rm -f server.pid
+  [ -e hold ] || break
+done
+[ $status -le 128 ] || kill -$((status - 128)) $$
+exit $status
 """
+#: Stops the server of a restarted node, makes it forget its last primary component, and prints its position.
+HOLD = """\
+touch hold
+until [ -s position ]; do
+  [ ! -s server.pid ] || kill -9 "$(cat server.pid)"
+  sleep 0.2
+done
+rm -f bootstrap db/gvwstate.dat
+cat position
+"""
+HOLD_TIMEOUT_S = 60.0
+#: Nodes that all crashed in the same primary component restore it by themselves, within this time.
+SELF_RECOVERY_S, POLL_S = 20.0, 0.5
 PROVIDER_OPTIONS = "gcache.size=32M; pc.wait_prim_timeout=PT600S"
+
+
+def _hold(node: Node) -> int:
+    """Stop a node's server, and return its sequence number. A position is `UUID:NUMBER`, and may end with `,GTID`."""
+    position = node.run("sh", "-c", HOLD, timeout_s=HOLD_TIMEOUT_S)
+    return int(position.partition(":")[2].partition(",")[0])
 
 
 class Galera(MariaDB):
@@ -37,7 +77,7 @@ class Galera(MariaDB):
     """
 
     packages = ("mariadb-server", "galera-4", "rsync", "lsof")
-    survives = ()  # after all nodes lose power, an operator must bootstrap the cluster
+    survives = ()  # its state files are not known to survive a power loss
     serves_with_majority = False  # a quorum is a majority of the last primary component, not of all nodes
     node_count = 0  # any number
     isolation = "repeatable read"
@@ -79,6 +119,23 @@ class Galera(MariaDB):
         for name, address in node.nodes.items():
             self.leads(node._replace(name=name, address=address))  # raises until that node is synced
         super().form(node)
+
+    def recover_from_total_outage(self, node: Node) -> None:
+        """Unless the cluster returns by itself, stop all servers, and bootstrap the one with the highest position."""
+        nodes = [node._replace(name=name, address=address) for name, address in node.nodes.items()]
+        if not self._wait_for_synced_node(nodes):
+            max(nodes, key=_hold).run("touch", "bootstrap")
+        for member in nodes:
+            member.run("rm", "-f", "hold")
+
+    def _wait_for_synced_node(self, nodes: list[Node]) -> bool:
+        deadline_s = time.monotonic() + SELF_RECOVERY_S
+        while time.monotonic() < deadline_s:
+            for node in nodes:
+                with contextlib.suppress(pymysql.MySQLError, Refused):
+                    return self.leads(node)
+            time.sleep(POLL_S)
+        return False
 
     def leads(self, node: Node) -> bool:
         """Return True once the node is synced with the cluster, and raise before that.

@@ -42,6 +42,7 @@ RIGHT = {
     ),
     "counter": history((0, "add", "c", 2, 2), (0, "subtract", "c", 1, 1), (1, "read", "c", None, 1)),
     "eventual-set": history((0, "add", None, 1, 1), (1, "final-read", None, None, [1])),
+    "eventual-register": history((0, "write", None, 1, 1), (1, "final-read", None, None, 1)),
     "eventual-counter": history((0, "subtract", None, 1, 1), (1, "final-read", None, None, -1)),
     "answered": history((0, "jump", None, 1, 1)),
     "echo": history((0, "echo", None, "hello", "hello")),

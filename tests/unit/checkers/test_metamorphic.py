@@ -146,6 +146,7 @@ BY_CHECKER = {
     ],
     **dict.fromkeys(("set", "set-full"), collection("add", "read")),
     "eventual-set": collection("add", "final-read"),
+    "eventual-register": [update("write", 2), read(2, f="final-read")],
     "counter": COUNTER,
     "eventual-counter": [update("add", 2), update("add", 3), read(5, f="final-read")],
     "bank": [

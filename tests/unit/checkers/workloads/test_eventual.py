@@ -168,3 +168,18 @@ def test_a_mistake_in_a_checker_is_noticed(name):
     assert disagreements(broken.check_eventual_counter, drawn_counter, counter_by_trying) or disagreements(
         broken.check_eventual_set, drawn_set, set_by_trying
     )
+
+
+@pytest.mark.parametrize(
+    ("outcome", "reads", "valid"),
+    [
+        ("ok", [read(None), final(1), final(1)], "valid"),
+        ("info", [final(2), final(2)], "valid"),
+        ("ok", [final(1), final(2)], "invalid"),
+        ("ok", [final(None), final(None)], "invalid"),
+        ("fail", [read(2), final(1)], "invalid"),
+        ("ok", [final(2), final(None, "fail")], "unknown"),
+    ],
+)
+def test_registers_end_with_one_written_value(outcome, reads, valid):
+    assert judge("eventual-register", ("write", 1, "ok", 1), ("write", 2, outcome, 2), *reads).valid == valid

@@ -8,7 +8,9 @@ import pytest
 
 from splitbrain import System
 from splitbrain.harness import cli
+from splitbrain.harness.campaign.tally import Tally
 from splitbrain.harness.commands import run
+from splitbrain.harness.errors import ConfigError
 from splitbrain.harness.plan import run_kinds, run_table
 from splitbrain.harness.plan.sweep import Sweep
 from splitbrain.harness.subjects import settings
@@ -17,11 +19,12 @@ from splitbrain.harness.subjects.cluster import _with_kinds
 from splitbrain.harness.subjects.prepare import prepare
 from splitbrain.harness.verdict import reach
 from splitbrain.harness.verdict.exercise import Exercise
-from splitbrain.nemesis.plan.faults import Kill, Partition
+from splitbrain.nemesis.plan.faults import Kill, Partition, PowerLoss
 from splitbrain.nemesis.plan.kinds import DEFAULT_MIX
 
 LEADS = "def leads(self, node): ..."
-ALL = {row.name for row in run_table.BASIC_CHECKS}
+ALL = {row.name for row in run_table.BASIC_CHECKS} - {"lagging-replica", "leader-clock"}
+WITHOUT_FAILOVER = {"no-faults", "restart", "long-partition"}
 
 
 @pytest.fixture
@@ -48,23 +51,27 @@ def runnable_checks(sweep):
 
 
 def changes_leaders(config):
-    return any(name.startswith("succession") for name in config.faults)
+    return any(name.startswith("succession") and name != "succession-lease" for name in config.faults)
 
 
 @pytest.mark.parametrize(
     ("lines", "options", "checks", "leader_runs"),
     [
-        ([LEADS], {}, ALL, 7),
-        ([LEADS], {"cluster": "docker"}, ALL, 7),
-        ([LEADS], {"basic_checks": False}, set(), 7),
+        ([LEADS], {}, ALL, 6),
+        ([LEADS], {"cluster": "docker"}, ALL, 6),
+        ([LEADS], {"basic_checks": False}, set(), 6),
         ([LEADS], {"faults": ["kill"]}, {"no-faults", "restart"}, 0),
         ([LEADS], {"faults": ["kill:n1"]}, {"no-faults"}, 0),
         ([LEADS], {"faults": ["mix(partition-leader,kill)"]}, ALL, 0),
         ([LEADS], {"nodes": 1}, set(), 0),
         ([LEADS], {"spared": ["n1"]}, {"no-faults"}, 0),
-        ([LEADS, "failover_s = 0"], {}, {"no-faults", "restart"}, 0),
-        ([LEADS, "persists_data = False"], {}, ALL - {"restart"}, 7),
-        ([], {}, {"no-faults", "restart"}, 0),
+        ([LEADS, "failover_s = 0"], {}, WITHOUT_FAILOVER, 0),
+        ([LEADS, "persists_data = False"], {}, ALL - {"restart"}, 6),
+        ([], {}, WITHOUT_FAILOVER | {"lagging-replica"}, 0),
+        ([LEADS], {"leaderless": True}, WITHOUT_FAILOVER | {"lagging-replica"}, 0),
+        ([LEADS, "survives = ['clock']"], {}, ALL | {"leader-clock"}, 6),
+        ([LEADS], {"faults": ["clock"]}, {"no-faults", "leader-clock"}, 0),
+        ([LEADS, "total_outage_needs_operator = True"], {}, ALL - {"restart"}, 6),
         (["roles = ('api', 'db')"], {}, set(), 0),
     ],
 )
@@ -123,9 +130,9 @@ def test_majorities_are_probed_with_new_writes_if_any_must_serve(sweep_of, line,
 def test_a_run_scales_with_the_failover_and_most_leaders_can_commit(sweep_of):
     quick, slow = (sweep_of(LEADS, failover_s=seconds).plan(0) for seconds in (1, 4))
     assert (slow.config.time_limit_s, len(slow.ops)) == (4 * quick.config.time_limit_s, len(quick.ops))
-    plans = map(sweep_of(LEADS).plan, range(0, 14, 2))
+    plans = map(sweep_of(LEADS).plan, range(18))
     cuts = [event.when for plan in plans for event in plan.faults if isinstance(event.fault, Partition)]
-    delays_ms = [when.delay_ms for when in cuts if when.until_next]
+    delays_ms = [when.delay_ms for when in cuts if when and when.until_next]
     assert min(delays_ms) == 0
     assert sum(delay_ms >= 500 for delay_ms in delays_ms) > len(delays_ms) / 2
 
@@ -144,7 +151,10 @@ def test_a_check_keeps_the_settings_of_the_user_and_lowers_the_thresholds(sweep_
 @pytest.mark.parametrize("options", [{}, {"system": "raft"}])
 def test_the_printed_command_draws_the_same_plan(sweep_of, options):
     sweep = sweep_of(LEADS, **options)
-    for plan in (sweep.plan(0), sweep.plan(6), *(sweep.for_basic_check(name, 3).plan(3) for name in ALL)):
+    for plan in (
+        *map(sweep.plan, (0, 2, 7, 8, 17)),
+        *(sweep.for_basic_check(name, 3).plan(3) for name in ALL),
+    ):
         words = shlex.split(settings.rerun_command(plan.config, plan.seed))[1:]
         again, *_ = run.plan_of(cli.parser(["run"]).parse_args(words))
         assert again == plan
@@ -162,3 +172,52 @@ def test_the_printed_command_draws_the_same_plan(sweep_of, options):
 )
 def test_only_a_successful_snapshot_counts_by_default(line, is_install):
     assert any(re.search(pattern, line) for pattern in System.snapshot_patterns) == is_install
+
+
+@pytest.mark.parametrize("lines", [[LEADS], []])
+def test_replication_and_storage_keep_their_seeds(sweep_of, lines):
+    kinds = kinds_of(sweep_of(*lines))
+    for group in (run_table.Group.REPLICATION, run_table.Group.STORAGE):
+        assert sum(kind.share for kind in kinds if kind.group is group) == pytest.approx(0.4)
+
+
+@pytest.mark.parametrize("name", ["long-partitions", "long-outages"])
+def test_some_faults_last_for_minutes_at_a_low_rate(sweep_of, name):
+    sweep = sweep_of()
+    kind = next(kind for kind in kinds_of(sweep) if kind.name == name)
+    plans = [sweep.plan(kind.seed_near(0, turn)) for turn in range(15)]
+    assert max(event.stop_ms - event.start_ms for plan in plans for event in plan.faults) > 120_000
+    assert all(plan.faults and len(plan.ops) < 300 for plan in plans)
+
+
+def test_one_node_survives_all_kills_if_a_total_outage_needs_an_operator(sweep_of):
+    line = "total_outage_needs_operator = True"
+    plan = sweep_of(LEADS, line, faults=["kill", "power-loss", "failpoint"], time_limit_s=100).plan(0)
+    kills = [event for event in plan.faults if isinstance(event.fault, Kill | PowerLoss)]
+    assert (
+        len({node for event in kills for node in (*event.fault.nodes, *(event.targets or plan.nodes))}) == 4
+    )
+    assert max(len(event.fault.nodes) for event in kills) == 4
+    with pytest.raises(ConfigError, match="recover_from_total_outage"):
+        sweep_of(LEADS, line, faults=["kill-all"]).plan(0)
+
+
+def test_default_faults_that_seeds_replace_are_not_required(sweep_of):
+    sweep = sweep_of("persists_data = False")
+    assert Tally.of(sweep.config, sweep.explicit).required_faults == ()
+
+
+@pytest.mark.parametrize(
+    ("name", "failed", "is_quoted"),
+    [
+        ("restart", "linearizable", True),
+        ("restart", "recovery", False),
+        ("lagging-follower", "recovery", True),
+        ("isolated-leader", "logs", False),
+        ("long-partition", "eventual-set", False),
+    ],
+)
+def test_a_rule_is_quoted_only_if_it_fits_the_failure(name, failed, is_quoted):
+    tally = Tally()
+    tally.add(Result(0, "invalid", f"{failed}: anomaly (db)", broken=(failed,), basic_check=name))
+    assert (run_table.ROWS[name].rule in tally.checklist.entry(name).text()) == is_quoted

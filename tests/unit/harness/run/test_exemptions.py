@@ -70,17 +70,22 @@ def probe(monkeypatch):
     async def leader():
         return "n1"
 
-    def run(stuck, nodes=NODES, **recovery):
+    def run(stuck, nodes=NODES, *, has_leader=True, needed=(), **recovery):
         attempts = collections.Counter()
 
         async def attempt(_run, _injector, members, _writes, _timeout_s):
             attempts.update(members)
+            if not set(needed) <= set(members):
+                return "timeout"
             return "timeout" if any(attempts[node] <= stuck.get(node, 0) for node in members) else None
 
         monkeypatch.setattr(majorities, "_probe", attempt)
+        monkeypatch.setattr(majorities, "has_leader", lambda _config: has_leader)
         context = SimpleNamespace(
             record=RunRecord(nodes=nodes, recovery=Recovery(1, {}, **recovery)),
-            plan=SimpleNamespace(nodes=nodes, majority_writes=[PlannedOp(0, 0, "write", "k", 1)]),
+            plan=SimpleNamespace(
+                config=None, nodes=nodes, majority_writes=[PlannedOp(0, 0, "write", "k", 1)]
+            ),
             recorder=SimpleNamespace(outcomes={("write", "ok"): 1}),
             cluster=SimpleNamespace(leader=leader),
         )
@@ -112,3 +117,11 @@ def test_a_second_attempt_is_noted_with_its_nodes(probe):
     assert probe({}).lines == ()
     check = probe({"n3": 1})
     assert (check.valid, ["n1, n3" in line for line in check.lines]) == ("valid", [True])
+
+
+@pytest.mark.parametrize("nodes", [NODES, (*NODES, "n4", "n5")])
+def test_without_a_leader_a_node_is_blamed_only_if_the_others_serve(probe, nodes):
+    for node in nodes:
+        assert probe({node: 99}, nodes, has_leader=False).lines[0].startswith(f"{node} did not recover")
+        assert probe({}, nodes, has_leader=False, needed=[node]).valid == "valid"
+    assert probe({}, nodes, has_leader=False, needed=nodes).valid == "valid"

@@ -1,0 +1,61 @@
+"""Checks that the replicas of a system with delayed effects answer the final reads alike, once it has settled."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Sequence
+from typing import Any
+
+from splitbrain.checkers import Op
+from splitbrain.checkers.verdict.words import counted
+from splitbrain.harness.plan import replication
+from splitbrain.harness.plan.components import EVENTUAL_CHECKERS, Components
+from splitbrain.harness.record.facts import RunRecord
+from splitbrain.harness.verdict.checks import Check
+
+CHECK = "agreement"
+VALUE_CHARS = 60
+
+
+def unordered(result: Any) -> object:
+    """Ignore the order of a list, which many queries leave open."""
+    return sorted(json.dumps(item, sort_keys=True) for item in result) if isinstance(result, list) else result
+
+
+def check_agreement(ops: Sequence[Op], components: Components, record: RunRecord) -> tuple[Check, ...]:
+    """Compare the last read of each key on each node. Return no check unless they differ."""
+    config = components.config
+    if (
+        record.settled_index is None
+        or config.workload not in EVENTUAL_CHECKERS
+        or not replication.is_replicated(config)
+    ):
+        return ()
+    values: dict[Any, dict[str, Any]] = {}
+    for op in ops[record.settled_index :]:
+        if (op.f, op.type) == ("read", "ok") and op.node is not None:
+            values.setdefault(op.key, {})[op.node] = op.value
+    differing = {key: groups for key, by_node in values.items() if len(groups := _groups(by_node)) > 1}
+    if not differing:
+        return ()
+    key, groups = next(iter(differing.items()))
+    lines = (
+        f"the nodes were idle, and still differed in {counted(len(differing), 'key')}; for {key}: "
+        + "; ".join(f"{', '.join(nodes)} returned {_shortened(values[key][nodes[0]])}" for nodes in groups),
+    )
+    return (Check(CHECK, "invalid", lines, {"anomaly": "idle nodes differ", "groups": groups}),)
+
+
+def _groups(by_node: dict[str, Any]) -> list[list[str]]:
+    """Group the nodes that returned the same value."""
+    groups: dict[str, list[str]] = {}
+    for node in sorted(by_node):
+        groups.setdefault(json.dumps(unordered(by_node[node]), sort_keys=True), []).append(node)
+    return list(groups.values())
+
+
+def _shortened(value: Any) -> str:
+    text = json.dumps(value)
+    if len(text) <= VALUE_CHARS:
+        return text
+    return counted(len(value), "element") if isinstance(value, list) else f"{text[:VALUE_CHARS]}..."

@@ -1,0 +1,55 @@
+"""Names the declaration with which a failure would be the system's design, and no bug."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+
+from splitbrain.harness.plan import replication
+from splitbrain.harness.plan.components import EVENTUAL_CHECKERS, Components
+from splitbrain.harness.record.facts import RunRecord
+from splitbrain.harness.verdict.checks import Check
+
+OPERATOR_HINT = (
+    "if a total outage needs an operator, set total_outage_needs_operator = True in the adapter, or define "
+    "`recover_from_total_outage`"
+)
+EVENTUAL_HINT = (
+    "if replicas may lag by design, set is_eventually_consistent = True in the adapter, and `settle_s` to the time "
+    "that they need to agree"
+)
+
+
+def hints_for(checks: Sequence[Check], components: Components, record: RunRecord) -> Iterator[str]:
+    """Yield the hints that fit the failed checks of a run."""
+    config, system = components.config, components.system
+    failed = {check.name for check in checks if check.valid == "invalid"}
+    if (
+        not failed
+        or system.adapter is None
+        or system.service is None
+        or not replication.is_replicated(config)
+    ):
+        return
+    may_be_stale = config.workload in EVENTUAL_CHECKERS and not failed.isdisjoint(
+        ("linearizable", config.workload)
+    )
+    if (
+        may_be_stale
+        and record.facts.is_leaderless
+        and not components.is_eventual
+        and "agreement" not in failed
+    ):
+        yield EVENTUAL_HINT
+    killed = {node for fault in record.faults for node in fault.killed}
+    is_declared = system.service.has_operator_step or not system.survives_total_outage
+    if "recovery" in failed and killed >= set(record.nodes) and not is_declared and _is_all_down(record):
+        yield OPERATOR_HINT
+
+
+def _is_all_down(record: RunRecord) -> bool:
+    recovery = record.recovery
+    return (
+        recovery is not None
+        and not recovery.stuck_majority
+        and len(recovery.unready) in (0, len(record.nodes))
+    )
