@@ -179,14 +179,20 @@ class _Run:
             yield Situation.LAGGING_FOLLOWER
             if self._was_needed(node, stop_ns):
                 yield Situation.FOLLOWER_NEEDED
-            # After a restart, a node restores its own snapshot.
+            # After a restart, a node restores its own snapshot. In some systems, only the leader logs a transfer.
             if any(
-                (event.node, event.event) == (node, RESTORED)
+                event.event == RESTORED
+                and event.node in (node, self._sender_at(event.at_s, stop_ns))
                 and event.at_s > start_ns / 1e9
-                and not self._has_died(node, start_ns / 1e9, event.at_s)
+                and not self._has_died(event.node, start_ns / 1e9, event.at_s)
                 for event in self._process_events
             ):
                 yield Situation.SNAPSHOT_TRANSFER
+
+    def _sender_at(self, at_s: float, healed_ns: int) -> str | None:
+        """Return the leader, if it could reach the lagging nodes at that time."""
+        leaders = [period.node for period in self._leaders if period.start_s <= at_s]
+        return leaders[-1] if leaders and at_s >= healed_ns / 1e9 else None
 
     def _was_needed(self, node: str, after_ns: int) -> bool:
         """Whether the node was later part of a bare majority that acknowledged a write."""

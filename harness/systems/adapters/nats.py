@@ -54,8 +54,8 @@ class Nats(System):
     bypasses_libc = True
     refusals = (KeyWrongLastSequenceError,)  # the key changed between the read and the update
     workload_defaults = {"log": {"txn_length": 0}}  # noqa: RUF012 - JetStream has no transactions
-    # A snapshot of a stream holds no messages; a follower that gets one fetches them in a "catchup", whose end it
-    # and the leader log. A server takes a snapshot every two to three minutes, and when it stops.
+    # A snapshot of a stream holds no messages; a follower that gets one fetches them in a "catchup", whose end the
+    # leader logs. A server takes a snapshot every two to three minutes, and when it stops.
     snapshot_patterns = (r"Catchup for stream .* complete",)
     direct = True
     sync_interval = ""

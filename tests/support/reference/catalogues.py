@@ -16,6 +16,7 @@ from splitbrain.harness.commands import COMMANDS, HIDDEN
 from splitbrain.harness.commands.faults import _describe
 from splitbrain.harness.commands.workloads import _checker_names
 from splitbrain.harness.config.table import GROUPS, SETTINGS, Setting
+from splitbrain.harness.plan.run_table import BASIC_CHECKS, ROWS
 from splitbrain.harness.systems.raft.simulated import SIM_OPTIONS
 from splitbrain.harness.systems.raft.tunables import TUNABLES
 from splitbrain.harness.workloads import WORKLOADS
@@ -125,6 +126,15 @@ def _can_inject(kind: FaultKind, plan: Plan) -> bool:
     drawn = itertools.islice(kind.draw(plan.nodes, Random(1)), DRAWS)
     needed = {need for fault in drawn for need in needs(fault, plan.nodes)}
     return needed <= set(provider_of(plan.config.cluster).abilities_for(plan))
+
+
+def run_kinds() -> Iterator[str]:
+    checks = (
+        (code(row.name), row.title, ", ".join(map(code, row.families)), row.rule) for row in BASIC_CHECKS
+    )
+    yield table(("basic check", "situation", "family of faults", "rule under test"), checks)
+    others = (row for row in ROWS.values() if row not in BASIC_CHECKS)
+    yield table(("kind", "group", "situation"), ((code(row.name), row.group, row.title) for row in others))
 
 
 def workloads() -> Iterator[str]:

@@ -4,13 +4,16 @@ import pytest
 
 from splitbrain.checkers import Op
 from splitbrain.harness.campaign.tally import Tally
+from splitbrain.harness.config import Config
 from splitbrain.harness.config.situations import Situation
 from splitbrain.harness.record.facts import FaultRecord, Recovery, RunRecord
 from splitbrain.harness.record.node_events import NodeEvent
 from splitbrain.harness.subjects.base import Result
 from splitbrain.harness.verdict import availability, effect, reach
 from splitbrain.harness.verdict.exercise import Exercise
+from splitbrain.harness.verdict.exercise_figures import untested
 from splitbrain.harness.verdict.situations import count_situations
+from splitbrain.nemesis.live.proof import Evidence
 from splitbrain.nemesis.plan.faults import Kill, Partition
 from splitbrain.nemesis.plan.schedule import FaultEvent
 
@@ -110,3 +113,31 @@ def test_the_reach_lists_a_fault_only_if_it_fired_in_no_run():
         "armed, but never fired: kill (3 times)",
         "faults by service: api (kill, stop), db (none)",
     ]
+
+
+@pytest.mark.parametrize(("at_s", "node", "counts"), [(6, "n1", True), (4, "n1", False), (6, "n2", False)])
+def test_the_leader_may_log_the_transfer(at_s, node, counts):
+    writes = [(2 + number / 10, "n1", "write", "ok") for number in range(20)]
+    events = [ELECTIONS[0], NodeEvent(at_s, node, "restored")]
+    assert (Situation.SNAPSHOT_TRANSFER in arisen(cut_off("n3"), writes, events)) == counts
+
+
+@pytest.mark.parametrize(("at_s", "node", "counts"), [(15, "n3", True), (5, "n3", False), (15, "n2", False)])
+def test_a_long_partition_needs_late_requests_on_both_sides(at_s, node, counts):
+    fault = cut_off("n3")
+    fault.stopped_ns = 20 * 10**9
+    assert (
+        Situation.LONG_PARTITION in arisen(fault, [(16, "n1", "write", "ok"), (at_s, node, "read", "fail")])
+    ) == counts
+
+
+def test_a_kill_between_two_operations_has_an_effect():
+    kill = from_1_to_5_s(Kill(aim="all", nodes=NODES), killed=NODES, evidence=Evidence("proved", ()))
+    for at_s, has_effect in ((6, True), (0, False)):
+        overlaps = effect.Overlaps(effect.spans_of(history((at_s, "n1", "read", "ok"))))
+        assert bool(effect.without_effect(["kill"], [kill], overlaps)) != has_effect
+
+
+def test_a_run_says_how_many_faults_it_skipped():
+    record = RunRecord([cut_off("n1"), FaultRecord(cut_off("n2").event, is_late=True)])
+    assert [line[:13] for line in untested(Exercise(), Config(), record)] == ["1 of 2 faults"]
