@@ -337,10 +337,10 @@ _LEASES = _leader_changes(
     focus=ReplicationFocus(
         fault="succession-lease",
         failovers=18,
-        ops_per_failover=50,
-        concurrency=30,
+        ops_per_failover=80,
+        concurrency=36,
         read_percents=(60,),
-        ops_per_key=300,
+        ops_per_key=500,
         timeout_failovers=0,
     ),
 )

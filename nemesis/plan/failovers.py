@@ -45,7 +45,8 @@ SEQUENCES = (
 #: A lease is somewhat shorter than a failover. Responses that come much later than this no longer renew it.
 RENEWAL_DELAY = (0.2, 0.55)
 RENEWALS = 0.3  # a leader asks for a renewal at least once in this time
-LEASE_LINGER = 0.5  # how long the holder of a lease stays cut off after its successor's election
+#: Only the moments around an election test a lease, so these turns are short.
+LEASE_TENURE, LEASE_LINGER = 0.7, 0.3
 
 
 class Step(NamedTuple):
@@ -174,7 +175,7 @@ def restart_voters(turn: Turn, random: Random) -> Faults:
 
 def delay_renewals(turn: Turn, random: Random) -> Faults:
     """Let the leader renew its lease with late responses, and then silence it. It hears late of its successor too."""
-    delay, turn = uniform(random, *RENEWAL_DELAY), replace(turn, linger=LEASE_LINGER)
+    delay, turn = uniform(random, *RENEWAL_DELAY), replace(turn, tenure=LEASE_TENURE, linger=LEASE_LINGER)
     yield (
         turn.delay(turn.cut().nodes, "in", delay),
         replace(turn, tenure=turn.tenure - RENEWALS).until_replaced(),
@@ -184,7 +185,7 @@ def delay_renewals(turn: Turn, random: Random) -> Faults:
 
 def restart_grantors(turn: Turn, random: Random) -> Faults:
     """Restart all other nodes while the leader, which is cut off, may still hold the lease that they have granted."""
-    yield from restart_voters(replace(turn, linger=LEASE_LINGER), random)
+    yield from restart_voters(replace(turn, tenure=LEASE_TENURE, linger=LEASE_LINGER), random)
 
 
 def lose_responses(turn: Turn, random: Random) -> Faults:
