@@ -12,8 +12,6 @@ from splitbrain.harness.config.credentials.masking import mask_value, register_s
 from splitbrain.harness.errors import TYPE_NAMES
 from splitbrain.harness.systems.contract import System
 
-_TIMEOUTS = ("ready_timeout_s", "status_timeout_s")
-
 
 def sets_attribute(system: System, name: str) -> bool:
     """Return whether an adapter sets an attribute, even to its default."""
@@ -21,9 +19,11 @@ def sets_attribute(system: System, name: str) -> bool:
 
 
 def options_of(system: System) -> dict[str, Any]:
-    """Return the public strings, numbers and booleans of an adapter; of those of `System`, the timeouts it sets."""
+    """Return the public strings, numbers and booleans of an adapter, without most that every `System` has."""
     # `settle_s` stays an option, because adapters may have defined one of this name before `System` had it.
-    common = set(dir(System)) - {"settle_s", *(name for name in _TIMEOUTS if sets_attribute(system, name))}
+    common = set(dir(System)) - {"settle_s"}
+    if sets_attribute(system, "ready_timeout_s"):
+        common.remove("ready_timeout_s")
     names = [name for name in dir(type(system)) if not name.startswith("_") and name not in common]
     return {name: getattr(system, name) for name in names if type(getattr(type(system), name)) in TYPE_NAMES}
 

@@ -86,6 +86,7 @@ ALSO = {
     ("causal", "sequential"),
     ("sequential", "causal"),
     ("causal", "monotonic"),
+    ("eventual-register", "monotonic"),
     ("unique-ids", "monotonic"),
     ("revisions", "monotonic"),
     ("rw-register", "multi-register"),

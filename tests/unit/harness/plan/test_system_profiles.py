@@ -75,7 +75,10 @@ def test_settings_of_the_user_and_limits_of_the_machine_hold(config_with):
 
 def test_the_payloads_of_a_list_together_fit_the_limit(config_with):
     config = configure_seed(
-        Sweep(replace(config_with(*ALL, "payload_bytes_max = 9000"), workload="set", keys=1), ["keys"]), 0
+        Sweep(
+            replace(config_with(*ALL, "payload_bytes_max = 9000"), workload="set", keys=1, nodes=1), ["keys"]
+        ),
+        0,
     )
     adds = [op for op in plans.draw(config, 0).ops if op.f == "add"]
     assert 0 < config.payload_bytes * sum(op.key == adds[0].key for op in adds) <= 9000
