@@ -42,6 +42,7 @@ from splitbrain.harness.sim.kernel.network import NetworkParams
 from splitbrain.harness.sim.messages.disk import DiskParams
 from splitbrain.harness.systems.base import Service
 from splitbrain.harness.systems.node_roles import roles_of
+from splitbrain.harness.systems.tuning import system_of
 from splitbrain.harness.workloads.base import OpTuple
 from splitbrain.nemesis.plan import designs
 from splitbrain.nemesis.plan.composition import names_in, parse
@@ -161,7 +162,7 @@ def draw(config: Config, seed: int | None = None) -> Plan:
             faults = _draw_faults(config, workload.faults, nodes, streams)
         if not has_leader(config):
             faults = designs.without_leader(faults)
-        if _service_of(config) is not None and not systems.by_name(config.system).survives_total_outage:
+        if _service_of(config) is not None and not system_of(config).survives_total_outage:
             faults = designs.without_total_outage(
                 faults, nodes, pick(streams.stream("nemesis/survivor"), nodes)
             )

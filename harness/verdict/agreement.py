@@ -31,6 +31,10 @@ def check_agreement(ops: Sequence[Op], components: Components, record: RunRecord
         or not replication.is_replicated(config)
     ):
         return ()
+    if (
+        components.model is not None
+    ):  # it judges these reads, and lets an indeterminate write fall between them
+        return ()
     values: dict[Any, dict[str, Any]] = {}
     for op in ops[record.settled_index :]:
         if (op.f, op.type) == ("read", "ok") and op.node is not None:
