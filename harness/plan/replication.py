@@ -118,7 +118,8 @@ def for_basic_check(focus: ReplicationFocus, config: Config, seed: int, explicit
         not focus.fault and config.failover_s
     ):  # so that the check is the same before and after the measurement
         config = replace(config, failover_s=None)
-    if focus.operations and config.cluster_kind.is_traced:  # the user's rate is meant for much shorter runs
+    if focus.operations and config.cluster_kind.is_traced and not has_rare_operations(config):
+        # The user's rate is meant for much shorter runs.
         config = replace(config, rate_hz=min(config.rate_hz, _rate_hz(config, focus)))
     return _with_focus(config, focus, seed, explicit)
 

@@ -18,7 +18,7 @@ from splitbrain.harness.config.seeds import Streams
 from splitbrain.harness.config.situations import NO_FAULTS_CHECK, Situation
 from splitbrain.harness.config.system_profiles import CLOCK, DISK_ERROR, POWER_LOSS
 from splitbrain.harness.plan import storage
-from splitbrain.harness.plan.replication import ReplicationFocus, why_no_failover
+from splitbrain.harness.plan.replication import ReplicationFocus, has_rare_operations, why_no_failover
 from splitbrain.harness.plan.sweep import Sweep
 from splitbrain.nemesis.draws import log_uniform
 
@@ -69,12 +69,12 @@ class Row:
 NO_FAULTS_S = 4.0
 #: The length of the run with a long partition, which takes four fifths of it. Without a failover, nothing is known
 #: about the system's failure detector, and some wait for more than a minute.
-LONG_REAL_S, LONG_VIRTUAL_S, LONG_WITHOUT_FAILOVER_S = 15.0, 40.0, 130.0
+LONG_AT_FULL_RATE_S, LONG_VIRTUAL_S, LONG_WITHOUT_FAILOVER_S = 15.0, 40.0, 130.0
 
 
 def _long_partition_s(config: Config, _seed: int) -> float:
-    if not config.cluster_kind.is_traced:
-        return LONG_REAL_S
+    if not config.cluster_kind.is_traced or has_rare_operations(config):
+        return LONG_AT_FULL_RATE_S
     return LONG_WITHOUT_FAILOVER_S if why_no_failover(config) else LONG_VIRTUAL_S
 
 
@@ -252,7 +252,7 @@ _CONTENTION = _quorums(
         operations=700,
         concurrency=48,
         read_percents=(50, 65),
-        keys=12,
+        keys=20,
         timeout_failovers=4,
         bare_majorities=True,
     ),

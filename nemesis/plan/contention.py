@@ -18,9 +18,9 @@ from splitbrain.nemesis.plan.variants import Nodes
 
 WINDOW = 10.0  # the time for which one node is the bridge
 CALM = 1.0  # at the start of each window, without a fault
-DELAY, DELAY_MS_MAX = (0.3, 0.7), 700.0
+DELAY, DELAY_MS_MAX = (0.6, 1.2), 700.0
 #: The times between two kills. After the longer one, even a node that starts slowly serves for a while.
-UPTIMES = (0.8, 1.0, 1.2, 2.0)
+UPTIMES = (0.8, 0.9, 1.0, 1.6)
 DOWN_MS = 10.0
 
 
