@@ -18,7 +18,7 @@ BUGS = {"succession-late-vote": "stale-vote", "succession-retry": "no-sessions"}
 def verdicts(bug, fault, store):
     config = Config(cluster="virtual", system=SYSTEM, system_options={"bug": bug}, store=str(store))
     sweep = prepare(Resolved(config, ("cluster", "system")), "campaign", variation="search")
-    for seed in range(1000, 1180, 2):
+    for seed in range(1000, 1225):
         if sweep.config_of(seed).faults == (fault,):
             yield run_task(Task(sweep, seed, keep=False)).valid
 
