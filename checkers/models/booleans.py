@@ -1,149 +1,277 @@
-"""Makes ``is True``, ``case True`` and ``isinstance(value, bool)`` hold for recorded booleans in a user's model.
+"""Recorded booleans in a user's model.
 
-A model gets `TRUE` and `FALSE`, which equal Python's booleans but no number. They are not identical to them, so a step
-that involves a boolean is run again with Python's. If the outcome differs, there are three possible causes:
+The rule: a recorded boolean is `TRUE` or `FALSE`, which equal no number, unless the step tests that very value for
+being Python's own, as ``is True`` does. If the step also compares that value with an equal number, neither form gives
+the right result, and the verdict is unknown.
 
-    the step tests        with TRUE   with True   with `_Lookalike`   the right outcome is that with
-    ``value is True``     no          yes         no                  True
-    ``value is TRUE``     yes         no          no                  TRUE
-    ``value == 1``        no          yes         yes                 TRUE
-
-A third run, with a value that differs from True only in its identity and type, singles out the first cause.
+Most models have no such test (`checkers.models.identity_tests`), and their steps are called directly. Python cannot
+intercept ``is``, so in the other models a test shows only by its effect: the step's outcome changes when `True` is
+replaced by a `_Probe`, which differs from it only in identity and type.
 """
 
 from __future__ import annotations
 
 import copy
-import dataclasses
 import enum
-from collections.abc import Callable, Collection
+import operator
+import sys
+from collections.abc import Callable, Collection, Sequence
 from functools import lru_cache
+from itertools import count, pairwise
+from types import MemberDescriptorType, ModuleType
 from typing import Any
 
-from msgspec.structs import replace
+from msgspec import Struct, structs
 
 from splitbrain.checkers.history import Operation
-from splitbrain.checkers.history.values import Bool
-from splitbrain.checkers.models.effects import Inconsistent, State
+from splitbrain.checkers.history.values import FALSE, TRUE, Bool
+from splitbrain.checkers.models.effects import AmbiguousBooleanError, Inconsistent, State
+from splitbrain.checkers.models.identity_tests import may_test_identity
 
-_SCALARS = frozenset({int, str, float, bool, type(None)})
-#: States may be large, so only a sample is searched for a stored boolean: the first 500 for each f, then every 61st.
-_SEARCHED_FIRST, _SEARCHED_EVERY = 500, 61
+_SCALARS = frozenset({int, str, float, type(None)})
+_MEMBERS_MAX = 1_000_000  # of a state, at any depth
+#: If a state has more booleans, `_with_comparisons_corrected` tries them together.
+_SEPARATE_IN_STATE_MAX = 4
+_FAILURES = (Inconsistent, Exception)
+_COLLECTIONS = (tuple, frozenset, list, set)
 #: Reads the result without counting as a read by the model.
 _get_result = vars(Operation)["result"].__get__
 
+#: The values that stand for false and for true.
+_Form = tuple[Any, Any]
+_RECORDED: _Form = (FALSE, TRUE)
+_NATIVE: _Form = (False, True)
+_Run = Callable[[Sequence[_Form]], State]
 
-class _Lookalike(enum.IntEnum):
+
+class _Probe(int):
     """Compares and prints like a `bool`, but is none."""
 
-    FALSE = 0
-    TRUE = 1
+    equals_numbers = True
+    has_met_number = False
+    was_asked_for_type = False
+
+    @property  # type: ignore[misc]
+    def __class__(self) -> type:
+        self.was_asked_for_type = True
+        return _Probe
 
     def __eq__(self, other: object) -> bool:
-        return bool(self) == other
+        is_equal = bool(self) == (bool(other) if isinstance(other, _Probe) else other)
+        if is_equal and type(other) in {int, float}:
+            self.has_met_number = True
+            return self.equals_numbers
+        return is_equal
 
     def __ne__(self, other: object) -> bool:
-        return bool(self) != other
+        return not self == other
 
-    def __hash__(self) -> int:
-        return int(self)
+    __hash__ = int.__hash__
 
     def __repr__(self) -> str:
         return repr(bool(self))
 
-    __str__ = __repr__
+
+class _TypedProbe(_Probe):
+    """Also passes ``isinstance(value, bool)``, and so reaches the comparisons behind that test."""
+
+    __class__ = bool
 
 
 class BooleanAdapter:
-    """The step of a user's model, with the kind of boolean that it tests for."""
+    """Calls the step of a user's model by the rule above."""
 
     def __init__(self, step: Callable[[State, Operation], State]) -> None:
         self._step = step
+        #: Whether a step has kept a recorded boolean. Until then, states need not be searched for one.
         self._stores_booleans = False
-        self._update_counts: dict[str, int] = {}
+        self._run_numbers = count()
+        self.step = self._adapted_step if may_test_identity(step) else step
 
-    def step(self, state: State, operation: Operation) -> State | Inconsistent:
-        """Return the next state, or the model's rejection."""
-        after = self._step(state, operation)
+    def _adapted_step(self, state: State, operation: Operation) -> State:
         argument, result = operation.argument, _get_result(operation)
-        if not (
-            (type(argument) not in _SCALARS and _has_boolean(argument))
-            or (type(result) not in _SCALARS and _has_boolean(result))
-            or (self._stores_booleans and _has_boolean(state))
-        ):
-            return after
-        if not self._stores_booleans and after is not state and not isinstance(after, Inconsistent):
-            count = self._update_counts[operation.f] = self._update_counts.get(operation.f, 0) + 1
-            is_sampled = count <= _SEARCHED_FIRST or not count % _SEARCHED_EVERY
-            self._stores_booleans = is_sampled and _has_boolean(after)
-        native = self._step_with(bool, state, operation)
-        if _is_same(native, after) or not _is_same(self._step_with(_Lookalike, state, operation), after):
-            return after
-        if isinstance(native, AttributeError) and type(native.obj) is bool:  # as from ``TRUE.value``
-            return after
-        if isinstance(native, Exception):
-            raise native
-        return native
+        if not self._stores_booleans and (type(argument) in _SCALARS or not _count(argument, Bool)):
+            if type(result) is Bool:
+                return self._step_with_flag(state, operation, is_true=result is TRUE)
+            if type(result) in _SCALARS:
+                return self._step(state, operation)
+        return self._step_with_booleans(state, operation)
 
-    def _step_with(self, kind: type[int], state: State, operation: Operation) -> State:
-        """Return the outcome or the exception of the step, with each boolean converted to `kind`."""
-        variant = replace(
-            operation,
-            argument=_converted(operation.argument, kind),
-            result=_converted(_get_result(operation), kind),
-            description=kind.__name__,  # defeats any cache in the model
-        )
+    def _attempt(self, state: State, operation: Operation, argument: Any, result: Any) -> State:
+        """Return the outcome or the exception of a step. A unique description defeats any cache in the model."""
+        description = str(next(self._run_numbers))
         try:
-            return self._step(_converted(state, kind) if self._stores_booleans else state, variant)
-        except Exception as error:  # noqa: BLE001 - the model need not handle this kind
-            return error
+            return self._step(
+                state, structs.replace(operation, argument=argument, result=result, description=description)
+            )
+        except Exception as error:  # noqa: BLE001 - the model need not handle every form
+            return error.with_traceback(None)
+
+    def _step_with_flag(self, state: State, operation: Operation, *, is_true: bool) -> State:
+        """Take a shortcut for the usual case: the only boolean is the result, which is neither kept nor compared."""
+        probe = _Probe(is_true)
+        references = sys.getrefcount(probe)
+        native = self._attempt(state, operation, operation.argument, is_true)
+        probed = self._attempt(state, operation, operation.argument, probe)
+        is_kept = sys.getrefcount(probe) > references
+        if is_kept or probe.has_met_number or probe.was_asked_for_type or isinstance(native, Exception):
+            return self._step_with_booleans(state, operation)
+        return self._step(state, operation) if _is_same(native, probed) else native
+
+    def _step_with_booleans(self, state: State, operation: Operation) -> State:
+        inputs = (state if self._stores_booleans else None, operation.argument, _get_result(operation))
+        in_state, in_argument, in_result = (_count(part, Bool) for part in inputs)
+        if not (in_state or in_argument or in_result):
+            return self._step(state, operation)
+
+        def run(forms: Sequence[_Form]) -> State:
+            """Attempt the step with the n-th boolean in the n-th form."""
+            own_state, argument, result = _converted(inputs, Bool, iter(forms).__next__)
+            after = self._attempt(own_state if in_state else state, operation, argument, result)
+            return state if in_state and after is own_state else after
+
+        forms, outcome = _with_comparisons_corrected(run, in_state, in_state + in_argument + in_result)
+        is_tested = self._find_tested(run, forms, outcome)
+        after = outcome if all(is_tested) else run([_NATIVE if tested else _RECORDED for tested in is_tested])
+        if isinstance(after, TypeError) and in_state:
+            # The model may calculate with flags of its own, which were converted along with the recorded ones.
+            is_tested[:in_state] = [True] * in_state
+            after = run([_NATIVE if tested else _RECORDED for tested in is_tested])
+        if any(is_tested):
+            _expect_no_number(run, is_tested)
+        if isinstance(after, Exception):
+            raise after
+        if after is state or isinstance(after, Inconsistent):
+            return after
+        # A tested boolean of the state or the argument may be part of the next state, and must differ from 1 there.
+        may_be_stored = any(is_tested[: in_state + in_argument])
+        if may_be_stored and _count(after, bool):
+            self._stores_booleans = True
+            after = _converted(after, bool, lambda: _RECORDED)
+        return after
+
+    def _find_tested(self, run: _Run, forms: list[_Form], expected: State) -> list[bool]:
+        """Return, for each boolean, whether the expected outcome depends on its being Python's own. This bisects."""
+        probes = _Probe(0), _Probe(1)
+        references = sum(map(sys.getrefcount, probes))
+        self._stores_booleans |= any(form is _RECORDED for form in forms)
+        pending = [(0, len(forms))]
+        while pending:
+            start, end = pending.pop()
+            trial = _with_form(forms, start, end, probes)
+            outcome = run(trial)
+            if _is_same(outcome, expected):
+                forms = trial
+            elif end - start > 1:
+                pending += [(start, (start + end) // 2), ((start + end) // 2, end)]
+            # Only something that has kept a probe can have added a reference, so most states need no search.
+            held = sum(map(sys.getrefcount, probes))
+            if not self._stores_booleans and held > references and not isinstance(outcome, _FAILURES):
+                is_visible = _count(outcome, _Probe) > 0
+                self._stores_booleans |= is_visible
+                del outcome
+                if not is_visible and sum(map(sys.getrefcount, probes)) < held:
+                    raise AmbiguousBooleanError("keeps a recorded boolean in a state that cannot be copied")
+        return [form is _NATIVE for form in forms]
+
+
+def _with_form(forms: list[_Form], start: int, end: int, new: _Form) -> list[_Form]:
+    return [new if start <= n < end and form is _NATIVE else form for n, form in enumerate(forms)]
+
+
+def _with_comparisons_corrected(run: _Run, in_state: int, boolean_count: int) -> tuple[list[_Form], State]:
+    """Return forms that are native except where that alone gives a wrong outcome, and their outcome.
+
+    The test of one boolean may guard the comparison of another, so each is tried while the others are native.
+    """
+    forms = [_NATIVE] * boolean_count
+    outcome = run(forms)
+    alone_from = in_state if in_state > _SEPARATE_IN_STATE_MAX else 1
+    groups = list(pairwise([0, *range(alone_from, boolean_count + 1)]))
+    for start, end in groups if len(groups) > 1 else ():
+        trial = _with_form(forms, start, end, _RECORDED)
+        recorded = run(trial)
+        if _is_same(recorded, outcome) or isinstance(recorded, Exception):
+            continue
+        if _is_same(run(_with_form(forms, start, end, (_Probe(0), _Probe(1)))), outcome):
+            forms, outcome = trial, recorded
+    return forms, outcome
+
+
+def _expect_no_number(run: _Run, is_tested: list[bool]) -> None:
+    probes = _TypedProbe(0), _TypedProbe(1)
+    outcome = run([probes if tested else _RECORDED for tested in is_tested])
+    if probes[0].has_met_number or probes[1].has_met_number:
+        for probe in probes:
+            probe.equals_numbers = False
+        if not _is_same(outcome, run([probes if tested else _RECORDED for tested in is_tested])):
+            raise AmbiguousBooleanError(
+                "tests a value for being a Python bool, and also compares it with a number"
+            )
 
 
 def _is_same(one: State, other: State) -> bool:
-    return one is other or (isinstance(one, Inconsistent) and isinstance(other, Inconsistent)) or one == other
+    if isinstance(one, _FAILURES) or isinstance(other, _FAILURES):
+        return type(one) is type(other)
+    return one is other or one == other
 
 
 @lru_cache(1 << 8)
-def _field_names(cls: Any) -> tuple[str, ...]:
-    fields = dataclasses.fields(cls) if dataclasses.is_dataclass(cls) else ()
-    return tuple(field.name for field in fields if field.compare)
+def _slot_names(cls: Any) -> list[str]:
+    classes = (base for base in cls.__mro__ if "__slots__" in vars(base))
+    return [
+        name for base in classes for name, item in vars(base).items() if type(item) is MemberDescriptorType
+    ]
+
+
+def _attributes(value: Any) -> dict[str, Any]:
+    """Return the fields of an object that compares by value."""
+    cls: Any = type(value)
+    if cls.__eq__ is object.__eq__ or isinstance(value, enum.Enum | ModuleType) or callable(value):
+        return {}
+    slots = {name: getattr(value, name) for name in _slot_names(cls) if hasattr(value, name)}
+    return slots | getattr(value, "__dict__", {})
 
 
 def _members(value: Any) -> Collection[Any]:
-    if isinstance(value, tuple | frozenset):
+    if isinstance(value, _COLLECTIONS):
         return value
-    return [getattr(value, name) for name in _field_names(value.__class__)]
+    return list(value.items() if isinstance(value, dict) else _attributes(value).values())
 
 
-def _has_boolean(value: Any) -> bool:
-    if type(value) is tuple and _SCALARS.issuperset(map(type, value)):
-        return False
-    pending = [value]  # no recursion, since a state may be a long linked list
+def _count(value: Any, kind: type) -> int:
+    """Count the instances of a type at any depth, without recursion: a state may be a long linked list."""
+    total, pending = 0, [value]
     for member in pending:
-        kind = type(member)
-        if kind in _SCALARS:
-            continue
-        if kind is Bool:
-            return True
-        pending += member if kind is tuple else _members(member)
-    return False
+        if type(member) is kind:
+            total += 1
+        elif type(member) not in _SCALARS and not _SCALARS.issuperset(map(type, members := _members(member))):
+            pending += members
+            if len(pending) > _MEMBERS_MAX:
+                raise AmbiguousBooleanError("keeps a recorded boolean in a state that is cyclic or too large")
+    return total
 
 
-def _converted(value: Any, kind: type[int]) -> Any:
-    """Copy a value with each `Bool` as a `kind`, also inside tuples, frozensets and dataclasses."""
-    if type(value) is Bool:
-        return kind(bool(value))
-    if type(value) in _SCALARS or _SCALARS.issuperset(map(type, _members(value))):
+def _converted(value: Any, kind: type, next_form: Callable[[], _Form]) -> Any:
+    """Copy a value, with each boolean of this type in the next form. Parts without one are shared."""
+    if type(value) is kind:
+        return next_form()[bool(value)]
+    old = _members(value)
+    if _SCALARS.issuperset(map(type, old)):
         return value
-    members = [_converted(member, kind) for member in _members(value)]
+    new = [member if type(member) in _SCALARS else _converted(member, kind, next_form) for member in old]
+    if all(map(operator.is_, old, new)):
+        return value
+    if type(value) is tuple:
+        return tuple(new)
     if isinstance(value, tuple | frozenset):
         base: Any = tuple if isinstance(value, tuple) else frozenset
-        duplicate, attributes = base.__new__(type(value), members), getattr(value, "__dict__", {})
+        duplicate, attributes = base.__new__(type(value), new), getattr(value, "__dict__", {})
+    elif isinstance(value, list | set | dict):
+        duplicate, attributes = type(value)(new), {}
     else:
-        duplicate, attributes = (
-            copy.copy(value),
-            dict(zip(_field_names(value.__class__), members, strict=True)),
-        )
+        duplicate, attributes = copy.copy(value), dict(zip(_attributes(value), new, strict=True))
+    assign: Any = structs.force_setattr if isinstance(value, Struct) else object.__setattr__
     for name, attribute in attributes.items():
-        object.__setattr__(duplicate, name, attribute)
+        assign(duplicate, name, attribute)
     return duplicate

@@ -85,3 +85,7 @@ class Effect(enum.Enum):
     OVERWRITE = "overwrite"
     BLIND = "blind"
     GENERAL = "general"
+
+
+class AmbiguousBooleanError(Exception):
+    """A step cannot be given a boolean that is both Python's own and different from a number."""

@@ -41,7 +41,7 @@ from splitbrain.checkers.history.assumptions import Assumption, assume_option
 from splitbrain.checkers.history.synonyms import REFUSABLE
 from splitbrain.checkers.history.values import FALSE, show
 from splitbrain.checkers.models import Model
-from splitbrain.checkers.models.effects import AnyOf, Effect, Inconsistent, State
+from splitbrain.checkers.models.effects import AmbiguousBooleanError, AnyOf, Effect, Inconsistent, State
 
 if TYPE_CHECKING:
     from splitbrain.checkers.models.hidden_state import Snapshot
@@ -409,6 +409,11 @@ class UserModel:
             is_read = operation.f in self._fs_with_read_results
             recording_class = self._recording_class if is_read else self._result_recording_class
             after = self._adapter.step(state, recording_class(*astuple(operation)))
+        except AmbiguousBooleanError as error:
+            raise ModelError(
+                f"step of the model {self.name} {error} {_StepText(state, operation)}, so true cannot be told "
+                "from 1; test booleans only with == or by their truth value"
+            ) from None
         except (Exception, SystemExit) as error:
             at = _StepText(state, operation)
             raise ModelError(

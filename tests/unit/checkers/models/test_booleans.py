@@ -1,14 +1,18 @@
 """Recorded booleans in a user's model."""
 
+import operator
 from dataclasses import dataclass
+from functools import partial
 from types import SimpleNamespace
 
+import msgspec
 import pytest
 
 import splitbrain
 from splitbrain import Inconsistent
 from splitbrain.checkers import History, Op
 from splitbrain.checkers.history.values import FALSE, TRUE, show, thaw
+from splitbrain.checkers.models.identity_tests import may_test_identity
 
 
 def validity(step, initial, *operations):
@@ -33,6 +37,11 @@ def matches_true(value):
     [
         bool,
         matches_true,
+        partial(operator.is_, True),
+        lambda value: value is (len("a") == 1),
+        lambda value: value is True or value is TRUE,
+        lambda value: type(value) is bool and value,
+        lambda value: any(matches_true(item) for item in [value]),
         lambda value: value == True,  # noqa: E712
         lambda value: value is True,
         lambda value: value is not False,
@@ -80,3 +89,76 @@ def cell_step(cell, operation):
 )
 def test_a_stored_boolean_is_a_boolean_and_no_number(stored, f, result, valid):
     assert validity(cell_step, Cell(), ("store", stored, stored), (f, None, result)) == valid
+
+
+class Door:
+    def __init__(self, value=None):
+        self.value = value
+
+    def __eq__(self, other):
+        return self.value == other.value
+
+    def __hash__(self):
+        return hash(self.value)
+
+
+@dataclass(frozen=True, slots=True)
+class SlottedCell:
+    value: object = None
+
+
+class StructCell(msgspec.Struct, frozen=True):
+    value: object = None
+
+
+@pytest.mark.parametrize(("cls", "updates"), [(Cell, 700), (Door, 1), (SlottedCell, 1), (StructCell, 1)])
+def test_a_boolean_may_be_stored_late_and_in_any_class(cls, updates):
+    def step(cell, operation):
+        if operation.f == "store":
+            return cls(operation.argument) if operation.result is True else cell
+        return cell_step(cell, operation)
+
+    stores = [("store", value, True) for value in (*range(updates), True)]
+    assert validity(step, cls(), *stores, ("load", None, True)) == "valid"
+    assert validity(step, cls(), *stores, ("load", None, 1)) == "invalid"
+    assert validity(step, cls(), *stores, ("enter", None, None)) == "invalid"
+
+
+def test_one_step_may_test_a_flag_and_compare_another_boolean():
+    def step(state, operation):
+        is_wrong = operation.result["found"] is True and operation.result["value"] != state
+        return Inconsistent("wrong") if is_wrong else state
+
+    assert validity(step, 1, ("load", None, {"found": True, "value": 1})) == "valid"
+    assert validity(step, 1, ("load", None, {"found": True, "value": True})) == "invalid"
+
+
+def test_a_boolean_that_is_tested_and_compared_with_a_number_is_never_a_pass():
+    def step(state, operation):
+        return (
+            state
+            if isinstance(operation.result, bool) and operation.result == state
+            else Inconsistent("wrong")
+        )
+
+    assert validity(step, 1, ("load", None, True)) == "unknown"
+
+
+def test_a_model_may_count_the_flags_that_it_stores():
+    def step(votes, operation):
+        if operation.f == "vote":
+            return (*votes, operation.argument is True)
+        return votes if operation.result == sum(votes) else Inconsistent("wrong")
+
+    votes = [("vote", flag, flag) for flag in (True, False, True)]
+    assert validity(step, (), *votes, ("count", None, 2)) == "valid"
+    assert validity(step, (), *votes, ("count", None, 3)) == "invalid"
+
+
+def test_a_model_without_a_test_of_identity_is_called_directly():
+    def step(state, operation):
+        return (
+            (bool(operation.result),) if state is None or operation.result is TRUE else Inconsistent("wrong")
+        )
+
+    assert not may_test_identity(step)
