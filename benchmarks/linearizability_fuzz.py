@@ -40,7 +40,9 @@ from splitbrain.checkers.linear.check import Check
 from splitbrain.checkers.linear.columns import from_events
 from splitbrain.checkers.linear.compiled_search import CompiledSearcher, explore
 from splitbrain.checkers.linear.problem import Meter, compile_exact, compile_problem
-from splitbrain.checkers.models import misfit, revisions
+from splitbrain.checkers.models import misfit
+from splitbrain.checkers.models.revision_store import Execution
+from splitbrain.checkers.models.store_origin import ABSENT_IS_NULL, START_REVISION, Origin, Range
 
 VALUES = (0, 1, 2)
 #: Larger tables of states take longer than all the rest.
@@ -123,6 +125,7 @@ OPERATIONS = {
 }
 _ASKING = {"read", "get", "dequeue", "pop", "txn"}
 #: Models whose keys are one object.
+_NEW_STORE = Origin({START_REVISION: Range(0, 0), ABSENT_IS_NULL: Range(1, 1)})
 _WHOLE = {"multi-register", "revision-kv"}
 
 
@@ -220,23 +223,24 @@ class Clients:
 
     def numbered(self, state, f, key, value):
         """The same of a store that numbers its changes; now and then it does not tell the number."""
-        rng, register = self.rng, self.name == "revision-register"
-        held = state if register else dict(state[1]).get(key, (None, 0, 0))[::2]
-        result, revision, happened, after = value, held[1], True, state
-        if f in {"read", "get"}:
-            result = held[0]
+        rng, request = self.rng, Operation(0, f, key, freeze(value), None, "info", 0, None, 0)
+        if self.name == "revision-kv":
+            store = state[0]._replace(origin=_NEW_STORE)
+            state, record = (store,), store.records.get(key)
+            held, revision = (record.value, record.mod.offset) if record else (None, 0)
         else:
-            if f == "txn":
-                store = revisions._Store(*state)
-                result = revisions._run(store, revisions._decide(store, freeze(value)))
-            after = self.model.step(state, Operation(0, f, key, freeze(value), None, "info", 0, None, 0))
-            if isinstance(after, Inconsistent):
-                after, happened = state, False
-            elif register:  # what deleted nothing made no change
-                revision = state[1] + rng.choice((1, 1, 3)) if after != state else None
-                after = (after[0], revision or state[1], 0)
-            elif not register and (after != state or f == "txn"):
-                revision = after[0]
+            held, revision = state.value, state.lowest
+        result, after = held if f in {"read", "get"} else value, self.model.step(state, request)
+        happened = not isinstance(after, Inconsistent)
+        if not happened:
+            after = state
+        elif f == "txn":
+            result, revision = Execution(store, _NEW_STORE).transact(request.argument), after[0].changes
+        elif after != state and self.name == "revision-kv":
+            revision = after[0].changes
+        elif after != state:
+            revision += rng.choice((1, 1, 3))
+            after = after._replace(lowest=revision, highest=revision, store=revision)
         return after, result, revision if rng.random() < 0.9 else None, happened
 
 

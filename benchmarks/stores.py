@@ -27,6 +27,7 @@ class Store:
     observers = ("read",)  # an invalid history has a wrong result of one of these
     final_reads = ()
     revision = None
+    timeout_share = None  # instead of `TIMEOUT_SHARE`
 
     def __init__(self, size):
         self.period = max(1, size // WHOLE_READS)
@@ -73,6 +74,35 @@ class EventualRegister(Register):
 
     def wrong(self, _argument, _result):
         return -1
+
+
+class RevisionStore(Store):
+    """Twenty keys with one revision, and ten values. Half of the operations are updates, so 2 % of all time out."""
+
+    observers, timeout_share, changes = ("get",), 0.04, 1
+
+    def __init__(self, size):
+        super().__init__(size)
+        self.records = {}
+
+    def request(self, rng, _number, _process):
+        f = rng.choices(("get", "put", "delete"), (5, 4, 1))[0]
+        return f, f"k{rng.randrange(20)}", rng.randrange(10) if f == "put" else None
+
+    def get(self, key, _value):
+        value, self.revision = self.records.get(key, (None, 0))
+        return value
+
+    def put(self, key, value):
+        self.revision = self.changes = self.changes + 1
+        self.records[key] = value, self.revision
+        return value
+
+    def delete(self, key, _value):
+        self.revision = self.changes = self.changes + (self.records.pop(key, None) is not None)
+
+    def wrong(self, _argument, result):
+        return result  # only the revision is wrong
 
 
 class Strings(Store):
@@ -420,7 +450,7 @@ def lines(store, size, *, is_valid):
         process = rng.choice(list(pending))
         f, key, value, *outcome = pending[process]
         is_update = f not in store.observers and f != "read"
-        share = TIMEOUT_SHARE * (1 - LOST_SHARE if outcome else LOST_SHARE)
+        share = (store.timeout_share or TIMEOUT_SHARE) * (1 - LOST_SHARE if outcome else LOST_SHARE)
         times_out = is_update and rng.random() < share
         if not outcome and not times_out:
             pending[process] += perform(

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
+from contextlib import suppress
 from dataclasses import dataclass, replace
 from functools import partial
 from typing import TYPE_CHECKING, Literal
@@ -18,7 +19,8 @@ from splitbrain.checkers.history import (
     refusal,
 )
 from splitbrain.checkers.history.assumptions import option_of
-from splitbrain.checkers.history.synonyms import in_terms_of
+from splitbrain.checkers.history.summaries import own_results
+from splitbrain.checkers.history.synonyms import REMOVALS, in_terms_of
 from splitbrain.checkers.history.values import freeze, show
 from splitbrain.checkers.judge.judgement import Judgement
 from splitbrain.checkers.judge.leniency import (
@@ -34,6 +36,7 @@ from splitbrain.checkers.judge.trials import Trial
 from splitbrain.checkers.judge.usage import (
     assumption_on,
     assumptions_on_nulls,
+    models_checking,
     only_acknowledged,
     unchecked_parts,
 )
@@ -41,7 +44,7 @@ from splitbrain.checkers.linear import check_linearizable
 from splitbrain.checkers.models import Model, details_of, model_by_name, uses_of
 from splitbrain.checkers.models.effects import Use
 from splitbrain.checkers.models.registers import REPORTING_KV, Register, ReportingKv, StringKv
-from splitbrain.checkers.models.revisions import REVISION_MODELS, RevisionKv
+from splitbrain.checkers.models.revisions import REVISION_MODELS
 from splitbrain.checkers.models.validation import UserModel, terms_of
 from splitbrain.checkers.plugins.user_checker import CheckerObject, is_own
 from splitbrain.checkers.verdict import ConfirmationScope, Verdict
@@ -118,7 +121,6 @@ def by_target(history: History, target: str | Model | CheckerCall, request: Requ
             fs.add("cas")  # its result may say that it failed
         history = with_unwrapped_results(history, fs)
         plain = with_plain_results(history, model.name, is_named=request.is_named)
-    model = _with_first_revision(plain, model, request)
     verdict = _by_model(plain, model, request)
     if verdict.valid == "invalid" and is_built_in:
         _expect_comparable_reads(plain)
@@ -135,6 +137,11 @@ def by_target(history: History, target: str | Model | CheckerCall, request: Requ
         _expect_clear_flags(history, model, uses, verdict, request)
     if verdict.valid == "valid":
         passes = partial(_passes, plain, request=request) if request.is_strict else None
+        unchecked = {
+            part: guess
+            for part, guess in unchecked.items()
+            if not _are_true_misses(part, history, model, request)
+        }
         unchecked |= dict.fromkeys(excused_parts(plain, model, passes))
     return Judgement([verdict], model, history=plain, unchecked=unchecked, trials=trials)
 
@@ -143,19 +150,21 @@ def _passes(history: History, model: Model, request: Request) -> bool:
     return _by_model(history, model, request.brief()).valid == "valid"
 
 
-def _with_first_revision(history: History, model: Model, request: Request) -> Model:
-    """Give `RevisionKv` the initial revisions that fit the history, or else those that the search took furthest."""
-    if not isinstance(model, RevisionKv):
-        return model
-    candidates = model.candidates(history.operations)
-    if len(candidates) == 1:
-        return candidates[0]
-    verdicts = {}
-    for candidate in candidates:
-        verdicts[candidate] = _by_model(history, candidate, request.brief())
-        if verdicts[candidate].valid != "invalid":
-            return candidate
-    return max(candidates, key=lambda candidate: verdicts[candidate].configurations)
+def _are_true_misses(part: Unchecked, history: History, model: Model, request: Request) -> bool:
+    """Whether these results only say that removals found nothing, as ``absent=`` does, and a fuller model agrees."""
+    if not request.is_strict or isinstance(model, UserModel):
+        return False
+    if (
+        part.part != "results"
+        or part.f not in REMOVALS
+        or any(op.value is not False for op in own_results(history, part.f))
+    ):
+        return False
+    for name in models_checking(model.name, part.f):
+        with suppress(HistoryError):  # it may not know all the operations
+            trial = by_target(history, name, replace(request.brief(), is_named=True))
+            return trial.verdicts[0].valid == "valid" and all(other.f != part.f for other in trial.unchecked)
+    return False
 
 
 def _expect_clear_flags(
@@ -194,8 +203,14 @@ def ignored_revisions(
     target: str | CheckerCall = CheckerCall(REVISIONS)
     if isinstance(model, Register | ReportingKv | StringKv) and "append" not in history.client_fs():
         target = "revision-register"
-    verdict = by_target(history, target, replace(request.brief(), is_named=True)).verdicts[0]
-    return None if verdict.valid == "valid" else unchecked_revisions(history, option_of(target))
+    # Reads report the revision of their key in some histories, and that of the store in others.
+    for candidate in (target, CheckerCall(REVISIONS, {"reads": "store"})):
+        if (
+            by_target(history, candidate, replace(request.brief(), is_named=True)).verdicts[0].valid
+            == "valid"
+        ):
+            return None
+    return unchecked_revisions(history, option_of(target))
 
 
 def _unchecked(

@@ -75,7 +75,7 @@ def unchecked_results(name: str, example: Op, count: int) -> Unchecked:
         count=count,
         example=show(freeze(example.value), _EXAMPLE_CHARS),
         index=example.index,
-        options=tuple(map(option_of, _models_checking(name, example.f))),
+        options=tuple(map(option_of, models_checking(name, example.f))),
     )
 
 
@@ -90,7 +90,7 @@ def _fs_with_ignored_results(history: History, uses: Mapping[str, Use]) -> list[
     return sorted(f for f in history.client_fs() & uses.keys() if Use.RESULT not in uses[f])
 
 
-def _models_checking(name: str, f: str) -> list[str]:
+def models_checking(name: str, f: str) -> list[str]:
     return [
         model
         for model in _FULLER_MODELS.get(name, ())
@@ -111,7 +111,7 @@ def ignored_argument(history: History, uses: Mapping[str, Use]) -> Op | None:
 
 def ignored_evidence(history: History, name: str, uses: Mapping[str, Use]) -> Evidence:
     """Return how clearly the results that this model ignores, and that another one checks, show the state."""
-    fs = [f for f in _fs_with_ignored_results(history, uses) if _models_checking(name, f)]
+    fs = [f for f in _fs_with_ignored_results(history, uses) if models_checking(name, f)]
     history = with_unwrapped_results(history, fs)
     return max((evidence_of(history, f, uses) for f in fs), default=Evidence.NONE)
 
@@ -121,7 +121,7 @@ def assumption_on(part: Unchecked, history: History, name: str, uses: Mapping[st
     f = part.f
     subject = f"the {part.part.removesuffix('s')} of each {f} (such as {part.example} at index {part.index})"
     history = with_unwrapped_results(history, [f])
-    models: Sequence[str] = _MODELS_WITH_OWNERS if part.part == "arguments" else _models_checking(name, f)
+    models: Sequence[str] = _MODELS_WITH_OWNERS if part.part == "arguments" else models_checking(name, f)
     has_maps = any((op.type, op.f) == ("ok", f) and isinstance(op.value, dict) for op in history.samples)
     if has_maps and any(reports_failure(op.value) for op in own_results(history, f)):
         remedy = f"name the field with the outcome, as in --field outcome=result.ok, or give {assume_option('results')}"

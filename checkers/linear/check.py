@@ -6,7 +6,7 @@ algorithms run from the cheapest to the most general, and each passes the keys t
     zones         registers in which each value is written once (`checkers.linear.registers`)
     intervals     register reads that are impossible by themselves (`checkers.linear.intervals`)
     containers    queues, stacks, sets and lists with unique values (`checkers.linear.containers`)
-    revisions     registers whose responses carry revision numbers (`checkers.linear.revisions`)
+    revisions     responses with revision numbers (`checkers.linear.revisions`, `revision_conflicts`, `revision_search`)
     quick search  a short compiled search (`checkers.linear.easy_keys`)
     excerpts      long strings, near the place where that search was stuck (`checkers.linear.excerpts`)
     counts        counters that lose updates or go backwards (`checkers.linear.column_shortcuts`)
@@ -83,6 +83,8 @@ _STEPS_AFTER_FAILURE = 10_000
 #: Limits on the steps that `Check._by_straight_search` may waste on backtracking. The first applies to short keys, and
 #: the second is the base for long ones.
 _DETOURS_PER_OPERATION, _DETOURS = 4, 8_000
+#: The step limit of `checkers.linear.revision_search`.
+_REVISION_STEPS_PER_OPERATION = 50
 
 #: The search orders for each value of ``algorithm`` that forces one.
 _ORDERS = {"wgl-dfs": ("dfs",), "jit-bfs": ("bfs",)}
@@ -428,13 +430,10 @@ class Check:
         remaining: list[Hashable] = []
         for key in keys:
             operations = self.operations(key)
-            if not isinstance(self.model, RevisionKv):
-                result = revisions.decide(operations, self.model)
-            elif len(operations) > SHORT_HISTORY_MAX:
-                result = revisions.refute_store(operations, self.model)
-            else:
-                result = None
+            result = revisions.decide(operations, self.model)
             if result is None or not self._accepts(result, key, operations):
+                result = self.by_revision_model(key)
+            if result is None:
                 remaining.append(key)
                 continue
             self.algorithms.setdefault("revisions")
@@ -442,6 +441,25 @@ class Check:
                 self.failing[key] = None
                 self.misordered[key] = result
         return remaining
+
+    def by_revision_model(self, key: Hashable) -> revisions.Found | None:
+        """Look for a conflict and then for an order, if the model is one of revisions."""
+        if type(self.model) is not RevisionKv and type(self.model) is not RevisionRegister:
+            return None
+        from splitbrain.checkers.linear import revision_conflicts, revision_search, revisions  # noqa: PLC0415  (rule 2)
+
+        operations = self.operations(key)
+        if not revisions.has_revisions(operations):
+            return None
+        if conflict := revision_conflicts.find_conflict(operations, self.model):
+            return conflict
+        steps = min(
+            _REVISION_STEPS_PER_OPERATION * len(operations), (self.budget.configurations - self.spent) // 2
+        )
+        meter = Meter(steps, self.budget.bytes_max, self.deadline_s)
+        order = revision_search.revision_order(operations, self.model, meter)
+        self.spent += meter.used
+        return None if order is None else revisions.Found(order=tuple(order))
 
     def _accepts(self, result: revisions.Found, key: Hashable, operations: Sequence[Operation]) -> bool:
         """Whether the result of the revision check also holds for the model, which may ignore revisions.
@@ -549,6 +567,8 @@ class Check:
             return search(problem, meter, self.orders)
         from splitbrain.checkers.linear import compiled_search  # noqa: PLC0415 - only for hard keys
 
+        if isinstance(self.model, RevisionKv):
+            cells_max = 0  # its states are unbounded
         try:
             cells_max = compiled_search.CELLS_MAX if cells_max is None else cells_max
             return compiled_search.search(problem, meter, self.orders, cells_max=cells_max)
@@ -614,8 +634,7 @@ class Check:
 
         key, outcome = next(iter(self.failing.items()))
         try:
-            if isinstance(self.model, UserModel):
-                self.groups[key] = [described(operation, self.model) for operation in self.operations(key)]
+            self._describe_operations(key)
             if key in self.blocked:
                 return self._explain_blocked(key)
             if key in self.misordered:
@@ -633,6 +652,14 @@ class Check:
             raise
         except (Exception, ModelTimeout) as error:  # noqa: BLE001  (the verdict stands, even if it cannot be explained)
             return Explanation((f"the counterexample could not be built: {type(error).__name__}: {error}",))
+
+    def _describe_operations(self, key: Hashable) -> None:
+        from splitbrain.checkers.linear.explain import with_revision_text  # noqa: PLC0415  (rule 2)
+
+        if isinstance(self.model, UserModel):
+            self.groups[key] = [described(operation, self.model) for operation in self.operations(key)]
+        elif uses_revisions(self.model):
+            self.groups[key] = [with_revision_text(operation, key) for operation in self.operations(key)]
 
     def _explain_search(self, key: Hashable, outcome: Outcome) -> Explanation:
         """Explain a key that a search refuted.
@@ -724,6 +751,7 @@ class Check:
             stale_summary(stale_read, intervening),
             stale_arrows(stale_read, writer, intervening),
         )
+        part = self._proof(part, key)
         explanation = explain_with_reason(part, self.model, key, count, why, summary=summary, arrows=arrows)
         return replace(explanation, failing_index=stale_read.invoke_index)
 
@@ -754,6 +782,7 @@ class Check:
         part = self._operations_at(array("q", sorted(rows)))
         earlier, later = sorted(part, key=lambda operation: operation.ret or 0)
         why = reason.format(earlier=earlier.invoke_index, later=later.invoke_index, result=show(later.result))
+        part = self._proof(part, key)
         explanation = explain_with_reason(part, self.model, key, self.columns.size(key), [why], summary=why)
         return replace(explanation, failing_index=later.invoke_index)
 
@@ -761,11 +790,23 @@ class Check:
         from splitbrain.checkers.linear.explain import explain_with_reason  # noqa: PLC0415  (rule 2)
 
         result = self.misordered[key]
+        indexes = {operation.invoke_index for operation in result.clash}
+        part = self._proof([op for op in self.operations(key) if op.invoke_index in indexes], key)
         explanation = explain_with_reason(
-            result.clash, self.model, key, len(self.operations(key)), [result.why], summary=result.why
+            part, self.model, key, len(self.operations(key)), [result.why], summary=result.why
         )
         last = max(result.clash, key=lambda operation: operation.ret or 0)
         return replace(explanation, failing_index=last.invoke_index)
+
+    def _proof(self, part: list[Operation], key: Hashable) -> list[Operation]:
+        """Return the operations that a shortcut blames, with any others that they need to be invalid alone."""
+        from splitbrain.checkers.linear.explain import completed_proof, failed_search  # noqa: PLC0415  (rule 2)
+
+        return (
+            part
+            if failed_search(part, self.model)
+            else completed_proof(part, self.operations(key), self.model)
+        )
 
     def _cause(self) -> str:
         """Describe why the first undecided key is unknown."""

@@ -101,13 +101,15 @@ def _by_intervals(
 ) -> dict[Hashable, tuple[Operation, ...]]:
     """Return linearizations that respect only the real-time order of intervals: by zones, revisions, then search."""
     orders = _register_orders(groups, model) if by_key(model) else {}
-    for key, operations in groups.items():
-        result = revisions.decide(operations, model) if key not in orders else None
-        if result is not None and result.valid and _is_linearization(result.order, operations, model):
-            orders[key] = result.order
-    # The general search takes the remaining keys, and leaves the orders that it finds in `check.proofs`.
     check = Check(history, model, budget, "search", explain=False)
     check.groups = groups
+    for key, operations in groups.items():
+        result = revisions.decide(operations, model) if key not in orders else None
+        if (result is not None and result.valid and _is_linearization(result.order, operations, model)) or (
+            (result := check.by_revision_model(key)) is not None and result.valid
+        ):
+            orders[key] = result.order
+    # The general search takes the remaining keys, and leaves the orders that it finds in `check.proofs`.
     check.search_all(key for key in groups if key not in orders)
     return orders | {key: tuple(order) for key, order in check.proofs.items()}
 

@@ -30,7 +30,8 @@ Theory of operation
     undecided.
 
     *An indeterminate write that was never observed* is left out. It matters only if an operation needs its value: if a
-    cas, or a read without a revision, fits nowhere and such a write could help, the key is undecided.
+    cas, or a read without a revision, fits nowhere and such a write could help, it is left out too. The key is
+    then undecided, unless the other operations conflict.
 
     *Loose* operations are reads and failed cas without a revision, mostly of an absent key. One that is called at c and
     returns at r fits slot i iff nothing after i returned before c, and neither the change of i nor anything before it
@@ -50,8 +51,8 @@ from heapq import heappop, heappush
 from splitbrain.checkers.history import Operation
 from splitbrain.checkers.history.values import show
 from splitbrain.checkers.linear.problem import NEVER
-from splitbrain.checkers.models import Model, Register, RegisterCode
-from splitbrain.checkers.models.revisions import RevisionKv, RevisionRegister
+from splitbrain.checkers.models import Model, Register, RegisterCode, uses_revisions
+from splitbrain.checkers.models.revisions import RevisionRegister
 from splitbrain.checkers.verdict.words import counted
 
 _VALUE_CHARS = 48  # the most characters of a value in a message
@@ -124,23 +125,12 @@ def decide(operations: Sequence[Operation], model: Model) -> Found | None:
         check.assign_writers()
         check.check_values()
         check.check_times()
-        return Found(order=check.place_loose())
+        order = check.place_loose()
     except _UndecidedError:
         return None
     except _Clash as clash:
         return clash.found if check.is_exact else None
-
-
-def refute_store(operations: Sequence[Operation], model: RevisionKv) -> Found | None:
-    """Return a conflict within one key of a store. Without transactions and deletes, each key is a register."""
-    by_key: dict[Hashable, list[Operation]] = {}
-    for operation in operations:
-        if operation.f in {"txn", "delete"}:
-            return None
-        by_key.setdefault(operation.key, []).append(operation)
-    initial = dict(model.start)
-    results = (decide(own, RevisionRegister(initial.get(key))) for key, own in by_key.items())
-    return next((result for result in results if result is not None and not result.valid), None)
+    return None if check.has_omissions else Found(order=order)
 
 
 def _ret(operation: Operation) -> int:
@@ -166,7 +156,11 @@ class _Check:
         self.model = model
         #: Whether nothing was guessed, so that a conflict proves a violation.
         self.is_exact = True
-        self.codes: dict[int, RegisterCode] = {}  # by invocation index
+        #: Whether an observation was left out, so that only a conflict is a result.
+        self.has_omissions = False
+        self.codes: dict[
+            int, RegisterCode
+        ] = {}  # by `id`, since the parts of a transaction share their index
         self.writers: dict[int, Operation] = {}  # by revision
         self.reads: dict[int, list[Operation]] = {}  # by revision
         self.loose: list[Operation] = []
@@ -178,7 +172,7 @@ class _Check:
         self.slots = [_Slot(0, start)]
 
     def code(self, operation: Operation) -> RegisterCode:
-        return self.codes[operation.invoke_index]
+        return self.codes[id(operation)]
 
     def text(self, operation: Operation) -> str:
         return _text(operation, self.code(operation))
@@ -191,29 +185,57 @@ class _Check:
             code = code_of(operation)
             if code is None:
                 raise _UndecidedError
-            self.codes[operation.invoke_index] = code
+            self.codes[id(operation)] = code
             revision, changes = operation.revision, code[0] in {"write", "cas"}
             if operation.ret is None:
                 if changes:
                     self.infos.setdefault(code[-1], []).append(operation)
             elif revision is None:
                 self._add_loose(operation, changes=changes)
+            elif revision == 0 and (code == ("read", None) or operation.f == "delete"):
+                self.loose.append(operation)  # the key was absent
             elif revision < (1 if changes else 0):
                 raise _UndecidedError  # the slot of revision 0 is taken by the initial value
             elif not changes:
                 self.reads.setdefault(revision, []).append(operation)
             else:
-                other = self.writers.setdefault(revision, operation)
-                if other is not operation:
-                    why = f"{self.text(other)} and {self.text(operation)} both created revision {revision}"
-                    raise _Clash(why, other, operation)
-        if (
-            model.start is None
-            and self.infos
-            and any(self.code(op) != ("read", None) for op in self.reads.get(0, ()))
-        ):
+                self._add_change(operation, revision)
+        self._omit_ambiguous_reads()
+        if model.start is None and self.infos and 0 in self.reads:
             self.is_exact = False  # an indeterminate write may have created revision 0
         self.spare.update({value: len(infos) for value, infos in self.infos.items()})
+
+    def _add_change(self, operation: Operation, revision: int) -> None:
+        """Add a change. A delete that shares its revision found the key absent, and so is a read."""
+        other = self.writers.setdefault(revision, operation)
+        if other is not operation:
+            writer, reader = (other, operation) if operation.f == "delete" else (operation, other)
+            if reader.f != "delete":
+                why = f"{self.text(other)} and {self.text(operation)} both created revision {revision}"
+                raise _Clash(why, other, operation)
+            self.writers[revision] = writer
+            self.codes[id(reader)] = ("read", None)
+            self.reads.setdefault(revision, []).append(reader)
+
+    def _omit_ambiguous_reads(self) -> None:
+        """Leave out the observations whose revisions need not name their slots.
+
+        A failed cas may report a revision of another key. A delete may repeat the revision of an indeterminate one.
+        """
+        for revision, reads in list(self.reads.items()):
+            writer = self.writers.get(revision)
+            if writer is None:
+                kept = reads if any(self.code(read)[0] == "read" for read in reads) else []
+            elif writer.f == "delete":
+                kept = [read for read in reads if read.status == "ok"]
+                if None in self.infos:
+                    kept = [read for read in kept if self.code(read) != ("read", None)]
+            else:
+                continue
+            self.has_omissions |= len(kept) < len(reads)
+            self.reads[revision] = kept
+            if not kept:
+                del self.reads[revision]
 
     def _add_loose(self, operation: Operation, *, changes: bool) -> None:
         """Add an operation without a revision. The only change that may lack one is the delete of an absent key."""
@@ -251,7 +273,7 @@ class _Check:
         """Return the value that reads saw at a revision without an acknowledged change; undecided if none shows it."""
         for read in reads:
             code = self.code(read)
-            if code[0] == "read" and len(code) > 1 and code[1] is not None:
+            if code[0] == "read" and len(code) > 1 and (code[1] is not None or uses_revisions(self.model)):
                 return code[1]
         raise _UndecidedError
 
@@ -310,7 +332,8 @@ class _Check:
             if slot.writer is not None and code[0] == "cas" and code[1] != self.slots[at - 1].value:
                 before = self.slots[at - 1]
                 if self.spare[code[1]]:  # an unobserved write may have supplied the expected value
-                    raise _UndecidedError
+                    self.has_omissions = True
+                    continue
                 why = (
                     f"{self.text(slot.writer)} created revision {slot.revision}, but the value before it was "
                 )
@@ -385,6 +408,9 @@ class _Check:
             start = max(floor, bisect_left(returns, operation.call))
             at = slot_index.next(self.code(operation), start)
             if at is None or latest_calls[at] > _ret(operation):
+                if self.spare.total() and (independent := self._independent_loose()) != self.loose:
+                    self.loose, self.has_omissions = independent, True
+                    return self.place_loose()
                 raise self._no_place(operation, start, at)
             heappush(returning, (_ret(operation), operation.invoke_index, at))
             loose_by_slot[at].append(operation)
@@ -394,14 +420,16 @@ class _Check:
             order += sorted([*slot.reads, *loose], key=lambda operation: operation.call)
         return tuple(order)
 
-    def _no_place(self, operation: Operation, start: int, at: int | None) -> Exception:
+    def _independent_loose(self) -> list[Operation]:
+        """Return the loose operations that no unobserved write can help."""
+        return [op for op in self.loose if op.status == "ok" and not self.spare[self.code(op)[-1]]]
+
+    def _no_place(self, operation: Operation, start: int, at: int | None) -> _Clash:
         """Return the exception for a loose operation that fits no slot.
 
         `start` is the first slot that real time allows. `at` is the first slot from there on whose value fits, which
         began too late; None if no value fits.
         """
-        if self.spare.total():
-            return _UndecidedError()
         earliest_slot = self.slots[start]
         why = (
             f"{self.text(operation)} must take effect at revision {earliest_slot.revision} or later, because that "

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
-from typing import Any
+from typing import Any, cast
 
 import msgspec
 
@@ -11,6 +11,7 @@ from splitbrain.checkers.history import Operation
 from splitbrain.checkers.history.values import show
 from splitbrain.checkers.models import Model
 from splitbrain.checkers.models.effects import AnyOf, State
+from splitbrain.checkers.models.revisions import RevisionKv, RevisionRegister
 from splitbrain.checkers.verdict.text import one_line
 
 DESCRIPTION_CHARS_MAX = 160
@@ -35,6 +36,8 @@ def state_text(state: State, model: Model, limit: int = DESCRIPTION_CHARS_MAX) -
     # A nondeterministic model may be in any of several states.
     if isinstance(state, AnyOf):
         return _shortened(" or ".join(sorted(state_text(member, model, limit) for member in state.states)))
+    if isinstance(model, RevisionKv | RevisionRegister):
+        return model.show_state(cast("Any", state))
     return _call_describer(model, "describe_state", state) if describes_states(model) else show(state, limit)
 
 

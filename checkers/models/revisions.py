@@ -11,21 +11,33 @@ described in `checkers.models.protocol`.
 
 from __future__ import annotations
 
-import operator
-from collections.abc import Callable, Hashable, Mapping, Sequence
-from dataclasses import dataclass, replace
-from typing import Any, cast
+import math
+from collections.abc import Callable, Hashable, Mapping
+from dataclasses import dataclass, field
+from typing import Any, NamedTuple, cast
 
 from splitbrain.checkers.history import READS, WRITES, Operation
 from splitbrain.checkers.history.values import Map, freeze, show
 from splitbrain.checkers.models.effects import Effect, Inconsistent, State, Use
 from splitbrain.checkers.models.registers import Register
+from splitbrain.checkers.models.revision_store import (
+    RELATIONS,
+    VALUE_CHARS,
+    Record,
+    Store,
+    range_text,
+    wrong_value,
+)
+from splitbrain.checkers.models.store_origin import Origin
 
-_VALUE_CHARS = 48  # the most characters of a value in a message
 
-#: The value, the last known revision, and the number of *hidden* changes since then, whose revisions are unknown.
-#: For example, ``("x", 7, 2)`` means that the value is "x" and its revision is 9 or more.
-RegisterState = tuple[Hashable, int, int]
+class RegisterState(NamedTuple):
+    """A value that was written at a revision from `lowest` to `highest`. The store has reached at least `store`."""
+
+    value: Hashable
+    lowest: int
+    highest: float
+    store: int
 
 
 @dataclass(frozen=True, slots=True)
@@ -33,7 +45,8 @@ class RevisionRegister:
     """A register for each key, whose changes have increasing revisions. Gaps are allowed: other keys may fill them.
 
     The operations are ``read``, ``write``, ``cas`` and ``delete``. An initial value has an unknown revision of 0 or
-    more, and an initially absent key has revision 0.
+    more. An absent key has the revision 0, or that of its delete. A failed cas, or a delete of an absent key, may
+    report the store's revision instead of the key's.
     """
 
     start: Hashable = None
@@ -48,13 +61,19 @@ class RevisionRegister:
         return Register(self.name).uses
 
     def initial(self) -> RegisterState:
-        # An initial value counts as one hidden change after revision -1, so its revision may be any number from 0 on.
-        return (None, 0, 0) if self.start is None else (self.start, -1, 1)
+        if self.start is None:
+            return RegisterState(
+                None, lowest=0, highest=0, store=-1
+            )  # the first change may have the revision 0
+        return RegisterState(self.start, lowest=0, highest=math.inf, store=0)
 
     def effect(self, operation: Operation) -> Effect:
-        """See `Effect`. A read with a revision is not pure: it may reveal the revision of a hidden change."""
-        has_no_revision = operation.revision is None or operation.status == "info"
-        return Effect.PURE if operation.f in READS and has_no_revision else Effect.GENERAL
+        """An observation with a revision is not pure: it may reveal a revision that the state left open."""
+        is_observation = operation.f in READS or operation.status == "mismatch"
+        return Effect.PURE if is_observation and operation.revision is None else Effect.GENERAL
+
+    def show_state(self, state: RegisterState) -> str:
+        return f"{show(state.value, VALUE_CHARS)} at revision {range_text(state.lowest, state.highest)}"
 
     def code(self, operation: Operation) -> tuple[Hashable, ...] | None:
         """Return the operation in normal form, or None if the model does not support it.
@@ -87,35 +106,32 @@ class RevisionRegister:
         code = self.code(operation)
         if code is None:
             return Inconsistent("is not an operation of this model")
-        value = state[0]
+        if (rejection := wrong_value(operation, state.value)) is not None:
+            return rejection
         reported = None if operation.status == "info" else operation.revision
-        # Check the value first, and then the revision.
-        if code[0] == "differs" and value == code[1]:
-            return Inconsistent(
-                f"failed its comparison although the value was the expected {show(value, _VALUE_CHARS)}"
-            )
-        if code[0] in {"read", "cas"} and value != code[1]:
-            verb = "read" if code[0] == "read" else "expected"
-            return Inconsistent(
-                f"{verb} {show(code[1], _VALUE_CHARS)} while the value was {show(value, _VALUE_CHARS)}"
-            )
-        if code[0] in {"read", "differs"}:
-            return _after_read(state, reported)
-        if operation.f == "delete" and value is None and reported is None:
-            return state  # deleting an absent key is not a change
-        return _after_change(state, code[-1], reported)
+        finds_nothing = operation.f == "delete" and state.value is None
+        if code[0] in {"write", "cas"} and not finds_nothing:
+            return _after_change(state, code[-1], reported)
+        if reported is None or (reported == 0 and state.value is None):
+            return state
+        return _after_observation(state, operation, reported)
 
 
-def _after_read(state: RegisterState, reported: int | None) -> RegisterState | Inconsistent:
-    """Return the state after an operation that observed this revision, if any, and changed nothing."""
-    value, revision, hidden = state
-    if reported is None or (not hidden and reported == revision):
-        return state
-    # Each hidden change raised the revision by at least one. The read now reveals where they ended.
-    if hidden and reported >= revision + hidden:
-        return value, reported, 0
+def _after_observation(
+    state: RegisterState, operation: Operation, reported: int
+) -> RegisterState | Inconsistent:
+    """Return the state after an operation that reported this revision, and left the value as it was."""
+    value, lowest, highest, store = state
+    if operation.f == "delete":
+        if reported < store:
+            return Inconsistent(f"saw revision {reported} after revision {store}")
+        return RegisterState(None, reported, reported, reported)  # some stores count it as a change
+    if operation.status == "mismatch" and reported >= store:
+        return RegisterState(value, lowest, min(highest, reported), reported)
+    if lowest <= reported <= highest:
+        return RegisterState(value, reported, reported, max(store, reported))
     return Inconsistent(
-        f"saw revision {reported} while the current revision was {_revision_text(revision, hidden)}"
+        f"saw revision {reported} while the current revision was {range_text(lowest, highest)}"
     )
 
 
@@ -123,30 +139,11 @@ def _after_change(
     state: RegisterState, value: Hashable, reported: int | None
 ) -> RegisterState | Inconsistent:
     """Return the state after a change to this value, at this revision if it is known."""
-    # The first change of an absent key may have the revision 0.
-    _, revision, hidden = (None, -1, 0) if state == (None, 0, 0) else state
     if reported is None:
-        return value, revision, hidden + 1
-    if reported > revision + hidden:
-        return value, reported, 0
-    return Inconsistent(f"created revision {reported} after revision {_revision_text(revision, hidden)}")
-
-
-def _revision_text(revision: int, hidden: int) -> str:
-    return f"{revision + hidden} or more" if hidden else str(revision)
-
-
-#: A key's value, the revisions of its creation and its last change, and the number of changes since its creation.
-_Record = tuple[Hashable, int, int, int]
-_ABSENT: _Record = (None, 0, 0, 0)
-#: For each target of a transaction's condition, the position of that field in a `_Record`.
-_TARGETS = {"value": 0, "create": 1, "mod": 2, "version": 3}
-_RELATIONS: dict[Hashable, Callable[[Any, Any], bool]] = {
-    "=": operator.eq,
-    "!=": operator.ne,
-    "<": operator.lt,
-    ">": operator.gt,
-}
+        return RegisterState(value, state.store + 1, math.inf, state.store + 1)
+    if reported > state.store:
+        return RegisterState(value, reported, reported, reported)
+    return Inconsistent(f"created revision {reported} after revision {state.store}")
 
 
 @dataclass(frozen=True, slots=True)
@@ -163,63 +160,34 @@ class RevisionKv:
     All conditions, including nested ones, are evaluated on the state before the transaction. The result is
     ``{"succeeded": bool, "results": [...]}``: a get gives the value, a put null, a delete the number of removed keys.
 
-    An operation reports the revision of its own change. If it changed nothing, it reports that of the last change of
-    its key, or for ``txn`` of the store. The history must contain every operation that changes the store.
+    `checkers.models.revision_store` says which revision an operation reports. The history must contain every
+    operation that changes the store. A state is the tuple of all stores that the operations so far allow.
 
     Attributes:
         start: the initial values by key.
-        start_revision: the revision of the store before the history; see `candidates`.
-        key_revisions: the revisions of the initial values by key, where they are not 0.
+        origin: what is known about the revisions before the history; by default, nothing.
     """
 
     start: Map = Map()  # noqa: RUF009  (immutable)
     name: str = "revision-kv"
     uses_mismatch: bool = True
     uses_revisions: bool = True
-    start_revision: int = 0
-    key_revisions: Map = Map()  # noqa: RUF009  (immutable)
+    origin: Origin = field(default_factory=Origin)
 
     @property
     def uses(self) -> Mapping[str, Use]:
         """The parts of each operation that `step` looks at."""
         return {**Register(self.name).uses, "txn": Use.BOTH}
 
-    def initial(self) -> State:
-        """Return the store's revision and its records by key."""
-        known = dict(self.key_revisions)
-        records = ((key, (value, known.get(key, 0), known.get(key, 0), 1)) for key, value in self.start)
-        return self.start_revision, Map(records)
-
-    def candidates(self, operations: Sequence[Operation]) -> list[RevisionKv]:
-        """Return this model with each choice of initial revisions that the operations leave possible.
-
-        Leaving them open in the state would let a read change it, and the search relies on pure reads.
-        """
-        reports = sorted((op for op in operations if op.revision is not None), key=_revision)
-        values, first_reports = dict(self.start), {op.key: op for op in reversed(reports)}
-        of_initial_values = {
-            key: _revision(op)
-            for key, op in first_reports.items()
-            if key in values and (op.status == "mismatch" or (op.f in READS and op.result == values[key]))
-        }
-        # An update of unknown revision may have made any of those revisions, and then all higher ones too.
-        models = []
-        for limit in sorted({0, *of_initial_values.values()}, reverse=True):
-            known = {key: revision for key, revision in of_initial_values.items() if revision <= limit}
-            later = (op for op in reports if _surely_changes(op) or op.revision != known.get(op.key, 0))
-            first = next(later, None)
-            models += [
-                replace(self, start_revision=revision, key_revisions=Map(known.items()))
-                for revision in ([limit] if first is None else _revisions_before(first, operations))
-                if revision >= (limit if known else -1)
-            ]
-        if any(op.revision == 0 and op.f in READS and op.result != values.get(op.key) for op in reports):
-            models.append(replace(self, start_revision=-1))  # such an update may have made revision 0
-        return list(dict.fromkeys(models)) or [self]
+    def initial(self) -> tuple[Store, ...]:
+        return (Store.holding(self.start, self.origin),)
 
     def effect(self, operation: Operation) -> Effect:
-        """See `Effect`."""
-        return Effect.PURE if operation.f in READS else Effect.GENERAL
+        # Stores may differ in their values, so even a read without a revision may rule some out.
+        return Effect.PURE if operation.f in READS and operation.status == "info" else Effect.GENERAL
+
+    def show_state(self, state: tuple[Store, ...]) -> str:
+        return state[0].text() + (" (or similar)" if len(state) > 1 else "")
 
     def misfit(self, operation: Operation) -> str | None:
         """See `checkers.models.misfit`."""
@@ -236,156 +204,9 @@ class RevisionKv:
 
     def step(self, state: Any, operation: Operation, /) -> State | Inconsistent:
         """See `checkers.models.Model.step`."""
-        store = _Store(*state)
-        rejection = _KV_STEPS.get(operation.f, _on_write)(store, operation)
-        if rejection is None and operation.status != "info" and operation.revision is not None:
-            expected_revision = store.revision if operation.f == "txn" else store.last_change(operation.key)
-            if operation.revision != expected_revision:
-                rejection = f"returned revision {operation.revision} while the current revision was {expected_revision}"
-        return store.state() if rejection is None else Inconsistent(rejection)
-
-
-def _revision(operation: Operation) -> int:
-    return operation.revision or 0
-
-
-def _surely_changes(operation: Operation) -> bool:
-    return operation.status == "ok" and (operation.f in WRITES or operation.f == "cas")
-
-
-def _revisions_before(first: Operation, operations: Sequence[Operation]) -> list[int]:
-    """Return the revisions at which a store may have started, given the operation with its lowest new revision."""
-    hidden = sum(
-        op.revision is None and op.f not in READS and op.status != "mismatch" and op.call < (first.ret or 0)
-        for op in operations
-    )
-    highest = _revision(first) if first.f == "txn" else _revision(first) - 1  # a txn may change nothing
-    lowest = max(_revision(first) - 1 - hidden, -1)
-    # New stores start at 0 or 1, so those are tried first.
-    return sorted(range(highest, lowest - 1, -1), key=lambda revision: revision not in {0, 1})
-
-
-class _Store:
-    """A mutable copy of the state, to which one operation is applied."""
-
-    def __init__(self, revision: int, records: Map) -> None:
-        self.before = revision  # the revision before this operation, all of whose changes get `before` + 1
-        self.revision = revision
-        self.records: dict[Hashable, _Record] = dict(records)
-        self._deleted: set[Hashable] = set()  # by this operation
-
-    def value(self, key: Hashable) -> Hashable:
-        return self.records.get(key, _ABSENT)[0]
-
-    def last_change(self, key: Hashable) -> int:
-        _, _, modified, _ = self.records.get(key, _ABSENT)
-        return self.revision if key in self._deleted else modified
-
-    def put(self, key: Hashable, value: Hashable) -> None:
-        self.revision = self.before + 1
-        _, create, _, version = self.records.get(key, _ABSENT)
-        # Version 0 means that the key is absent, so this put creates it.
-        self.records[key] = (value, create if version else self.revision, self.revision, version + 1)
-
-    def delete(self, key: Hashable) -> int:
-        if self.records.pop(key, None) is None:
-            return 0
-        self.revision = self.before + 1
-        self._deleted.add(key)
-        return 1
-
-    def holds(self, compare: Any) -> bool:
-        """Whether a transaction's condition is true."""
-        key, target, relation, operand = compare
-        actual = self.records.get(key, _ABSENT)[_TARGETS[target]]
-        try:
-            return _RELATIONS[relation](actual, operand)
-        except TypeError:  # values of different types are unordered
-            return False
-
-    def state(self) -> State:
-        return self.revision, Map(sorted(self.records.items(), key=lambda pair: show(pair[0])))
-
-
-def _on_read(store: _Store, operation: Operation) -> str | None:
-    current_value = store.value(operation.key)
-    if operation.status == "info" or operation.result == current_value:
-        return None
-    return (
-        f"read {show(operation.result, _VALUE_CHARS)} while the value was {show(current_value, _VALUE_CHARS)}"
-    )
-
-
-def _on_write(store: _Store, operation: Operation) -> str | None:
-    store.put(operation.key, operation.argument)
-    return None
-
-
-def _on_delete(store: _Store, operation: Operation) -> str | None:
-    store.delete(operation.key)
-    return None
-
-
-def _on_cas(store: _Store, operation: Operation) -> str | None:
-    old, new = cast("tuple[Hashable, Hashable]", operation.argument)
-    current_value = store.value(operation.key)
-    if operation.status == "mismatch":
-        return (
-            f"failed its comparison although the value was the expected {show(current_value, _VALUE_CHARS)}"
-            if current_value == old
-            else None
-        )
-    if current_value != old:
-        return f"expected {show(old, _VALUE_CHARS)} while the value was {show(current_value, _VALUE_CHARS)}"
-    store.put(operation.key, new)
-    return None
-
-
-def _on_txn(store: _Store, operation: Operation) -> str | None:
-    result = freeze(_run(store, _decide(store, operation.argument)))
-    # A transaction whose result is unknown, or was not recorded, may have returned anything.
-    if operation.status == "info" or operation.result in (None, result):
-        return None
-    return f"returned {show(operation.result, _VALUE_CHARS)} instead of {show(result, _VALUE_CHARS)}"
-
-
-#: Each handler applies an operation to the store, and returns why its result is impossible, or None. Writes, which are
-#: not listed, go to `_on_write`.
-_KV_STEPS: dict[str, Callable[[_Store, Operation], str | None]] = {
-    "read": _on_read,
-    "get": _on_read,
-    "delete": _on_delete,
-    "cas": _on_cas,
-    "txn": _on_txn,
-}
-
-
-def _decide(store: _Store, txn: Any) -> tuple[bool, list[Any]]:
-    """Evaluate a transaction's conditions, and return whether they hold and the commands of the branch to run.
-
-    A nested transaction is evaluated now too, before anything changes, and becomes ``("txn", (holds, commands))``.
-    """
-    parts = dict(txn)
-    succeeded = all(map(store.holds, parts.get("compare", ())))
-    commands = parts.get("then" if succeeded else "else", ())
-    return succeeded, [
-        ("txn", _decide(store, command[1])) if command[0] == "txn" else command for command in commands
-    ]
-
-
-def _run(store: _Store, decided: tuple[bool, list[Any]]) -> dict[str, Any]:
-    """Execute the commands that `_decide` chose, and return the transaction's result."""
-    succeeded, commands = decided
-    results: list[Any] = []
-    for name, *arguments in commands:
-        if name == "put":
-            store.put(*arguments)
-            results.append(None)
-        elif name == "txn":
-            results.append(_run(store, arguments[0]))
-        else:
-            results.append(store.value(arguments[0]) if name == "get" else store.delete(arguments[0]))
-    return {"succeeded": succeeded, "results": results}
+        outcomes = [outcome for store in state for outcome in store.outcomes(operation)]
+        stores = tuple(outcome for outcome in outcomes if isinstance(outcome, Store))
+        return tuple(dict.fromkeys(stores)) if len(stores) > 1 else stores or outcomes[0]
 
 
 #: The length of each command of a transaction, including its name.
@@ -401,7 +222,7 @@ def _bad_txn(txn: Hashable) -> str | None:
         if not isinstance(part, tuple) or not all(isinstance(item, tuple) for item in part):
             return f"{name} of txn must be a list of lists, not {show(part)}"
     for compare in parts.get("compare", ()):
-        if len(compare) != 4 or compare[1] not in _TARGETS or compare[2] not in _RELATIONS:
+        if len(compare) != 4 or compare[1] not in Record._fields or compare[2] not in RELATIONS:
             return f"a condition must be [key, target, relation, operand], not {show(compare)}"
     for command in (*parts.get("then", ()), *parts.get("else", ())):
         if len(command) != _COMMAND_LENGTHS.get(command[0] if command else ""):

@@ -28,6 +28,7 @@ from typing import Any
 
 from splitbrain.checkers.history import CheckerCallError, History
 from splitbrain.checkers.history.calls import Call, calls_of, hashable
+from splitbrain.checkers.history.synonyms import REMOVALS
 from splitbrain.checkers.verdict import Verdict
 from splitbrain.checkers.workloads.findings import Findings
 
@@ -39,6 +40,8 @@ CHANGING = frozenset({
 })  # fmt: skip
 #: Operations that change something only if they return an element.
 TAKING = frozenset({"dequeue", "drain"})
+#: Operations after which a key may be absent again, and so report the revision 0.
+DELETING = frozenset({*REMOVALS, "txn"})
 
 
 def check_revisions(history: History, *, reads: str = "key") -> Verdict:
@@ -56,6 +59,8 @@ def check_revisions(history: History, *, reads: str = "key") -> Verdict:
         raise CheckerCallError(f"option reads of checker {NAME} is {reads!r}; give key or store")
     calls = calls_of(history)
     with_revision = [call for call in calls if call.status == "ok" and call.complete.revision is not None]
+    if reads == "key" and any(call.f in DELETING for call in calls):
+        with_revision = [call for call in with_revision if not _finds_absent_key(call)] or with_revision
     findings = Findings()
     created_by: dict[int, Call] = {}
     for call, predecessor in _with_highest_predecessor(with_revision, by_key=reads == "key"):
@@ -104,6 +109,10 @@ def _revision(call: Call) -> int:
     revision = call.complete.revision
     assert revision is not None, "only those that tell one are compared"
     return revision
+
+
+def _finds_absent_key(call: Call) -> bool:
+    return _revision(call) == 0 and not call.result and not _is_change(call)
 
 
 def _is_change(call: Call) -> bool:

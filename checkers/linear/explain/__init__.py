@@ -38,6 +38,8 @@ from dataclasses import dataclass, replace
 from itertools import islice
 from typing import Any, cast
 
+from msgspec import structs
+
 from splitbrain.checkers.budget import now_s
 from splitbrain.checkers.history import READS, Operation
 from splitbrain.checkers.history.values import TRUE, Words, show
@@ -422,6 +424,38 @@ def explain_with_reason(
     shown = sorted(part, key=lambda operation: operation.call)
     figure = Figure(headline, "", tuple(map(_box, shown)), arrows, tuple(why), summary)
     return Explanation((headline, *_table(shown, 1 + len(why)), *why), figure)
+
+
+def completed_proof(
+    part: Sequence[Operation], operations: Sequence[Operation], model: Model
+) -> list[Operation]:
+    """Add to `part` a few of an invalid object's operations, so that the result is invalid when checked alone.
+
+    Updates are preferred, since almost any read is invalid without its write; then the nearest operations.
+    """
+    is_impossible, starts = _ImpossibilityCheck(model), [model.initial()]
+    # Operations that were decoded separately have positions of their own.
+    indexes = {operation.invoke_index for operation in part}
+    part = [operation for operation in operations if operation.invoke_index in indexes]
+    end = max(operation.ret or operation.call for operation in part)
+    nearest = sorted(operations, key=lambda operation: (operation.call > end, abs(operation.call - end)))
+    updates = [operation for operation in nearest if operation.f not in READS and operation.status == "ok"]
+    for added in (candidates[:size] for candidates in (updates, nearest) for size in _WINDOW_SIZES):
+        if is_impossible(_merged(part, added), starts):
+            needed = added
+            for operation in reversed(added):
+                fewer = [other for other in needed if other is not operation]
+                if is_impossible(_merged(part, fewer), starts):
+                    needed = fewer
+            return _merged(part, needed)
+    return list(operations)
+
+
+def with_revision_text(operation: Operation, object_key: Hashable) -> Operation:
+    """Describe an operation with its revision, and with its key if the object has several."""
+    key = "" if operation.key == object_key else f"key {show(operation.key, _VALUE_CHARS)}: "
+    revision = "" if operation.revision is None else f", revision {operation.revision}"
+    return structs.replace(operation, description=f"{key}{call_text(operation)}{revision}")
 
 
 def stale_lines(reader: Operation, writer: Operation | None, intervening: Operation | None) -> list[str]:

@@ -4,17 +4,19 @@ import importlib
 import math
 import random
 from collections import Counter
+from functools import partial
 from pathlib import Path
 
 import pytest
 from msgspec.structs import replace
 
 from splitbrain.checkers import Budget, History, check_linearizable, model_by_name
-from splitbrain.checkers.linear import check, compiled_search, excerpts, oracle, revisions
+from splitbrain.checkers.linear import check, compiled_search, excerpts, oracle
 from splitbrain.checkers.linear.columns import from_events
 from splitbrain.checkers.linear.explain import failed_search
 from splitbrain.checkers.linear.explain.weakening import between
 from splitbrain.checkers.linear.problem import Levels, Meter, compile_problem
+from splitbrain.checkers.linear.revision_conflicts import find_conflict
 from splitbrain.checkers.linear.search import search
 from splitbrain.checkers.workloads import sequential
 
@@ -26,6 +28,9 @@ def growth(monkeypatch):
     monkeypatch.syspath_prepend(Path(__file__).parents[4] / "benchmarks")
     module = importlib.import_module("growth")
     monkeypatch.setattr(module.stores, "TIMEOUT_SHARE", 0.015)
+    monkeypatch.setitem(
+        module.ROWS, "--model revision-kv", module.REVISIONS
+    )  # one key, for the general search
     return module
 
 
@@ -50,7 +55,7 @@ def test_a_counterexample_leaves_out_timeouts_that_took_effect_earlier(
 
 
 @pytest.mark.parametrize("order", ["dfs", "bfs"])
-@pytest.mark.parametrize("run_search", [search, compiled_search.search])
+@pytest.mark.parametrize("run_search", [search, partial(compiled_search.search, cells_max=0)])
 def test_a_timeout_is_unused_until_the_history_needs_it(growth, monkeypatch, order, run_search):
     monkeypatch.setattr(growth.stores, "TIMEOUT_SHARE", 0.1)
     monkeypatch.setattr(growth.stores, "LOST_SHARE", 0)
@@ -78,7 +83,7 @@ def test_a_key_refutes_a_store_only_if_the_search_does(growth):
     fuzz, refuted = importlib.import_module("linearizability_fuzz"), 0
     for seed in range(2_000):
         history, model = fuzz.random_history(random.Random(seed), "revision-kv")
-        if revisions.refute_store(history.operations, model) is not None:
+        if find_conflict(history.operations, model) is not None:
             assert not oracle.is_linearizable(history.operations, model), seed
             refuted += 1
     assert refuted > 15

@@ -140,7 +140,7 @@ MUTANTS = {
     ),
     "lost writes are used twice": ("infos.remove(slot.writer)", "pass"),
     "unseen writes explain nothing": ("if self.spare[code[1]]:", "if False:"),
-    "unseen writes explain no read": ("if self.spare.total():", "if False:"),
+    "unseen writes explain no read": ("if self.spare.total() and", "if False and"),
     "loose reads ignore each other": ("floor = max(floor, heappop(returning)[2])", "heappop(returning)"),
     "loose reads may be late": (" or latest_calls[at] > _ret(operation)", ""),
     "loose reads may be early": ("start = max(floor, bisect_left(returns, operation.call))", "start = floor"),

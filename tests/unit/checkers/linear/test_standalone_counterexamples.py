@@ -10,6 +10,7 @@ from splitbrain.checkers.history import Operation
 from splitbrain.checkers.history.values import freeze
 from splitbrain.checkers.linear import oracle
 from splitbrain.checkers.models import MODELS, misfit
+from tests.support.revision_histories import MemoryStore, Workload, with_false_revision
 from tests.tiers import cases
 
 ROWS_MAX = 14  # a longer table may be abridged
@@ -116,7 +117,13 @@ def printed(verdict):
 
 @pytest.mark.parametrize(("length", "count"), cases([(30, 3), (60, 20), (400, 4)], default=[(30, 3)]))
 @pytest.mark.parametrize("name", MODELS)
-def test_the_printed_operations_are_invalid_by_brute_force(name, length, count):
+@pytest.mark.parametrize("forces_shortcuts", [False, True])
+def test_the_printed_operations_are_invalid_by_brute_force(
+    name, length, count, forces_shortcuts, monkeypatch
+):
+    if forces_shortcuts:
+        monkeypatch.setattr("splitbrain.checkers.linear.check.SHORT_HISTORY_MAX", 0)
+        monkeypatch.setattr("splitbrain.checkers.linear.check._EXPLAINED_WHOLE_MAX", 0)
     model = model_by_name(name)
     for seed in range(40 * count):
         history = history_with_rollback(random.Random(f"{name} {seed}"), name, length)
@@ -132,6 +139,44 @@ def test_the_printed_operations_are_invalid_by_brute_force(name, length, count):
         if not count:
             return
     pytest.fail("too few histories were invalid")
+
+
+def counts_with_rollback(rng, name, length):
+    total, calls = 0, []
+    for n in range(length):
+        total = rng.choice((0, total // 2)) if n == length - 6 else total
+        result = {"counter": 1, "get-and-add": total, "add-and-get": total + 1}[name]
+        calls.append(rng.choice([("read", None, total), ("add", 1, result)]))
+        total += calls[-1][0] == "add"
+    return history_of(calls, set(rng.sample(range(length), length // 4)))
+
+
+def history_with_false_revision(rng, name, length):
+    workload = Workload(length, timeout_share=0.1, has_transactions=name == "revision-kv")
+    return History.of(with_false_revision(rng, workload.record(rng, MemoryStore(1))))
+
+
+@pytest.mark.integration
+@pytest.mark.parametrize("count", cases([25, 500], default=[25]))
+@pytest.mark.parametrize(
+    ("name", "shortcut", "generate"),
+    [
+        *((name, "counts", counts_with_rollback) for name in ("counter", "add-and-get", "get-and-add")),
+        *((name, "revisions", history_with_false_revision) for name in ("revision-register", "revision-kv")),
+        *((name, "intervals", history_with_rollback) for name in ("register", "kv")),
+    ],
+)
+def test_each_shortcut_gives_a_proof(name, shortcut, generate, count, monkeypatch):
+    monkeypatch.setattr("splitbrain.checkers.linear.check.SHORT_HISTORY_MAX", 0)
+    model, algorithms = model_by_name(name), set()
+    for seed in range(count):
+        history = generate(random.Random(seed), name, 10 + seed % 20)
+        verdict = check_linearizable(history, model)
+        if verdict.valid == "invalid":
+            algorithms.update(verdict.algorithm.split("+"))
+            proof = [operation for operation in history.operations if operation.invoke_index in verdict.proof]
+            assert not oracle.is_linearizable(proof, model), (seed, verdict.evidence)
+    assert shortcut in algorithms
 
 
 def test_the_operations_that_force_the_starting_value_are_shown():

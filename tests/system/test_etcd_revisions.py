@@ -1,0 +1,147 @@
+"""A real etcd is the oracle of the revision models."""
+
+import http.client
+import json
+import random
+import shutil
+import subprocess
+import time
+from base64 import b64decode, b64encode
+from collections import Counter
+from contextlib import closing
+
+import pytest
+
+from splitbrain import check
+from splitbrain.checkers import check_linearizable, linearizations, model_by_name
+from tests.support.raft_processes import free_ports
+from tests.support.revision_histories import ABSENT, Workload, is_valid_by_brute_force, with_false_revision
+
+pytestmark = [pytest.mark.system, pytest.mark.filterwarnings("ignore::splitbrain.checkers.WeakPassWarning")]
+HISTORIES, SHORT_SIZE, LONG_SIZE = 200, 6, 50
+START_TIMEOUT_S = 60
+FIELDS = {"value": "value", "create": "create_revision", "mod": "mod_revision", "version": "version"}
+RESULTS = {"=": "EQUAL", "!=": "NOT_EQUAL", "<": "LESS", ">": "GREATER"}
+REQUESTS = {"get": "request_range", "put": "request_put", "delete": "request_delete_range"}
+
+
+def encoded(text):
+    return b64encode(text.encode()).decode()
+
+
+def record_of(response):
+    if "kvs" not in response:
+        return ABSENT
+    fields = {name: response["kvs"][0][field] for name, field in FIELDS.items()}
+    return {name: b64decode(text).decode() if name == "value" else int(text) for name, text in fields.items()}
+
+
+def txn_request(body):
+    conditions = [
+        {
+            "key": encoded(key),
+            "target": target.upper(),
+            "result": RESULTS[relation],
+            FIELDS[target]: encoded(operand) if target == "value" else operand,
+        }
+        for key, target, relation, operand in body.get("compare", ())
+    ]
+    success, failure = (
+        [command_request(*command) for command in body.get(name, ())] for name in ("then", "else")
+    )
+    return {"compare": conditions, "success": success, "failure": failure}
+
+
+def command_request(name, *arguments):
+    if name == "txn":
+        return {"request_txn": txn_request(*arguments)}
+    return {REQUESTS[name]: dict(zip(("key", "value"), map(encoded, arguments), strict=False))}
+
+
+def txn_result(response):
+    readers = {
+        "response_range": lambda body: record_of(body)["value"],
+        "response_put": lambda _: None,
+        "response_delete_range": lambda body: int(body.get("deleted", 0)),
+        "response_txn": txn_result,
+    }
+    results = [readers[name](body) for item in response.get("responses", ()) for name, body in item.items()]
+    return {"succeeded": response.get("succeeded", False), "results": results}
+
+
+class Etcd(http.client.HTTPConnection):
+    def call(self, name, body):
+        self.request("POST", f"/v3/kv/{name}", json.dumps(body))
+        response = json.load(self.getresponse())
+        assert "header" in response, (body, response)
+        self.revision = int(response["header"]["revision"])
+        return response
+
+    def record(self, key):
+        return record_of(self.call("range", {"key": encoded(key)}))
+
+    def txn(self, body):
+        return txn_result(self.call("txn", txn_request(body)))
+
+    def is_ready(self):
+        try:
+            return self.record("k") == ABSENT
+        except (OSError, AssertionError):
+            self.close()
+            return False
+
+
+@pytest.fixture
+def etcd(tmp_path):
+    if shutil.which("etcd") is None:
+        pytest.skip("no etcd; on Debian: apt-get install etcd-server")
+    ports = free_ports(2)
+    client_url, peer_url = (f"http://127.0.0.1:{port}" for port in ports)
+    command = [
+        "etcd",
+        f"--data-dir={tmp_path / 'data'}",
+        f"--listen-client-urls={client_url}",
+        f"--advertise-client-urls={client_url}",
+        f"--listen-peer-urls={peer_url}",
+        f"--initial-advertise-peer-urls={peer_url}",
+        f"--initial-cluster=default={peer_url}",
+    ]
+    with subprocess.Popen(command) as server, closing(Etcd("127.0.0.1", ports[0], timeout=30)) as client:
+        try:
+            deadline_s = time.monotonic() + START_TIMEOUT_S
+            while not client.is_ready():
+                assert time.monotonic() < deadline_s, "etcd did not start"
+                time.sleep(0.05)
+            yield client
+        finally:
+            server.kill()
+
+
+def test_histories_of_etcd_are_valid_and_false_revisions_are_found(etcd):
+    verdicts = Counter()
+    for seed in range(HISTORIES):
+        rng = random.Random(seed)
+        workload = Workload(
+            SHORT_SIZE if seed % 3 else LONG_SIZE,
+            timeout_share=rng.choice((0, 0.15)),
+            has_transactions=rng.random() < 0.5,
+            has_initial_values=rng.random() < 0.5,
+        )
+        etcd.txn({"then": [["delete", key] for key in workload.key_names]})
+        events = workload.record(rng, etcd)
+        for name in (
+            ["revision-kv"] if workload.has_transactions else ["revision-kv", "revision-register", "kv"]
+        ):
+            for strict in False, True:
+                verdict = check(events, name, initial=workload.initial(name), strict=strict)
+                assert verdict.valid == "valid", (seed, verdict.lines())
+        assert check(events, checkers="revisions", strict=True).valid == "valid", seed
+        model = model_by_name("revision-kv", workload.initial("revision-kv"))
+        assert check_linearizable(events, model).valid == "valid", seed
+        assert linearizations(events, model), seed
+        if workload.size == SHORT_SIZE:
+            falsified = with_false_revision(rng, events)
+            expected = "valid" if is_valid_by_brute_force(falsified, workload) else "invalid"
+            assert check_linearizable(falsified, model).valid == expected, seed
+            verdicts[expected] += 1
+    assert verdicts["invalid"] > verdicts["valid"] > 0
