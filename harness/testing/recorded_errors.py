@@ -1,11 +1,25 @@
-"""The text with which `Recorder` writes an error, from which a strict check tells a program's error from a driver's."""
+"""The text with which `Recorder` writes an error, from which a strict check tells a program's error from a driver's.
+
+Rules
+    1. The error that the caller saw decides. If it reports an outage, its causes are irrelevant.
+    2. Otherwise its base classes and explicit causes count. So does an exception that the user's own code was
+       handling, unless it raised ``from None``; what a library was handling does not.
+    3. An exception that is declared definite is expected, unless it may be a read's failure to decode its value.
+"""
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+import sys
+from collections.abc import Iterator
 from itertools import islice
+from pathlib import PurePath
 
-from splitbrain.checkers.interpret.fields.program_errors import is_program_error, matches_pattern
+from splitbrain.checkers.interpret.fields.program_errors import (
+    DECLARED,
+    is_outage,
+    is_program_error,
+    wording_of,
+)
 from splitbrain.harness.config.credentials.detection import embedded_secrets
 from splitbrain.harness.config.credentials.masking import mask_bytes
 
@@ -30,49 +44,70 @@ def exception_text(error: BaseException) -> str:
     return short_and_masked(f"{type(error).__name__}: {message}".removesuffix(": "))
 
 
-def with_origin(
+def is_expected(error: BaseException, definite: tuple[type[BaseException], ...], *, is_read: bool) -> bool:
+    """Apply rule 3. A class as wide as `Exception` names no particular rejection."""
+    if is_read:
+        may_be_decoding = type(error).__module__ != "builtins" or isinstance(error, ValueError | EOFError)
+        return type(error) in definite and not may_be_decoding and not (error.__cause__ or error.__context__)
+    return any(isinstance(error, cls) for cls in definite if cls not in {Exception, BaseException})
+
+
+def annotated(
     text: str,
     error: BaseException,
-    fields: Sequence[str],
+    key: object,
     *,
     is_definite: bool,
-    handled: BaseException | None = None,
+    is_declared: bool,
+    handled: BaseException | None,
 ) -> str:
-    """Name the programming or decoding error that `error` extends or wraps, if its text hides that.
+    """Add to an error's text what a check cannot see in it: a declaration, or a hidden programming or decoding error.
 
-    The text stays as it is if one of the declarations in `fields` would no longer match it. `handled` is an
-    exception that the client was already handling when the operation began, and so is no cause.
+    `handled` is an exception that the client was already handling when the operation began, and so is no cause.
     """
-    if is_program_error(text, is_definite=is_definite):
-        return text
-    for origin in _origins(error, handled):
-        suffix = f" (from {origin[: ERROR_CHARS // 2]})"
-        extended = text[: ERROR_CHARS - len(suffix)] + suffix
-        if is_program_error(f"{text}:{suffix}", is_definite=is_definite):
-            patterns = (field.partition("=")[2] for field in fields)
-            is_declared = any(
-                matches_pattern(text, pattern) and not matches_pattern(extended, pattern)
-                for pattern in patterns
-            )
-            return text if is_declared else extended
+    name = key if isinstance(key, str) else None
+    if is_program_error(wording_of(text, name), is_definite=is_definite):
+        return text + DECLARED if is_declared else text
+    for origin in () if is_declared else _origins(error, name, handled):
+        extended = f"{text} (from {origin[: ERROR_CHARS // 2]})"
+        if is_program_error(wording_of(extended, name), is_definite=is_definite):
+            return extended
     return text
 
 
-def _origins(error: BaseException, handled: BaseException | None) -> Iterator[str]:
-    """Yield the classes and texts of an error and its causes, up to any failure of a connection or cancellation."""
+def _origins(error: BaseException, key: str | None, handled: BaseException | None) -> Iterator[str]:
+    """Yield the classes and texts of an error and of the causes that count (rules 1 and 2)."""
     chain = [error]
     for link in islice(chain, _CAUSES_MAX):  # grows while it is iterated
         if link is handled:
             continue
         if isinstance(link, BaseExceptionGroup):
             chain += link.exceptions
-        elif isinstance(link, ConnectionError | TimeoutError) or not isinstance(link, Exception):
+            continue
+        wording = wording_of(exception_text(link), key)
+        if isinstance(link, ConnectionError | TimeoutError) or not isinstance(link, Exception):
+            continue
+        if is_outage(wording) and not is_program_error(wording):
             continue
         for cls in type(link).__mro__:
             # A name as general as that of `struct.error` needs its module.
             yield f"{cls.__module__}.{cls.__name__}" if cls.__name__.lower() == "error" else cls.__name__
-        yield exception_text(link)
+        yield wording
+        context = None if link.__suppress_context__ else link.__context__
         if link.__cause__ is not None:
             chain.append(link.__cause__)
-        elif link.__context__ is not None and not isinstance(link.__context__, _CONTROL_FLOW):
-            chain.append(link.__context__)
+        elif (
+            context is not None
+            and not isinstance(context, _CONTROL_FLOW)
+            and not _is_caught_by_library(context)
+        ):
+            chain.append(context)
+
+
+def _is_caught_by_library(error: BaseException) -> bool:
+    if error.__traceback__ is None:
+        return False
+    handler = error.__traceback__.tb_frame
+    package = str(handler.f_globals.get("__name__")).partition(".")[0]
+    folders = PurePath(handler.f_code.co_filename).parts
+    return package in sys.stdlib_module_names or "site-packages" in folders or "dist-packages" in folders

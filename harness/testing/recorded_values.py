@@ -17,6 +17,8 @@ from splitbrain.checkers import HistoryError
 from splitbrain.checkers.history.values import number
 from splitbrain.harness.testing.recorded_errors import short_and_masked
 
+#: A byte that is not UTF-8 becomes its hex code after the noncharacter U+FDD0, which Unicode keeps out of texts.
+_BYTE_ESCAPES = {0xDC00 + byte: f"\ufdd0{byte:02x}" for byte in range(0x80, 0x100)}
 _encoder = msgspec.json.Encoder(decimal_format="number")
 _decoder = msgspec.json.Decoder(float_hook=number)
 
@@ -39,7 +41,7 @@ def _plain(value: Any) -> Any:
     if value is None or type(value) in {int, str}:
         return value
     if isinstance(value, bytes | bytearray | memoryview):
-        return bytes(value).decode(errors="backslashreplace")
+        return bytes(value).decode(errors="surrogateescape").translate(_BYTE_ESCAPES)
     if isinstance(value, Mapping):
         members = {str(_plain(key)): _plain(item) for key, item in value.items()}
         if len(members) < len(value):
@@ -65,9 +67,9 @@ def _plain_object(value: Any) -> Any:
             msgspec.structs.force_setattr(duplicate, name, _plain(getattr(value, name)))
         return duplicate
     if dataclasses.is_dataclass(type(value)):
-        names = [field.name for field in dataclasses.fields(value)]
+        names = [field.name for field in dataclasses.fields(value) if field.compare]
     elif hasattr(type(value), "__attrs_attrs__"):
-        names = [field.name for field in value.__attrs_attrs__ if field.eq or not field.name.startswith("_")]
+        names = [field.name for field in value.__attrs_attrs__ if field.eq]
     else:
         return value
     members = {name: getattr(value, name, msgspec.UNSET) for name in names}

@@ -18,15 +18,22 @@ from msgspec.structs import replace
 from splitbrain.checkers import Budget, History, HistoryError, Model, Op, Verdict, encode_header
 from splitbrain.checkers.check import call_of, check
 from splitbrain.checkers.history import READS, OpType, is_transaction
+from splitbrain.checkers.interpret.fields.field_table import LOOKUPS
 from splitbrain.checkers.interpret.files import parse_history
 from splitbrain.checkers.judge.decision import loaded
 from splitbrain.checkers.verdict.unchecked import RECORDER_ERROR
 from splitbrain.harness.testing.forks import reset_after_fork
-from splitbrain.harness.testing.recorded_errors import exception_text, short_and_masked, with_origin
+from splitbrain.harness.testing.recorded_errors import (
+    annotated,
+    exception_text,
+    is_expected,
+    short_and_masked,
+)
 from splitbrain.harness.testing.recorded_values import as_json
 from splitbrain.harness.testing.shared_history import SharedHistory, encode_event
 
 Exceptions = type[BaseException] | tuple[type[BaseException], ...]
+_ACQUISITIONS = ("acquire", "lock")
 _SEQUENCES = (list, tuple)
 
 
@@ -38,12 +45,13 @@ class PendingOperation:
         revision: the revision that the response reports, for the models that check revisions.
     """
 
-    __slots__ = ("_failure", "result", "revision")  # so that a misspelt attribute is an error
+    __slots__ = ("_failure", "_raised", "result", "revision")  # so that a misspelt attribute is an error
 
     def __init__(self) -> None:
         self.result: Any = msgspec.UNSET
         self.revision: int | None = None
         self._failure: tuple[OpType, str | BaseException] | None = None
+        self._raised: BaseException | None = None
 
     def fail(self, error: str) -> None:
         """Record that the operation can never take effect. Give `"mismatch"` if a cas found another value."""
@@ -53,14 +61,32 @@ class PendingOperation:
         """Record that the outcome is unknown, for a client that reports a timeout without an exception."""
         self._failure = ("info", error)
 
-    def _completion(self, request: Op, fields: Sequence[str], *, needs_result: bool) -> Op:
+    def _fail_by(self, error: BaseException, *, is_definite: bool) -> None:
+        self._failure, self._raised = ("fail" if is_definite else "info", error), error
+
+    def _completion(
+        self,
+        request: Op,
+        key: Any,
+        definite: tuple[type[BaseException], ...],
+        handled: BaseException | None,
+        *,
+        needs_result: bool,
+    ) -> Op:
         outcome: OpType = "ok"
         value, text = request.value, None
         if self._failure is not None:
             outcome, error = self._failure
-            text = short_and_masked(str(error))
+            text = exception_text(error) if error is self._raised else short_and_masked(str(error))
             if isinstance(error, BaseException):
-                text = with_origin(text, error, fields, is_definite=outcome == "fail")
+                is_definite, is_read = outcome == "fail", needs_result or request.f in LOOKUPS
+                # A client that gives a `KeyError` to `fail` declares it too.
+                declared = definite if error is self._raised else (*definite, LookupError)
+                is_declared = is_definite and is_expected(error, declared, is_read=is_read)
+                text = annotated(
+                    text, error, key, is_definite=is_definite, is_declared=is_declared, handled=handled
+                )
+            self._failure = self._raised = None  # a traceback would keep the client's connections alive
         elif self.result is not msgspec.UNSET:
             value = as_json(self.result)
         elif needs_result:
@@ -113,12 +139,12 @@ class Recorder:
         self._model = model
         self._checkers = checkers if isinstance(checkers, list | tuple) else [checkers]
         self._definite = _as_tuple(definite)
-        self._fields = [fields] if isinstance(fields, str) else list(fields)
+        self._has_locks = False
         header = encode_header(
             model if isinstance(model, str) else None,
             as_json(initial),
             [call_of(checker) for checker in self._checkers if isinstance(checker, str)],
-            fields=self._fields,
+            fields=[fields] if isinstance(fields, str) else list(fields),
         )
         self._file = SharedHistory(Path(path), header, append=append)
         self._clients = _Clients()
@@ -177,26 +203,22 @@ class Recorder:
         try:
             yield pending
         except BaseException as error:
-            is_definite = isinstance(error, definite)
-            report = pending.fail if is_definite else pending.info
-            report(
-                with_origin(
-                    exception_text(error), error, self._fields, is_definite=is_definite, handled=handled
-                )
-            )
+            pending._fail_by(error, is_definite=isinstance(error, definite))  # noqa: SLF001 - not for users
             raise
         finally:
             own_error = None
             try:
-                completion = pending._completion(request, self._fields, needs_result=needs_result)  # noqa: SLF001 - not for users
+                completion = pending._completion(request, key, definite, handled, needs_result=needs_result)  # noqa: SLF001 - not for users
                 event = encode_event(completion)  # may reject the revision
             except Exception as error:  # noqa: BLE001 - raised again once it is recorded
                 completion, own_error = _own_failure(request, "info", error), error
                 event = encode_event(completion)
             self._file.append(event, process)
             # An `info` operation precedes nothing, not even in its process. A thread or task may have reconnected
-            # after it, so only a name says that the session goes on.
-            if completion.type != "info" or client is not None:
+            # after it, so only a name says that the session goes on. But the owner of a lock stays the same.
+            if f in _ACQUISITIONS:
+                self._has_locks = True
+            if completion.type != "info" or client is not None or self._has_locks:
                 heapq.heappush(idle_processes, process)
             if own_error is not None:
                 raise own_error

@@ -31,7 +31,7 @@ from splitbrain.checkers.history.synonyms import REMOVALS, SPELLINGS, TAKES
 from splitbrain.checkers.history.values import FALSE, show
 from splitbrain.checkers.interpret.fields import FieldMapping
 from splitbrain.checkers.interpret.fields.field_table import LOOKUPS
-from splitbrain.checkers.interpret.fields.program_errors import is_program_error, matches_pattern
+from splitbrain.checkers.interpret.fields.program_errors import is_program_error, matches_pattern, wording_of
 from splitbrain.checkers.interpret.fields.vocabulary import hints_at, outcome_of, rules_out
 from splitbrain.checkers.interpret.records import VALUE_STORING
 from splitbrain.checkers.models.registers import LENIENT_MODELS
@@ -123,15 +123,18 @@ class ErrorCounts:
         if not _has_error(op) or op.error == "mismatch":
             return
         error = str(op.error)
+        wording = wording_of(error, op.key if isinstance(op.key, str) else None)
         if REASONS in ignored and not error.startswith(RECORDER_ERROR):
             self._add_harmless(error, count)
         elif (
-            op.f in LOOKUPS and not error.startswith(RECORDER_ERROR) and (text := _pattern_of_absence(error))
+            op.f in LOOKUPS
+            and not error.startswith(RECORDER_ERROR)
+            and (text := _pattern_of_absence(wording))
         ):
             self._add_unchecked("reasons", op, count)
             if len(self._patterns) < _LISTED_MAX:
                 self._patterns.add(text)
-        elif is_program_error(error, is_definite=op.type == "fail"):
+        elif is_program_error(wording, is_definite=op.type == "fail"):
             self._add_unchecked("errors", op, count)
         else:
             self._add_harmless(error, count)
@@ -177,19 +180,25 @@ def _declarations(op: Op) -> list[str]:
     """Return the value of ``--field`` that would make errors of this type an answer, if the operation has one."""
     kind = str(op.error).partition(":")[0]
     return [
-        f"{meaning}={kind}*"
+        f"{meaning}={_escaped(wording_of(kind))}*"
         for meaning, (fs, _) in _MEANINGS.items()
         if op.f in fs and kind != RECORDER_ERROR
     ]
+
+
+def _escaped(pattern: str) -> str:
+    """Keep a bracket, as in ``[Errno 2]``, from starting a set of characters."""
+    return pattern.replace("[", "[[]")
 
 
 @lru_cache(1 << 10)
 def _pattern_of_absence(error: str) -> str | None:
     """Return a TEXT for ``absent=`` that matches the error for any key; None if it does not hint at an absent key."""
     kind, colon, _ = error.partition(":")
-    patterns = (f"{kind}*" if colon else "", "" if "[" in error else _QUOTED.sub("*", error), error)
+    patterns = (f"{kind}*" if colon else "", _QUOTED.sub("*", error), error)
     return next(
-        (text for text in patterns if hints_at("absent", text) and not rules_out("absent", text)), None
+        (_escaped(text) for text in patterns if hints_at("absent", text) and not rules_out("absent", text)),
+        None,
     )
 
 

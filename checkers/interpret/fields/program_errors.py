@@ -10,6 +10,8 @@ import re
 from fnmatch import fnmatchcase
 from functools import lru_cache
 
+from splitbrain.checkers.interpret.fields.vocabulary import hints_at
+
 #: Names of exceptions, anywhere in the text, since a future or a worker process wraps them.
 _TYPES = (
     # Python, JavaScript and Ruby
@@ -32,10 +34,11 @@ _TYPES = (
 #: Messages that identify the error without a type, in lower case.
 _MESSAGES = (
     # Go and Rust
-    r"(?:^|: )panic\b|panicked at|runtime error: |nil pointer dereference|interface conversion: |"
-    r"index out of (?:range|bounds)|strconv\.|invalid character |unexpected end of json|\b(?:json|gob|proto|yaml):\s|"
+    r"(?:^|: )panic(?![\w.-])|panicked at|runtime error: |nil pointer dereference|interface conversion: |"
+    r"index out of (?:range|bounds)|strconv\.(?:parse|atoi|num|unquote)|invalid character |"
+    r"unexpected end of json|(?:^|: )(?:json|gob|proto|yaml):\s|"
     r"encoding/hex: |illegal base\d\d|sql: scan error|parsing time |while parsing|invalid digit found|"
-    r"\b(?:gzip|zlib): invalid|"
+    r"(?<!\S)(?:gzip|zlib): invalid|"
     # Python
     r"invalid literal for|could not convert string|values to unpack|unpack(?:_from)? requires|ran out of input|"
     r"incorrect padding|invalid base64|while decompressing|non-hexadecimal|badly formed|invalid isoformat|"
@@ -49,17 +52,45 @@ _MESSAGES = (
 )
 #: Exceptions that drivers and applications also raise on purpose.
 _GENERAL_TYPES = r"\b(?:ValueError|ProgrammingError|IllegalArgumentException)\b"
-_OUTAGE = r"leader|quorum|time[d ]*out|deadline|closed|connect|unavailable|file descriptor|read.?only"
+_OUTAGE = (
+    r"leader|quorum|time[d ]*out|deadline|closed|connect|unavailable|file descriptor|read.?only|\b50[234]\b"
+)
 #: The failure of a connection may quote any exception as its cause. JavaScript's `fetch` reports it as a TypeError.
 _TRANSPORT = (
-    r"[\w.]*(?:Timeout|Connect|Socket|ChunkedEncoding|NotLeader)\w*(?::|$)|"
+    r"[\w.]*(?:Timeout|Connect|Socket|ChunkedEncoding|ProtocolError|IncompleteRead|BadStatusLine|NotLeader)\w*(?::|$)|"
     r"TypeError: (?:fetch failed|Failed to fetch|terminated|NetworkError)"
 )
+#: A quoted word, a path or a URL. Such names are data, and say nothing about the error.
+_NAMES = r"""(?<!\w)b?(['"])(?!NoneType)[^\s'"]*\1(?!>)|(?<![^\s(])(?!encoding/|java\.)[^\s(]*/\S*[^\s:)]"""
+#: What a recorder appends to an error that the user has declared as an expected rejection.
+DECLARED = " (declared definite)"
+_RECORDER_SUFFIX = rf" \(from .*\)$|{re.escape(DECLARED)}$"
+
+
+@lru_cache(1 << 10)
+def wording_of(error: str, key: str | None = None) -> str:
+    """Return an error with ``*`` in place of its paths, its quoted words, and a key that itself sounds like an error.
+
+    >>> wording_of("Busy: put /logs/TypeError: retry 'panic'"), wording_of("Busy: get parse-error", "parse-error")
+    ('Busy: put *: retry *', 'Busy: get *')
+    """
+    if (
+        key
+        and key in error[1:]
+        and (is_program_error(f"{key}: ") or hints_at("absent", key) or re.search(_OUTAGE, key))
+    ):
+        error = re.sub(rf"(?<=\W){re.escape(key)}(?!\w)", "*", error, count=1)
+    return re.sub(_NAMES, "*", error) if any(sign in error for sign in "/'\"") else error
+
+
+def is_outage(error: str) -> bool:
+    """Whether an error says that the system could not be reached or could not serve the request."""
+    return bool(re.match(_TRANSPORT, error) or re.search(_OUTAGE, error.lower()))
 
 
 @lru_cache(1 << 10)
 def is_program_error(error: str, *, is_definite: bool = False) -> bool:
-    """Whether an error is a programming or decoding error, or a recorder's own.
+    """Whether the `wording_of` an error is that of a programming or decoding error, or a recorder's own.
 
     With `is_definite`, the client knew that the operation had failed. An exception as general as ``ValueError`` is then
     an expected rejection, unless its message is that of a decoder.
@@ -69,15 +100,14 @@ def is_program_error(error: str, *, is_definite: bool = False) -> bool:
     """
     if re.fullmatch(r"[a-z:_-]*", error) and not re.search("panic|decod|pars|marshal", error):
         return False  # a token such as "timeout" is not worth compiling the patterns
-    if re.match(_TRANSPORT, error):
+    if re.match(_TRANSPORT, error) or (is_definite and error.endswith(DECLARED)):
         return False
     if re.search(_TYPES, error) or re.search(_MESSAGES, error.lower()):
         return True
-    return (
-        not is_definite and bool(re.search(_GENERAL_TYPES, error)) and not re.search(_OUTAGE, error.lower())
-    )
+    return not is_definite and bool(re.search(_GENERAL_TYPES, error)) and not is_outage(error)
 
 
 def matches_pattern(error: str, pattern: str) -> bool:
     """Whether an error is the declared text, or matches its wildcards regardless of case."""
-    return error == pattern or fnmatchcase(error.lower(), pattern.lower())
+    texts = {error, re.sub(_RECORDER_SUFFIX, "", error, flags=re.DOTALL)}
+    return any(text == pattern or fnmatchcase(text.lower(), pattern.lower()) for text in texts)

@@ -444,7 +444,7 @@ def test_late(read_in_teardown):
 
 @pytest.mark.integration
 def test_the_fixture_passes_the_example_of_the_guide_and_fails_a_broken_one(tmp_path):
-    example, without_pytest = re.findall(r"```python\n(.*?)```", GUIDE, re.DOTALL)
+    example, without_pytest, *_ = re.findall(r"```python\n(.*?)```", GUIDE, re.DOTALL)
     (tmp_path / "test_good.py").write_text(example + without_pytest + MORE_TESTS)
     (tmp_path / "test_broken.py").write_text(example.replace("REPLACE", "INSERT OR IGNORE"))
     command = [sys.executable, "-m", "pytest", f"--basetemp={tmp_path / 'temporary'}"]
