@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import csv
 import json
+import re
 from collections.abc import Iterable, Iterator, Sequence
 from functools import lru_cache
 from typing import IO, Any
@@ -21,6 +22,10 @@ SEPARATORS = ",;\t|"
 NULL_WORDS = frozenset({"nil", "None", "NULL", "NaN", "nan", "<NA>"})
 _BOOLEANS = {"True": True, "TRUE": True, "False": False, "FALSE": False}
 _CELL_BYTES_MAX = 1 << 30
+#: Numbers as spreadsheets write them where the comma is the decimal sign: 2,5 and 1.200 and 1.200,5.
+_GROUPED = r"-?[1-9]\d{0,2}(?:\.\d{3})+"
+_DECIMAL_COMMA = rf"(?:-?\d+|{_GROUPED}),\d+"
+_DECIMAL_POINT = r"-?\d+\.\d+"
 
 
 def rows_of(lines: Iterable[str], separator: str, start: int, source: str) -> Iterator[tuple[int, list[str]]]:
@@ -59,6 +64,19 @@ def value_of(cell: str) -> Any:
         return text
 
 
+def remove_digit_grouping(rows: Sequence[list[str]]) -> None:
+    """Rewrite ``1.200`` as ``1200``, if the table has decimal commas and no point that can only be a decimal one."""
+    cells = {cell.strip() for row in rows for cell in row if "," in cell or "." in cell}
+    grouped = {cell for cell in cells if re.fullmatch(rf"{_GROUPED}(?:,\d+)?", cell)}
+    if (
+        grouped
+        and any(re.fullmatch(_DECIMAL_COMMA, cell) for cell in cells)
+        and not any(re.fullmatch(_DECIMAL_POINT, cell) for cell in cells - grouped)
+    ):
+        for row in rows:
+            row[:] = [cell.replace(".", "") if cell.strip() in grouped else cell for cell in row]
+
+
 class JsonRows:
     """Reads the rows of a table as `checkers.compiled.rows` translates them. It gives `NULL_WORDS` as null.
 
@@ -68,6 +86,8 @@ class JsonRows:
     def __init__(self, file: IO[bytes], names: Sequence[str], separator: str) -> None:
         self._file, self._rest = file, b""
         self.has_null_words = False
+        #: The signs of digit grouping that have not occurred yet; None if commas separate the cells.
+        self._unseen_signs = None if separator == "," else [rb",\d", rb"\.\d{3}\b"]
         words = [word.encode() for word in (*NULL_WORDS, *_BOOLEANS, "true", "false", "null")]
         self._translator = RowTranslator(len(names), ord(separator), words, lru_cache(1 << 10)(self._json_of))
 
@@ -85,6 +105,10 @@ class JsonRows:
         while True:
             chunk = self._file.read(max(size, len(self._rest)))
             data = self._rest + (chunk or b"\n")
+            if self._unseen_signs is not None:
+                self._unseen_signs = [sign for sign in self._unseen_signs if not re.search(sign, data)]
+                if not self._unseen_signs:
+                    raise ValueError("a point may separate thousands")
             # `translate` returns the number of bytes that it consumed; an incomplete row waits for the next chunk.
             self._rest = data[self._translator.translate(data) :]
             # At the end of the file, nothing may be left over.

@@ -21,7 +21,14 @@ from typing import Any
 
 from splitbrain.checkers.formats import nesting
 from splitbrain.checkers.formats.parsed import Parsed
-from splitbrain.checkers.formats.table import NULL_WORDS, SEPARATORS, is_too_deep, rows_of, value_of
+from splitbrain.checkers.formats.table import (
+    NULL_WORDS,
+    SEPARATORS,
+    is_too_deep,
+    remove_digit_grouping,
+    rows_of,
+    value_of,
+)
 from splitbrain.checkers.formats.unpack import text_of
 from splitbrain.checkers.history import HistoryError
 from splitbrain.checkers.interpret.event_lists import is_return, may_be_event_list
@@ -118,7 +125,10 @@ def parse_table(data: bytes, source: str, mapping: FieldMapping = NO_MAPPING) ->
         if any(map(is_too_deep, row)):
             raise nesting.too_deep(source, line)
     names = _without_duplicates(names, rows, source)
-    records = _records(names, [row for _, row in rows], mapping)
+    cells = [row for _, row in rows]
+    if separator != ",":
+        remove_digit_grouping(cells)
+    records = _records(names, cells, mapping)
     numbers = [line for line, _ in rows]
     return Parsed(records, "csv", lambda header_line: f"row {numbers[header_line]}", truncation=truncation)
 
