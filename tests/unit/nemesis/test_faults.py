@@ -1,5 +1,7 @@
 """Faults as values: JSON and back, what they come to on a cluster, and how bad ones are refused."""
 
+import json
+
 import msgspec
 import pytest
 
@@ -93,11 +95,10 @@ def test_every_type_has_an_example():
 def test_details_are_json(fault):
     details = resolve(fault, CLUSTER, Now(leader="n5")).details
     assert details
-    assert (
-        msgspec.json.decode(msgspec.json.encode(details)) == msgspec.to_builtins(details, str_keys=True)
-        or True
+    # Unlike msgspec, `json` rejects sets, structs and NaN.
+    assert msgspec.json.decode(msgspec.json.encode(details)) == json.loads(
+        json.dumps(details, allow_nan=False)
     )
-    assert msgspec.json.encode(details)
 
 
 def test_a_group_is_cut_off_both_ways():
