@@ -5,6 +5,8 @@ from __future__ import annotations
 from enum import StrEnum
 from typing import TYPE_CHECKING, Literal, TypeAlias
 
+from splitbrain.checkers.yaml_support import represent_as_string
+
 
 class Validity(StrEnum):
     """`valid`, `invalid` or `unknown`. Each equals its string, but only `valid` is true.
@@ -22,6 +24,8 @@ class Validity(StrEnum):
 
     __repr__ = str.__repr__
 
+
+represent_as_string(Validity)
 
 #: A validity, or its string.
 Valid: TypeAlias = Validity | Literal["valid", "invalid", "unknown"]

@@ -10,7 +10,6 @@ import argparse
 import atexit
 import gc
 import io
-import os
 import re
 import sys
 import textwrap
@@ -21,7 +20,7 @@ from typing import Any, NoReturn
 
 import splitbrain
 from splitbrain.harness.commands import COMMANDS, COMMON_OPTIONS, GROUPS, NOT_BEGUN, completion, load
-from splitbrain.harness.commands.terminal import EscapingStream, escaped_output, write_error
+from splitbrain.harness.commands.terminal import EscapingStream, discard_output, escaped_output, write_error
 from splitbrain.harness.errors import EXIT_BAD_INPUT, EXIT_INTERNAL, EXIT_UNKNOWN, SplitbrainError
 from splitbrain.harness.process import out_of_memory
 from splitbrain.harness.process.command_cache import begin_command
@@ -200,7 +199,8 @@ def _run_command(argv: Sequence[str] | None) -> int:
             args = _parser_of_command(arguments[:1], owns_process=argv is None).parse_args(arguments)
             if getattr(args, "run_dir", None) == LATEST and not LATEST.exists():
                 args.run_dir = Path("store") / LATEST
-            with escaped_output():  # control characters in the output cannot reach the terminal
+            # Control characters cannot reach the terminal. A check ends with its verdict, whoever reads the output.
+            with escaped_output(outlives_reader=arguments[:1] == ["check"]):
                 code = _call_main(args)
     except SplitbrainError as error:
         return _report_error(str(error), error.exit_code)
@@ -210,7 +210,7 @@ def _run_command(argv: Sequence[str] | None) -> int:
         )
     except BrokenPipeError:
         # The reader of our output has gone (`splitbrain bugs | head`): there is no way to report it.
-        os.dup2(os.open(os.devnull, os.O_WRONLY), sys.stdout.fileno())
+        discard_output(sys.stdout)
         return EXIT_INTERNAL
     except Exception as error:  # noqa: BLE001 - our own bug: print the traceback
         return _on_unexpected(error, as_json="--json" in arguments)

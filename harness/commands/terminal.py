@@ -12,6 +12,7 @@ Rules of this module
 
 from __future__ import annotations
 
+import os
 import sys
 from collections.abc import Iterable, Iterator
 from contextlib import contextmanager
@@ -45,6 +46,30 @@ class EscapingStream:
         return getattr(self.unescaped, name)
 
 
+class _PipeStream(EscapingStream):
+    """Discards the output once its reader has gone, as after `| head`."""
+
+    def write(self, text: str) -> int:
+        try:
+            super().write(text)
+        except BrokenPipeError:
+            discard_output(self.unescaped)
+        return len(text)
+
+    def flush(self) -> None:
+        try:
+            self.unescaped.flush()
+        except BrokenPipeError:
+            discard_output(self.unescaped)
+
+
+def discard_output(stream: TextIO) -> None:
+    """Connect the stream to the null device."""
+    null = os.open(os.devnull, os.O_WRONLY)
+    os.dup2(null, stream.fileno())
+    os.close(null)
+
+
 def write_error(message: str) -> None:
     """Write a message to standard error; no text in it can pass for another line of output."""
     if not message.isprintable():
@@ -55,11 +80,13 @@ def write_error(message: str) -> None:
 
 
 @contextmanager
-def escaped_output() -> Iterator[None]:
-    """Replace the standard streams by ones that escape."""
+def escaped_output(*, outlives_reader: bool = False) -> Iterator[None]:
+    """Replace the standard streams by ones that escape. With `outlives_reader`, a closed pipe is no error."""
     streams = sys.stdout, sys.stderr
-    sys.stdout, sys.stderr = map(EscapingStream, streams)
+    sys.stdout, sys.stderr = map(_PipeStream if outlives_reader else EscapingStream, streams)
     try:
         yield
+        if outlives_reader and streams[0] is not None:
+            sys.stdout.flush()
     finally:
         sys.stdout, sys.stderr = streams

@@ -16,6 +16,7 @@ Rules of this module
 from __future__ import annotations
 
 import contextlib
+import sys
 import time
 import warnings
 from collections.abc import Callable, Iterator
@@ -97,6 +98,23 @@ def pytest_fixture_setup(fixturedef: Any, request: Any) -> Any:
     """Take over the async fixtures of a simulated test."""
     fixtures = getattr(request.node, "splitbrain_fixtures", None)
     return fixtures.postpone(fixturedef, request) if fixtures is not None and fixtures.is_setting_up else None
+
+
+@pytest.hookimpl(tryfirst=True)  # type: ignore[untyped-decorator, unused-ignore]
+def pytest_runtest_makereport(item: Any) -> None:
+    """Turn each `Validity` that was given to `record_property` into a string, since xdist sends no subclasses."""
+    if (validity := sys.modules.get("splitbrain.checkers.validity")) is None:  # see rule 1
+        return
+
+    def plain(value: Any) -> Any:
+        if type(value) is dict:
+            return dict(map(plain, value.items()))
+        if type(value) in {list, tuple, set, frozenset}:
+            return type(value)(map(plain, value))
+        return str(value) if isinstance(value, validity.Validity) else value
+
+    with contextlib.suppress(RecursionError):
+        item.user_properties[:] = plain(item.user_properties)
 
 
 @pytest.hookimpl(hookwrapper=True)  # type: ignore[untyped-decorator, unused-ignore]
