@@ -30,8 +30,6 @@ from splitbrain.checkers.models.identity_tests import may_test_identity
 
 _SCALARS = frozenset({int, str, float, type(None)})
 _MEMBERS_MAX = 1_000_000  # of a state, at any depth
-#: If a state has more booleans, `_with_comparisons_corrected` tries them together.
-_SEPARATE_IN_STATE_MAX = 4
 _FAILURES = (Inconsistent, Exception)
 _COLLECTIONS = (tuple, frozenset, list, set)
 #: Reads the result without counting as a read by the model.
@@ -130,7 +128,7 @@ class BooleanAdapter:
             after = self._attempt(own_state if in_state else state, operation, argument, result)
             return state if in_state and after is own_state else after
 
-        forms, outcome = _with_comparisons_corrected(run, in_state, in_state + in_argument + in_result)
+        forms, outcome = _with_comparisons_corrected(run, in_state + in_argument + in_result)
         is_tested = self._find_tested(run, forms, outcome)
         after = outcome if all(is_tested) else run([_NATIVE if tested else _RECORDED for tested in is_tested])
         if isinstance(after, TypeError) and in_state:
@@ -179,16 +177,14 @@ def _with_form(forms: list[_Form], start: int, end: int, new: _Form) -> list[_Fo
     return [new if start <= n < end and form is _NATIVE else form for n, form in enumerate(forms)]
 
 
-def _with_comparisons_corrected(run: _Run, in_state: int, boolean_count: int) -> tuple[list[_Form], State]:
+def _with_comparisons_corrected(run: _Run, boolean_count: int) -> tuple[list[_Form], State]:
     """Return forms that are native except where that alone gives a wrong outcome, and their outcome.
 
     The test of one boolean may guard the comparison of another, so each is tried while the others are native.
     """
     forms = [_NATIVE] * boolean_count
     outcome = run(forms)
-    alone_from = in_state if in_state > _SEPARATE_IN_STATE_MAX else 1
-    groups = list(pairwise([0, *range(alone_from, boolean_count + 1)]))
-    for start, end in groups if len(groups) > 1 else ():
+    for start, end in pairwise(range(boolean_count + 1)) if boolean_count > 1 else ():
         trial = _with_form(forms, start, end, _RECORDED)
         recorded = run(trial)
         if _is_same(recorded, outcome) or isinstance(recorded, Exception):

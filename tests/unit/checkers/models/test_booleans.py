@@ -162,3 +162,16 @@ def test_a_model_without_a_test_of_identity_is_called_directly():
         )
 
     assert not may_test_identity(step)
+
+
+@pytest.mark.parametrize("flags", [1, 9])
+@pytest.mark.parametrize(("result", "valid"), [(True, "valid"), (1, "invalid")])
+def test_stored_flags_may_guard_the_comparison_of_another_stored_boolean(flags, result, valid):
+    def step(state, operation):
+        if operation.f == "push":
+            return (*state, operation.argument)
+        *guards, value = state
+        is_wrong = all(guard is True for guard in guards) and operation.result != value
+        return Inconsistent("wrong") if is_wrong else state
+
+    assert validity(step, (), *[("push", True, True)] * (flags + 1), ("top", None, result)) == valid
