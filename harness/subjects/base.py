@@ -41,7 +41,14 @@ DISAGREEMENT = "internal error: the checkers disagree"
 #: The prefix of the signature of a run in which a node crashed.
 CRASH_SIGNATURE = "harness: crash: "
 #: For a check, those that report its bug a second time. For example, a node that logs a panic also exits.
-_ECHOES = {"logs": ("harness",), "linearizable": ("online", "linearizable-with-log", "revisions")}
+_ECHOES = {
+    "logs": ("harness",),
+    "linearizable": ("online", "linearizable-with-log", "revisions"),
+    **dict.fromkeys(
+        ("set", "set-full", "counter", "eventual-set", "eventual-counter", "eventual-register"),
+        ("agreement",),
+    ),
+}
 #: The failures that end a test or take a part of its system out of service, so that other checks may lack a verdict.
 _DISRUPTIVE = frozenset({CRASH, "harness", "recovery", "liveness", "online", "test", "nodes"})
 

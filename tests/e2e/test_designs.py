@@ -83,11 +83,16 @@ def test_gossip_may_lag_but_must_converge(cli, sweep_of, workload, checker):
     assert cli("check", Path(result.run_dir, "history.jsonl")).returncode == 1
 
 
+def test_a_node_that_answers_no_final_read_is_no_pass(sweep_of):
+    result = check(sweep_of("NoReadsOnOneNode", workload="set", restart_s=0.5, rate_hz=5), "no-faults")
+    assert (result.valid, result.is_thin, "did not succeed" in result.reason) == ("unknown", False, True)
+
+
 def test_idle_nodes_that_differ_are_named_without_the_declaration(sweep_of):
     result = check(
         sweep_of("Undeclared", "push-only", workload="set", restart_s=0.5, rate_hz=5), "lagging-replica"
     )
-    assert "agreement" in result.broken
+    assert ("agreement" in result.broken, len(result.by_bug())) == (True, 1)
     assert any(
         "idle" in line and all(node in line for node in ("n1", "n2", "n3")) for line in result.evidence
     )

@@ -23,6 +23,13 @@ class Undeclared(Crdt):
     is_eventually_consistent = False
 
 
+class NoReadsOnOneNode(Crdt):
+    def connect(self, node, timeout_s):
+        if node.number == 3:
+            raise ConnectionRefusedError
+        return super().connect(node, timeout_s)
+
+
 class Lease(_ADAPTERS["LeaseAnyClock"]):
     ready_timeout_s = 60.0
 
