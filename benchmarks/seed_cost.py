@@ -19,11 +19,13 @@ from timed_sweep import adopt_orphans, compile_tracer, descendants_cpu_s
 DRAW = """
 import pathlib, sys, splitbrain
 from splitbrain.harness import plan
-from splitbrain.harness.subjects import settings
-from splitbrain.harness.subjects.prepare import prepare
-sweep = prepare(settings.load(None, {"cluster": "virtual", "system": sys.argv[1]}), "campaign", variation="search")
+from splitbrain.harness.plan.profiles import profiled
+from splitbrain.harness.subjects.fitting import fitted
+from splitbrain.harness.config.requirements import for_campaign
+stated = ("cluster", "system")
+config = for_campaign(fitted(splitbrain.Config(cluster="virtual", system=sys.argv[1]), stated))
 for seed, file in enumerate(sys.argv[2:]):
-    pathlib.Path(file).write_bytes(plan.encode(sweep.plan(seed)))
+    pathlib.Path(file).write_bytes(plan.encode(plan.draw(profiled(config, seed, stated), seed)))
 """
 WORK = """
 import sys, splitbrain
