@@ -1,8 +1,8 @@
-"""Measures the CPU time of the seeds of a default sweep on `virtual`, beside 0.6.0 (3b43b6ff).
+"""Measures the CPU time of the seeds of a default sweep on `virtual`, beside an earlier release.
 
     python benchmarks/seed_cost.py DIR SYSTEM --baseline PYTHON [--seeds 10]
 
-PYTHON has 0.6.0 installed. It draws the plans of a default sweep and stores them in DIR, since both versions can read
+PYTHON has 0.7.0 or later. It draws the plans of a default sweep and stores them in DIR, since both versions can read
 those. Then each version gets one process, which runs and checks the plans as the worker of a sweep does. The two take
 turns, plan by plan. Times are CPU seconds of the whole process tree, with its start, but without compiling the tracer.
 """
@@ -19,21 +19,19 @@ from timed_sweep import adopt_orphans, compile_tracer, descendants_cpu_s
 DRAW = """
 import pathlib, sys, splitbrain
 from splitbrain.harness import plan
-from splitbrain.harness.plan.profiles import profiled
-from splitbrain.harness.subjects.fitting import fitted
-from splitbrain.harness.config.requirements import for_campaign
-stated = ("cluster", "system")
-config = for_campaign(fitted(splitbrain.Config(cluster="virtual", system=sys.argv[1]), stated))
+from splitbrain.harness.config import Resolved
+from splitbrain.harness.subjects.prepare import prepare
+config = splitbrain.Config(cluster="virtual", system=sys.argv[1])
+prepared = prepare(Resolved(config, ("cluster", "system")), "campaign", variation="search")
 for seed, file in enumerate(sys.argv[2:]):
-    pathlib.Path(file).write_bytes(plan.encode(plan.draw(profiled(config, seed, stated), seed)))
+    pathlib.Path(file).write_bytes(plan.encode(prepared.plan(seed)))
 """
 WORK = """
 import sys, splitbrain
 from splitbrain.harness.subjects import base, run_task
 for file in sys.stdin:
     plan = splitbrain.read_plan(file.strip(), allow_code=True)
-    settings = base.Prepared(plan.config) if hasattr(base, "Prepared") else plan.config
-    result = run_task(base.Task(settings, plan.seed, keep=False, plan=plan))
+    result = run_task(base.Task(base.Prepared(plan.config), plan.seed, keep=False, plan=plan))
     print(f"{result.valid}, {result.answered} answers, {result.faults} faults", flush=True)
 """
 
@@ -83,7 +81,7 @@ def main() -> None:
     adopt_orphans()
     before, now = Worker(args.baseline, folder), Worker(sys.executable, folder)
     for plan in plans:
-        print(f"{plan.stem}: 0.6.0 {before.run(plan)}; now {now.run(plan)}", flush=True)
+        print(f"{plan.stem}: baseline {before.run(plan)}; now {now.run(plan)}", flush=True)
     print(
         f"{now.cpu_s:.1f} s against {before.cpu_s:.1f} s: {now.cpu_s / before.cpu_s:.2f} times the CPU time"
     )
