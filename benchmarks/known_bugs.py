@@ -6,8 +6,8 @@ Debian's redis-server, etcd-server, mariadb-server, galera-4, rsync and lsof; th
 control of the latter, put the jars of Debian's libzookeeper-java 3.9.6 into DIR/zookeeper.
 The rows with power losses need the extra `fuse`, and those of raftkv a C compiler. Mnesia needs erlang-mnesia.
 
-The hunt needs programs of Debian's unstable suite: etcd and nats-server in DIR/newest, and the demos of go-dqlite and
-go-cowsql on the PATH; their adapters need a C compiler.
+The hunt, and etcd as a correct system, need programs of Debian's unstable suite: etcd and nats-server in DIR/newest,
+and the demos of go-dqlite and go-cowsql on the PATH; their adapters need a C compiler.
 """
 
 from __future__ import annotations
@@ -81,6 +81,8 @@ NATS_ENCRYPTED = "--system nats:Encrypted --workload log --nodes 1 --cluster vir
 # With snapshots, 0.3.17 also loses writes.
 PYSYNCOBJ = "--system pysyncobj --system-option snapshot_entries=0"
 THREE_VIRTUAL = "--nodes 3 --cluster virtual"
+NEWEST = THREE_VIRTUAL + " --binaries {DIR}/newest"
+ETCD = f"--system etcd {THREE_VIRTUAL}"
 NATS_VERBOSE = f"{NATS_LOG} {THREE_VIRTUAL} --system-option is_verbose=true"
 ZOOKEEPER = "--system zookeeper --nodes 1 --cluster virtual"
 NEW_JARS = "/usr/share/java/slf4j-simple.jar:{DIR}/zookeeper/zookeeper-jute.jar:{DIR}/zookeeper/zookeeper.jar"
@@ -213,6 +215,15 @@ ROWS = {
         Subject("--system etcd --nodes 1 --workload set --cluster virtual", "etcd=3.4.16"),
         Subject("--system etcd --nodes 1 --workload set --cluster virtual"),
     ),
+    # etcd's pull request 11613: a defragmentation reuses the file of an interrupted one, so deleted keys return.
+    "etcd-defragment": Row(
+        "deleted key came back|replicas: .* another state",
+        Subject(ETCD, "etcd=3.4.3"),
+        Subject(ETCD, "etcd=3.4.7"),
+        command="--fault maintenance",
+    ),
+    # etcd's issue 18089: a watch misses a delete at the revision of a compaction.
+    "etcd-compacted-delete": Row("watch: gap", Subject(ETCD), Subject(f"--system etcd {NEWEST}")),
     # NATS's issue 4195: a kill during recovery destroys the key of a stream. Whatever fails next, the log says why.
     "nats-lost-key-virtual": Row(
         "",
@@ -261,14 +272,13 @@ CONTROLS = {
     "paxos": Subject(f"{DESIGN}Paxos"),
     "lease": Subject(f"{DESIGN}LeaseAnyClock"),
     "crdt": Subject(f"{DESIGN}Crdt --workload set"),
-    "etcd": Subject("--cluster virtual --system etcd"),
+    "etcd": Subject("--cluster virtual --system etcd --binaries {DIR}/newest"),
     "nomad": Subject("--cluster virtual --system nomad", "nomad"),
     "pysyncobj": Subject(f"--cluster virtual {PYSYNCOBJ}", pypi="pysyncobj==0.3.17"),
     "raft": Subject("--cluster virtual --system raft"),
     "postgresql": Subject("--cluster virtual --system postgresql --nodes 2"),
 }
 
-NEWEST = THREE_VIRTUAL + " --binaries {DIR}/newest"
 DQLITE = "--jobs 3 --time-limit 60 --system {ROOT}/examples/stores/dqlite_demo.py"  # on real time
 #: The newest releases, in which a hunt looks for unknown bugs.
 HUNTED = {
@@ -277,6 +287,10 @@ HUNTED = {
     "pysyncobj": Subject(f"--system pysyncobj {THREE_VIRTUAL}", pypi="pysyncobj==0.3.17"),
     # A deposed leader reads locally until its lease ends, so this workload reads only after the faults.
     "vault": Subject(f"--system openbao:Vault --workload set {THREE_VIRTUAL}", "vault=2.0.1"),
+    "sqlite": Subject("--system sqlite --cluster virtual"),
+    "slatedb": Subject(VIRTUAL + "examples/stores/slate_db.py:SlateDb", pypi="slatedb"),
+    "postgresql": Subject("--system postgresql --cluster virtual --nodes 2"),
+    "zookeeper": Subject(f"--system zookeeper {THREE_VIRTUAL}"),
     "dqlite": Subject(f"{DQLITE}:Dqlite"),
     "cowsql": Subject(f"{DQLITE}:Cowsql"),
 }

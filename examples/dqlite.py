@@ -42,6 +42,9 @@ class Dqlite(splitbrain.System):
     def write(self, db: Any, key: str, value: int) -> None:
         _ask(db, "insert or replace into kv values (?, ?)", key, value)
 
+    def delete(self, db: Any, key: str) -> None:
+        _ask(db, "delete from kv where k = ?", key)
+
     def cas(self, db: Any, key: str, old: int | None, new: int) -> bool:
         if old is None:
             return bool(_ask(db, "insert or ignore into kv values (?, ?)", key, new).rowcount == 1)

@@ -52,6 +52,7 @@ Status = Literal["ok", "info", "mismatch"]
 
 READS = frozenset({"read", "get"})  # the names of an operation that reads a register
 WRITES = frozenset({"write", "put"})
+SCAN = "scan"  # reads all registers whose keys have a prefix; see `checkers.linear.scans`
 TYPES = ("invoke", "ok", "fail", "info")
 
 

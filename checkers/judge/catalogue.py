@@ -158,7 +158,7 @@ CHECKERS: Mapping[str, CheckerEntry] = MappingProxyType(
             "every node converges to the same written value",
             _deferred("workloads.convergence", "check_eventual_register"),
             {},
-            ("write", "read", "final-read"),
+            ("write", "delete", "read", "final-read"),
             uses={"write": Use.ARGUMENT},
             needs=("final-read",),
         ),
@@ -209,7 +209,7 @@ CHECKERS: Mapping[str, CheckerEntry] = MappingProxyType(
             "a watcher sees every change once, in order",
             _deferred("workloads.watches", "check_watch"),
             {},
-            ("write", "watch"),
+            ("write", "delete", "watch"),
             judges_prefixes=True,
         ),
         "lease": CheckerEntry(

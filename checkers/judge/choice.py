@@ -51,7 +51,7 @@ _MODEL_BY_FS: tuple[tuple[frozenset[str], str], ...] = (
     (frozenset({"read", "write"}), "register"),
     (frozenset({"read", "write", "cas"}), "cas-register"),
     (frozenset({"get", "put", "append"}), "string-kv"),
-    (frozenset({"get", "put", "read", "write", "cas", "delete"}), "kv"),
+    (frozenset({"get", "put", "read", "write", "cas", "delete", "scan"}), "kv"),
     (frozenset({"get", "read", "versioned-put"}), "versioned-kv"),
     (frozenset({"txn"}), "multi-register"),
     (frozenset({"enqueue", "dequeue", "peek", "size"}), "fifo-queue"),

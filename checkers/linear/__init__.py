@@ -37,7 +37,7 @@ from splitbrain.checkers.history import History, HistoryError, Op, collector_pau
 from splitbrain.checkers.history.events import part_with_keys
 from splitbrain.checkers.history.synonyms import with_invoked_writes
 from splitbrain.checkers.history.ties import has_ties, in_line_order
-from splitbrain.checkers.linear import transactions
+from splitbrain.checkers.linear import scans, transactions
 from splitbrain.checkers.linear.check import Check
 from splitbrain.checkers.linear.columns import as_register
 from splitbrain.checkers.models import Model, MultiRegister, Register, StringKv, by_key, model_by_name
@@ -66,7 +66,7 @@ ALGORITHMS = ("auto", "zones", "containers", "revisions", "search", "wgl-dfs", "
 _RECHECKED_FRACTION_MAX = 0.05
 
 
-def check_linearizable(
+def check_linearizable(  # noqa: PLR0911 - one for each kind of history, and of error
     history: History | Iterable[Op],
     model: Model | str,
     *,
@@ -109,6 +109,9 @@ def check_linearizable(
     # A report from etcd's own robustness tests has a checker of its own.
     if etcd.stands_for_checker(model.name, history):
         return _check_etcd_report(history, budget)
+    if scans.has_scans(history, model):
+        check = partial(check_linearizable, model=model, budget=budget, algorithm=algorithm, confirm=confirm)
+        return scans.check_by_key(history, check, explain=explain)
     empty_reason = why_empty(history)
     if empty_reason is not None:
         return Verdict(

@@ -7,6 +7,7 @@ A violation is classified by the operation whose completion made the history of 
     write 1 ok;  write 2 ok;  cas 1 -> 3 ok    lost write: the cas overwrote 2 as if it had never been written
     write 1 ok;  write 2 ok;  final read -> 1  lost write: 2 is still missing after all faults were healed
     write 1 ok;  write 2 ok;  read -> 1        stale read
+    write 1 ok;  delete ok;  final read -> 1   a deleted key came back: the lost write is a delete
 
 A client cannot distinguish a stale read from the first sign of a lost write, so "lost write" needs proof, and "stale
 read" is the default. Models other than registers get the name of the operation: "impossible dequeue".
@@ -19,11 +20,12 @@ from __future__ import annotations
 
 from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass, replace
-from itertools import takewhile
+from itertools import chain, takewhile
 from typing import Any
 
 from splitbrain.checkers.history import READS, History, Op, Operation
 from splitbrain.checkers.history.values import KEY_CHARS, freeze, show
+from splitbrain.checkers.linear import scans
 from splitbrain.checkers.linear.first_violation import first_violations
 from splitbrain.checkers.models import Model, Register, effect_of, reaches_of
 from splitbrain.checkers.models.effects import Effect
@@ -34,8 +36,11 @@ NEVER_WRITTEN = "value never written"
 FAILED_WRITE = "read of a failed write"
 LOST_WRITE = "lost write"
 STALE_READ = "stale read"
+RESURRECTED = "a deleted key came back"
+#: Other models had deletes in release 0.7.0. Their saved failures must keep matching, so only their label changes.
+_MODEL_NAMING_RESURRECTIONS = "etcd-register"
 #: The most severe first. A history with several anomalies is named after its most severe one.
-_BY_SEVERITY = (NEVER_WRITTEN, FAILED_WRITE, LOST_WRITE, STALE_READ)
+_BY_SEVERITY = (NEVER_WRITTEN, FAILED_WRITE, LOST_WRITE, RESURRECTED, STALE_READ)
 #: The limit on the nodes (configurations) of the linearizability search that locates the first violation of one key.
 CONFIGURATIONS_MAX = 50_000
 #: If the invalid keys have more events than this on average, the verdict's counterexample is classified: a search is
@@ -54,6 +59,7 @@ class Anomaly:
         label: a more precise phrase for the headline, such as "impossible cas" for a "lost write"; "" to use `name`.
             `name` itself must stay as it is, because stored results use it to recognize the same failure again.
         ignored: the invocation indexes of the reads that must be left out for this to be the key's first violation.
+        undone_delete: if a deleted key came back, the invocation index of its delete.
     """
 
     name: str
@@ -61,6 +67,7 @@ class Anomaly:
     index: int
     label: str = ""
     ignored: frozenset[int] = frozenset()
+    undone_delete: int | None = None
 
 
 def find_anomalies(
@@ -82,6 +89,13 @@ def find_anomalies(
         keys: search only these keys, written as in `Verdict.failing_keys`.
     """
     history = ops if isinstance(ops, History) else History.of(ops)
+    if scans.has_scans(history, model):
+        by_key = (
+            find_anomalies(projection, model, configurations=configurations, load_end_ns=load_end_ns)
+            for key, projection in scans.projections(history).items()
+            if keys is None or show(key, KEY_CHARS) in keys
+        )
+        return sorted(chain.from_iterable(by_key), key=_rank)
     failing_completions = first_violations(history, model, configurations=configurations, keys=keys)
     anomalies = _classify(failing_completions, history, model, load_end_ns)
     return _with_hidden(anomalies, history, model, configurations, load_end_ns, (*READS, "cas"))
@@ -143,6 +157,8 @@ def anomalies_of(
     If the keys have too many events to search, classify only the violation in the verdict's counterexample. `keys` are
     written as in `Verdict.failing_keys`; None means all.
     """
+    if scans.has_scans(history, model):
+        return find_anomalies(history, model, configurations=CONFIGURATIONS_MAX, keys=keys)
     excerpt = excerpt_of(history, keys or (), verdict)
     if excerpt is None:
         return []
@@ -172,6 +188,11 @@ def classify_counterexample(
 
     The impossible operation is the one at `Verdict.failing_index`, or else the last one in the figure to complete.
     """
+    if scans.has_scans(history, model):
+        by_label = {
+            show(key, KEY_CHARS): projection for key, projection in scans.projections(history).items()
+        }
+        history = by_label[verdict.failing_keys[0]]
     invoke_indexes = {box.index for box in verdict.figure.boxes} if verdict.figure else set()
     if verdict.failing_index is not None:
         invoke_indexes = {verdict.failing_index}
@@ -198,16 +219,21 @@ def _classify(
     anomalies = []
     for key, index in failing_completions.items():
         failing = by_completion[index]
-        label = ""
+        label, delete = "", None
         if isinstance(model, Register):
             name = _register_anomaly(failing, history, model, load_end_ns)
             if name == LOST_WRITE and _expects_unwritten_value(failing, history, model):
                 label = "impossible cas"
+            elif name == LOST_WRITE or (name == STALE_READ and load_end_ns is None):
+                delete = _undone_delete(failing, history, model)
+            if delete is not None:
+                label = RESURRECTED
+                name = RESURRECTED if model.name == _MODEL_NAMING_RESURRECTIONS else name
         else:
             name = f"impossible {failing.f}"
             if read := _doomed_read(failing, history, model):
                 label = f"impossible {read.f}"
-        anomalies.append(Anomaly(name, key, index, label))
+        anomalies.append(Anomaly(name, key, index, label, undone_delete=delete))
     return sorted(anomalies, key=_rank)
 
 
@@ -248,6 +274,20 @@ def _register_anomaly(failing: Operation, history: History, model: Register, loa
         return FAILED_WRITE if _has_failed_write(history, failing) else NEVER_WRITTEN
     last = next(operation for operation in reversed(history.operations) if operation.key == failing.key)
     return LOST_WRITE if _is_final(failing, last, model, load_end_ns) else STALE_READ
+
+
+def _undone_delete(failing: Operation, history: History, model: Register) -> int | None:
+    """If an operation found a value although the key's last update was a delete, return that delete's index."""
+    match model.register_code(failing):
+        case ("read" | "cas", value, *_) if value is not None:
+            earlier = [
+                o
+                for o in history.operations
+                if o.key == failing.key and o.ret is not None and o.ret < failing.call
+            ]
+            last_update = next((o for o in reversed(earlier) if _values_written(o, model)), None)
+            return last_update.invoke_index if last_update and last_update.f == "delete" else None
+    return None
 
 
 def _is_final(read: Operation, last: Operation, model: Register, load_end_ns: int | None) -> bool:

@@ -112,7 +112,7 @@ def _register(name: str, **variant: bool) -> Callable[[Any], Model]:
 #: The built-in models by name. Each factory takes an initial value, or None for the model's default.
 MODELS: dict[str, Callable[[Any], Model]] = {
     "cas-register": _register("cas-register", cas=True),
-    "etcd-register": _register("etcd-register", cas=True, strict_nil=True, uses_mismatch=True),
+    "etcd-register": _register("etcd-register", cas=True, strict_nil=True, uses_mismatch=True, delete=True),
     "kv": _register("kv", cas=True, strict_nil=True, uses_mismatch=True, delete=True),
     REPORTING_KV: reporting_kv,
     "multi-register": multi_register,

@@ -54,7 +54,7 @@ class Register:
         cas: whether ``cas`` is supported; its argument is the pair ``[old, new]``.
         strict_nil: whether an ok read of nil means that the value is nil.
         uses_mismatch: whether a failed cas means that the value differed.
-        delete: whether ``delete`` is supported; it makes the key absent (nil).
+        delete: whether ``delete`` is supported; it makes the key absent (nil). Such a model also takes scans.
     """
 
     name: str

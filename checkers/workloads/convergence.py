@@ -21,11 +21,14 @@ Other reads serve only as evidence of which elements existed.
     only the minimum and maximum are kept, and a read between those gives ``unknown``.
 
 `eventual-register`
-    Any write may win, since clocks or versions may order writes differently from real time.
+    Any write or delete may win, since clocks or versions may order writes differently from real time.
 
-    lost        a final read returns the initial value, although a write was acknowledged before it began
+    lost        a final read returns the initial value, although a write was acknowledged, and the key was not deleted
     diverged    two final reads differ
     unexpected  a read returns a value whose write failed, or had not begun when the read ended
+
+    But a delete must win against a value that every node had returned before the delete began. If a final read returns
+    that value, *a deleted key came back*. This needs the nodes of the reads, and a value that was written only once.
 
 Rules
     1. The verdict is ``unknown`` if a final read did not succeed, since its node's state is unknown; also if there are
@@ -49,6 +52,7 @@ import msgspec
 from splitbrain.checkers.history import History
 from splitbrain.checkers.history.amounts import Amount, exact, is_between
 from splitbrain.checkers.history.calls import Call, calls_of, hashable
+from splitbrain.checkers.linear.anomalies import RESURRECTED
 from splitbrain.checkers.verdict import Verdict
 from splitbrain.checkers.workloads.counters import amount_of, count_read
 from splitbrain.checkers.workloads.findings import Findings, elements_read, format_values, updates_behind
@@ -150,16 +154,21 @@ def check_eventual_register(history: History) -> Verdict:
     """
     findings = Findings()
     groups = _by_key(calls_of(history))
+    nodes = {_node_of(call) for calls in groups.values() for call in calls if call.status == "ok"} - {None}
     for key, calls in groups.items():
-        _check_register(key, calls, hashable(history.initial), findings)
+        _check_register(key, calls, hashable(history.initial), nodes, findings)
     has_write = any(call.f == "write" and call.status == "ok" for calls in groups.values() for call in calls)
     cause = _unknown_cause(groups, "" if has_write else "no write was acknowledged")
     return findings.verdict(REGISTER, sum(map(len, groups.values())), len(groups), cause)
 
 
-def _check_register(key: Any, calls: Sequence[Call], initial: Any, findings: Findings) -> None:
+def _check_register(
+    key: Any, calls: Sequence[Call], initial: Any, nodes: set[str | None], findings: Findings
+) -> None:
     writes = [call for call in calls if call.f == "write" and call.status != "fail"]
     begun = {hashable(call.argument): call.call for call in sorted(writes, key=lambda call: -call.call)}
+    if deletes := [call for call in calls if call.f == "delete" and call.status != "fail"]:
+        begun[None] = min(deletes[0].call, begun.get(None, _NEVER))
     first_write = min(writes, key=lambda call: call.ret or _NEVER, default=None)
     reads = [call for call in calls if call.f in ("read", FINAL) and call.status == "ok"]
     first_final = next((call for call in reads if call.f == FINAL), None)
@@ -178,9 +187,36 @@ def _check_register(key: Any, calls: Sequence[Call], initial: Any, findings: Fin
             continue
         elif not is_written and first_write is not None and (first_write.ret or _NEVER) < call.call:
             report("lost", call, f"although the write {first_write.span} was acknowledged", first_write)
+        elif delete := _undone_delete(call, calls, nodes):
+            reason = f"although every node had returned that value before the delete {delete.span}"
+            report(RESURRECTED, call, reason, delete)
         elif first_final is not None and value != hashable(first_final.result):
             other = f"{_describe_read(first_final)} returned {format_values([first_final.result])}"
             report("diverged", call, f"but {other}", first_final)
+
+
+def _undone_delete(final: Call, calls: Sequence[Call], nodes: set[str | None]) -> Call | None:
+    """Return an acknowledged delete before which all nodes had the value of this final read."""
+    value = hashable(final.result)
+    earlier = [call for call in calls if call.status == "ok" and (call.ret or 0) < final.call]
+    delete = next((call for call in reversed(earlier) if call.f == "delete"), None)
+    if value is None or delete is None or not nodes:
+        return None
+    writes = [
+        call
+        for call in calls
+        if call.f == "write" and call.status != "fail" and hashable(call.argument) == value
+    ]
+    agreeing = {
+        _node_of(call)
+        for call in earlier
+        if call.f == "read" and (call.ret or 0) < delete.call and hashable(call.result) == value
+    }
+    return delete if len(writes) == 1 and nodes <= agreeing else None
+
+
+def _node_of(call: Call) -> str | None:
+    return call.complete.node or call.invoke.node
 
 
 def check_eventual_counter(history: History) -> Verdict:
@@ -314,6 +350,6 @@ def _unknown_cause(groups: dict[Any, list[Call]], nothing_added: str) -> str:
 
 def _describe_read(call: Call) -> str:
     kind = "final read" if call.f == FINAL else "read"
-    node_name = call.complete.node or call.invoke.node
+    node_name = _node_of(call)
     node = f" on {node_name}" if node_name else ""
     return f"the {kind} {call.span} of process {call.process}{node}"

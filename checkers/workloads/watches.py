@@ -2,6 +2,7 @@
 
 Operations
     ``write``   writes a unique value v to a key; returns ``[v, revision]``, or just v, which allows fewer checks
+    ``delete``  returns ``[null, revision]``, and fails if the key was absent; its event has the value null
     ``watch``   returns ``{"from": a, "to": b, "events": [[revision, key, value], ...]}``: all changes with a revision
                 in (a, b]. A process resumes where its last watch ended, or from the start if the argument is 0.
 
@@ -12,7 +13,7 @@ acknowledged writes, by revision. A node may lag, but must be complete for the r
     order          the revisions in a response do not increase
     out-of-range   a response has a revision outside its range
     diverged       one key has two values at one revision
-    unexpected     a delivered value was never written to its key
+    unexpected     a delivered value was never written to its key; in a history with deletes, that includes null
     not-resumed    a process did not resume where its last watch ended, and no watch had failed as "compacted"
 """
 
@@ -31,6 +32,7 @@ from splitbrain.checkers.workloads.findings import Findings, format_values, upda
 
 NAME = "watch"
 COMPACTED = "compacted"  # the requested revisions are no longer available
+_UPDATES = ("write", "delete")
 
 
 class _Event(NamedTuple):
@@ -119,8 +121,8 @@ def _known_changes(calls: Sequence[Call], watches: Sequence[_Watch], findings: F
 
 
 def _written(call: Call) -> Iterator[_Event]:
-    """Yield the change of an acknowledged write, if its response has a revision."""
-    if call.f == "write" and call.status == "ok":
+    """Yield the change of an acknowledged write or delete, if its response has a revision."""
+    if call.f in _UPDATES and call.status == "ok":
         match call.result:
             case [value, int(revision)] if hashable(value) == hashable(call.argument):
                 yield _Event(revision, hashable(call.key), hashable(value))
@@ -143,7 +145,7 @@ class _Changes:
         """Yield the writes of a revision, and the operations that show their revision."""
         for key, (value, source) in self.by_revision[revision].items():
             yield from updates_of(
-                value, (call for call in self._calls if call.f == "write" and hashable(call.key) == key)
+                value, (call for call in self._calls if call.f in _UPDATES and hashable(call.key) == key)
             )
             yield source
 
@@ -242,10 +244,15 @@ def _check_values(calls: Sequence[Call], watches: Sequence[_Watch], findings: Fi
     written = {
         (hashable(call.key), hashable(call.argument))
         for call in calls
-        if call.f == "write" and call.status != "fail"
+        if call.f in _UPDATES and call.status != "fail"
     }
+    has_deletes = any(call.f == "delete" for call in calls)
     for watch in watches:
-        unwritten = [e.value for e in watch.events if e.value is not None and (e.key, e.value) not in written]
+        unwritten = [
+            e.value
+            for e in watch.events
+            if (has_deletes or e.value is not None) and (e.key, e.value) not in written
+        ]
         findings.add_elements(
             "unexpected",
             unwritten,

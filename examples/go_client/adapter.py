@@ -9,6 +9,7 @@ class GoClient(splitbrain.System):
     port = 2379
     packages = ("etcd-server",)
     client_command = ("./etcd-client",)
+    client_operations = ("read", "write", "cas", "delete", "scan")
 
     def start(self, node: splitbrain.Node) -> list[str]:
         """Return the command line of a member."""

@@ -37,7 +37,7 @@ type response struct {
 type object = map[string]any
 
 type etcdReply struct {
-	Kvs       []struct{ Value []byte }
+	Kvs       []struct{ Key, Value []byte }
 	Succeeded bool
 	Leader    string
 	Header    struct {
@@ -90,6 +90,16 @@ func (c *client) perform(r request) (any, error) {
 	case "write":
 		_, err := c.call("kv/put", object{"key": key, "value": []byte(r.Args[0])})
 		return nil, err
+	case "delete":
+		_, err := c.call("kv/deleterange", object{"key": key})
+		return nil, err
+	case "scan":
+		reply, err := c.call("kv/range", object{"key": key, "range_end": []byte(r.Key + "\xff"), "serializable": c.staleReads})
+		listed := map[string]json.RawMessage{}
+		for _, kv := range reply.Kvs {
+			listed[string(kv.Key)] = kv.Value
+		}
+		return listed, err
 	case "cas":
 		expected := object{"key": key, "target": "VALUE", "value": []byte(r.Args[0])}
 		if string(r.Args[0]) == "null" {

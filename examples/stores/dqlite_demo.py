@@ -145,6 +145,11 @@ class Dqlite(splitbrain.System):
     def write(self, db, key, value):
         db.execute(f"replace into kv values ({literal(key)}, {literal(value)})")
 
+    def delete(self, db, key):
+        # A statement that changes no row is not replicated, so it may have seen a stale state.
+        if not db.execute(f"delete from kv where k = {literal(key)}") and self.read(db, key) is not None:
+            raise splitbrain.Aborted("nothing matched, but a later read did")
+
 
 class Cowsql(Dqlite):
     library = "cowsql"

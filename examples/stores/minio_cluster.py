@@ -30,7 +30,7 @@ def request(db, method, path, body=b"", headers=()):
     db.request(method, path, body, {**signed, **dict(headers), "Authorization": authorization})
     response = db.getresponse()
     data = response.read()
-    if response.status != 200 and not any(
+    if response.status not in (200, 204) and not any(
         code in data for code in (b"NoSuchKey", b"BucketAlreadyOwnedByYou")
     ):
         raise RuntimeError(f"{response.status} {data[39:130]}")
@@ -71,3 +71,6 @@ class Minio(splitbrain.System):
 
     def write(self, db, key, value):
         assert request(db, "PUT", f"/test/{key}", str(value).encode())[0] == 200
+
+    def delete(self, db, key):
+        request(db, "DELETE", f"/test/{key}")

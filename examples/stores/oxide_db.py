@@ -30,3 +30,6 @@ class OxideDb(splitbrain.System):
 
     def write(self, db, key, value):
         db.set(key.encode(), json.dumps(value).encode())
+
+    def delete(self, db, key):
+        db.delete(key.encode())

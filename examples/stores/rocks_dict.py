@@ -1,5 +1,7 @@
 """rocksdict, a binding of RocksDB: splitbrain sweep --cluster virtual --system rocks_dict.py:RocksDict."""
 
+from itertools import takewhile
+
 from rocksdict import Rdict
 
 import splitbrain
@@ -16,3 +18,9 @@ class RocksDict(splitbrain.Embedded):
 
     def write(self, db, key, value):
         db[key] = value
+
+    def delete(self, db, key):
+        db.delete(key)
+
+    def scan(self, db, prefix):
+        return dict(takewhile(lambda pair: pair[0].startswith(prefix), db.items(from_key=prefix)))

@@ -26,3 +26,7 @@ class SlateDb(splitbrain.Embedded):
     def write(self, db, key, value):
         handle = asyncio.run(db.put(key.encode(), json.dumps(value).encode()))
         asyncio.run(handle.await_durable())
+
+    def delete(self, db, key):
+        handle = asyncio.run(db.delete(key.encode()))
+        asyncio.run(handle.await_durable())

@@ -24,7 +24,8 @@ from typing import Any, Literal, NamedTuple
 from splitbrain.harness.clusters.real.clients import Clients
 from splitbrain.harness.clusters.real.cluster import RealCluster
 from splitbrain.harness.plan.model import profile_in
-from splitbrain.harness.systems.contract import System, serves
+from splitbrain.harness.systems.contract import UNSUPPORTED, System, serves
+from splitbrain.harness.systems.declarations import why_not_offered
 from splitbrain.harness.verdict.hints import EVENTUAL_HINT
 from splitbrain.nemesis.target import HEALTHY, LinkRule, Ruleset
 
@@ -65,7 +66,7 @@ class Probe(NamedTuple):
     workload: str
     write: Callable[[int], tuple[str, Any]]
     read: tuple[str, Any]
-    shows: Callable[[Any, int], bool]
+    shows: Callable[[Any, int | None], bool]
 
 
 PROBES: Sequence[Probe] = (
@@ -138,6 +139,11 @@ class Verifier:
             and not self._system.is_eventually_consistent
         ):
             checks.insert(2, self._check_cas)  # after the check of the leaders
+        checks += [
+            check
+            for f, check in (("delete", self._check_delete), ("scan", self._check_scan))
+            if self._sends(f)
+        ]
         checks += [self._check_timeouts, self._check_late_responses]
         machines = self._cluster.machines
         if not machines.service.has_leader:
@@ -168,7 +174,7 @@ class Verifier:
             target = self._clients.node(node)  # a list whose second item is the node's address
             target[1] = (addresses or {}).get(node, target[1])
             targets.append(target)
-        await self._clients.ask("open", name, targets, TIMEOUT_S, workload, {})
+        await self._clients.ask("open", name, targets, TIMEOUT_S, workload, {"delete": True, "scan": True})
         return name
 
     async def _perform(
@@ -187,11 +193,11 @@ class Verifier:
         deadline = _now_s() + RETRY_S
         while True:
             answer = await self._perform(client, f, key, value)
-            if answer.type == "ok" or _now_s() > deadline:
+            if answer.type == "ok" or answer.error == UNSUPPORTED or _now_s() > deadline:
                 return answer
             await asyncio.sleep(PAUSE_S)
 
-    async def _read_written(self, client: str, probe: Probe, key: str, number: int) -> Answer:
+    async def _read_written(self, client: str, probe: Probe, key: str, number: int | None) -> Answer:
         """Read until a write is visible, or its declared delay is over."""
         deadline_s = _now_s() + self._settle_s
         while True:
@@ -204,6 +210,13 @@ class Verifier:
         """Return the nodes that serve clients, the leader first."""
         leader = await self._cluster.leader()
         return sorted(self._cluster.client_nodes, key=lambda node: node != leader)
+
+    def _sends(self, f: str) -> bool:
+        """Whether sweeps send this optional operation of registers."""
+        system = self._system
+        is_off = system.workload_defaults.get("register", {}).get(f) is False
+        is_stale = f == "scan" and system.is_eventually_consistent
+        return "register" in self._served and not (is_off or is_stale or why_not_offered(system, f, f))
 
     def _new_key(self) -> str:
         return f"verify{next(self._numbers)}"
@@ -290,6 +303,50 @@ class Verifier:
                 )
                 return wrong, answer.type != "info"
         return Finding(what, "ok"), True
+
+    async def _check_delete(self, probe: Probe) -> Finding:
+        what = "a delete removes its key, and no other"
+        client, key = await self._open(await self._leader_first(), probe.workload), self._new_key()
+        longer_key = f"{key}x"
+        # Each step has a description, an operation, and then a key with the value that it must have.
+        steps = (
+            ("a write", ("write", longer_key, 1), longer_key, 1),
+            ("a delete of an absent key", ("delete", key, None), longer_key, 1),
+            ("a write", ("write", key, 2), key, 2),
+            ("a delete", ("delete", key, None), key, None),
+            ("a write of a deleted key", ("write", key, 3), key, 3),
+        )
+        for description, operation, read_key, expected in steps:
+            answer = await self._retry(client, *operation)
+            if answer.error == UNSUPPORTED:
+                return Finding("`delete` is not implemented, so deletes are not tested", "ok")
+            if answer.type != "ok":
+                why = f"{description} ended with {_describe(answer)}; it must succeed"
+                return Finding(what, "wrong", why, may_be_server=True)
+            read = await self._read_written(client, probe, read_key, expected)
+            if read.type != "ok" or read.value != expected:
+                why = (
+                    f"after {description} ({operation[1]}), a read of {read_key} ended with {_describe(read)}"
+                )
+                return Finding(what, "wrong", f"{why}, not {expected}", may_be_server=True)
+        return Finding(what, "ok")
+
+    async def _check_scan(self, probe: Probe) -> Finding:
+        what = "a scan returns exactly the keys with its prefix"
+        client, stem = await self._open(await self._leader_first(), probe.workload), self._new_key()
+        inside = {f"{stem}x1": 1, f"{stem}x10": 2, f"{stem}x19": 3}
+        for key, number in (inside | {f"{stem}x0": 4, f"{stem}x2": 5}).items():
+            if (written := await self._retry(client, "write", key, number)).type != "ok":
+                return Finding(what, "unknown", f"a write ended with {_describe(written)}")
+            await self._read_written(client, probe, key, number)
+        for prefix, expected in ((f"{stem}x1", inside), (f"{stem}x3", {})):
+            listed = await self._retry(client, "scan", prefix, None)
+            if listed.error == UNSUPPORTED and expected:
+                return Finding("`scan` returns no mapping, so scans are not tested", "ok")
+            if listed.type != "ok" or listed.value != expected:
+                why = f"a scan of {prefix} ended with {_describe(listed)}; it must return {expected}"
+                return Finding(what, "wrong", why, may_be_server=True)
+        return Finding(what, "ok")
 
     async def _check_connections(self, probe: Probe) -> Finding:
         """Open two clients, and compare their connection objects and the number of sockets after each."""

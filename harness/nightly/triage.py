@@ -8,14 +8,14 @@ Rules
     4. Such an entry ends when its failure is fixed. If the failure returns, only a new reason accepts it again.
     5. If several saved failures could explain a bug, and one of them is accepted by its folder, the most specific ones
        get it. So the others can be fixed while that one still fails.
-    6. A lost write first looks like a stale read. So its folder also excuses the stale reads of a run that shows it.
+    6. A lost write or delete first looks like a stale read. Its folder excuses the stale reads of a run that shows it.
 """
 
 from __future__ import annotations
 
 from collections.abc import Sequence
 
-from splitbrain.checkers.linear.anomalies import LOST_WRITE, STALE_READ
+from splitbrain.checkers.linear.anomalies import LOST_WRITE, RESURRECTED, STALE_READ
 from splitbrain.harness.nightly.findings import Finding
 from splitbrain.harness.nightly.recheck import Recheck
 from splitbrain.harness.nightly.settings import Settings
@@ -62,11 +62,13 @@ class Triage:
     def _lost_writes_behind(self, suite: str, bug: Result) -> list[Recheck]:
         """Return the failures that excuse a bug by rule 6."""
         signature = Signature.parse(bug.signature)
-        lost_write = str(signature._replace(anomaly=LOST_WRITE))
-        if signature.anomaly != STALE_READ or lost_write not in bug.signatures:
+        lost_writes = [str(signature._replace(anomaly=name)) for name in (LOST_WRITE, RESURRECTED)]
+        if signature.anomaly != STALE_READ:
             return []
         return [
             recheck
+            for lost_write in lost_writes
+            if lost_write in bug.signatures
             for recheck in self.failures_of(suite, bug.as_bug(lost_write))
             if recheck.finding.is_accepted_by_folder and not difference(recheck, bug)
         ]

@@ -82,10 +82,12 @@ def resolve(config: Config) -> Components:
     if config.fields:
         declared_mapping(config.fields)
     settings = workloads.settings_of(config)
+    if config.workload == "register":
+        _reject_unsound_operations(config, system, settings)
     if is_eventual := system.is_eventually_consistent and config.workload in EVENTUAL_CHECKERS:
-        if config.workload_options.get("cas"):
+        if f := next(filter(config.workload_options.get, ("cas", "scan")), None):
             raise ConfigError(
-                f"{system.name} is eventually consistent, so a cas cannot be checked; give --option cas=false"
+                f"{system.name} is eventually consistent, so a {f} cannot be checked; give --option {f}=false"
             )
         users_checkers = requested[len(workload.checkers(settings)) :]
         requested = (CheckerCall(EVENTUAL_CHECKERS[config.workload]), *users_checkers)
@@ -100,3 +102,12 @@ def resolve(config: Config) -> Components:
     model = model_by_name(workload.model) if workload.model and not is_eventual else None
     names = frozenset(call.name for call in requested)
     return Components(config, system, workload, contract, settings, model, checkers, names, is_eventual)
+
+
+def _reject_unsound_operations(config: Config, system: Driver, settings: dict[str, Any]) -> None:
+    if system.reuses_versions and settings["delete"] and settings["cas"]:
+        raise ConfigError(
+            f"{system.name} reuses the versions of deleted keys, so its cas is not atomic; give --option cas=false"
+        )
+    if config.with_log and settings["scan"]:
+        raise ConfigError("--with-log cannot check scans; remove it, or give --option scan=false")

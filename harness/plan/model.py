@@ -44,7 +44,7 @@ from splitbrain.harness.systems.base import Service
 from splitbrain.harness.systems.node_roles import roles_of
 from splitbrain.harness.systems.tuning import system_of
 from splitbrain.harness.workloads.base import OpTuple
-from splitbrain.nemesis.plan import designs
+from splitbrain.nemesis.plan import designs, maintenance
 from splitbrain.nemesis.plan.composition import names_in, parse
 from splitbrain.nemesis.plan.failovers import FAILOVER_MS_MIN
 from splitbrain.nemesis.plan.faults import FaultError
@@ -195,7 +195,11 @@ def _follows_elections(config: Config) -> bool:
     if config.cluster_kind.is_simulated:
         return False
     catalogue, has_timing = catalogue_of(config), timing_of(config) is not None
-    return any(kind(name, catalogue).uses_steps(has_timing=has_timing) for name in names_in(config.faults))
+    return any(
+        kind(name, catalogue).uses_steps(has_timing=has_timing)
+        for name in names_in(config.faults)
+        if name != maintenance.NAME
+    )
 
 
 def turn_s(config: Config) -> float:
@@ -272,10 +276,26 @@ def catalogue_of(config: Config) -> Mapping[str, FaultKind]:
         return KINDS
     system = systems.by_name(config.system)
     adapter_faults = system.service.faults if system.service is not None else {}
+    tasks = [adapter_faults[name].kind(name, prefers_any_node=True) for name in harmless_faults(config)]
     return {
         **supported_kinds(system.unsupported),
+        **maintenance.kinds_of(tasks),
         **{name: method.kind(name) for name, method in adapter_faults.items()},
     }
+
+
+def harmless_faults(config: Config) -> list[str]:
+    """Return the adapter's faults that keep all data and nodes, and have no undo that a crash could prevent."""
+    system = systems.by_name(config.system)
+    return [
+        name
+        for name, method in (system.service.faults if system.service is not None else {}).items()
+        if not (
+            method.is_destructive or method.traits.stops or method.traits.removes or method.traits.has_undo
+        )
+        and method.nodes_min <= config.nodes
+        and name not in system.inapplicable_faults
+    ]
 
 
 def timing_of(config: Config) -> Timing | None:

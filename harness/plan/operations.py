@@ -30,7 +30,9 @@ class PlannedOp(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unknown_
     @property
     def is_read(self) -> bool:
         """Whether the operation only reads."""
-        return self.f == "read" or (self.f == "txn" and all(step[0] == "r" for step in _steps(self.value)))
+        return self.f in ("read", "scan") or (
+            self.f == "txn" and all(step[0] == "r" for step in _steps(self.value))
+        )
 
     @property
     def is_unconditional_write(self) -> bool:

@@ -25,7 +25,7 @@ from msgspec.structs import replace
 
 from splitbrain.harness.config import Config
 from splitbrain.harness.config.seeds import Streams
-from splitbrain.harness.plan import replication, run_table, search, storage
+from splitbrain.harness.plan import replication, requests, run_table, search, storage
 from splitbrain.harness.plan.focus import PERIOD, ROUND
 from splitbrain.harness.plan.model import profile_of
 from splitbrain.harness.plan.run_table import Group, Row
@@ -97,7 +97,8 @@ def basic_checks_of(sweep: Sweep) -> list[RunKind]:
 
 def configure_check(sweep: Sweep, name: str, seed: int) -> Config:
     """Return the settings of a basic check."""
-    return replication.for_basic_check(run_table.ROWS[name].focus, sweep.config, seed, sweep.explicit)
+    config = replication.for_basic_check(run_table.ROWS[name].focus, sweep.config, seed, sweep.explicit)
+    return requests.with_optional_operations(config)
 
 
 def configure_seed(sweep: Sweep, seed: int) -> Config:
@@ -105,13 +106,18 @@ def configure_seed(sweep: Sweep, seed: int) -> Config:
     config = sweep.config
     if _has_one_kind(config):
         return config if config.scenario is not None else search.varied(config, seed, sweep.explicit)
-    _, turn, entry = _Dealer(sweep).deal(seed)
+    group, turn, entry = _Dealer(sweep).deal(seed)
+    if group is not Group.TIMEOUTS:
+        config = requests.with_drawn_workload(sweep, turn, has_calm_periods=not isinstance(entry, Row))
     if isinstance(entry, Row):
-        return _with_options(replication.for_seed(entry.focus, config, seed, sweep.explicit), turn)
-    # An application has time for few runs, so its full and short ones share the values of its options.
-    return storage.configure(
-        entry, sweep, _with_options(config, seed if sweep.has_dependent_roles() else turn), seed
-    )
+        config = _with_options(replication.for_seed(entry.focus, config, seed, sweep.explicit), turn)
+    else:
+        # An application has time for few runs, so its full and short ones share the values of its options.
+        config = _with_options(config, seed if sweep.has_dependent_roles() else turn)
+        config = storage.configure(entry, sweep, config, seed)
+    if config.workload == "watch":  # a compaction discards the events that watches read
+        config = storage.with_harmless_faults(config, sweep)
+    return requests.with_optional_operations(config)
 
 
 def _has_one_kind(config: Config) -> bool:

@@ -21,11 +21,12 @@ from splitbrain.harness.config.requirements import draws_failpoints
 from splitbrain.harness.config.seeds import Streams, pick
 from splitbrain.harness.config.system_profiles import DISK_ERROR, LARGE_BYTES, MEDIUM_BYTES, POWER_LOSS
 from splitbrain.harness.plan import replication
-from splitbrain.harness.plan.model import catalogue_of, profile_of, timing_of
+from splitbrain.harness.plan.model import catalogue_of, harmless_faults, profile_of, timing_of
 from splitbrain.harness.plan.operations import PlannedOp
 from splitbrain.harness.plan.sweep import Sweep
 from splitbrain.harness.systems import payloads
 from splitbrain.harness.systems.tuning import system_of
+from splitbrain.nemesis.plan import maintenance
 from splitbrain.nemesis.plan.kinds import FAULTS, kind
 from splitbrain.nemesis.plan.timing import is_disruptive
 
@@ -68,8 +69,6 @@ VIRTUAL_SLOTS = 2  # a run has time for this many episodes of a fault, the recov
 DATA_BYTES_MAX = 256 << 20
 #: The kind of fault that tests each promise of `System.survives` on real time.
 TIMED_DISK_FAULTS = {POWER_LOSS: "power-loss", DISK_ERROR: "disk"}
-#: In `StorageFocus.faults`, this stands for one of the adapter's own.
-ADAPTER_FAULT = "adapter"
 
 
 @dataclasses.dataclass(frozen=True, slots=True, kw_only=True)
@@ -85,6 +84,7 @@ class StorageFocus:
         disk_fault: `POWER_LOSS` or `DISK_ERROR`, which is injected if the system promises to survive it.
         load: the index of a full run's load in `LOADS`; None keeps the configured one.
         bare_majorities: the setting of that name, if the sweep tests replication.
+        has_maintenance: whether the adapter's harmless faults run. With failpoints, they replace the other faults.
     """
 
     failpoint: str = ""
@@ -95,6 +95,7 @@ class StorageFocus:
     disk_fault: str = ""
     load: int | None = None
     bare_majorities: bool = False
+    has_maintenance: bool = False
 
 
 #: Guarantee: a crash between any two system calls loses nothing. Each operation costs CPU time. Races and snapshots
@@ -107,7 +108,7 @@ FAILPOINT_ROUND = (
         _RARE_CRASHES, operations=600, faults=("partition",), payload_bytes=MEDIUM_BYTES, bare_majorities=True
     ),
     dataclasses.replace(_CRASHES, payload_bytes=LARGE_BYTES, disk_fault=POWER_LOSS, inserts=True),
-    dataclasses.replace(_CRASHES, faults=(ADAPTER_FAULT,), payload_bytes=MEDIUM_BYTES, inserts=True),
+    dataclasses.replace(_CRASHES, payload_bytes=MEDIUM_BYTES, inserts=True),
     dataclasses.replace(_CRASHES, operations=300, faults=("pause", "latency")),
     dataclasses.replace(_RARE_CRASHES, operations=300, payload_bytes=LARGE_BYTES, inserts=True),
     dataclasses.replace(_CRASHES, payload_bytes=LARGE_BYTES, disk_fault=DISK_ERROR),
@@ -115,6 +116,17 @@ FAILPOINT_ROUND = (
         _CRASHES, faults=("partition", "kill"), payload_bytes=MEDIUM_BYTES, inserts=True, bare_majorities=True
     ),
     dataclasses.replace(_CRASHES, faults=("partition",), disk_fault=POWER_LOSS),
+)
+#: An adapter with harmless faults has them in every fourth run, once in place of a similar run.
+_MAINTENANCE = dataclasses.replace(_CRASHES, operations=240, inserts=True, has_maintenance=True)
+_MAINTENANCE_ROUND = (
+    _MAINTENANCE,
+    *FAILPOINT_ROUND[:3],
+    dataclasses.replace(_MAINTENANCE, payload_bytes=MEDIUM_BYTES),
+    FAILPOINT_ROUND[3],
+    *FAILPOINT_ROUND[5:7],
+    _MAINTENANCE,
+    *FAILPOINT_ROUND[7:],
 )
 #: A slow system has time for only two faults of each kind, so most seeds concentrate on one or two kinds. Restarting
 #: all nodes during a partition exposes what they had persisted, since no running node can supply it.
@@ -128,6 +140,7 @@ TIMED_ROUND = tuple(
         faults=_TIMED_FAULTS[number % 4],
         payload_bytes=_TIMED_PAYLOADS.get(number, 0),
         disk_fault=_TIMED_DISK_FAULTS.get(number, ""),
+        has_maintenance=number % 2 == 1,  # the choices with restarts
     )
     for number in range(20)
 )
@@ -138,6 +151,7 @@ def round_of(sweep: Sweep) -> list[StorageFocus]:
     profile, survives = profile_of(sweep.config), sweep.system.survives
     substitutes = {} if sweep.system.survives_total_outage else {"kill-all": "kill"}
     tests_replication = not sweep.why_no_scripts()
+    failpoint_round = _MAINTENANCE_ROUND if harmless_faults(sweep.config) else FAILPOINT_ROUND
     return [
         dataclasses.replace(
             focus,
@@ -148,7 +162,7 @@ def round_of(sweep: Sweep) -> list[StorageFocus]:
             disk_fault=focus.disk_fault if focus.disk_fault in survives else "",
             bare_majorities=focus.bare_majorities and tests_replication,
         )
-        for focus in (FAILPOINT_ROUND if sweep.config.cluster_kind.is_traced else TIMED_ROUND)
+        for focus in (failpoint_round if sweep.config.cluster_kind.is_traced else TIMED_ROUND)
     ]
 
 
@@ -159,8 +173,10 @@ def configure(focus: StorageFocus, sweep: Sweep, config: Config, seed: int) -> C
         config = replication.with_majority_check(config, explicit)
     if not focus.failpoint:
         config = _with_faults(_with_load(config, focus, streams, explicit), focus, sweep)
+        if focus.has_maintenance:
+            config = with_harmless_faults(config, sweep)
     elif draws_failpoints(config, explicit):
-        config = _with_failpoints(_with_light_load(config, focus, streams, explicit), focus, streams)
+        config = _with_failpoints(_with_light_load(config, focus, streams, explicit), focus)
     elif not profile_of(
         config
     ).has_dependent_roles:  # services need a full run to recover from the user's faults
@@ -232,8 +248,10 @@ def _with_light_load(
     return replace(config, **{name: value for name, value in drawn.items() if name not in explicit})
 
 
-def _with_failpoints(config: Config, focus: StorageFocus, streams: Streams) -> Config:
+def _with_failpoints(config: Config, focus: StorageFocus) -> Config:
     """Replace the default faults with those of a short run."""
+    if focus.has_maintenance:
+        return replace(config, faults=(maintenance.WITH_CRASHES,))
     failpoint = f"failpoint-{focus.disk_fault}" if focus.disk_fault else focus.failpoint
     if catalogue_of(config)[failpoint] is not kind(failpoint):  # the adapter has a fault of that name
         return config
@@ -242,21 +260,20 @@ def _with_failpoints(config: Config, focus: StorageFocus, streams: Streams) -> C
         config.nodes == 1 and "kill" in others
     ):  # no node could fall behind, so a long outage only wastes the run
         others.remove("kill")
-    if ADAPTER_FAULT in focus.faults and (adapter_faults := _safe_adapter_faults(config)):
-        others.append(pick(streams.stream("search/faults"), adapter_faults))
     return replace(config, faults=(failpoint, *others))
 
 
-def _safe_adapter_faults(config: Config) -> list[str]:
-    """Return the adapter's faults that destroy no data, stop no node, and have no undo that a crash could prevent."""
-    system = system_of(config)
-    return [
-        name
-        for name, method in (system.service.faults if system.service is not None else {}).items()
-        if not (method.is_destructive or method.traits.stops or method.traits.has_undo)
-        and method.nodes_min <= config.nodes
-        and name not in system.inapplicable_faults
-    ]
+def with_harmless_faults(config: Config, sweep: Sweep) -> Config:
+    """Add all of the adapter's harmless faults, unless the user chose the faults or the run has them."""
+    is_added = not {maintenance.NAME, maintenance.WITH_CRASHES}.isdisjoint(config.faults)
+    if is_added or _why_faults_are_fixed(sweep) or not harmless_faults(config):
+        return config
+    is_shadowed = (
+        catalogue_of(config)[maintenance.NAME].draw_steps is None
+    )  # the adapter has a fault of that name
+    return replace(
+        config, faults=(*config.faults, *(harmless_faults(config) if is_shadowed else [maintenance.NAME]))
+    )
 
 
 def _with_faults(config: Config, focus: StorageFocus, sweep: Sweep) -> Config:

@@ -17,8 +17,9 @@ from pathlib import Path
 
 import msgspec
 
-from splitbrain.checkers import Budget, Model, Op, Verdict
+from splitbrain.checkers import Budget, History, Model, Op, Verdict
 from splitbrain.checkers.judge.catalogue import CHECKERS, CheckerCall
+from splitbrain.checkers.linear import scans
 from splitbrain.checkers.models import Register, model_by_name
 from splitbrain.harness.verdict.linearizable import judge_run
 
@@ -45,14 +46,19 @@ def check_prefix(
     """Return an invalid verdict on the start of a history, or None. Its first `checked` events had no violation."""
     budget = Budget(seconds=CHECK_S_MAX)
     if model is not None:
-        ops_to_check = ops
-        if isinstance(model, Register):
+        parts = [ops]
+        if scans.has_scans(history := History.of(ops), model):
+            parts = [
+                part.lines for part in scans.projections(history).values() if part.lines[-1].index >= checked
+            ]
+        elif isinstance(model, Register):
             # Registers are independent, so only the keys with new events need another check.
             keys = {str(op.key) for op in ops[checked:]}
-            ops_to_check = [op for op in ops if str(op.key) in keys]
-        verdict, _ = judge_run(ops_to_check, model, budget=budget, detail="verdict")
-        if verdict.valid == "invalid":
-            return verdict
+            parts = [[op for op in ops if str(op.key) in keys]]
+        for part in parts:
+            verdict, _ = judge_run(part, model, budget=budget, detail="verdict")
+            if verdict.valid == "invalid":
+                return verdict
     verdicts = (judge_run(ops, call, budget=budget, detail="verdict")[0] for call in checkers)
     return next((verdict for verdict in verdicts if verdict.valid == "invalid"), None)
 

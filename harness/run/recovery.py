@@ -26,6 +26,7 @@ from splitbrain.harness.run.load import by_worker
 from splitbrain.harness.run.progress import waiting
 from splitbrain.harness.run.settling import Settling
 from splitbrain.harness.run.worker import Worker
+from splitbrain.harness.systems.contract import UNSUPPORTED
 from splitbrain.nemesis.node_exits import unexcused
 from splitbrain.nemesis.plan.faults import Disk
 from splitbrain.nemesis.plan.kinds import KINDS
@@ -252,7 +253,7 @@ class FinalPhase:
             min(self._timeout_s, FINAL_SHORT_TIMEOUT_S) if self.never_worked(op.f) else self._timeout_s
         )
         deadline_ns, pause_s = now_ns() + timeout_s * 1e9, FINAL_PAUSE_S
-        while await worker.perform(op) != "ok":
+        while await worker.perform(op) != "ok" and worker.error != UNSUPPORTED:
             if self._run.fatal_crash() and pause_s >= FINAL_PAUSE_MAX_S:
                 return False
             if now_ns() > deadline_ns:

@@ -188,6 +188,10 @@ def prepare(
         SplitbrainError: a setting is invalid, or a measurement was necessary and the system cannot run here.
     """
     config, explicit = resolved
+    if variation == "search" and config.scenario is None and not config.cluster_kind.is_simulated:
+        from splitbrain.harness.plan.requests import with_first_workload  # noqa: PLC0415 - see the module
+
+        config = with_first_workload(config, explicit)
     # A draft is validated only to learn its nodes: its caller may yet add what it lacks, such as a fault's trigger.
     if purpose != "draft" or config.cluster_kind.names_nodes:
         config = validate_config(config)

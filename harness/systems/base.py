@@ -352,7 +352,7 @@ class Driver(OldAttributeNames, ABC):
         node_count: the number of nodes that it must have; 0 for any.
         payload_bytes_max: the most payload data under one key; 0 if the system takes no payloads.
         option_values, survives, persists_data, serves_with_majority: as in `System`; sweeps on real servers use them.
-        is_eventually_consistent: as in `System`.
+        is_eventually_consistent, sweep_workloads, reuses_versions: as in `System`.
         survives_total_outage: whether the cluster returns after all nodes were down, if need be by the adapter's step.
     """
 
@@ -377,7 +377,8 @@ class Driver(OldAttributeNames, ABC):
     option_values: Mapping[str, Sequence[Any]] = {}
     survives: Sequence[str] = ()
     persists_data = serves_with_majority = survives_total_outage = True
-    is_eventually_consistent = False
+    is_eventually_consistent = reuses_versions = False
+    sweep_workloads: Sequence[str] = ()
 
     @abstractmethod
     def client(
@@ -402,6 +403,10 @@ class Driver(OldAttributeNames, ABC):
         """
         del contract
         return None
+
+    def why_not_offered(self, workload: str, f: str) -> str:
+        """Return why sweeps must not add this optional operation to a workload; "" if they may."""
+        return "" if f in self.contracts.get(workload, ()) else f"the system has no {f}"
 
     def why_not(self, workload: str, operations: Iterable[str]) -> str:
         """Return why the system cannot serve a workload with these operations; "" if no reason is known."""

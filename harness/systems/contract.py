@@ -17,6 +17,8 @@
         def read(self, db, key): ...                # the operations; `db` is what `connect` returned
         def write(self, db, key, value): ...
         def cas(self, db, key, old, new): ...
+        def delete(self, db, key): ...              # optional; its result is ignored
+        def scan(self, db, prefix): ...             # optional; returns {key: value}
 
     splitbrain run --system FILE.py:Etcd --cluster local
 
@@ -231,6 +233,10 @@ class System(OldAttributeNames):
             nodes once the system has been quiet for `settle_s`, and lose nothing that was acknowledged.
         total_outage_needs_operator: whether the cluster stays down after all nodes were down at once. Unless the
             adapter defines `recover_from_total_outage`, each run then has one node that no fault kills.
+        sweep_workloads: the workloads that a sweep draws, unless the user names one. The first gets the basic checks
+            and three seeds in four.
+        reuses_versions: whether `cas` compares versions that start again after a delete, so that it could mistake a
+            new key for the old one. Sweeps then delete only in runs without a cas.
     """
 
     name: ClassVar[str] = ""
@@ -276,6 +282,8 @@ class System(OldAttributeNames):
     snapshot_patterns: Sequence[str] = SNAPSHOT_INSTALLS
     is_eventually_consistent: bool = False
     total_outage_needs_operator: bool = False
+    sweep_workloads: Sequence[str] = ()
+    reuses_versions: bool = False
 
     # The names that `inapplicable_faults`, `bypasses_libc` and `status_timeout_s` had up to release 0.4.0.
     unfelt: Mapping[str, str]
@@ -423,6 +431,17 @@ REGISTER = {
     "write": Operation("write"),
     "cas": Operation("cas", lambda value, _settings: value),
 }
+DELETE = Operation("delete", _no_arguments, is_optional=True)
+SCAN = Operation("scan", _no_arguments, _as_returned, reads=True, is_optional=True)
+DELETE_WATCHED = Operation(
+    "delete_watched", _no_arguments, lambda revision, _value: revision and [None, revision], is_optional=True
+)
+#: Sweeps send these if the adapter has their methods. The workload's option of the operation's name turns each on.
+ADDED_BY_SWEEPS = (DELETE, SCAN, DELETE_WATCHED)
+#: The error of such an operation whose method turns out to be a stub, or to have another purpose.
+UNSUPPORTED = "unsupported"
+#: `changes` raises `Aborted` with this message if the revisions that it needs are gone.
+COMPACTED = "compacted"
 SETS = {"add": Operation("add"), "read": _read("elements", _elements)}
 TRANSACTIONS = {"txn": Operation("txn", recorded_value=_as_returned)}
 QUEUE = {"enqueue": Operation("enqueue"), "dequeue": Operation("dequeue", _no_arguments, _as_returned)}
@@ -430,7 +449,7 @@ MEMBERS = {"write": Operation("put_member"), "read": _read("members", _elements)
 
 #: The operations of each workload, by their name in the history. A system serves a workload if it has all its methods.
 OPERATIONS: Mapping[str, Mapping[str, Operation]] = {
-    "register": REGISTER,
+    "register": {**REGISTER, "delete": DELETE, "scan": SCAN},
     "causal": REGISTER,
     "set": SETS,
     "set-full": SETS,
@@ -472,6 +491,7 @@ OPERATIONS: Mapping[str, Mapping[str, Operation]] = {
     },
     "watch": {
         "write": Operation("write_watched", recorded_value=lambda revision, value: [value, revision]),
+        "delete": DELETE_WATCHED,
         "watch": Operation(
             "changes",
             lambda value, options: (value == 0, options["wait_ms"]),  # the value 0 means "from the beginning"
@@ -492,11 +512,15 @@ OPERATIONS: Mapping[str, Mapping[str, Operation]] = {
 }
 
 
-def operation_of(workload: str, f: str) -> Operation:
+def operation_of(workload: str, f: str, settings: Mapping[str, Any] | None = None) -> Operation:
     """Return how to call the operation `f`. An operation of a user-defined workload calls the method named `f`."""
     if f == IS_SETTLED:
         return _read(IS_SETTLED, lambda returned, _value: bool(returned))
     known = OPERATIONS.get(workload, {}).get(f)
+    if known in ADDED_BY_SWEEPS and settings is not None and f not in settings:
+        known = (
+            None  # a user-defined workload has borrowed the contract, and has its own operation of this name
+        )
     # A user-defined operation may take a lock that belongs to the connection, so assume that it does (`holds`).
     return known or Operation(
         f.replace("-", "_"), recorded_value=_as_returned, reads=f.startswith("read"), holds=True

@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+import inspect
+from collections.abc import Collection, Mapping, Sequence
 from typing import Any
 
 from splitbrain.harness.config.system_profiles import (
@@ -17,8 +18,13 @@ from splitbrain.harness.config.system_profiles import (
 )
 from splitbrain.harness.errors import ConfigError
 from splitbrain.harness.systems import adapters, payloads
-from splitbrain.harness.systems.contract import System
+from splitbrain.harness.systems.contract import System, has_operation
 from splitbrain.harness.systems.options import options_of, with_options
+
+#: The methods that decide how a built-in adapter stores its keys.
+_STORAGE_METHODS = (
+    "read", "write", "cas", "find", "put_at", "look", "put_if", "write_watched", "changes", "create_table",
+)  # fmt: skip
 
 
 def declared_profile(system: System) -> SystemProfile | None:
@@ -90,13 +96,65 @@ def option_values(system: System) -> Mapping[str, Sequence[Any]]:
     return table
 
 
+def sweep_workloads(system: System, supported: Collection[str]) -> tuple[str, ...]:
+    """Return the workloads that a sweep draws."""
+    names = _declared(system, "sweep_workloads")
+    if not isinstance(names, list | tuple) or any(name not in tuple(supported) for name in names):
+        raise _bad(
+            system,
+            "sweep_workloads",
+            f"give a list of workloads that it supports: {', '.join(supported) or 'none'}",
+        )
+    return tuple(names)
+
+
+def why_not_offered(system: System, f: str, method: str) -> str:
+    """Return why sweeps must not call the method of the optional operation `f`; "" if they may.
+
+    Adapters are older than these operations, so a method of that name may have another purpose. Its parameters decide.
+    """
+    parameter = "prefix" if f == "scan" else "key"
+    if system.client_command:
+        return (
+            ""
+            if has_operation(system, method)
+            else f"implement `{method}`, and list it in `client_operations`"
+        )
+    if not has_operation(system, method):
+        return f"define `{method}(db, {parameter})` in the adapter"
+    # An adapter may have its own name for a key, which `read` then shows.
+    names = (
+        {parameter} if f == "scan" else {parameter, _second_parameter(getattr(system, "read", None))} - {""}
+    )
+    if _second_parameter(getattr(system, method)) not in names:
+        return f"the adapter's `{method}` does not take `(db, {parameter})`; rename them, or give --option {f}=true"
+    if _is_built_in(_owner(system, method)):
+        for name in _STORAGE_METHODS:
+            if hasattr(system, name) and not _is_built_in(_owner(system, name)):
+                return f"the adapter overrides `{name}`, so it needs its own `{method}`"
+    return ""
+
+
+def _second_parameter(method: Any) -> str:
+    """Return its name, or "" if the method cannot be called with two arguments."""
+    try:
+        return list(inspect.signature(method).bind("db", "key").arguments)[-1].lstrip("_")
+    except (TypeError, ValueError):
+        return ""
+
+
+def _owner(system: System, name: str) -> type:
+    return next((klass for klass in type(system).__mro__ if name in vars(klass)), type(system))
+
+
 def _declared(system: System, name: str) -> Any:
     """Return an attribute, unless a user's class only inherits it from a built-in adapter.
 
     Such a class may have replaced the operations, or have switched off the syncs, on which the declaration rests.
     """
-    owner = next(klass for klass in type(system).__mro__ if name in vars(klass))
-    is_inherited = _is_built_in(owner) and not _is_built_in(type(system)) and name not in vars(system)
+    is_inherited = (
+        _is_built_in(_owner(system, name)) and not _is_built_in(type(system)) and name not in vars(system)
+    )
     return getattr(System if is_inherited else system, name)
 
 

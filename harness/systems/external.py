@@ -290,6 +290,8 @@ class ExternalDriver(Driver):
         self.node_count = len(system.roles) or system.node_count
         self.payload_bytes_max = declarations.payload_bytes_max(system)
         self.option_values = declarations.option_values(system)
+        self.sweep_workloads = declarations.sweep_workloads(system, self.contracts)
+        self.reuses_versions = declarations.guarantee(system, "reuses_versions")
         self.survives = declarations.survives(system)
         self.persists_data = declarations.guarantee(system, "persists_data")
         self.serves_with_majority = declarations.guarantee(system, "serves_with_majority")
@@ -312,6 +314,10 @@ class ExternalDriver(Driver):
     ) -> ExternalClient:
         """Create a client that runs in the network of the nodes."""
         return ExternalClient(transport, nodes, home, client_id, options)
+
+    def why_not_offered(self, workload: str, f: str) -> str:
+        """Return why sweeps must not add this optional operation to a workload; "" if they may."""
+        return declarations.why_not_offered(self.system, f, operation_of(workload, f).method)
 
     def why_not(self, workload: str, operations: Iterable[str]) -> str:
         """Say why the system cannot serve a workload with these operations; return "" if it can."""

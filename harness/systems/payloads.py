@@ -77,6 +77,8 @@ def _map_values(value: Any, convert: Convert) -> Any:
 
 
 def _map_operation(f: str, value: Any, convert: Convert) -> Any:
+    if f == "scan" and isinstance(value, Mapping):
+        return {key: _map_values(item, convert) for key, item in value.items()}
     if f == "txn" and value is not None:
         return [[step, key, _map_values(item, convert)] for step, key, item in value]
     return _map_values(value, convert)

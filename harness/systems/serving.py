@@ -65,7 +65,12 @@ from splitbrain.harness.errors import SplitbrainError
 from splitbrain.harness.systems.client_paths import client_command_of
 from splitbrain.harness.systems.client_program import ClientProgramError, Mismatch, ProgramAdapter
 from splitbrain.harness.systems.contract import (
+    ADDED_BY_SWEEPS,
+    COMPACTED,
+    DELETE,
     IS_SETTLED,
+    SCAN,
+    UNSUPPORTED,
     Aborted,
     ClientContext,
     Node,
@@ -200,7 +205,7 @@ class Client:
 
     async def do(self, f: str, key: Any, value: Any, errors: Errors) -> dict[str, Any]:
         """Perform an operation, trying the nodes in turn while they reject it; return the response for the harness."""
-        operation = operation_of(self._workload, f)
+        operation = operation_of(self._workload, f, self._settings)
         deadline = self._context.deadline_s = time.monotonic() + self._timeout_s
         current_client.set(self._context)
         error = "no time was left"
@@ -257,14 +262,11 @@ class Client:
         except Mismatch:
             return {"type": "fail", "error": "mismatch"}
         except Exception as error:  # noqa: BLE001 - classified by the table in `contract`
-            summary = errors.short(error)
-            if isinstance(error, (Aborted, *self._system.aborts)):
-                return {"type": "fail", "error": summary}
-            if self._system.is_refusal(error):
-                return {"type": "refused", "error": summary}
-            await self.close()
-            return {"type": "fail" if operation.reads else "info", "error": summary}
-        if returned is False and not operation.reads:
+            return await self._outcome_of(error, operation, errors.short(error))
+        if operation is SCAN:
+            return self._outcome_of_scan(returned)
+        # Many drivers return whether the deleted key existed.
+        if returned is False and not operation.reads and operation is not DELETE:
             return {"type": "fail", "error": "mismatch"}
         if operation.holds:  # it took a lock or a lease
             self._held.add(str(key))
@@ -275,6 +277,24 @@ class Client:
             # The history has no prefixes, so take each key from the invocation's step `[f, key, argument]`.
             recorded = [[f, step[1], result] for step, (f, _, result) in zip(value, recorded, strict=True)]
         return {"type": "ok", "value": recorded}
+
+    async def _outcome_of(self, error: Exception, operation: Operation, summary: str) -> dict[str, Any]:
+        if isinstance(error, NotImplementedError) and operation in ADDED_BY_SWEEPS:
+            return {"type": "fail", "error": UNSUPPORTED}
+        if isinstance(error, (Aborted, *self._system.aborts)):
+            return {"type": "fail", "error": COMPACTED if error.args == (COMPACTED,) else summary}
+        if self._system.is_refusal(error):
+            return {"type": "refused", "error": summary}
+        await self.close()
+        return {"type": "fail" if operation.reads else "info", "error": summary}
+
+    def _outcome_of_scan(self, listed: Any) -> dict[str, Any]:
+        if not isinstance(listed, Mapping):
+            return {"type": "fail", "error": UNSUPPORTED}
+        pairs = (
+            (key.decode("latin-1") if isinstance(key, bytes) else str(key), listed[key]) for key in listed
+        )
+        return {"type": "ok", "value": {key.removeprefix(self._key_prefix): value for key, value in pairs}}
 
     async def _call(self, operation: Operation, *arguments: Any) -> Any:
         """Call the operation's method. If it cannot parse a payload that it has read, return a damaged value."""

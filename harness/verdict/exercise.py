@@ -62,6 +62,7 @@ class Exercise(msgspec.Struct, frozen=True, omit_defaults=True):
         kinds: in a search of real servers, the number of seeds of each kind of run (`harness.plan.run_table`).
         left_out: the kinds that the search skips, or of which no seed has run, each with the reason.
         hints: declarations that would explain a failure (`harness.verdict.hints`).
+        workloads: on real servers, the number of runs of each workload that the system supports.
     """
 
     failover_s: float | None = None
@@ -91,6 +92,7 @@ class Exercise(msgspec.Struct, frozen=True, omit_defaults=True):
     kinds: dict[str, int] = {}
     left_out: dict[str, str] = {}
     hints: tuple[str, ...] = ()
+    workloads: dict[str, int] = {}
 
     def __add__(self, other: Exercise) -> Exercise:
         changes = [count for count in (self.leader_changes, other.leader_changes) if count is not None]
@@ -100,6 +102,7 @@ class Exercise(msgspec.Struct, frozen=True, omit_defaults=True):
         kinds = _summed(self.kinds, other.kinds)
         return Exercise(
             kinds=kinds,
+            workloads=_summed(self.workloads, other.workloads),
             hints=tuple(dict.fromkeys((*self.hints, *other.hints))),
             left_out={
                 name: why for name, why in (self.left_out | other.left_out).items() if name not in kinds

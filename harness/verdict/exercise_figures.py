@@ -21,6 +21,7 @@ from splitbrain.harness.verdict import reach
 from splitbrain.harness.verdict.availability import Availability
 from splitbrain.harness.verdict.disk import limits_of_run
 from splitbrain.harness.verdict.exercise import FIXED_PRIMARY_NOTE, Exercise
+from splitbrain.harness.verdict.request_gaps import operation_gaps
 from splitbrain.harness.verdict.situations import count_situations
 from splitbrain.nemesis.node_exits import count_excused
 from splitbrain.nemesis.plan import faults
@@ -49,6 +50,10 @@ def exercise_of(ops: Sequence[Op], config: Config, record: RunRecord, availabili
         {},
         _untried_faults(config, record) | _other_gaps(config, record) if record.profile else {},
     )
+    workloads = {}
+    if record.profile and not record.is_test_driven:
+        gaps |= operation_gaps(ops, config)
+        workloads = {name: int(name == config.workload) for name in system_of(config).contracts}
     if record.profile and replication.is_replicated(config):
         situations = count_situations(ops, record, config.op_timeout_ms)
         gaps |= _replication_gaps(config, record, situations)
@@ -66,6 +71,7 @@ def exercise_of(ops: Sequence[Op], config: Config, record: RunRecord, availabili
         site_faults=record.site_faults,
         profile=f"{record.profile.name}, because {record.profile.reason}" if record.profile else "",
         gaps=gaps,
+        workloads=workloads,
         refused_calls=without_probes(record.facts.refused_calls),
         disk_limits=limits_of_run(config, record),
         name_words=record.name_words,

@@ -70,6 +70,7 @@ from splitbrain.harness.verdict.hints import hints_for
 from splitbrain.harness.verdict.linearizable import check_model, checker_failure, crashed, details, judge_run
 from splitbrain.harness.verdict.proofs import find_proof
 from splitbrain.harness.verdict.recovery import REMEDY, check_recovery
+from splitbrain.harness.verdict.request_gaps import excused_operations
 from splitbrain.harness.verdict.run_checks import (
     PROBLEMS_SHOWN,
     check_faults,
@@ -100,7 +101,9 @@ def check_run(
     workload_checks = check_workload(ops, components, confirm=confirm) + check_agreement(
         ops, components, record
     )
-    stats = check_operations(ops, record.node_errors, possible_refusals(record.facts))
+    excused = excused_operations(ops, config)
+    required_ops = [op for op in ops if op.f not in excused] if excused else ops
+    stats = check_operations(required_ops, record.node_errors, possible_refusals(record.facts))
     checks = [
         *workload_checks,
         *check_invariants(record),

@@ -16,10 +16,11 @@ from typing import Any
 import msgspec
 
 from splitbrain.checkers import Budget, History, HistoryError, Model, Op, Verdict
-from splitbrain.checkers.history import READS, AmbiguousHistoryError, CheckerCall, paired_places
+from splitbrain.checkers.history import READS, SCAN, AmbiguousHistoryError, CheckerCall, paired_places
 from splitbrain.checkers.interpret.in_memory import with_declarations
 from splitbrain.checkers.judge.decision import judge
 from splitbrain.checkers.judge.targets import Detail
+from splitbrain.checkers.linear import scans
 from splitbrain.checkers.linear.anomalies import (
     CONFIGURATIONS_MAX,
     LOST_WRITE,
@@ -69,7 +70,7 @@ def actual_load_end_ns(ops: Sequence[Op], limit_ns: int, recovery_s: float) -> i
         not isinstance(op.process, int) and event_id(op.value) in later_faults for op in ops[:end]
     ):
         return limit_ns  # a fault outlasted all reads
-    last = next((op for op in reversed(ops[:end]) if op.f not in READS), None)
+    last = next((op for op in reversed(ops[:end]) if op.f not in READS and op.f != SCAN), None)
     # Without a pause, only a heal separates the final reads from the load.
     if last is None or (not recovery_s and isinstance(last.process, int)):
         return limit_ns
@@ -215,6 +216,11 @@ def _proved_failures(
         if anomaly.name not in by_name:
             verdicts.append(_with_evidence_for(anomaly, verdict, ops, model, "none" if verdicts else confirm))
             proved = checker_failure(ops, "linearizable", verdicts[-1])
+            if (
+                anomaly.undone_delete is not None
+            ):  # a shortest proof may have a read of the absent key instead
+                cited = sorted({*proved.operations, anomaly.undone_delete})
+                proved = replace(proved, operations=tuple(cited), cause_ns=ops[cited[0]].time_ns)
             by_name[anomaly.name] = replace(
                 _failure_at(anomaly, ops, model),
                 operations=proved.operations,
@@ -256,7 +262,7 @@ def model_failures(
 
 def _failure_at(anomaly: Anomaly, ops: Sequence[Op], model: Model) -> Failure:
     symptom = ops[anomaly.index]
-    key = None if anomaly.key is None else symptom.key
+    key = anomaly.key if anomaly.key is None or symptom.f == SCAN else symptom.key
     return Failure(key, anomaly.index, symptom.time_ns, model.name, anomaly.name, "linearizable")
 
 
@@ -269,19 +275,23 @@ def _with_evidence_for(
     anomaly's key that began before it are checked again, except for those that it ignores.
     """
     boxes = verdict.figure.boxes if verdict.figure else ()
-    if not anomaly.ignored and _invocation(ops, anomaly.index) in (box.index for box in boxes):
+    history, key = History.of(ops), ops[anomaly.index].key
+    if has_scans := scans.has_scans(history, model):
+        history, key = scans.projections(history)[anomaly.key], anomaly.key
+    elif not anomaly.ignored and _invocation(ops, anomaly.index) in (box.index for box in boxes):
         return verdict
-    indexes = sorted(
-        index
-        for start, end in paired_places(History.of(ops))
-        if start < anomaly.index
-        and start not in anomaly.ignored
-        and (anomaly.key is None or ops[start].key == ops[anomaly.index].key)
-        for index in (start, end)
-        if index is not None
+    events = history.lines
+    positions = sorted(
+        position
+        for start, end in paired_places(history)
+        if events[start].index < anomaly.index
+        and events[start].index not in anomaly.ignored
+        and (anomaly.key is None or events[start].key == key)
+        for position in (start, end)
+        if position is not None
     )
     prefix_verdict, _ = judge_run(
-        [ops[index] for index in indexes], model, confirm="none" if confirm == "none" else "counterexample"
+        [events[at] for at in positions], model, confirm="none" if confirm == "none" else "counterexample"
     )
     if prefix_verdict.valid != "invalid":
         # Keep the original evidence, unless two checkers contradicted each other, which must be reported.
@@ -291,7 +301,7 @@ def _with_evidence_for(
         confirmation = replace(confirmation, counterexample=prefix_verdict.confirmation.counterexample)
     return replace(
         verdict,
-        evidence=prefix_verdict.evidence,
+        evidence=(*prefix_verdict.evidence, *(scans.cited_scans(prefix_verdict, ops) if has_scans else ())),
         figure=prefix_verdict.figure,
         proof=prefix_verdict.proof,
         confirmation=confirmation,

@@ -13,11 +13,14 @@ from splitbrain.nemesis.sites import KILL, POWER_LOSS, can_inject
 #: The keys of `Exercise.gaps` that are no kind of fault.
 FAILPOINTS, PAYLOADS, REWRITES = "failpoints", "payloads", "rewritten-files"
 DIGESTS, LEADS, TERMS = "digests", "leads", "terms"
+DELETES, SCANS = "deletes", "scans"
 #: In `Exercise.left_out`, the reason for a kind of run that more seeds would reach.
 TOO_FEW_SEEDS = "too few seeds ran"
 _DESCRIPTIONS = {
     FAILPOINTS: "no node was crashed between two system calls",
     PAYLOADS: "all values were small integers",
+    DELETES: "deletes were not tested",
+    SCANS: "scans were not tested",
     REWRITES: "no file was truncated, renamed or removed under load, as in a checkpoint or compaction",
     Situation.DEPOSED_LEADER: "no leader was replaced while it was alive",
     Situation.FULL_RESTART: "the nodes were never all restarted at once",
@@ -43,6 +46,7 @@ def to_json(figures: Exercise | None) -> dict[str, Any] | None:
         "gaps": {name: remedy for name, remedy in figures.gaps.items() if sites or name != REWRITES},
         "kinds": figures.kinds,
         "left_out": figures.left_out,
+        "workloads": figures.workloads,
         "situations": figures.situations,
         "never_fired": {name: count for name, count in figures.armed.items() if not figures.fired.get(name)},
         "service_faults": figures.service_faults,
@@ -69,6 +73,7 @@ def lines(figures: Exercise | None) -> list[str]:
         text.append(f"faults by service: {', '.join(services)}")
     if faults := [f"{name} ({remedy})" for name, remedy in gaps.items() if name not in _DESCRIPTIONS]:
         text.append(f"faults not tried: {', '.join(faults)}")
+    text += _workload_lines(reach["workloads"])
     text += fallbacks(reach["refused_calls"])
     text += [f"not reached: {gap}; {gaps[name]}" for name, gap in _DESCRIPTIONS.items() if name in gaps]
     return text + [f"note: {hint}" for hint in figures.hints]
@@ -82,6 +87,13 @@ def _replication_line(counts: Mapping[str, int], *, has_leader: bool) -> str:
         f"({counts[Situation.SNAPSHOT_TRANSFER]} logged a snapshot), "
         f"each node in a bare majority in {counted(counts[Situation.BARE_MAJORITIES], 'run')}"
     )
+
+
+def _workload_lines(runs: Mapping[str, int]) -> Iterator[str]:
+    if len(drawn := [f"{name} {count}" for name, count in runs.items() if count]) > 1:
+        yield f"runs by workload: {', '.join(drawn)}"
+    if unused := [name for name, count in runs.items() if not count]:
+        yield f"supported workloads that did not run: {', '.join(unused)}; give --workload, or list `sweep_workloads`"
 
 
 def _kind_lines(seeds: Mapping[str, int], left_out: Mapping[str, str]) -> Iterator[str]:

@@ -151,9 +151,9 @@ def settings_of(config: Config) -> dict[str, Any]:
     Raises:
         ConfigError: an option is unknown, or its value is out of range.
 
-    >>> settings_of(Config(workload_options={"keys": 3}))
+    >>> settings_of(Config(workload_options={"keys": 3}))  # doctest: +ELLIPSIS
     Traceback (most recent call last):
-    splitbrain.harness.errors.ConfigError: the workload register has no option 'keys'; its options: cas, reads, readers
+    splitbrain.harness.errors.ConfigError: the workload register has no option 'keys'; its options: cas, reads, ...
     """
     workload = by_name(config.workload)
     settings = defaults_of(workload.options)

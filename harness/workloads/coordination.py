@@ -203,6 +203,10 @@ class LeaseWorkload:
         return ops, []
 
 
+WATCHED_DELETE_SHARE = 0.45  # of the updates; some find no key
+FROM_START_SHARE = 0.1  # of the watches
+
+
 class WatchWorkload:
     """Clients write keys and watch them. Watches must deliver every change once, in order."""
 
@@ -211,7 +215,11 @@ class WatchWorkload:
     model = ""
     faults: tuple[str, ...] = ()
     options: Mapping[str, Option] = {
-        "wait_ms": Option(200, "how long a watch waits for a change, in ms", 0, 60_000)
+        "wait_ms": Option(200, "how long a watch waits for a change, in ms", 0, 60_000),
+        "delete": Option(
+            default=False,
+            help="delete keys, and also watch from the oldest revision; sweeps of real servers do if the system can",
+        ),
     }
 
     def checkers(self, settings: Settings) -> tuple[CheckerCall, ...]:
@@ -222,14 +230,17 @@ class WatchWorkload:
         self, config: Config, settings: Settings, streams: Streams
     ) -> tuple[Sequence[OpTuple], Sequence[OpTuple]]:
         """Plan equal numbers of writes and watches, then final watches from the start of the history."""
-        del settings
+        has_deletes = settings.get("delete")
         rng = streams.stream("workload/kinds")
         values = count(1)
 
         def operation() -> Any:
             if rng.random() < 0.5:
-                return ask("write", f"watched/k{below(rng, config.keys)}", next(values))
-            return ask("watch")
+                key = f"watched/k{below(rng, config.keys)}"
+                is_delete = has_deletes and rng.random() < WATCHED_DELETE_SHARE
+                return ask("delete", key) if is_delete else ask("write", key, next(values))
+            is_from_start = has_deletes and rng.random() < FROM_START_SHARE
+            return ask("watch", None, 0 if is_from_start else None)
 
         ops = planned(forever(operation), config, streams)
         # The value 0 makes a watch start from the beginning.

@@ -12,6 +12,8 @@ value is new, so an equal value cannot mask a lost write or a stale read.
 Read-only clients (`readers`) never block on a write that their node cannot commit. Without them, all clients of a
 deposed leader may be blocked, and its stale reads go unobserved.
 
+The options `delete` and `scan` add the operations of `harness.workloads.deletes`.
+
 After the faults are healed, every key is read once more.
 """
 
@@ -20,9 +22,11 @@ from __future__ import annotations
 import random
 from collections.abc import Mapping, Sequence
 
+from splitbrain.checkers.history import SCAN
 from splitbrain.checkers.judge.catalogue import CheckerCall
 from splitbrain.harness.config import Config
 from splitbrain.harness.config.seeds import Streams, below, between, pick
+from splitbrain.harness.workloads import deletes
 from splitbrain.harness.workloads.base import Option, OpTuple, Settings
 from splitbrain.harness.workloads.planning import Keys, finals
 
@@ -43,6 +47,14 @@ class RegisterWorkload:
         ),
         "reads": Option(50, "percentage of operations that are reads", 0, 100),
         "readers": Option(0, "percentage of clients that only read", 0, 100),
+        "delete": Option(default=False, help="delete keys; sweeps of real servers do if the system can"),
+        "scan": Option(
+            default=False, help="list keys by prefix; sweeps of real servers do if the system can"
+        ),
+        "read_before_delete": Option(
+            default=False,
+            help="read a key on each node before its delete, to learn whether the replicas agreed",
+        ),
     }
 
     def checkers(self, settings: Settings) -> tuple[CheckerCall, ...]:
@@ -75,7 +87,15 @@ class RegisterWorkload:
             else:
                 ops.append((int(at_us), worker, "cas", key, values.cas(key)))
             at_us += between(arrivals, 0, gap_max_us)
-        return ops, finals(keys.used, config)
+        final = finals(keys.used, config)
+        if settings.get("delete"):  # a user's subclass may have other options
+            rng = streams.stream("workload/deletes")
+            ops = deletes.with_deletes(ops, config, rng, reads_first=settings["read_before_delete"])
+        if settings.get(SCAN):
+            rng = streams.stream("workload/scans")
+            ops = list(deletes.with_scans(ops, rng))
+            final += finals(deletes.final_prefixes(keys.used, rng), config, SCAN)
+        return ops, final
 
 
 class _Values:

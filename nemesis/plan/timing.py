@@ -118,4 +118,6 @@ def is_disruptive(kind: FaultKind) -> bool:
     return not is_degrading and kind.only_with is None and kind.draw_windows is None
 
 
-_DEGRADING = frozenset({"latency", "jitter", "distance", "duplicate", "reorder", "stragglers", "slow"})
+_DEGRADING = frozenset(
+    {"latency", "jitter", "distance", "duplicate", "reorder", "stragglers", "slow", "maintenance"}
+)

@@ -39,7 +39,8 @@ def test_a_pass_states_what_it_did_not_reach(cli, tmp_path):
     assert (done.returncode, "no file was truncated, renamed or removed" in done.stdout) == (0, True), done
     reach = results_in(tmp_path / "store/latest")["reach"]
     assert 0 < reach["sites_crashed"] < reach["sites_seen"] < 15
-    assert set(reach["gaps"]) == {"pause", "clock", "power-loss", "disk-error", "payloads", "rewritten-files"}
+    faults = {"pause", "clock", "power-loss", "disk-error"}
+    assert set(reach["gaps"]) == {*faults, "payloads", "rewritten-files", "deletes", "scans"}
 
 
 @pytest.mark.parametrize(
@@ -131,3 +132,57 @@ def test_an_unavailable_call_is_not_blamed_for_an_exit_that_a_fault_explains(
         "run", *system, *SHORT, "--workload", "set", "--fault-plan", "faults.json", "--seed", 1, cwd=tmp_path
     )
     assert (done.returncode, "it called copy_file_range" in done.stdout) == (code, bool(code)), done
+
+
+def test_a_deleted_key_that_returns_is_reported_with_its_delete_and_the_fault(cli, tmp_path):
+    kill = {
+        "id": "kill",
+        "start_ms": 900,
+        "stop_ms": 950,
+        "fault": {"fault": "kill", "aim": "named", "nodes": ["n1"]},
+    }
+    (tmp_path / "kill.json").write_text(json.dumps([kill]))
+    options = (
+        "--cluster",
+        "virtual",
+        "--system",
+        f"{log_store.__file__}:WithDeletes",
+        "--fault-plan",
+        "kill.json",
+    )
+    load = (
+        "--time-limit",
+        1,
+        "--rate",
+        150,
+        "--keys",
+        1,
+        "--ops-per-key",
+        3,
+        "--payload-bytes",
+        50,
+        "--seed",
+        1,
+    )
+    requests = (
+        "--option",
+        "delete=true",
+        "--option",
+        "scan=true",
+        "--system-option",
+        "defect=delete-not-logged",
+    )
+    done = cli("run", *options, *load, *requests, "--no-require-effect", cwd=tmp_path)
+    assert done.returncode == 1, done
+    for text in ("linearizable: a deleted key came back (WithDeletes)", "delete k", "n1 is killed"):
+        assert text in done.stdout
+
+
+@pytest.mark.parametrize(("defect", "result"), [("none", "ok"), ("wrong-requests", "wrong")])
+def test_verify_tests_deletes_and_scans(cli, tmp_path, defect, result):
+    options = ("--cluster", "virtual", "--system-option", f"defect={defect}", "--json")
+    done = cli("verify", f"{log_store.__file__}:WithDeletes", *options, cwd=tmp_path)
+    findings = json.loads(done.stdout.splitlines()[-1])["findings"]
+    assert [one["result"] for one in findings if one["what"].startswith(("a delete", "a scan"))] == [
+        result
+    ] * 2

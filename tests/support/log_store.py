@@ -48,5 +48,18 @@ class LogStore(splitbrain.Embedded):
                 target.replace(self.path)
 
 
+class WithDeletes(LogStore):
+    def delete(self, state, key):
+        if self.defect == "delete-not-logged":
+            state.pop(key, None)
+        elif self.defect != "wrong-requests":
+            self.write(state, key, None)
+
+    def scan(self, state, prefix):
+        with self.lock:
+            keys = [key for key in state if key.startswith(prefix) or self.defect == "wrong-requests"]
+            return {key.encode(): state[key] for key in keys}
+
+
 def line(key, value):
     return json.dumps([key, value]).encode() + b"\n"

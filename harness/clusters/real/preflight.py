@@ -111,7 +111,7 @@ def _check_workload(plan: Plan, system: Driver) -> None:
     operations = OPERATIONS.get(workload) or dict.fromkeys(op.f for op in (*plan.ops, *plan.final))
     if not workloads.settings_of(config).get("cas", True):
         operations = {f: None for f in operations if f != "cas"}
-    planned = {op.f for op in plan.ops}
+    planned = {op.f for op in (*plan.ops, *plan.final)}
     needed = [f for f in operations if f in planned or not operation_of(workload, f).is_optional]
     if why := system.why_not(workload, needed):
         raise ConfigError(why)

@@ -48,6 +48,7 @@ GUARANTEES: Mapping[str, str] = {
 ANOMALIES: Mapping[str, str] = {
     "stale read": "A read must see every write that was acknowledged before it began.",
     "lost write": "An acknowledged write must stay in effect until another write replaces it.",
+    "a deleted key came back": "After an acknowledged delete, a key must stay absent until it is written again.",
     "value never written": "A read may return only values that were written.",
     "read of a failed write": "A write that failed must never take effect.",
     "duplicate-elements": "Each append must take effect once, even if its client retries.",

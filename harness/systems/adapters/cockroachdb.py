@@ -27,6 +27,7 @@ class CockroachDB(Sql, System):
 
     port = 26257
     takes_payloads = True
+    sweep_workloads: Sequence[str] = ("register", "bank")
     survives: Sequence[str] = ("power-loss", "disk-error")
     serves_with_majority = False  # a range has three replicas, however many nodes there are
     bypasses_libc = True

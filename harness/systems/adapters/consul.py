@@ -36,6 +36,7 @@ class Consul(OverHttp, Leases, OneKey, System):
 
     port = 8500
     takes_payloads = True
+    sweep_workloads: Sequence[str] = ("register", "set", "lease")
     survives: Sequence[str] = ("power-loss",)
     has_unique_terms = True
     bypasses_libc = True
@@ -89,6 +90,13 @@ class Consul(OverHttp, Leases, OneKey, System):
     def write(self, consul: Http, key: str, value: Any) -> None:
         consul.ask("PUT", f"/v1/kv/{key}", json.dumps(value).encode())
 
+    def delete(self, consul: Http, key: str) -> None:
+        consul.ask("DELETE", f"/v1/kv/{key}")
+
+    def scan(self, consul: Http, prefix: str) -> dict[str, Any]:
+        entries = consul.find(f"/v1/kv/{prefix}?recurse&{self.reads}", absent=b"") or ()
+        return {entry["Key"]: decode_value(b64decode(entry["Value"] or "")) for entry in entries}
+
     def grant(self, consul: Http, ttl_ms: int) -> Any:
         if ttl_ms < TTL_MS_MIN:  # Consul would extend it, and the checker would assume the wrong TTL
             raise Refused("a session lasts 10 s at least; add --option ttl_ms=10000")
@@ -139,3 +147,4 @@ class StaleReads(Consul):
     """Any server serves reads from its own state."""
 
     reads = "stale"
+    sweep_workloads = ()

@@ -11,7 +11,9 @@ from splitbrain.harness.systems.adapters.etcd_gateway import (
     Gateway,
     all_keys,
     json_base64,
+    key_and_value,
     put,
+    range_of,
     value_and_revision,
 )
 from splitbrain.harness.systems.adapters.guarded import Guarded
@@ -47,6 +49,7 @@ class Etcd(Coordination, Guarded, System):
     port = 2379
     takes_payloads = True
     survives: Sequence[str] = ("power-loss", "disk-error")
+    sweep_workloads: Sequence[str] = ("register", "watch", "lease", "append")
     packages = ("etcd-server",)
     refusals = (NotConnected,)
     bypasses_libc = True
@@ -119,6 +122,13 @@ class Etcd(Coordination, Guarded, System):
 
     def write(self, etcd: Gateway, key: str, value: Any) -> None:
         etcd.call("kv/put", key=json_base64(key), value=json_base64(value))
+
+    def delete(self, etcd: Gateway, key: str) -> None:
+        etcd.call("kv/deleterange", key=json_base64(key))
+
+    def scan(self, etcd: Gateway, prefix: str) -> dict[str, Any]:
+        response = etcd.call("kv/range", **range_of(prefix), serializable=self.serializable)
+        return dict(map(key_and_value, response.get("kvs", ())))
 
     def look(self, etcd: Gateway, keys: Sequence[str]) -> dict[str, tuple[Any, int]]:
         """Read the keys atomically, and return the value and the modification revision of each."""
@@ -209,3 +219,4 @@ class StaleReads(Etcd):
     """Any member serves reads from its own state, so they are stale by design."""
 
     serializable = True
+    sweep_workloads = ()

@@ -11,7 +11,7 @@ from typing import Any
 
 from splitbrain.harness.systems.adapters.http import BadStatus, Http
 from splitbrain.harness.systems.adapters.leases import Leases
-from splitbrain.harness.systems.contract import Aborted, Refused, client_state
+from splitbrain.harness.systems.contract import COMPACTED, Aborted, Refused, client_state
 from splitbrain.harness.systems.damaged_values import decode_value
 
 KEYS_MAX = 1_000
@@ -30,6 +30,17 @@ def value_and_revision(response: Any) -> tuple[Any, int]:
     return decode_value(b64decode(response["kvs"][0].get("value", ""))), int(
         response["kvs"][0]["mod_revision"]
     )
+
+
+def key_and_value(kv: Any) -> tuple[str, Any]:
+    """Decode an entry of a range or of a watch. That of a delete has no value."""
+    return decode_value(b64decode(kv["key"])), decode_value(b64decode(kv["value"])) if "value" in kv else None
+
+
+def range_of(prefix: str) -> dict[str, str]:
+    """Return the fields of a request that select all keys with a prefix."""
+    start = json.dumps(prefix).removesuffix('"')  # keys are stored as JSON strings
+    return {"key": _base64(start), "range_end": _base64(start[:-1] + chr(ord(start[-1]) + 1))}
 
 
 def put(key: str, value: Any, lease: str = "0") -> dict[str, Any]:
@@ -130,39 +141,63 @@ class Coordination(Leases):
     def write_watched(self, etcd: Gateway, key: str, value: Any) -> int:
         return int(etcd.call("kv/put", key=json_base64(key), value=json_base64(value))["header"]["revision"])
 
+    def delete_watched(self, etcd: Gateway, key: str) -> int | bool:
+        """Return the revision of the delete, or False if the key was absent."""
+        response = etcd.call("kv/deleterange", key=json_base64(key))
+        return "deleted" in response and int(response["header"]["revision"])
+
     def changes(self, etcd: Gateway, own: str | None, from_start: bool, _wait_ms: int) -> dict[str, Any]:  # noqa: FBT001 - the contract
         """Return the changes of the watched keys since this client's last call, as `[revision, key, value]`.
 
         `own` is the prefix of all keys of this run, if it has one.
         """
-        # Keys are stored as JSON strings, so each begins with a quotation mark.
-        prefix = f'"{own or ""}watched/'
-        # The range of all keys with that prefix ends where its last character, "/", is incremented.
-        key_range = {"key": _base64(prefix), "range_end": _base64(prefix[:-1] + chr(ord("/") + 1))}
-        # A watch never ends by itself, so first find the last change, at which to stop reading.
-        last_changed = etcd.call("kv/range", **key_range, sort_order="DESCEND", sort_target="MOD", limit=1)
-        store_revision = int(last_changed["header"]["revision"])
-        _, last_change_revision = value_and_revision(last_changed)
+        key_range = range_of(f"{own or ''}watched/")
+        # A watch never ends by itself, so stop at the last write that is still in effect. Later deletes must wait.
+        last_written = etcd.call("kv/range", **key_range, sort_order="DESCEND", sort_target="MOD", limit=1)
+        _, last = value_and_revision(last_written)
         # Continue where the client's previous call ended; its first call starts at the current revision.
-        after = 0 if from_start else client_state().get("upto", store_revision)
-        events: list[list[Any]] = []
-        if last_change_revision > after:
-            for response in etcd.stream(
-                "/v3/watch", {"create_request": {**key_range, "start_revision": after + 1}}
-            ):
-                for kv in (event["kv"] for event in response["result"].get("events", ())):
-                    key = json.loads(b64decode(kv["key"])).removeprefix(own or "")
-                    events.append([int(kv["mod_revision"]), key, decode_value(b64decode(kv["value"]))])
-                if events and events[-1][0] >= last_change_revision:
-                    break
-            else:  # a member that is killed may end the stream as if it were complete
-                raise ConnectionError("the member ended the watch before its last change")
-        client_state()["upto"] = store_revision
-        return {
-            "from": after,
-            "to": store_revision,
-            "events": [event for event in events if event[0] <= store_revision],
-        }
+        after = 0 if from_start else client_state().get("upto", int(last_written["header"]["revision"]))
+        try:
+            entries = _watch(etcd, key_range, after, last)
+        except _Compacted as compacted:
+            after = compacted.oldest_revision - 1
+            if not from_start:
+                client_state()["upto"] = after
+                raise
+            entries = _watch(etcd, key_range, after, last)
+        events = [
+            [revision, key.removeprefix(own or ""), value]
+            for revision, key, value in entries
+            if revision <= last
+        ]
+        client_state()["upto"] = max(after, last)
+        return {"from": after, "to": max(after, last), "events": events}
+
+
+class _Compacted(Aborted):
+    """A watch was cancelled. It may start again at `oldest_revision`."""
+
+    def __init__(self, oldest_revision: int) -> None:
+        super().__init__(COMPACTED)
+        self.oldest_revision = oldest_revision
+
+
+def _watch(etcd: Gateway, key_range: Mapping[str, str], after: int, last: int) -> list[tuple[int, str, Any]]:
+    """Return the revision, key and value of each event after a revision, at least up to `last`."""
+    events: list[tuple[int, str, Any]] = []
+    if last <= after:
+        return events
+    request = {"create_request": {**key_range, "start_revision": after + 1}}
+    for response in etcd.stream("/v3/watch", request):
+        result = response["result"]
+        if "compact_revision" in result:
+            raise _Compacted(int(result["compact_revision"]))
+        entries = (event["kv"] for event in result.get("events", ()))
+        events += [(int(kv["mod_revision"]), *key_and_value(kv)) for kv in entries]
+        if events and events[-1][0] >= last:
+            return events
+    # A member that is killed may end the stream as if it were complete.
+    raise ConnectionError("the member ended the watch before its last change")
 
 
 def _base64(name: str) -> str:

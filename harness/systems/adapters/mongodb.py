@@ -41,6 +41,7 @@ class MongoDB(System):
 
     port = 27017
     takes_payloads = True
+    sweep_workloads: Sequence[str] = ("register", "append", "set")
     survives: Sequence[str] = ("power-loss",)
     has_unique_terms = True
     log_patterns = (*PANICS, r"Invariant failure", r"Fatal [aA]ssertion")
@@ -133,17 +134,25 @@ class MongoDB(System):
     def write(self, db: Client, key: str, value: Any) -> None:
         self._collection(db).replace_one({"_id": key}, {"v": value}, upsert=True)
 
+    def delete(self, db: Client, key: str) -> None:
+        """Delete a document. There is no `scan`, because only a read of one document is linearizable."""
+        is_deleted = self._collection(db).delete_one({"_id": key}).deleted_count
+        if not is_deleted and self._read_after_no_match(db, key) is not None:
+            raise Aborted("nothing matched, but a later read did")
+
     def cas(self, db: Client, key: str, old: Any, new: Any) -> bool:
         if self._update_if(db, key, old, new):
             return True
-        # An update that matches nothing is not replicated, so it may have seen the stale data of a deposed primary.
-        try:
-            current = self.read(db, key)
-        except PyMongoError as error:
-            raise Aborted(f"nothing matched, and that could not be confirmed: {error}") from None
-        if current == old:
+        if self._read_after_no_match(db, key) == old:
             raise Aborted("nothing matched, but a later read did")
         return False
+
+    def _read_after_no_match(self, db: Client, key: str) -> Any:
+        """An update that matches nothing is not replicated, so it may have seen the stale data of a deposed primary."""
+        try:
+            return self.read(db, key)
+        except PyMongoError as error:
+            raise Aborted(f"nothing matched, and that could not be confirmed: {error}") from None
 
     def _update_if(self, db: Client, key: str, old: Any, new: Any) -> bool:
         if old is not None:
@@ -187,6 +196,7 @@ class OneCopy(MongoDB):
 
     writes = "1"
     survives = ()
+    sweep_workloads = ()
 
 
 class Sharded(MongoDB):

@@ -32,6 +32,7 @@ class MySQL(Transactions, System):
 
     port = 3306
     takes_payloads = True
+    sweep_workloads: Sequence[str] = ("register", "append", "bank")
     payload_bytes_max = 48 << 10  # a column of the type text holds 64 KiB
     survives: Sequence[str] = ("power-loss",)
     log_patterns = (*PANICS, r"Assertion failure", r"got signal (?:6|11)\b")
@@ -116,6 +117,13 @@ class MySQL(Transactions, System):
     def write(self, db: Any, key: str, value: Any) -> None:
         execute(db, UPSERT + "values(v)", [key, json.dumps(value)])
 
+    def delete(self, db: Any, key: str) -> None:
+        execute(db, "delete from kv.kv where k = %s", [key])
+
+    def scan(self, db: Any, prefix: str) -> dict[str, Any]:
+        rows = execute(db, "select k, v from kv.kv where k like %s", [f"{prefix}%"]).fetchall()
+        return {key: decode_value(value) for key, value in rows}
+
     def cas(self, db: Any, key: str, old: Any, new: Any) -> bool:
         if old is None:
             changed = execute(db, "insert ignore into kv.kv values (%s, %s)", [key, json.dumps(new)])
@@ -132,6 +140,7 @@ class RepeatableRead(MySQL):
     """MySQL's default isolation level."""
 
     isolation = "repeatable read"
+    sweep_workloads = ()
 
 
 class MariaDB(MySQL):

@@ -49,6 +49,7 @@ class Nats(System):
 
     port = 4222
     takes_payloads = True
+    sweep_workloads: Sequence[str] = ("register", "log")
     packages = ("nats-server",)
     search_path = ("/usr/sbin",)
     bypasses_libc = True
@@ -156,6 +157,9 @@ class Nats(System):
     async def write(self, db: Connection, key: str, value: Any) -> None:
         await db.bucket.put(key, json.dumps(value).encode())
 
+    async def delete(self, db: Connection, key: str) -> None:
+        await db.bucket.delete(key)
+
     async def cas(self, db: Connection, key: str, old: Any, new: Any) -> bool:
         try:
             value, revision = await _entry(db, key)
@@ -227,14 +231,14 @@ def _replicas(node: Node) -> int:
 
 
 async def _entry(db: Connection, key: str) -> tuple[Any, int]:
-    """Return the value and the revision of a key in the bucket; None and 0 if it is absent."""
+    """Return the value and the revision of a key in the bucket; a deleted key has the revision of its marker."""
     try:
         entry = await db.bucket.get(key)
     except KeyNotFoundError as error:
         # The driver reports every 404 in this way, also "stream not found".
         if getattr(error.__context__, "err_code", None) not in (None, NO_MESSAGE):
             raise
-        return None, 0
+        return None, error.entry.revision if error.entry else 0
     return decode_value(entry.value or "null"), entry.revision or 0
 
 

@@ -94,6 +94,9 @@ class Nomad(OverHttp, OneKey, System):
     def write(self, nomad: Http, key: str, value: Any) -> None:
         nomad.ask("PUT", f"/v1/var/{key}", _variable(key, value))
 
+    def delete(self, nomad: Http, key: str) -> None:
+        nomad.ask("DELETE", f"/v1/var/{key}")
+
     def put_at(self, nomad: Http, key: str, value: Any, version: int) -> bool:
         """Write the value if the key still has this version, and return whether it did."""
         return nomad.done("PUT", f"/v1/var/{key}?cas={version}", _variable(key, value))

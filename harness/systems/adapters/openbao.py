@@ -2,12 +2,13 @@
 
 from __future__ import annotations
 
+import json
 from collections.abc import Mapping, Sequence
 from typing import Any
 
 from splitbrain.harness.systems.adapters.bao_node import Unsealer, config_file, is_active
 from splitbrain.harness.systems.adapters.guarded import OneKey
-from splitbrain.harness.systems.adapters.http import Http, OverHttp
+from splitbrain.harness.systems.adapters.http import NOT_FOUND, BadStatus, Http, OverHttp
 from splitbrain.harness.systems.contract import Node, Refused, System
 
 READY_KEY = "ready"  # a key that is written when the cluster has formed
@@ -28,6 +29,7 @@ class OpenBao(OverHttp, OneKey, System):
     port = 8200
     takes_payloads = True
     survives: Sequence[str] = ("power-loss",)
+    reuses_versions = True  # a delete keeps the version
     bypasses_libc = True
     ready_timeout_s = 120.0
     status_timeout_s = 2.0
@@ -100,12 +102,21 @@ class OpenBao(OverHttp, OneKey, System):
         return bao
 
     def find(self, bao: Http, key: str) -> tuple[Any, int]:
-        """Return the key's value and version; None and 0 if it is absent."""
-        secret = bao.find(f"/v1/kv/data/{key}", self._headers, absent=b'{"errors":[]}')
+        """Return the key's value and version; None and 0 if it was never written."""
+        try:
+            secret = bao.find(f"/v1/kv/data/{key}", self._headers, absent=b'{"errors":[]}')
+        except BadStatus as error:
+            if error.status != NOT_FOUND or b"deletion_time" not in error.body:
+                raise
+            return None, json.loads(error.body)["data"]["metadata"]["version"]
         return (secret["data"]["data"]["v"], secret["data"]["metadata"]["version"]) if secret else (None, 0)
 
     def write(self, bao: Http, key: str, value: Any) -> None:
         bao.ask("POST", f"/v1/kv/data/{key}", {"data": {"v": value}}, self._headers)
+
+    def delete(self, bao: Http, key: str) -> None:
+        """Mark the latest version as deleted."""
+        bao.ask("DELETE", f"/v1/kv/data/{key}", None, self._headers)
 
     def put_at(self, bao: Http, key: str, value: Any, version: int) -> bool:
         """Write the value if the key still has this version, and return whether it did."""

@@ -22,6 +22,7 @@ class PostgreSQL(Sql, System):
 
     port = 5432
     takes_payloads = True
+    sweep_workloads: Sequence[str] = ("register", "append", "bank")
     survives: Sequence[str] = ("power-loss", "disk-error")
     log_patterns = (*PANICS, r"\bPANIC: ", r"^TRAP: ", r"was terminated by signal (?:6|11)\b")
     remove_if_empty = ("db/postmaster.pid",)
@@ -80,12 +81,14 @@ class RepeatableRead(PostgreSQL):
     """The level "repeatable read", which in PostgreSQL is snapshot isolation."""
 
     isolation = "repeatable read"
+    sweep_workloads = ()
 
 
 class ReadCommitted(PostgreSQL):
     """PostgreSQL's default isolation level."""
 
     isolation = "read committed"
+    sweep_workloads = ()
 
 
 class StandbyReads(RepeatableRead):

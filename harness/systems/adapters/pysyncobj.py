@@ -57,5 +57,12 @@ class PySyncObj(System):
     def write(self, db: Http, key: str, value: Any) -> None:
         db.ask("POST", "/", ["write", key, value])
 
+    def delete(self, db: Http, key: str) -> None:
+        if db.ask("POST", "/", ["delete", key]) != "deleted":
+            raise NotImplementedError("a subclass has replaced the node's program")
+
+    def scan(self, db: Http, prefix: str) -> Any:
+        return db.ask("POST", "/", ["scan", prefix])
+
     def cas(self, db: Http, key: str, old: Any, new: Any) -> bool:
         return bool(db.ask("POST", "/", ["cas", key, old, new]) == old)  # the node returns the previous value

@@ -34,14 +34,19 @@ class Registers(SyncObjConsumer):  # type: ignore[misc]
 
     @replicated  # type: ignore[untyped-decorator]
     def apply(self, f: str, key: str, *arguments: Any) -> Any:
-        """Perform a read, `write(new)` or `cas(old, new)`, and return the key's previous value."""
-        previous = self.values.get(key)
-        if f == "write" or (f == "cas" and previous == arguments[0]):
+        """Perform a command. A read, `write(new)` and `cas(old, new)` return the key's previous value."""
+        result = self.values.get(key)
+        if f == "write" or (f == "cas" and result == arguments[0]):
             self.values[key] = arguments[-1]
+        elif f == "delete":
+            self.values.pop(key, None)
+            result = "deleted"
+        elif f == "scan":
+            result = {name: self.values[name] for name in sorted(self.values) if name.startswith(key)}
         count, checksum = self.checksums[-1]
-        checksum = zlib.crc32(json.dumps([f, key, arguments, previous]).encode(), checksum)
+        checksum = zlib.crc32(json.dumps([f, key, arguments, result]).encode(), checksum)
         self.checksums = [*self.checksums, (count + 1, checksum)][-CHECKSUMS_KEPT:]
-        return previous
+        return result
 
     def _deserialize(self, data: dict[str, Any]) -> None:
         """Log a snapshot from the leader, which the library does not. A node loads its own before any command."""

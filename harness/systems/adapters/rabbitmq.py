@@ -35,6 +35,7 @@ class RabbitMQ(System):
 
     port = 5672
     takes_payloads = True
+    sweep_workloads: Sequence[str] = ("total-queue",)
     survives: Sequence[str] = ("power-loss",)
     serves_with_majority = False  # a queue has three replicas, however many nodes there are
     packages = ("rabbitmq-server",)

@@ -12,6 +12,7 @@ from splitbrain.harness.systems.contract import PANICS, Node, Refused, System
 from splitbrain.harness.systems.damaged_values import decode_value
 
 SENTINEL_PORT = 26379
+SCAN_BATCH = 1_000
 #: A Lua script: if the key has the value ARGV[1], set it to ARGV[2] and return 1; otherwise return 0.
 CAS = "return redis.call('get', KEYS[1]) == ARGV[1] and redis.call('set', KEYS[1], ARGV[2]) and 1 or 0"
 #: Clients reconnect often, and the driver's default handshake costs more than an operation.
@@ -88,6 +89,13 @@ class Redis(System):
 
     def write(self, db: redis.Redis, key: str, value: Any) -> None:
         db.set(key, json.dumps(value))
+
+    def delete(self, db: redis.Redis, key: str) -> None:
+        db.delete(key)
+
+    def scan(self, db: redis.Redis, prefix: str) -> dict[str, Any]:
+        """SCAN returns at least the keys that exist from its start to its end."""
+        return {key.decode(): self.read(db, key) for key in db.scan_iter(f"{prefix}*", SCAN_BATCH)}
 
     def cas(self, db: redis.Redis, key: str, old: Any, new: Any) -> bool:
         if old is None:

@@ -67,6 +67,7 @@ class RedisCluster(Redis):
     node_count = 2 * SHARDS
     serves_with_majority = False  # it needs a majority of the primaries, and a node of each shard
     node_timeout_ms = 1000
+    scan = None  # type: ignore[assignment]  # SCAN covers only one shard
     refusals = (*Redis.refusals, redis.exceptions.ClusterDownError, redis.exceptions.MovedError)
 
     def files(self, node: Node) -> dict[str, str]:

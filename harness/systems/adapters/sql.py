@@ -63,6 +63,12 @@ class Sql(Transactions):
     def write(self, db: Db, key: str, value: Any) -> None:
         db.execute(INSERT + "(key) do update set value = excluded.value", [key, Jsonb(value)])
 
+    def delete(self, db: Db, key: str) -> None:
+        db.execute("delete from kv where key = %s", [key])
+
+    def scan(self, db: Db, prefix: str) -> dict[str, Any]:
+        return dict(db.execute("select key, value from kv where key like %s", [f"{prefix}%"]).fetchall())
+
     def cas(self, db: Db, key: str, old: Any, new: Any) -> bool:
         if old is None:
             return db.execute(INSERT + "do nothing", [key, Jsonb(new)]).rowcount == 1

@@ -10,6 +10,8 @@ from typing import Any
 from splitbrain.harness.systems.adapters.transactions import Transactions
 from splitbrain.harness.systems.contract import Aborted, client_state
 
+_AFTER_ALL_KEYS = "zzzz"  # in any collation, since a prefix is followed by digits
+
 
 class SqlTable(Transactions):
     """A mixin with registers, sets, transactions and bank transfers, for a driver like Python's `sqlite3`.
@@ -55,11 +57,16 @@ class SqlTable(Transactions):
 
     def read(self, db: Any, key: str) -> Any:
         """Return the value. Anything but one row of JSON is returned as it is, so that the checker sees it."""
-        rows = _execute(db, "SELECT v FROM kv WHERE k = ?", str(key))
-        with contextlib.suppress(ValueError, TypeError):
-            ((text,),) = rows or [["null"]]
-            return json.loads(text)
-        return f"{len(rows)} rows: {rows!r:.60}"
+        return _value_in(_execute(db, "SELECT v FROM kv WHERE k = ?", str(key)))
+
+    def scan(self, db: Any, prefix: str) -> dict[str, Any]:
+        """Return the keys with a prefix, and their values."""
+        rows = _execute(db, "SELECT k, v FROM kv WHERE k >= ? AND k < ?", prefix, prefix + _AFTER_ALL_KEYS)
+        return {key: _value_in([(text,) for other, text in rows if other == key]) for key, _ in rows}
+
+    def delete(self, db: Any, key: str) -> None:
+        with self.transaction(db):
+            _execute(db, "DELETE FROM kv WHERE k = ?", str(key))
 
     def write(self, db: Any, key: str, value: Any) -> None:
         upsert = "INSERT INTO kv VALUES (?, ?) ON CONFLICT (k) DO UPDATE SET v = excluded.v"
@@ -76,6 +83,13 @@ class SqlTable(Transactions):
     def add(self, db: Any, key: str, element: Any) -> None:
         with self.transaction(db):
             self.write(db, key, [*(self.read(db, key) or ()), element])
+
+
+def _value_in(rows: list[Any]) -> Any:
+    with contextlib.suppress(ValueError, TypeError):
+        ((text,),) = rows or [["null"]]
+        return json.loads(text)
+    return f"{len(rows)} rows: {rows!r:.60}"
 
 
 def _execute(db: Any, statement: str, *values: str) -> list[Any]:

@@ -23,6 +23,7 @@ class Sqlite(SqlTable, Embedded):
     """
 
     takes_payloads = True
+    sweep_workloads: Sequence[str] = ("register", "append", "bank")
     survives: Sequence[str] = ("power-loss", "disk-error")
     volatile_files = ("*-shm",)
     begin = "BEGIN IMMEDIATE"

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import json
 import threading
 from dataclasses import dataclass
@@ -51,6 +52,7 @@ class Znodes(Leases, OneKey):
     port = 2181
     refusals: tuple[type[BaseException], ...] = (NodeExistsError,)  # created between the check and the write
     syncs = True
+    reuses_versions = True  # each new znode starts at version 0
 
     def connect(self, node: Node, timeout_s: float) -> KazooClient:
         return _start_client(f"{node.address}:{self.port}", timeout_s)
@@ -88,6 +90,21 @@ class Znodes(Leases, OneKey):
             zk.set(key, data)
         except NoNodeError:
             zk.create(key, data, makepath=True)
+
+    def delete(self, zk: KazooClient, key: str) -> None:
+        with contextlib.suppress(NoNodeError):
+            zk.delete(key)
+
+    def scan(self, zk: KazooClient, prefix: str) -> dict[str, Any]:
+        if self.syncs:
+            _reach_quorum(zk)
+        parent, slash, start = prefix.rpartition("/")
+        listed = {}
+        for name in zk.get_children(parent) if zk.exists(parent) else ():
+            if name.startswith(start):
+                with contextlib.suppress(NoNodeError):  # it was deleted meanwhile
+                    listed[parent + slash + name] = decode_value(zk.get(parent + slash + name)[0])
+        return listed
 
     def hold(self, zk: KazooClient, key: str, ttl_ms: int) -> str:
         """Take a new lease, and let the connection's previous lease expire."""

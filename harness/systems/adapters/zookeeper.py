@@ -31,6 +31,7 @@ class ZooKeeper(Znodes, System):
 
     packages = ("zookeeper",)
     takes_payloads = True
+    sweep_workloads: Sequence[str] = ("register", "set", "lease")
     survives: Sequence[str] = ("power-loss",)
     ready_timeout_s = 180.0
     jars = JARS
@@ -76,3 +77,4 @@ class PlainReads(ZooKeeper):
     """Any member answers reads from its own state, which may be stale."""
 
     syncs = False
+    sweep_workloads = ()

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import json
 import socket
+from collections.abc import Mapping
 from typing import Any
 
 from splitbrain.harness.systems.contract import Aborted, Refused, client_state, time_left_s
@@ -52,7 +53,12 @@ class HostConnection:
 
 def encode(message: list[Any]) -> bytes:
     """Return the line of a request or a response."""
-    return json.dumps(message, default=_as_json).encode() + b"\n"
+    parts = [_with_text_keys(part) if isinstance(part, Mapping) else part for part in message]
+    return json.dumps(parts, default=_as_json).encode() + b"\n"
+
+
+def _with_text_keys(mapping: Mapping[Any, Any]) -> dict[Any, Any]:
+    return {_as_json(key) if isinstance(key, bytes) else key: value for key, value in mapping.items()}
 
 
 def _as_json(value: Any) -> Any:

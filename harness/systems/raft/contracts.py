@@ -35,11 +35,29 @@ from splitbrain.harness.systems.raft.session import (
 )
 from splitbrain.raft import api
 
+SCAN_PAGE_KEYS = 8  # so many of the largest payloads fit into a response
+
+
+async def scan(session: Session, prefix: Any, _value: Any) -> Outcome:
+    """Read the keys with a prefix, one page after another."""
+    listed: dict[str, Any] = {}
+    start = prefix
+    while True:  # until the operation times out
+        outcome = await session.ask(api.Range(start, api.prefix_end(prefix), SCAN_PAGE_KEYS))
+        if outcome.type != "ok":
+            return as_failure(outcome)
+        listed.update(outcome.value)
+        if len(outcome.value) < SCAN_PAGE_KEYS:
+            return with_value(outcome, listed)
+        start = max(listed) + "\0"
+
+
 REGISTER: Contract = {
     "read": single_command(lambda key, _value: api.Get(key)),
     "write": single_command(api.Put),
     "cas": single_command(lambda key, value: api.Cas(key, value[0], value[1])),
     "delete": single_command(lambda key, _value: api.Delete(key)),
+    "scan": scan,
 }
 
 

@@ -136,6 +136,19 @@ async def write_watched(session: Session, key: Any, value: Any) -> Outcome:
     return with_value(outcome, [value, record["mod_revision"]])
 
 
+async def delete_watched(session: Session, key: Any, _value: Any) -> Outcome:
+    """Delete a watched key, and return the revision of the change. A write of another key reveals that revision."""
+    marker = f"deleted/{key}"
+    steps = (api.Get(key), api.Delete(key), api.Put(marker, 1), api.Get(marker, detail=True))
+    outcome = await session.ask(api.If((), steps))
+    if outcome.type != "ok":
+        return with_value(outcome, None)
+    old_value, *_, record = outcome.value["results"]
+    if old_value is None:
+        return Outcome("fail", error="mismatch", node=outcome.node)
+    return with_value(outcome, [None, record["mod_revision"]])
+
+
 async def watch(session: Session, _key: Any, value: Any) -> Outcome:
     """Return the changes since this process's previous watch; if `value` is 0, all that the store still has."""
     # The revision after which to report changes. At a process's first watch it is None, which means "from now on".
@@ -269,6 +282,6 @@ COORDINATION: Mapping[str, Contract] = {
     "lock": {"acquire": acquire, "release": release},
     "lock-set": {"add": locked_add, "read": read_set},
     "lease": {"hold": hold, "renew": renew, "drop": drop, "look": read_holder},
-    "watch": {"write": write_watched, "watch": watch},
+    "watch": {"write": write_watched, "delete": delete_watched, "watch": watch},
     "log": {"send": send, "poll": poll, "txn": log_txn, "assign": assign},
 }

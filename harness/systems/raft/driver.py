@@ -58,6 +58,7 @@ class RaftDriver(Driver):
         "snapshot_trailing": (100, 0, 0),
     }
     survives = (POWER_LOSS, DISK_ERROR)
+    sweep_workloads = ("register", "append", "watch", "lease")
 
     def __init__(self, options: Mapping[str, Any] | None = None) -> None:
         self._user_options = dict(options or {})

@@ -114,7 +114,7 @@ def test_user_defined_faults_are_drawn_composed_and_stored(tmp_path):
 
 def test_an_unknown_name_lists_the_faults_of_the_system():
     with pytest.raises(
-        ConfigError, match=r"did you mean 'compact'.*adds compact, defragment, replace-member"
+        ConfigError, match=r"did you mean 'compact'.*adds .*compact, defragment, replace-member"
     ):
         on_etcd("compcat")
     with pytest.raises(ConfigError, match="unknown fault 'compact'"):

@@ -273,7 +273,7 @@ def test_operations_are_those_that_workloads_ask_for():
     assert set(reference) - set(contract.OPERATIONS) == {"membership"}
     for workload, operations in contract.OPERATIONS.items():
         assert set(operations) <= set(reference[workload])
-        assert set(reference[workload]) - set(operations) <= {"delete", "drain"}
+        assert set(reference[workload]) - set(operations) <= {"delete", "scan", "drain"}
 
 
 def test_a_node_knows_its_place():

@@ -8,7 +8,7 @@ import pytest
 
 from splitbrain.harness.systems.adapters.etcd import Etcd
 from splitbrain.harness.systems.adapters.etcd_gateway import json_base64
-from splitbrain.harness.systems.contract import Node
+from splitbrain.harness.systems.contract import Aborted, Node, client_state
 
 HEADER = {"revision": "3"}
 
@@ -25,13 +25,16 @@ def member():
 
     class Gateway(http.server.BaseHTTPRequestHandler):
         told = 2
+        oldest_revision = 0
 
         def do_POST(self):
-            self.rfile.read(int(self.headers["Content-Length"]))
+            request = json.loads(self.rfile.read(int(self.headers["Content-Length"])))
             self.send_response(200)
             self.end_headers()
             if self.path == "/v3/kv/range":
                 said = [{"header": HEADER, "kvs": [change(3)["kv"]]}]
+            elif request["create_request"]["start_revision"] < self.oldest_revision:
+                said = [{"result": {"canceled": True, "compact_revision": str(self.oldest_revision)}}]
             else:
                 said = [{"result": {"created": True}}]
                 said += [{"result": {"events": [change(at)]}} for at in (2, 3)[: self.told]]
@@ -46,12 +49,12 @@ def member():
         server.shutdown()
 
 
-def watched(port):
+def watched(port, from_start=True):
     system = Etcd()
     gateway = system.connect(Node("n1", "127.0.0.1", "", {"n1": "127.0.0.1"}), 5)
     gateway._connection.port = port
     try:
-        return system.changes(gateway, None, True, 0)
+        return system.changes(gateway, None, from_start, 0)
     finally:
         gateway.close()
 
@@ -70,3 +73,11 @@ def test_a_watch_that_ends_too_soon_is_no_answer(member, told):
     member[0].told = told
     with pytest.raises(ConnectionError, match="before its last change"):
         watched(member[1])
+
+
+def test_a_watch_goes_on_at_the_revision_of_a_compaction(member, monkeypatch):
+    member[0].oldest_revision = 2
+    monkeypatch.setitem(client_state(), "upto", 0)
+    with pytest.raises(Aborted, match="compacted"):
+        watched(member[1], from_start=False)
+    assert [watched(member[1], from_start)["from"] for from_start in (False, True)] == [1, 1]

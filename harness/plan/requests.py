@@ -1,0 +1,94 @@
+"""Chooses what the clients of a sweep send to real servers: the workload of a seed, and its deletes and scans.
+
+Rules
+    1. The first of an adapter's `sweep_workloads` gets the basic checks and three turns in four. The others share the
+       rest, as far as they suit the kind of run.
+    2. A sweep keeps its workload if the user named it, or gave a setting that belongs to it.
+    3. A run deletes and scans if the system has these requests, and all its checks understand them.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection
+
+from msgspec.structs import replace
+
+from splitbrain.checkers.history import SCAN
+from splitbrain.harness import workloads
+from splitbrain.harness.config import Config
+from splitbrain.harness.config.seeds import Streams, below
+from splitbrain.harness.plan.replication import has_rare_operations
+from splitbrain.harness.plan.search import WORKLOAD_OPS_MIN
+from splitbrain.harness.plan.sweep import Sweep
+from splitbrain.harness.systems.tuning import system_of
+
+#: One turn of each block has another workload. It is never the first, in which storage runs have their compactions.
+TURNS_PER_BLOCK = 4
+WORKLOAD_SETTINGS = frozenset(
+    {"workload", "workload_options", "checkers", "fields", "online", "with_log", "payload_bytes"}
+)
+#: By workload, the operations that its option of the same name adds.
+OPTIONAL_OPERATIONS = {"register": ("delete", SCAN), "watch": ("delete",)}
+
+
+def with_first_workload(config: Config, explicit: Collection[str]) -> Config:
+    """Return the settings that a sweep starts from."""
+    listed = () if "workload" in explicit else system_of(config).sweep_workloads
+    return replace(config, workload=listed[0]) if listed else config
+
+
+def with_drawn_workload(sweep: Sweep, turn: int, *, has_calm_periods: bool) -> Config:
+    """Return the sweep's settings, with the workload of a group's turn."""
+    config, system = sweep.config, sweep.system
+    if WORKLOAD_SETTINGS.intersection(sweep.explicit):
+        return config
+    others = [
+        replace(config, workload=name, workload_options=dict(system.workload_defaults.get(name, {})))
+        for name in system.sweep_workloads
+        if name != config.workload
+    ]
+    # The groups start at opposite ends, so that few seeds cover the whole list.
+    others = (
+        others[::-1] if has_calm_periods else [other for other in others if not has_rare_operations(other)]
+    )
+    block, position = divmod(turn, TURNS_PER_BLOCK)
+    if not others or position != 1 + below(Streams(block).stream("search/workload"), TURNS_PER_BLOCK - 1):
+        return config
+    drawn = others[block % len(others)]
+    if (
+        drawn.workload in WORKLOAD_OPS_MIN
+        and config.cluster_kind.is_traced
+        and "rate_hz" not in sweep.explicit
+    ):
+        needed_hz = round(WORKLOAD_OPS_MIN[drawn.workload] / config.time_limit_s, 2)
+        return replace(drawn, rate_hz=min(config.rate_hz, needed_hz))  # each operation costs CPU time
+    return drawn
+
+
+def with_optional_operations(config: Config) -> Config:
+    """Apply rule 3, except for the options that the user or the adapter has set."""
+    options = {f: True for f in OPTIONAL_OPERATIONS.get(config.workload, ()) if not why_not_sent(config, f)}
+    if "delete" in options and config.workload == "register" and system_of(config).is_eventually_consistent:
+        options["read_before_delete"] = True
+    return replace(config, workload_options=options | config.workload_options)
+
+
+def why_not_sent(config: Config, f: str) -> str:
+    """Return why a sweep leaves one of `OPTIONAL_OPERATIONS` out of a run, or the remedy; "" if it does not."""
+    system = system_of(config)
+    why_not_offered = system.why_not_offered(config.workload, f)
+    obstacles = (
+        (config.workload_options.get(f) is False, f"the workload's option `{f}` is false"),
+        (
+            f == SCAN and system.is_eventually_consistent,
+            "under eventual consistency they need not be current",
+        ),
+        (why_not_offered, why_not_offered),
+        (config.checkers, f"if your checkers understand them, give --option {f}=true"),
+        (config.online or config.with_log, "remove --online and --with-log"),
+        (
+            f == "delete" and system.reuses_versions and workloads.settings_of(config).get("cas"),
+            "the adapter sets `reuses_versions`, so give --option cas=false",
+        ),
+    )
+    return next((reason for applies, reason in obstacles if applies), "")

@@ -1,0 +1,163 @@
+"""Which workloads, deletes, scans and harmless faults a sweep draws, and what it says about the others."""
+
+from __future__ import annotations
+
+import asyncio
+from collections import Counter
+from typing import Any
+
+import pytest
+
+from splitbrain.checkers import Op
+from splitbrain.harness import plan as plans
+from splitbrain.harness.config import Config, Resolved
+from splitbrain.harness.errors import ConfigError
+from splitbrain.harness.subjects.prepare import Prepared, prepare
+from splitbrain.harness.systems import declarations, serving
+from splitbrain.harness.systems.adapters.etcd import Etcd
+from splitbrain.harness.systems.contract import UNSUPPORTED, Node, System
+from splitbrain.harness.verdict import reach
+from splitbrain.harness.verdict.exercise import Exercise
+from splitbrain.harness.verdict.request_gaps import excused_operations, operation_gaps
+from splitbrain.nemesis.plan.faults import Custom
+
+BOTH = {"delete": True, "scan": True}
+
+
+def sweep(**settings: Any) -> Prepared:
+    settings = {
+        "system": "etcd",
+        "cluster": "virtual",
+        "nodes": 3,
+        "failover_s": 1.5,
+        "restart_s": 2.0,
+    } | settings
+    return prepare(Resolved(Config(**settings), tuple(settings)), "draft", variation="search")
+
+
+def adapter(base: type[System] = System, **members: Any) -> Any:
+    return type("Mine", (base,), members | {"__module__": __name__})()
+
+
+def test_basic_checks_leave_deleted_keys_alone_and_read_them_at_the_end() -> None:
+    plan = sweep().for_basic_check("lagging-follower", 0).plan(0)
+    last_updates = {op.key: op.f for op in plan.ops if not op.is_read}
+    deleted = {key for key, f in last_updates.items() if f == "delete"}
+    assert 0 < len(deleted) < len(last_updates)
+    assert deleted <= {op.key for op in plan.final if op.f == "read"}
+    assert "scan" in {op.f for op in plan.final}
+
+
+def test_a_single_run_has_neither() -> None:
+    assert {op.f for op in plans.draw(Config(time_limit_s=2), 0).ops} == {"read", "write", "cas"}
+
+
+@pytest.mark.parametrize(
+    ("settings", "sent"),
+    [
+        ({"workload": "register"}, {"delete", "scan"}),
+        ({"workload_options": {"delete": False}}, {"scan"}),
+        ({"workload_options": {"scan": False}}, {"delete"}),
+        ({"checkers": ("causal",)}, set()),
+        ({"system": "zookeeper", "workload_options": {"cas": True}}, {"scan"}),
+    ],
+)
+def test_the_settings_of_a_workload_keep_it(settings: dict[str, Any], sent: set[str]) -> None:
+    for config in map(sweep(**settings).config_of, range(8)):
+        assert (config.workload, set(filter(config.workload_options.get, BOTH))) == ("register", sent)
+
+
+@pytest.mark.parametrize("cluster", ["virtual", "local"])
+def test_seeds_draw_the_listed_workloads_and_harmless_faults(cluster: str) -> None:
+    configs = list(map(sweep(cluster=cluster).config_of, range(20)))
+    counts = Counter(config.workload for config in configs)
+    assert set(counts) == set(Etcd.sweep_workloads)
+    assert counts["register"] > len(configs) / 2
+    maintained = [
+        config.workload for config in configs if {"maintenance", "maintenance-crash"} & set(config.faults)
+    ]
+    assert "register" in maintained
+    assert maintained.count("watch") == counts["watch"]
+
+
+def test_the_first_listed_workload_is_the_default() -> None:
+    assert sweep(system="rabbitmq").config.workload == "total-queue"
+
+
+@pytest.mark.parametrize("listed", ["register", ["bank"], [[]]])
+def test_only_supported_workloads_can_be_listed(listed: Any) -> None:
+    with pytest.raises(ConfigError, match="that it supports: register"):
+        declarations.sweep_workloads(adapter(sweep_workloads=listed), ["register"])
+
+
+def test_maintenance_takes_no_time_from_other_faults() -> None:
+    alone, together = (
+        sweep(cluster="local", faults=("kill", *more), rate_hz=1.0).plan(1) for more in ((), ["maintenance"])
+    )
+    assert set(alone.faults) == {event for event in together.faults if event.kind == "kill"}
+    assert len(together.faults) > len(alone.faults) + 20
+    assert not together.follows_elections
+
+
+def test_maintenance_interrupts_each_task_and_repeats_it_before_a_restart() -> None:
+    events = sweep(faults=("maintenance-crash",), workload="register").plan(1).faults
+    armed = next(event for event in events if event.is_at_site)
+    restart = next(event for event in events if event.fault == armed.fault and event.when is None)
+    for start_ms, stop_ms in ((armed.start_ms, armed.stop_ms), (armed.stop_ms, restart.start_ms)):
+        tasks = [event.fault for event in events if start_ms < event.start_ms < stop_ms]
+        names = {task.name for task in tasks if isinstance(task, Custom) and task.nodes == armed.fault.nodes}  # type: ignore[union-attr]
+        assert names == {"compact", "defragment"}
+
+
+@pytest.mark.parametrize(
+    ("system", "offered"),
+    [
+        (
+            adapter(delete=lambda _self, _db, _key: None, scan=lambda _self, _db, _prefix: {}),
+            {"delete", "scan"},
+        ),
+        (adapter(delete=lambda _self, _db, _name: None, read=lambda _self, _db, _name: None), {"delete"}),
+        (adapter(delete=lambda _self, _db, _path: None, scan=lambda _self, _db, _key: []), set()),
+        (adapter(delete=lambda _self, _db, _key, _element: None, scan=True), set()),
+        (adapter(client_command=["client"], client_operations=["read", "delete"]), {"delete"}),
+        (adapter(Etcd, start=lambda _self, _node: []), {"delete", "scan"}),
+        (adapter(Etcd, write=lambda _self, _db, _key, _value: None), set()),
+        (adapter(Etcd, write=lambda _self, _db, _key, _value: None, delete=Etcd.delete), {"delete"}),
+    ],
+)
+def test_methods_with_another_purpose_or_storage_are_not_used(system: System, offered: set[str]) -> None:
+    assert {f for f in BOTH if not declarations.why_not_offered(system, f, f)} == offered
+
+
+@pytest.mark.parametrize(
+    ("f", "settings", "returned", "outcome"),
+    [
+        ("delete", BOTH, False, {"type": "ok", "value": None}),
+        ("scan", BOTH, {b"run/k1": 1}, {"type": "ok", "value": {"k1": 1}}),
+        ("scan", BOTH, ["run/k1"], {"type": "fail", "error": UNSUPPORTED}),
+        # A user-defined workload has no such options.
+        ("delete", {}, False, {"type": "fail", "error": "mismatch"}),
+        ("scan", {}, [1], {"type": "ok", "value": [1]}),
+    ],
+)
+def test_outcomes(f: str, settings: dict[str, bool], returned: Any, outcome: dict[str, Any]) -> None:
+    members: dict[str, Any] = {f: lambda *_: returned, "connect": lambda *_: None}
+    client = serving.Client(adapter(**members), [Node("n1", "", "", {})], 600, "register", settings, "run/")
+    with client.threads:
+        assert asyncio.run(client.do(f, "k", None, serving.Errors())) == outcome | {"node": "n1"}
+
+
+@pytest.mark.parametrize(("error", "is_excused"), [("timeout", True), ("SyntaxError", False)])
+def test_deletes_that_all_fail_are_a_gap_and_only_faults_excuse_them(error: str, is_excused: bool) -> None:
+    config = Config(system="etcd", cluster="local", workload_options=BOTH)
+    ops = [Op(0, 0, 0, "info", "write", error="timeout"), Op(1, 1, 1, "info", "delete", error=error)]
+    assert ("delete" in excused_operations(ops, config)) == is_excused
+    assert set(operation_gaps([*ops, Op(2, 2, 2, "ok", "scan")], config)) == {reach.DELETES}
+
+
+def test_the_reach_names_workloads_that_no_run_had() -> None:
+    first, second = (
+        Exercise(profile="database", workloads={"register": 0, "set": 0, "watch": 0, name: 1})
+        for name in ("register", "set")
+    )
+    assert "did not run: watch;" in "\n".join(reach.lines(first + second))
