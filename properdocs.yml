@@ -41,6 +41,7 @@ nav:
       - virtual.md
       - virtual-containers.md
       - failpoints.md
+      - membership.md
       - secrets.md
       - own-workload.md
       - recording.md

@@ -36,8 +36,8 @@ from collections.abc import Iterable, Iterator
 from pathlib import Path
 from typing import Any, NamedTuple
 
-from known_bugs import CONTROLS, HUNTED, RAFTKV, ROOT, ROWS, Row, Subject
-from raftkv.adapter import compile_server
+from known_bugs import CONTROLS, HUNTED, MEMBERKV, RAFTKV, ROOT, ROWS, Row, Subject
+from raftkv.adapter import MEMBER_SOURCE, compile_server
 from timed_sweep import TimedSweep, compile_tracer
 
 from splitbrain.harness.config import seconds
@@ -116,6 +116,8 @@ def install(subject: Subject, folder: Path, python: str) -> tuple[list[str], dic
         compile_tracer(python, os.environ | {"XDG_CACHE_HOME": str(cache)})
     if subject.options.startswith(RAFTKV):
         compile_server()
+    if subject.options.startswith(MEMBERKV):
+        compile_server(MEMBER_SOURCE)
     return options, environment
 
 

@@ -26,6 +26,7 @@ Exposure = Literal[
     "disk-error",  # one of its writes or syncs failed
     "damaged-data",  # synced data of the node was changed or lost, also before this incarnation
     "shutdown",  # an upgrade or a user-defined fault asked it to stop
+    "removal",  # it may have been removed from a cluster whose removed nodes exit
     "clock-skew",  # the clock of some node was wrong while it ran
     "network",  # some fault was active while it ran, and any fault can delay or break connections
     "dependency",  # it has a restart policy for this exit, and another node or a link had a fault or was starting
@@ -50,7 +51,7 @@ FRAMES_SHOWN = 8
 _DISK: tuple[Exposure, ...] = ("disk-error", "damaged-data")
 #: For each cause, the exposures that excuse it. If several apply, the first is reported.
 EXCUSES: Mapping[Cause, tuple[Exposure, ...]] = {
-    "status": ("crash-point", "shutdown", *_DISK, "dependency"),
+    "status": ("crash-point", "shutdown", *_DISK, "dependency", "removal"),
     "panic": _DISK,
     "signal": ("crash-point", "shutdown", *_DISK),
     "crash-point": ("crash-point",),

@@ -182,12 +182,34 @@ class Members:
         voters, learners: node names, sorted.
         outgoing: the old voters, during a change by joint consensus.
         is_settled: whether no change is in progress.
+        leader: for a `MemberRequestTarget`, the node whose view this is.
     """
 
     voters: tuple[str, ...]
     learners: tuple[str, ...] = ()
     outgoing: tuple[str, ...] = ()
     is_settled: bool = True
+    leader: str = ""
+
+
+MemberAction = Literal["add", "remove", "transfer"]
+#: A refused request has no effect. One of unknown outcome may take effect at any later time.
+RequestOutcome = Literal["accepted", "refused", "unknown"]
+
+
+class MemberTraits(NamedTuple):
+    """How an adapter changes the members of its cluster. Each reason is "" if the adapter has the feature.
+
+    Attributes:
+        must_wipe: whether a removed node may exit, and can return only with an empty disk.
+        timeout_s: the time that a node may need to join.
+    """
+
+    why_no_changes: str = ""
+    why_no_transfers: str = ""
+    why_no_wipes: str = ""
+    must_wipe: bool = False
+    timeout_s: float = 60.0
 
 
 @dataclass(frozen=True, slots=True)
@@ -209,6 +231,7 @@ ProcessState = Literal["running", "paused", "down"]
 EventKind = Literal[
     "started", "stopped", "candidate", "leader", "deposed", "truncated", "snapshot-taken", "snapshot-receiving",
     "snapshot-installed", "joint", "configured", "crashed", "site",
+    "member-removing", "member-removed", "member-adding", "leader-transferring",
 ]  # fmt: skip
 
 
@@ -221,7 +244,8 @@ class ClusterEvent:
             entries; `snapshot-taken` is for the node's own snapshot, and `snapshot-receiving` and `snapshot-installed`
             for a leader's; `joint` and `configured` begin and end a membership change; `crashed` means that the
             process reached its crash point; `started` and `stopped` are for the node's process; `site` is a thread's
-            arrival at a traced system call (`nemesis.sites`).
+            arrival at a traced system call (`nemesis.sites`). The last four kinds are about the node that an adapter's
+            request names: `member-removed` follows the response, and the others the request.
         node: the node on which it happened.
         at_ms: the time since the start of the run.
         details: further facts, such as the term, the index or the voters.
@@ -331,6 +355,28 @@ class MembershipTarget(Protocol):
 
     async def wipe(self, node: str) -> None:
         """Erase the disk of a node that is down, so that it restarts as a new node that joins the cluster."""
+
+
+@runtime_checkable
+class MemberRequestTarget(Protocol):
+    """A `MembershipTarget` that may take requests for one node at a time, in place of whole configurations."""
+
+    @property
+    def nodes(self) -> Sequence[str]:
+        """As in `Target`."""
+
+    @property
+    def member_traits(self) -> MemberTraits | None:
+        """None if the system takes whole configurations."""
+
+    async def request_change(self, action: MemberAction, node: str, via: str) -> RequestOutcome:
+        """Ask `via` to add or remove the node, or to hand over to it. An accepted removal is committed."""
+
+    async def voters(self, node: str) -> Sequence[str] | None:
+        """Return the voters according to the node, which may be uncommitted; None without a response."""
+
+    async def wipe(self, node: str) -> None:
+        """As in `MembershipTarget`."""
 
 
 @runtime_checkable

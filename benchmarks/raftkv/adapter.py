@@ -1,4 +1,4 @@
-"""The adapter of raftkv.c, which lists its bugs. Loading the adapter compiles the server into build/, with `cc`.
+"""The adapters of raftkv.c and memberkv.c, which list their bugs. Loading one compiles its server with `cc`.
 
 splitbrain sweep --cluster virtual --system benchmarks/raftkv/adapter.py:RaftKv --system-option bug=stale-vote
 """
@@ -17,20 +17,22 @@ from splitbrain.adapters import client_state, time_left_s
 
 SOURCE = Path(__file__).resolve().with_name("raftkv.c")
 BUGS = ("reply-by-index", "commit-past-match", "old-term-commit", "stale-vote", "no-sessions", "stale-append")
+MEMBER_SOURCE = SOURCE.with_name("memberkv.c")
+MEMBER_BUGS = ("changes-overlap", "config-forgotten", "lease-kept", "chunks-not-resent")
 PORT = 7000
 ATTEMPT_S = 0.5
 RETRY_PAUSE_S = 0.05
 TIMEOUT_S_MIN = 0.001
 
 
-def compile_server():
+def compile_server(source=SOURCE):
     """Return the server's executable; compile it if the source has changed."""
-    digest = hashlib.sha256(SOURCE.read_bytes()).hexdigest()[:12]
-    program = SOURCE.parents[2] / "build" / f"raftkv-{digest}" / "raftkv"
+    digest = hashlib.sha256(source.read_bytes()).hexdigest()[:12]
+    program = source.parents[2] / "build" / f"{source.stem}-{digest}" / source.stem
     if not program.exists():
         program.parent.mkdir(parents=True, exist_ok=True)
         temporary = program.with_suffix(f".{os.getpid()}")  # another sweep may be compiling too
-        subprocess.run(["cc", "-O1", "-g", "-static", "-o", temporary, SOURCE], check=True)
+        subprocess.run(["cc", "-O1", "-g", "-static", "-o", temporary, source], check=True)
         temporary.replace(program)
     return program
 
@@ -153,3 +155,39 @@ class RaftKv(splitbrain.System):
             db.switch_node()
             time.sleep(RETRY_PAUSE_S)
         raise TimeoutError
+
+
+class MemberKv(RaftKv):
+    """memberkv.c has the same clients, and also takes an operator's requests."""
+
+    option_values = {"snapshot_entries": [10_000, 10]}  # noqa: RUF012 - a constant
+
+    @property
+    def programs(self):
+        return (compile_server(MEMBER_SOURCE),)
+
+    def start(self, node, *, joins=False):
+        if self.bug not in ("none", *MEMBER_BUGS):
+            raise ValueError(f"unknown bug {self.bug}; give none, or one of {', '.join(MEMBER_BUGS)}")
+        numbers = self.snapshot_entries, int(joins)
+        return ["memberkv", str(node.number - 1), self.bug, *map(str, numbers), *node.nodes.values()]
+
+    def start_empty(self, node):
+        return self.start(node, joins=True)
+
+    def add_member(self, node, via):
+        self._order("A", node, via)
+
+    def remove_member(self, node, via):
+        self._order("X", node, via)
+
+    def transfer_leadership(self, node, via):
+        self._order("T", node, via)
+
+    def voters(self, node):
+        return [name for name, mark in zip(node.nodes, self._status(node, "M"), strict=True) if mark == "v"]
+
+    def _order(self, kind, node, via):
+        response = self._status(via, f"{kind} {node.number - 1}")
+        if response != "OK":
+            raise TimeoutError(response) if response == "UNKNOWN" else splitbrain.Refused(response)

@@ -101,6 +101,10 @@ class OptionalFeatures(Protocol):
         """After the faults are healed, wait until the nodes respond and one leads, or until their timeout."""
         return None
 
+    async def is_in_step(self) -> bool:
+        """Under load, return whether a node leads, and all voters respond and keep up with it."""
+        return True
+
     def announce_waits(self, announce: Callable[[str], object]) -> None:
         """Report what a slow start or recovery is waiting for; call it before `open`."""
         del announce

@@ -24,6 +24,7 @@ from splitbrain.harness.clusters.real.access import AdapterAccess
 from splitbrain.harness.clusters.real.cluster import RealCluster
 from splitbrain.harness.commands.adapter_checks import Finding, Verifier
 from splitbrain.harness.commands.console import Console
+from splitbrain.harness.commands.member_checks import check_members
 from splitbrain.harness.config import Resolved, flags
 from splitbrain.harness.config.cluster_kinds import CLUSTER_KINDS
 from splitbrain.harness.config.resolve import resolve
@@ -91,11 +92,15 @@ def main(args: argparse.Namespace) -> int:
                 await cluster.open()
                 assert isinstance(cluster.access, AdapterAccess), "the system has an adapter"
                 clients = cluster.access.clients
-                async for finding in Verifier(
+                verifier = Verifier(
                     cluster, clients, adapter, workloads, declared_settle_s(config, adapter) or 0.0
-                ).all():
-                    findings.append(finding)
-                    _print_finding(finding, console)
+                )
+                for checks in (verifier.all(), check_members(cluster)):
+                    async for finding in checks:
+                        findings.append(finding)
+                        _print_finding(finding, console)
+                    if any(finding.result == "wrong" for finding in findings):
+                        break  # the same mistake would also fail the changes of members
             finally:
                 await cluster.close()
 

@@ -22,6 +22,10 @@ class Situation(StrEnum):
     BARE_MAJORITIES = "bare-majority-checks"
     LONG_PARTITION = "long-partitions"
     LEADER_CLOCK = "leader-clock-steps"
+    MEMBER_REMOVED = "removed-members"
+    MEMBER_ADDED = "added-members"
+    LEADER_TRANSFER = "leadership-transfers"
+    SNAPSHOT_INTERRUPTED = "interrupted-snapshots"
 
 
 #: What to say if a situation that a basic check needs did not arise.
@@ -38,4 +42,6 @@ NOT_REACHED = {
     Situation.LOST_RESPONSE: "no response to a write was dropped before a change of leader",
     Situation.LONG_PARTITION: "no requests reached both sides late in a long partition",
     Situation.LEADER_CLOCK: "no leader was seen to read a stepped clock while it was cut off",
+    Situation.MEMBER_REMOVED: "no request to remove a node succeeded; `splitbrain verify` shows why",
+    Situation.MEMBER_ADDED: "a node was removed, but it did not become a voter again; `splitbrain verify` shows why",
 }

@@ -53,6 +53,7 @@ from splitbrain.nemesis.plan.schedule import FaultEvent, allowed_values_hint, ch
 from splitbrain.nemesis.plan.schedule import draw as draw_faults
 from splitbrain.nemesis.plan.targeting import Layout
 from splitbrain.nemesis.plan.timing import Timing
+from splitbrain.nemesis.target import MemberTraits
 
 PLAN_VERSION = 1
 SLOW_START_MS = 200.0  # models the backed-off timeouts of real connections after an outage
@@ -162,6 +163,10 @@ def draw(config: Config, seed: int | None = None) -> Plan:
             faults = _draw_faults(config, workload.faults, nodes, streams)
         if not has_leader(config):
             faults = designs.without_leader(faults)
+        if not config.cluster_kind.is_traced:
+            faults = designs.without_optional_sites(faults)
+        if (traits := member_traits_of(config)) is not None:
+            faults = designs.with_supported_changes(faults, traits)
         if _service_of(config) is not None and not system_of(config).survives_total_outage:
             faults = designs.without_total_outage(
                 faults, nodes, pick(streams.stream("nemesis/survivor"), nodes)
@@ -227,6 +232,12 @@ def layout_of(config: Config, nodes: Sequence[str] = ()) -> Layout:
 
 def _service_of(config: Config) -> Service | None:
     return None if config.cluster_kind.is_simulated else systems.by_name(config.system).service
+
+
+def member_traits_of(config: Config) -> MemberTraits | None:
+    """Return how the system's adapter changes members; None if it has no adapter."""
+    service = _service_of(config) and system_of(config).service
+    return service.member_traits if service else None
 
 
 def has_leader(config: Config) -> bool:

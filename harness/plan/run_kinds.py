@@ -1,8 +1,9 @@
 """Deals the seeds of a sweep to its kinds of run (`harness.plan.run_table`).
 
 Rules
-    1. Consecutive seeds go to the groups in `GROUP_ORDER`, without the groups that have nothing to run. So a new kind
-       takes seeds only from its own group.
+    1. Each *pass* of consecutive seeds is divided among the groups that have something to run, so that replication and
+       storage each keep a third of the time. A new kind takes seeds only from its own group. The division depends on
+       the settings alone, so a seed has the same kind on every machine.
     2. A group gives its turns to the entries of its round, in order.
     3. Each row that concerns the system either runs or has a reason why it is left out.
     4. In the simulator, for Maelstrom nodes and for a user's test, all seeds are of one kind.
@@ -34,9 +35,12 @@ from splitbrain.harness.plan.sweep import Sweep
 from splitbrain.harness.systems.tuning import system_of
 from splitbrain.nemesis.draws import deck
 
-_MAIN_GROUPS = (Group.REPLICATION, Group.FULL, Group.STORAGE)
-#: Replication and storage each get two seeds in five, so that each keeps about a third of the time or more.
-GROUP_ORDER = (*_MAIN_GROUPS, Group.TIMEOUTS, *_MAIN_GROUPS)
+#: The seeds of each group in one pass. They follow the costs that `benchmarks/kinds_of_run.py` measures.
+REPLICATION_SEEDS = 8
+#: On virtual time, by the number of nodes: a storage run pays for all of them, while most other runs have three.
+VIRTUAL_STORAGE_SEEDS = {3: 10, 4: 7, 5: 5}
+MINOR_SEEDS = {Group.TIMEOUTS: 3, Group.MEMBERS: 1}
+MINOR_SEEDS_WITH_CHANGES = {Group.TIMEOUTS: 1, Group.MEMBERS: 4}  # if the adapter can change members
 
 
 @dataclass(frozen=True, slots=True)
@@ -167,9 +171,14 @@ class _Dealer:
             Group.FULL: [StorageFocus()] if run_table.FULL_RUNS.concerns(sweep) else [],
             Group.STORAGE: storage.round_of(sweep),
             Group.TIMEOUTS: runnable(run_table.TIMEOUTS_ROUND),
+            Group.MEMBERS: runnable(run_table.MEMBERS_ROUND),
         }
-        self._order = [group for group in GROUP_ORDER if self._rounds[group]]
-        self.cycle = len(self._order) * math.lcm(*(len(self._rounds[group]) for group in self._order))
+        counts = {group: count for group, count in _seeds_per_pass(sweep).items() if self._rounds[group]}
+        # Spread each group's seeds evenly over the pass.
+        slots = [(turn / count, group) for group, count in counts.items() for turn in range(count)]
+        self._order = [group for _, group in sorted(slots, key=lambda slot: slot[0])]
+        passes = (math.lcm(len(self._rounds[group]), count) // count for group, count in counts.items())
+        self.cycle = len(self._order) * math.lcm(*passes)
 
     def deal(self, seed: int) -> tuple[Group, int, Row | StorageFocus]:
         """Return the group of a seed, the number of lower seeds in that group, and the entry of its round."""
@@ -177,6 +186,19 @@ class _Dealer:
         group = self._order[position]
         turn = passes * self._order.count(group) + self._order[:position].count(group)
         return group, turn, self._rounds[group][turn % len(self._rounds[group])]
+
+
+def _seeds_per_pass(sweep: Sweep) -> dict[Group, int]:
+    storage_seeds = REPLICATION_SEEDS  # on real time, all runs are equally long
+    if sweep.config.cluster_kind.is_traced:
+        nearest_size = min(VIRTUAL_STORAGE_SEEDS, key=lambda size: abs(size - sweep.config.nodes))
+        storage_seeds = VIRTUAL_STORAGE_SEEDS[nearest_size]
+    return {
+        Group.REPLICATION: REPLICATION_SEEDS,
+        Group.FULL: storage_seeds,
+        Group.STORAGE: storage_seeds,
+        **(MINOR_SEEDS_WITH_CHANGES if sweep.changes_members() else MINOR_SEEDS),
+    }
 
 
 def _with_options(config: Config, turn: int) -> Config:

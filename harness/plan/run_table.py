@@ -31,6 +31,7 @@ class Group(StrEnum):
     FULL = "full runs"
     STORAGE = "storage"
     TIMEOUTS = "timeouts"
+    MEMBERS = "members and snapshots"
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -70,6 +71,8 @@ NO_FAULTS_S = 4.0
 #: The length of the run with a long partition, which takes four fifths of it. Without a failover, nothing is known
 #: about the system's failure detector, and some wait for more than a minute.
 LONG_AT_FULL_RATE_S, LONG_VIRTUAL_S, LONG_WITHOUT_FAILOVER_S = 15.0, 40.0, 130.0
+#: A new cluster may refuse to change its members for some seconds.
+FIRST_CHANGE_S = 4.0
 
 
 def _long_partition_s(config: Config, _seed: int) -> float:
@@ -218,6 +221,28 @@ BASIC_CHECKS = (
         ),
     ),
     _check(
+        name="replaced-node",
+        title="a node that is removed and added again, and then a restart of all nodes",
+        rule="A new member must get all data, and every node must find the current members on its disk.",
+        is_rule_of_recovery=True,
+        situations=(Situation.MEMBER_REMOVED, Situation.MEMBER_ADDED),
+        concerns=Sweep.changes_members,
+        needs=(Sweep.why_no_failover, Sweep.why_no_new_members),
+        families=("membership", "kill"),
+        focus=ReplicationFocus(
+            fault="basic-replaced-node",
+            seconds=lambda _config, _seed: FIRST_CHANGE_S,
+            failovers=7,
+            restarts=2,
+            ops_per_failover=10,
+            concurrency=6,
+            via="leader",
+            read_percents=(15,),
+            has_low_thresholds=True,
+            bare_majorities=True,
+        ),
+    ),
+    _check(
         name="long-partition",
         title="a partition that outlasts failure detectors, with clients on both sides",
         rule="However long a peer is silent, the two sides of a partition must not both act alone.",
@@ -356,6 +381,59 @@ TIMEOUTS_ROUND = (
     ),
 )
 
+# -- members and snapshots
+
+_interruptions = partial(Row, group=Group.MEMBERS, families=("kill", "pause"))
+_member_changes = partial(
+    _interruptions,
+    concerns=Sweep.changes_members,
+    needs=(Sweep.why_no_leader_changes, Sweep.why_no_new_members),
+)
+_CHANGES = ReplicationFocus(fault="membership-interrupted", ops_per_key=12, bare_majorities=True)
+_CATCH_UP = ReplicationFocus(
+    fault="snapshot-interrupted",
+    failovers=24,
+    ops_per_failover=10,
+    concurrency=6,
+    via="leader",
+    read_percents=(15,),
+    has_low_thresholds=True,
+    bare_majorities=True,
+)
+_MEMBER_CHANGES = _member_changes(
+    name="member-changes",
+    title="changes of members overlap, go to a cut-off leader, or lose one of their parties",
+    focus=replace(_CHANGES, has_low_thresholds=True),
+)
+#: With one of four nodes removed, the other voters can replace a leader that is cut off.
+_CHANGES_AMONG_FOUR = replace(_MEMBER_CHANGES, focus=replace(_CHANGES, nodes=(4,)))
+_TRANSFERS = _interruptions(
+    name="transfers",
+    title="transfers of leadership overlap, are noticed late, or lose one of their parties",
+    concerns=Sweep.transfers_leadership,
+    needs=(Sweep.why_no_leader_changes, Sweep.why_no_requests),
+    focus=replace(_LEASES.focus, fault="transfer-interrupted", ops_per_failover=60, bare_majorities=True),
+)
+_JOINS = _member_changes(
+    name="joins",
+    title="the first snapshot of a new member is interrupted",
+    focus=replace(_CATCH_UP, fault="membership-snapshot"),
+)
+MEMBERS_ROUND = (
+    _MEMBER_CHANGES,
+    _JOINS,
+    _TRANSFERS,
+    _CHANGES_AMONG_FOUR,
+    _JOINS,
+    _TRANSFERS,
+    _interruptions(
+        name="interrupted-snapshots",
+        title="the receiver or the sender of a snapshot is killed, paused or cut off",
+        needs=(Sweep.why_no_leader_changes, Sweep.why_no_snapshots),
+        focus=_CATCH_UP,
+    ),
+)
+
 # -- storage
 
 FULL_RUNS = Row(
@@ -408,5 +486,6 @@ ROWS = {
         *_DISK_ROWS.values(),
         RANDOM_FAULTS,
         *TIMEOUTS_ROUND,
+        *MEMBERS_ROUND,
     )
 }

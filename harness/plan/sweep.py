@@ -6,12 +6,14 @@ from collections.abc import Callable, Collection
 from dataclasses import dataclass
 from functools import cached_property
 
+from msgspec.structs import replace
+
 from splitbrain.harness.config import Config
 from splitbrain.harness.config.requirements import draws_failpoints, fault_kinds
 from splitbrain.harness.config.system_profiles import CLOCK
 from splitbrain.harness.config.table import SETTINGS
 from splitbrain.harness.plan import replication
-from splitbrain.harness.plan.model import has_leader, profile_of
+from splitbrain.harness.plan.model import has_leader, member_traits_of, profile_of
 from splitbrain.harness.systems.base import Driver
 from splitbrain.harness.systems.tuning import system_of
 from splitbrain.nemesis.plan.families import family_of
@@ -57,6 +59,16 @@ class Sweep:
         is_wanted = CLOCK in self.system.survives or not self.why_not_allowed(CLOCK)
         return is_wanted and self.is_replicated() and has_leader(self.config)
 
+    def changes_members(self) -> bool:
+        """Whether the adapter has the methods for that. If not, the reach names them."""
+        traits = member_traits_of(self.config)
+        return self.is_replicated() and traits is not None and not traits.why_no_changes
+
+    def transfers_leadership(self) -> bool:
+        """Like `changes_members`."""
+        traits = member_traits_of(self.config)
+        return self.is_replicated() and traits is not None and not traits.why_no_transfers
+
     def has_dependent_roles(self) -> bool:
         """Whether the system is an application, or has a fixed primary."""
         return profile_of(self.config).has_dependent_roles
@@ -78,6 +90,8 @@ class Sweep:
             families.add("partition")
         if CLOCK in self.system.survives and "faults" not in self.explicit:
             families.add(CLOCK)
+        if "faults" not in self.explicit:
+            families.add("membership")
         if family == "kill" and not self.system.persists_data:
             return "the adapter sets persists_data = False"
         if family in families:
@@ -115,6 +129,20 @@ class Sweep:
 
     def why_no_leader_changes(self) -> str:
         return self.why_no_failover() or self.why_no_scripts()
+
+    def why_no_requests(self) -> str:
+        return "the nodes come from a Compose file" if self.config.compose_file else ""
+
+    def why_no_new_members(self) -> str:
+        """A user's image may lack the programs of `start_empty`."""
+        if self.config.image and self.config.faults:
+            return self.why_not_runnable(replace(self.config, faults=("basic-replaced-node",)))
+        return self.why_no_requests()
+
+    def why_no_snapshots(self) -> str:
+        service = self.system.service
+        is_visible = service is not None and (service.logs_events or service.snapshot_patterns)
+        return "" if is_visible else "the adapter has no `snapshot_patterns`"
 
     def why_no_failpoints(self) -> str:
         if draws_failpoints(self.config, self.explicit):

@@ -116,8 +116,9 @@ class Recovery:
         served_in_majority: the nodes that were part of a bare majority that accepted a write.
         stuck_majority: a bare majority that accepted none; `write_error` has its last error.
         slow_majorities: the bare majorities that accepted one only at the second attempt.
-        removed: the nodes that a user-defined fault has removed from the cluster, each with the name of that fault.
+        removed: the nodes that a fault has removed from the cluster, each with the name of that fault.
         maybe_removed: likewise, where the fault does not declare that, and the node was not seen to replicate since.
+        voters: the leader's voters, if a fault may have changed them and the adapter lists them.
     """
 
     timeout_s: float
@@ -133,6 +134,7 @@ class Recovery:
     slow_majorities: list[tuple[str, ...]] = field(default_factory=list)
     removed: dict[str, str] = field(default_factory=dict)
     maybe_removed: dict[str, str] = field(default_factory=dict)
+    voters: tuple[str, ...] = ()
 
     @property
     def is_stuck(self) -> bool:

@@ -28,6 +28,7 @@ import msgspec
 
 from splitbrain.harness.record.facts import FaultRecord
 from splitbrain.harness.record.node_events import NodeEvent
+from splitbrain.harness.run.episodes import Episodes
 from splitbrain.harness.run.pace import ApplicationPace, Pace
 from splitbrain.harness.run.plan_clock import PlanClock
 from splitbrain.harness.run.roles import Roles
@@ -181,8 +182,16 @@ class Injector:
         )
         return {site: hits[site] for site in self._reactor.census.sites()}
 
-    async def perform(self, sleep_until: SleepUntil, until_ms: float = 0.0) -> None:
-        """Inject and heal as planned. On real nodes, delayed faults may run until `until_ms`."""
+    async def perform(
+        self,
+        sleep_until: SleepUntil,
+        until_ms: float = 0.0,
+        wait_for_recovery: Callable[[], Awaitable[None]] | None = None,
+    ) -> None:
+        """Inject and heal as planned.
+
+        On real nodes, delayed faults may run until `until_ms`, and `wait_for_recovery` separates the `episodes`.
+        """
         if self._is_paced:
             # A plan that was written by hand has no restart time, and may need its faults to come during an outage.
             pace_class = (
@@ -191,7 +200,10 @@ class Injector:
             pace = pace_class(
                 self.start, self.stop, self._now_ms, self._silent_ms, self._wait_for_proof, self._timing
             )
-            await pace.perform(tuple(self.faults), until_ms)
+            if wait_for_recovery and any(record.event.episode for record in self.faults):
+                await self._perform_with_episodes(pace, until_ms, wait_for_recovery)
+            else:
+                await pace.perform(tuple(self.faults), until_ms)
             return
         for at_ms, is_injection, record in self._steps():
             await sleep_until(at_ms * 1000)
@@ -203,6 +215,27 @@ class Injector:
                 await self.start(record)
             else:
                 await self.stop(record)
+
+    async def _perform_with_episodes(
+        self, pace: Pace, until_ms: float, wait_for_recovery: Callable[[], Awaitable[None]]
+    ) -> None:
+        episodes = Episodes(
+            start=self.start,
+            stop=self.stop,
+            is_triggered=lambda record: self._reactor.is_triggered(record.event),
+            wait_for_members=self.nemesis.wait_for_members,
+            wait_for_recovery=wait_for_recovery,
+            now_ms=self._now_ms,
+            end_ms=max(until_ms, *(record.event.stop_ms for record in self.faults)),
+        )
+        others = [record for record in self.faults if not record.event.episode]
+        paced = asyncio.create_task(pace.perform(others, until_ms))
+        try:
+            await episodes.perform([record for record in self.faults if record.event.episode])
+            await paced
+        finally:
+            paced.cancel()
+            await asyncio.wait([paced])
 
     async def in_recorded_roles(self, nodes: Sequence[str]) -> tuple[str, ...]:
         """Reorder the clients' nodes, so that the clients of the first recorded leader use the current one."""

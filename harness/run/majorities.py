@@ -26,7 +26,7 @@ from splitbrain.harness.run.injector import Injector
 from splitbrain.nemesis.plan.faults import Partition
 from splitbrain.nemesis.plan.grudges import majority
 from splitbrain.nemesis.plan.schedule import FaultEvent
-from splitbrain.nemesis.target import PrimariesTarget
+from splitbrain.nemesis.target import MembershipTarget, PrimariesTarget
 
 #: The shares of the recovery timeout for a first attempt, a pause without faults, and a second attempt. In the pause,
 #: a system that has demoted a failed node can make it a voter again.
@@ -44,11 +44,17 @@ async def probe_majorities(run: RunContext, injector: Injector) -> None:
     if is_led and isinstance(run.cluster, PrimariesTarget) and len(await run.cluster.primaries()) > 1:
         return  # with shards, a majority of all nodes may lack some of the data
     candidates = [node for node in nodes if node not in (*recovery.damaged, *recovery.removed)]
-    size = majority(len(nodes))
-    if size == len(nodes) or size > len(candidates):
+    voters = recovery.voters or nodes
+    size = majority(len(voters))
+    if size == len(voters) or size > len(candidates):
         return
     probe_all = _probe_with_leader if is_led else _probe_without_leader
     await probe_all(run, injector, recovery, candidates, itertools.cycle(usable))
+    # A request of unknown outcome may have changed the voters meanwhile, so that these nodes were no majority.
+    if recovery.stuck_majority and recovery.voters and isinstance(run.cluster, MembershipTarget):
+        await run.cluster.recover()
+        if (view := await run.cluster.members()) is not None and view.voters != recovery.voters:
+            recovery.stuck_majority, recovery.write_error = (), None
 
 
 async def _probe_without_leader(
@@ -89,7 +95,7 @@ async def _probe_with_leader(
     candidates: list[str],
     writes: Iterator[PlannedOp],
 ) -> None:
-    size, served = majority(len(run.plan.nodes)), recovery.served_in_majority
+    size, served = majority(len(recovery.voters or run.plan.nodes)), recovery.served_in_majority
     while unserved := set(candidates) - served:
         leader = await run.cluster.leader()
         if recovery.damaged and leader not in candidates:

@@ -37,6 +37,7 @@ FINAL_TIMEOUT_S = 30.0  # for each final read, unless the system has a `ready_ti
 FINAL_SHORT_TIMEOUT_S = 3.0  # for a kind of operation that never succeeded during the load
 FINAL_PAUSE_S = 0.1  # between attempts; it doubles up to the maximum
 FINAL_PAUSE_MAX_S = 2.0
+LOAD_POLL_S = 0.05  # the first pause of `wait_under_load`, and its growth
 FAILED_RUN_READS_S = 10.0  # for all final reads of a run that has already failed
 
 # Limits for repeating the final reads on one node.
@@ -46,6 +47,16 @@ NODE_FAILURES_MAX = 3  # in a row; a follower may reject all reads
 
 UNANSWERED_MIN = 3  # so many operations of one kind in a row without a response mean that the kind is stuck
 NO_RESPONSE = ("refused", "timeout")  # the errors of operations that no node accepted
+
+
+async def wait_under_load(run: RunContext) -> None:
+    """Wait until a new write has succeeded, and all voters keep up with the leader. The caller limits the time."""
+    since_ns, pause_s = run.cluster.now_ns(), LOAD_POLL_S
+    while True:
+        await asyncio.sleep(pause_s)
+        if write_probe.accepts_writes(run.recorder.ops, since_ns) and await run.cluster.is_in_step():
+            return
+        pause_s = min(pause_s + LOAD_POLL_S, FINAL_PAUSE_MAX_S)
 
 
 async def check_liveness(run: RunContext, workers: Sequence[Worker], record: LivenessRecord) -> None:

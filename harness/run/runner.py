@@ -45,7 +45,7 @@ from splitbrain.harness.run.injector import Injector
 from splitbrain.harness.run.load import LoadSource, PlannedLoad
 from splitbrain.harness.run.majorities import probe_majorities
 from splitbrain.harness.run.progress import Announcer, Progress, waiting
-from splitbrain.harness.run.recovery import FinalPhase, check_liveness
+from splitbrain.harness.run.recovery import FinalPhase, check_liveness, wait_under_load
 from splitbrain.harness.run.worker import Worker
 from splitbrain.harness.systems.base import Driver
 from splitbrain.harness.verdict import election_safety
@@ -248,7 +248,11 @@ class _Runner:
         if self._plan.is_replay:
             await self._injector.replay(self._run.clock, limit_ms, is_recording=self._plan.is_recording)
         else:
-            await self._injector.perform(self._run.sleep_until, limit_ms - quiet_at_end_ms(limit_ms))
+            await self._injector.perform(
+                self._run.sleep_until,
+                limit_ms - quiet_at_end_ms(limit_ms),
+                lambda: wait_under_load(self._run),
+            )
         if self._liveness is not None:
             await self._break_minority(self._liveness)
 

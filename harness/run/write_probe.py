@@ -38,6 +38,12 @@ def writes_to_repeat(ops: Sequence[Op], healed_ns: int) -> list[Op]:
     return [op for op, outcome in writes if outcome != "ok" or op.f == "write"][-WRITES_MAX:]
 
 
+def accepts_writes(ops: Sequence[Op], since_ns: int) -> bool:
+    """Whether a write has succeeded since a time, or none ever did, so that its absence shows nothing."""
+    latest = next((op for op in reversed(ops) if op.type == "ok" and _is_write(op)), None)
+    return latest is None or latest.time_ns > since_ns
+
+
 def _is_write(op: Op) -> bool:
     return PlannedOp(0, 0, op.f, op.key, op.value).is_unconditional_write
 

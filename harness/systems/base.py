@@ -32,7 +32,7 @@ from splitbrain.harness.errors import ConfigError
 from splitbrain.harness.systems.invariants import InvariantViolation
 from splitbrain.harness.systems.transport import Transport
 from splitbrain.nemesis.abilities import OF_ADAPTERS
-from splitbrain.nemesis.target import CrashPoint, Members
+from splitbrain.nemesis.target import CrashPoint, Members, MemberTraits
 
 if TYPE_CHECKING:  # a run on real nodes does not load the simulator
     from splitbrain.harness.sim.fs.disk import SimFiles
@@ -168,6 +168,7 @@ class Service(OldAttributeNames, ABC):
             taken for the leaders of different shards, and not for a violation.
         tells_digests, reports_version: whether a node reports digests of its data, and whether it reports its version.
         membership: the requests that change the membership.
+        member_traits: for an adapter, how it changes the membership instead.
         faults: the faults that the system defines, by name.
         log_patterns: regular expressions for panics and failed assertions.
         snapshot_patterns: as in `System`.
@@ -198,6 +199,7 @@ class Service(OldAttributeNames, ABC):
     has_unique_terms = True
     may_have_shards = False
     membership: MemberService | None = None
+    member_traits: MemberTraits | None = None
     faults: Mapping[str, FaultMethod] = {}
     log_patterns: tuple[str, ...] = ()
     snapshot_patterns: tuple[str, ...] = ()

@@ -228,7 +228,10 @@ class System(OldAttributeNames):
         serves_with_majority: whether any bare majority of the nodes can serve clients. Set it to False if the system
             needs more, such as all replicas, a replica of each shard, or particular roles.
         snapshot_patterns: regular expressions for the line that a follower logs when it installs a snapshot. Without a
-            match, the basic check of a lagging follower is reported as not reached.
+            match, the basic check of a lagging follower is reported as not reached. Sweeps interrupt a transfer at its
+            first match.
+        removed_node_needs_wipe: whether a node that `remove_member` has removed may exit, and can return only with an
+            empty disk; see docs/membership.md.
         is_eventually_consistent: whether reads may be stale. Registers, sets and counters must then only agree on all
             nodes once the system has been quiet for `settle_s`, and lose nothing that was acknowledged.
         total_outage_needs_operator: whether the cluster stays down after all nodes were down at once. Unless the
@@ -280,6 +283,7 @@ class System(OldAttributeNames):
     persists_data: bool = True
     serves_with_majority: bool = True
     snapshot_patterns: Sequence[str] = SNAPSHOT_INSTALLS
+    removed_node_needs_wipe: bool = False
     is_eventually_consistent: bool = False
     total_outage_needs_operator: bool = False
     sweep_workloads: Sequence[str] = ()

@@ -158,6 +158,11 @@ def _declared(system: System, name: str) -> Any:
     return getattr(System if is_inherited else system, name)
 
 
+def replaces_built_in_start(system: System, declaration: str) -> bool:
+    """Whether a user's class starts the nodes in its own way, but inherits a declaration from a built-in adapter."""
+    return _is_built_in(_owner(system, declaration)) and not _is_built_in(_owner(system, "start"))
+
+
 def _is_built_in(klass: type) -> bool:
     return klass.__module__.startswith(f"{adapters.__name__}.")
 

@@ -3,8 +3,8 @@
 The harness never talks to its nodes itself. `ExternalClient` forwards each operation to the clients' process
 (`harness.systems.serving`), which runs the adapter in the nodes' network.
 
-Features that only the reference system has are rejected before a run: the simulator, a load balancer, membership
-changes, an export of the log, and seeded bugs.
+Features that only the reference system has are rejected before a run: the simulator, a load balancer, an export
+of the log, and seeded bugs.
 
 Terms
     place        how the clients' process finds the adapter: the value of `--system`, or a JSON list that adds options
@@ -32,7 +32,7 @@ from splitbrain.harness.config.credentials.masking import known, mask
 from splitbrain.harness.config.table import SETTINGS
 from splitbrain.harness.errors import ConfigError, SetupError
 from splitbrain.harness.sim.properties import SDK_OUTPUT_VARIABLE
-from splitbrain.harness.systems import declarations
+from splitbrain.harness.systems import declarations, member_methods
 from splitbrain.harness.systems.base import ClientOptions, Driver, Outcome, Service
 from splitbrain.harness.systems.client_paths import client_command_of, locate
 from splitbrain.harness.systems.contract import (
@@ -48,7 +48,6 @@ from splitbrain.harness.systems.custom_faults import faults_of
 from splitbrain.harness.systems.embedded.adapter import Embedded, host_commands
 from splitbrain.harness.systems.options import options_of, register_secrets_of, sets_attribute, with_options
 from splitbrain.harness.systems.transport import Transport
-from splitbrain.nemesis.abilities import MEMBERSHIP
 from splitbrain.nemesis.linux.programs import ENTRY_POINT, Order
 
 #: On another machine, the programs are copied to this directory, which is beside the node's data directory.
@@ -109,6 +108,7 @@ class ExternalService(Service):
         self.clock_exit_message = system.clock_exit_message
         self.assertions_file = system.environment.get(SDK_OUTPUT_VARIABLE, "")
         self.faults = faults_of(system)
+        self.member_traits = member_methods.traits_of(system, has_leader=self.has_leader)
         self.log_patterns = _checked_patterns(system, "log_patterns")
         self.snapshot_patterns = _checked_patterns(system, "snapshot_patterns")
 
@@ -262,7 +262,7 @@ class ExternalDriver(Driver):
     """The driver of a system that a `System` subclass describes. Its `tunables` are the adapter's options."""
 
     service: ExternalService
-    unsupported = dict.fromkeys((*MEMBERSHIP, "crash-membership"), "its adapter cannot change the membership")
+    unsupported = {"crash-membership": "splitbrain cannot see a change of members in its logs"}  # noqa: RUF012 - a constant
 
     def __init__(
         self, system: System, place: str, binaries: str | None = None, image: str | None = None

@@ -15,6 +15,8 @@ standard output, `[number, response]`, in any order.
     version NODE                     {"version": text}, or {"error": message}
     fault NAME STEP NODE ARGUMENTS   {"result": true or false}, or {"error": message}; see `custom_faults`
     recover NODE                     call `System.recover_from_total_outage`: {}, or {"error": message}
+    member METHOD NODE VIA           {"outcome": accepted, refused or unknown, "error": ...}; see `member_methods`
+    voters NODE                      {"voters": names}, or {"error": message}
     open CLIENT NODES SECONDS WORKLOAD SETTINGS [RETURNS [PAYLOAD_BYTES]]
                                      no response; NODES in the order in which they are tried. Unless RETURNS is false,
                                      the client goes back to the first one after it was rejected there
@@ -431,7 +433,7 @@ class Server:
             client = self._clients.pop(name)
             client.is_closed = True
             self._run_on_loop(self._close(client))
-        elif kind in ("tap", "arm", "stall", "untap", "seen", "fault", "recover"):
+        elif kind in ("tap", "arm", "stall", "untap", "seen", "fault", "recover", "member", "voters"):
             self._run_on_loop(self._answer(number, getattr(self, f"_{kind}")(*fields)))
         elif kind in ("look", "digests", "version"):
             work = self._answer(number, getattr(self, f"_{kind}")(Node(*fields[0])))
@@ -579,6 +581,30 @@ class Server:
         except (Exception, SystemExit) as error:  # noqa: BLE001 - the harness tries again
             return {"error": self._errors.short(error)}
         return {}
+
+    async def _member(self, method: str, node: list[Any], via: list[Any]) -> dict[str, Any]:
+        try:
+            result = await call(self._fault_threads, getattr(self._system, method), Node(*node), Node(*via))
+        except (Exception, SystemExit) as error:  # noqa: BLE001 - as for an operation
+            is_refused = self._system.is_refusal(error)
+            return {"outcome": "refused" if is_refused else "unknown", "error": self._errors.short(error)}
+        return (
+            {"outcome": "unknown", "error": "it returned False"}
+            if result is False
+            else {"outcome": "accepted"}
+        )
+
+    async def _voters(self, fields: list[Any]) -> dict[str, Any]:
+        node = Node(*fields)
+        try:
+            voters = list(await call(self._poll_threads, self._system.voters, node))  # type: ignore[attr-defined]
+        except (Exception, SystemExit) as error:  # noqa: BLE001 - it is not ready
+            return {"error": self._errors.short(error)}
+        if not all(isinstance(name, str) and name in node.nodes for name in voters):
+            return {
+                "error": f"it returned {mask(repr(voters)):.60}; return names of nodes, such as {node.name!r}"
+            }
+        return {"voters": voters}
 
     # -- for `splitbrain verify` ----------------------------------------------------------------------------------
 

@@ -27,6 +27,7 @@ from splitbrain.nemesis.node_exits import count_excused
 from splitbrain.nemesis.plan import faults
 from splitbrain.nemesis.plan.kinds import kind
 from splitbrain.nemesis.plan.trigger import Trigger
+from splitbrain.nemesis.target import MemberTraits
 
 _MAIN_FAULTS: dict[str, tuple[type, ...]] = {
     "partition": (faults.Partition,),
@@ -137,6 +138,8 @@ def _replication_gaps(config: Config, record: RunRecord, situations: Mapping[str
         gaps[reach.LEADS] = "if the system has one, define `leads` in the adapter"
     elif has_failover and all(term is None for term in record.facts.first_leaders.values()):
         gaps[reach.TERMS] = "return the term from `leads`, to find two leaders of one term"
+    if has_failover and system.service.member_traits is not None:
+        gaps |= _member_gaps(system.service.member_traits, situations)
     can_restart = system.persists_data and "kill" not in system.inapplicable_faults
     for situation, applies, remedy in (
         (Situation.DEPOSED_LEADER, has_failover, "--fault succession"),
@@ -163,6 +166,25 @@ def _replication_gaps(config: Config, record: RunRecord, situations: Mapping[str
             "that needs three undamaged nodes, no shards, and unconditional writes that succeed in some majority"
         )
     return gaps
+
+
+def _member_gaps(traits: MemberTraits, situations: Mapping[str, int]) -> dict[str, str]:
+    remedy = (
+        "sweep more seeds with the default faults, or give --fault {}; `splitbrain verify` shows any refusal"
+    )
+    remedies = {
+        Situation.MEMBER_REMOVED.value: traits.why_no_changes or remedy.format("membership"),
+        Situation.LEADER_TRANSFER.value: traits.why_no_transfers or remedy.format("transfer"),
+        Situation.SNAPSHOT_INTERRUPTED.value: (
+            "--fault snapshot-interrupted needs a low threshold, and a log line that matches `snapshot_patterns`"
+        ),
+    }
+    if not traits.why_no_changes:
+        remedies |= {
+            Situation.MEMBER_ADDED.value: remedy.format("membership"),
+            reach.WIPES: traits.why_no_wipes,
+        }
+    return {name: text for name, text in remedies.items() if text and not situations.get(name)}
 
 
 def _armed_faults(record: RunRecord) -> tuple[dict[str, int], dict[str, int]]:
@@ -207,11 +229,14 @@ def _faults_by_service(record: RunRecord) -> dict[str, int]:
 
 def untested(figures: Exercise, config: Config, record: RunRecord) -> Iterator[str]:
     """Yield a line on the faults, and on each part of leadership, that a run did not test."""
-    if late := sum(fault.is_late for fault in record.faults):
+    if late := sum(fault.is_late and not fault.event.episode for fault in record.faults):
         yield (
             f"{late} of {len(record.faults)} faults were not injected: outages or slow injections delayed them until "
             "the load was over; raise --time-limit"
         )
+    if skipped := {fault.event.episode for fault in record.faults if fault.is_late} - {0}:
+        episodes = {fault.event.episode for fault in record.faults} - {0}
+        yield f"the recoveries left time for {len(episodes - skipped)} of {len(episodes)} episodes of faults"
     if failover_gap := figures.failover_gap():
         yield failover_gap
     elif config.failover_s == 0 and config.assume_fixed_primary:

@@ -14,6 +14,7 @@ from splitbrain.nemesis.sites import KILL, POWER_LOSS, can_inject
 FAILPOINTS, PAYLOADS, REWRITES = "failpoints", "payloads", "rewritten-files"
 DIGESTS, LEADS, TERMS = "digests", "leads", "terms"
 DELETES, SCANS = "deletes", "scans"
+WIPES = "wiped-members"
 #: In `Exercise.left_out`, the reason for a kind of run that more seeds would reach.
 TOO_FEW_SEEDS = "too few seeds ran"
 _DESCRIPTIONS = {
@@ -27,9 +28,20 @@ _DESCRIPTIONS = {
     Situation.BARE_MAJORITIES: "not every node had to serve in a bare majority after the faults",
     Situation.LONG_PARTITION: "no partition lasted 10 s, so failure detectors may not have fired",
     Situation.LEADER_CLOCK: "the clock of a cut-off leader was never set back, so leases may rely on it",
+    Situation.MEMBER_REMOVED: "no change of members succeeded",
+    Situation.MEMBER_ADDED: "no removed node became a voter again",
+    Situation.LEADER_TRANSFER: "no transfer of leadership succeeded",
+    Situation.SNAPSHOT_INTERRUPTED: "no transfer of a snapshot was interrupted",
+    WIPES: "no node joined with an empty disk",
     DIGESTS: "replicas were not compared",
     LEADS: "no fault was aimed at a leader",
     TERMS: "election safety was not checked",
+}
+_CHANGES = {
+    Situation.MEMBER_REMOVED: "removal",
+    Situation.MEMBER_ADDED: "addition",
+    Situation.LEADER_TRANSFER: "leadership transfer",
+    Situation.SNAPSHOT_INTERRUPTED: "interrupted snapshot",
 }
 
 
@@ -65,6 +77,10 @@ def lines(figures: Exercise | None) -> list[str]:
         text.append(f"reach: nodes were crashed at {crashed} of {counted(seen, 'site')}{remedy}")
     if figures.situations:
         text.append(_replication_line(figures.situations, has_leader=figures.leader_changes is not None))
+    if changes := [
+        counted(n, noun) for name, noun in _CHANGES.items() if (n := figures.situations.get(name))
+    ]:
+        text.append(f"members and snapshots: {', '.join(changes)}")
     if unfired := [f"{name} ({counted(count, 'time')})" for name, count in reach["never_fired"].items()]:
         text.append(f"armed, but never fired: {', '.join(unfired)}")
     if services := [

@@ -52,6 +52,8 @@ def check_recovery(record: RunRecord, never_succeeded: Collection[str] = ()) -> 
 def _notes(recovery: Recovery, never_succeeded: Collection[str]) -> Iterator[str]:
     if never_succeeded:
         yield f"recovery was not tested for operations that never succeeded: {', '.join(never_succeeded)}"
+    if recovery.voters and recovery.removed:
+        yield f"recovery was not tested for the nodes that were not added back: {', '.join(recovery.removed)}"
     for nodes in recovery.slow_majorities:
         yield (
             f"the bare majority {', '.join(sorted(nodes))} accepted a write only at the second attempt; "

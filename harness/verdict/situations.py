@@ -12,10 +12,11 @@ from splitbrain.checkers import History, Op
 from splitbrain.checkers.history import paired_places
 from splitbrain.harness.config.situations import Situation
 from splitbrain.harness.record.facts import FaultRecord, RunRecord
+from splitbrain.harness.record.member_requests import JOINED, RESPONSE
 from splitbrain.harness.record.node_events import RESTORED, leaderships
 from splitbrain.harness.verdict.availability import is_read
 from splitbrain.harness.verdict.effect import NEVER_NS
-from splitbrain.nemesis.plan.faults import ClockSkew, Loss, Partition
+from splitbrain.nemesis.plan.faults import ClockSkew, Loss, Membership, Partition
 from splitbrain.nemesis.target import CLIENTS
 
 LAG_MIN = 20  # a follower lags if it has missed this many acknowledged writes
@@ -78,8 +79,34 @@ class _Run:
             yield from self._of_lagging_nodes(fault)
             yield from self._of_long_partition(fault)
             yield from self._of_clock_step(fault)
-        if recovery is not None and recovery.served_in_majority == nodes:
+        if recovery is not None and recovery.served_in_majority == set(recovery.voters or nodes):
             yield Situation.BARE_MAJORITIES
+        yield from self._of_members()
+        for fault in self._record.faults:
+            if fault.event.when is not None and fault.event.when.on == "snapshot-receiving":
+                yield from [Situation.SNAPSHOT_INTERRUPTED] * fault.set_off
+
+    def _of_members(self) -> Iterator[Situation]:
+        """Count the changes that an adapter's requests have made. A repeated request changes nothing."""
+        removed, successors = set(), set()
+        for _, node, event, fields in self._record.events:
+            if event == JOINED:
+                removed.discard(node)
+                yield Situation.MEMBER_ADDED
+            elif event == RESPONSE and fields["outcome"] == "accepted":
+                if fields["action"] == "transfer":
+                    successors.add(fields["member"])
+                elif fields["action"] == "remove" and fields["member"] not in removed:
+                    removed.add(fields["member"])
+                    yield Situation.MEMBER_REMOVED
+        for fault in self._faults:
+            is_transfer = isinstance(fault.event.fault, Membership) and fault.event.fault.change == "transfer"
+            start_ns, stop_ns = _period(fault)
+            if is_transfer and any(
+                period.node in successors and start_ns <= period.start_s * 1e9 <= stop_ns
+                for period in self._leaders
+            ):
+                yield Situation.LEADER_TRANSFER
 
     def _is_first_shard_leader(self, node: str) -> bool:
         """With shards, the first leaders are recorded one after another, although none has replaced another."""

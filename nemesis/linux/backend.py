@@ -207,12 +207,12 @@ def needs(fault: Fault, nodes: Sequence[str]) -> tuple[str, ...]:
     client_rules = [rule for link, rule in impact.rules.links.items() if CLIENTS in link]
     conditions = {
         "upgrade": impact.versions,
-        "custom": impact.custom,
+        "custom": impact.custom or impact.evicts_via,  # both need an adapter
         "stop": impact.stopped,
         abilities.CLIENT_LINKS: client_rules,
         # No cluster has this capability, so such a fault is always rejected.
         "client-link-shaping": any(rule.rate_kbit or rule.duplicate for rule in client_rules),
-        "membership": impact.removed or impact.transfer_to,
+        "membership": impact.removed or impact.transfer_to or impact.evicts_via,
         "wipe": impact.wiped,
     }
     return needed + tuple(name for name, condition in conditions.items() if condition)

@@ -55,6 +55,11 @@ class CustomDriver:
         self._errors: dict[_Injection, str] = {}  # the error of the last failed undo
         self._unsafe_wipes: dict[_Injection, str] = {}  # why the injection is not confirmed (rule 4)
 
+    @property
+    def is_wiping(self) -> bool:
+        """Whether a fault is about to wipe a node, which therefore must not become a member again."""
+        return any(self._target.custom_traits(injection.name).wipes for injection in self._active)
+
     async def inject(self, event: str, impact: Impact) -> dict[str, dict[str, str]]:
         """Inject the fault on each of its nodes, and return a message for each node, grouped by outcome.
 

@@ -10,6 +10,8 @@ ends when the view matches it.
    ignored, since a correct system rejects that request, and the next step starts from the cluster's view in any case.
 5. If the leader is unreachable or rejects a step, the driver retries, since a partition may be active. It is an error
    if the membership has not settled `SETTLE_S_MAX` after all other faults were healed.
+6. An adapter changes one node at a time, so `nemesis.live.member_steps` chooses its steps. Its system may refuse them
+   for good. That is no error: the checks of recovery judge the members that remain.
 """
 
 from __future__ import annotations
@@ -19,6 +21,7 @@ import contextlib
 from collections.abc import Awaitable, Callable, Collection, Sequence
 from typing import Any
 
+from splitbrain.nemesis.live.member_steps import MemberSteps
 from splitbrain.nemesis.target import Members, MembershipTarget
 
 POLL_S = 0.1
@@ -33,6 +36,7 @@ class MembershipDriver:
         nodes: all of its nodes.
         wipe_and_restart: wipes a removed node and restarts it.
         leader: returns the current leader.
+        single_steps: see rule 6.
 
     Attributes:
         steps: a log of the accepted requests and the wipes, in order.
@@ -45,7 +49,9 @@ class MembershipDriver:
         nodes: Sequence[str],
         wipe_and_restart: Callable[[str], Awaitable[None]],
         leader: Callable[[], Awaitable[str | None]],
+        single_steps: MemberSteps | None = None,
     ) -> None:
+        self._single_steps = single_steps
         self.steps: list[str] = []
         self.voters = frozenset(nodes)
         self._target = target
@@ -63,32 +69,55 @@ class MembershipDriver:
         self, removed: Collection[str], wiped: Collection[str], *, is_hasty: bool = False
     ) -> None:
         """Make all nodes but `removed` the desired voters. The `wiped` ones will return as new nodes."""
-        self._is_hasty = is_hasty
+        # With single steps, the return of the nodes is as hasty as their removal was.
+        if removed or self._single_steps is None:
+            self._is_hasty = is_hasty
         wanted = tuple(node for node in self._nodes if node not in removed)
         newly_out = [node for node in self._wanted if node not in wanted]
         self._to_wipe |= {node for node in newly_out if node in wiped}
         if wanted == self._wanted:
             return
         self._wanted = wanted
-        if self._task is None or self._task.done():
+        self.wake()
+
+    def wake(self) -> None:
+        """Compare the membership with the desired one, unless that is in progress or has failed."""
+        task = self._task
+        if task is None or (task.done() and (task.cancelled() or task.exception() is None)):
             self._task = asyncio.ensure_future(self._drive())
+
+    async def wait(self, timeout_s: float | None = None) -> None:
+        """Wait for the desired membership. A request of unknown outcome may have changed it since the last step."""
+        if self._single_steps and self._single_steps.has_work:
+            self.wake()
+        if self._task is not None:
+            await asyncio.wait([self._task], timeout=timeout_s)
 
     async def settle(self) -> str:
         """Wait for the desired membership. Return an error message, which is empty on success."""
+        await self.wait(self._single_steps.traits.timeout_s if self._single_steps else SETTLE_S_MAX)
+        if self._single_steps:
+            self._single_steps.abandon()
         if self._task is None:
             return ""
-        await asyncio.wait([self._task], timeout=SETTLE_S_MAX)
         # Forget the task: awaiting a cancelled one later would cancel the waiter too.
         task, self._task = self._task, None
         if not task.done():
             task.cancel()
             await asyncio.wait([task])
+            if self._single_steps:
+                return ""
             return f"the members did not become {' '.join(self._wanted)} in {SETTLE_S_MAX:g} s: {self._last_problem}"
         error = None if task.cancelled() else task.exception()
         return _error_text(error) if error is not None else ""
 
     async def _drive(self) -> None:
         while True:
+            if self._single_steps:
+                await self._single_steps.wait_for_turn()
+                if self._wanted == self._nodes and not self._single_steps.has_work:
+                    self._to_wipe.clear()
+                    return
             view = await self._view()
             if view is not None and await self._step(view):
                 return
@@ -113,6 +142,9 @@ class MembershipDriver:
     async def _step(self, view: Members) -> bool:
         """Take the next step, if any. Return whether the membership is already as desired."""
         wanted = self._wanted
+        if self._single_steps:
+            is_done = await self._single_steps.take(view, wanted, self._to_wipe, is_hasty=self._is_hasty)
+            return is_done and wanted == self._wanted
         for node in self._nodes:
             if node in self._to_wipe and node not in (*view.voters, *view.learners):
                 self._to_wipe.discard(node)

@@ -36,6 +36,7 @@ import msgspec
 from splitbrain.nemesis.live import aspects
 from splitbrain.nemesis.live.aspects import Aspect
 from splitbrain.nemesis.live.custom import CustomDriver
+from splitbrain.nemesis.live.member_steps import MemberSteps
 from splitbrain.nemesis.live.membership import MembershipDriver
 from splitbrain.nemesis.plan.faults import FaultError, Partition, Stop, name_of, wants_leader, wants_members
 from splitbrain.nemesis.plan.impacts import Impact, Now, resolve
@@ -45,6 +46,7 @@ from splitbrain.nemesis.target import (
     HEALTHY,
     CustomTarget,
     DamageTarget,
+    MemberRequestTarget,
     Members,
     MembershipTarget,
     PrimariesTarget,
@@ -128,13 +130,19 @@ class Nemesis:
         #: A cache for `rules`: the rulesets of the active faults, and their combination.
         self._composed: tuple[list[Ruleset], Ruleset] = [], HEALTHY
         self._lock = asyncio.Lock()
+        self._member_steps: MemberSteps | None = None
+        if isinstance(target, MemberRequestTarget) and target.member_traits is not None:
+            release = functools.partial(self._release, wipes=False)
+            self._member_steps = MemberSteps(
+                target, target.member_traits, self._keep_down, release, self._is_fault_changing_members
+            )
         self._membership_driver: MembershipDriver | None = None
         if isinstance(target, MembershipTarget):
             self._membership_driver = MembershipDriver(
-                target, target.nodes, self._wipe_and_restart, target.leader
+                target, target.nodes, self._wipe_and_restart, target.leader, self._member_steps
             )
         self._unreported: list[NemesisError] = []  # errors of background tasks, which `heal_all` returns
-        self._kept_down: list[str] = []  # nodes that user-defined faults keep down
+        self._kept_down: list[str] = []  # by user-defined faults, or until they are wiped
         self._custom_driver = (
             CustomDriver(target, self._keep_down, self._release) if isinstance(target, CustomTarget) else None
         )
@@ -169,6 +177,15 @@ class Nemesis:
     def wanted(self, aspect: Aspect, node: str) -> Any:
         """Return the desired value of an aspect on a node."""
         return aspect.wanted(node, self._impacts())
+
+    async def wait_for_members(self) -> None:
+        """Wait until the members are those that the active faults ask for, which may never happen."""
+        if self._membership_driver:
+            await self._membership_driver.wait()
+
+    def _is_fault_changing_members(self) -> bool:
+        is_wiping = self._custom_driver is not None and self._custom_driver.is_wiping
+        return is_wiping or any(impact.evicts_via for impact in self._impacts())
 
     def _impacts(self) -> list[Impact]:
         """Return the impacts of the active faults, plus one for the nodes that user-defined faults keep down."""
@@ -281,7 +298,7 @@ class Nemesis:
         await self._target.set_version(node, version)
 
     async def _keep_down(self, node: str) -> None:
-        """Kill a node on behalf of a user-defined fault, and keep it down until `_release`."""
+        """Kill a node for a user-defined fault or a wipe, and keep it down until `_release`."""
         async with self._lock:
             errors_before = len(self.errors)
             self._kept_down.append(node)
@@ -334,6 +351,9 @@ class Nemesis:
         details: dict[str, Any] = {}
         if impact.transfer_to is not None:
             details |= await self._transfer(event, impact.transfer_to)
+        if impact.evicts_via and self._member_steps and self._membership_driver:
+            self._member_steps.evict_others(impact.evicts_via)
+            self._membership_driver.wake()
         if impact.custom and not self._custom_driver:
             self._record_error(event, "inject", None, FaultError("this cluster has no user-defined faults"))
         damaged: dict[str, str] = {}
@@ -352,7 +372,12 @@ class Nemesis:
             self._record_error(event, "transfer", node, FaultError("this cluster cannot transfer leadership"))
             return {}
         try:
-            await self._target.transfer(node)
+            if self._member_steps is None:
+                await self._target.transfer(node)
+            elif (leader := await self._target.leader()) in (None, node):
+                return {"refused": {node: "it leads already" if leader else "there is no leader"}}
+            else:  # an adapter's method may block, and other faults must be able to interrupt it
+                self._member_steps.transfer(node, str(leader))
         except Exception as error:  # noqa: BLE001 - the system is allowed to reject a transfer
             return {"refused": {node: _error_text(error)}}
         return {}

@@ -134,6 +134,10 @@ class Reactor:
         await asyncio.gather(*armed.tasks, return_exceptions=True)
         return armed.injection_count
 
+    def is_triggered(self, event: FaultEvent) -> bool:
+        """Whether an armed fault has an injection that is due or active."""
+        return event.id in self._armed and not all(task.done() for task in self._armed[event.id].tasks)
+
     async def disarm_all(self) -> None:
         for armed in tuple(self._armed.values()):
             await self.disarm(armed.event)
@@ -197,13 +201,14 @@ class Reactor:
             fault = msgspec.structs.replace(fault, aim="named", nodes=(visit.node,))
         # Armed at `start_ms`, a trigger for this site must skip this many visits to reach the present one.
         start_ms, skip = self.census.replay_position(visit)
+        overtime_ms = when.hold_ms if event.episode else 0  # an episode outlasts its planned end
         return msgspec.structs.replace(
             event,
             id=f"{event.id}.{armed.injection_count}",
             fault=fault,
             start_ms=start_ms,
             # It must stay armed until after the delay, with a margin for rounding.
-            stop_ms=max(event.stop_ms, int(self._now_ms() + when.delay_ms) + 2),
+            stop_ms=max(event.stop_ms, int(self._now_ms() + when.delay_ms + overtime_ms) + 2),
             when=Trigger(on="site", site=visit.site, skip=skip, hold_ms=when.hold_ms, delay_ms=when.delay_ms),
         )
 

@@ -80,6 +80,10 @@ _PHRASES: Mapping[str, tuple[str, str]] = {
         "{nodes} {are} removed from the cluster, and wiped",
         "{nodes} {are} added back, with an empty disk",
     ),
+    "membership evict": (
+        "{nodes}{leader} {are} asked to remove all other nodes at once",
+        "any nodes that {nodes} has removed are added back",
+    ),
     "membership transfer": (
         "{nodes} {are} asked to take over as leader",
         "the leadership transfer fault ends",
@@ -105,6 +109,10 @@ _EVENTS: Mapping[str, tuple[str, str, str]] = {
     "snapshot-taken": ("a node takes a snapshot", "snapshot taken", "snapshots taken"),
     "snapshot-receiving": ("a node receives a snapshot", "snapshot transfer", "snapshot transfers"),
     "snapshot-installed": ("a node installs a snapshot", "snapshot installed", "snapshots installed"),
+    "member-removing": ("a node's removal is requested", "removal requested", "removals requested"),
+    "member-removed": ("a node's removal is committed", "member removed", "members removed"),
+    "member-adding": ("a node's addition is requested", "addition requested", "additions requested"),
+    "leader-transferring": ("a transfer of leadership is requested", "transfer requested", "transfers requested"),
     "joint": (
         "a node enters a joint configuration", "transition to joint consensus",
         "transitions to joint consensus",

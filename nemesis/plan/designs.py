@@ -14,12 +14,14 @@ from splitbrain.nemesis.plan.faults import (
     FaultError,
     Kill,
     LyingDisk,
+    Membership,
     Partition,
     PowerLoss,
     Stop,
     wants_leader,
 )
 from splitbrain.nemesis.plan.schedule import FaultEvent, Plan
+from splitbrain.nemesis.target import MemberTraits
 
 _ENDS_PROCESSES = (Kill, Stop, Crash, PowerLoss, LyingDisk, Disk)
 _TOTAL_OUTAGES = ("kill-all", "basic-restart")
@@ -41,6 +43,28 @@ def _at_drawn_nodes(fault: Fault) -> Fault:
     if wants_leader(fault) and fault.topology in GROUP_TOPOLOGIES:
         return replace(fault, topology="one" if len(fault.nodes) == 1 else "halves")
     return fault
+
+
+def with_supported_changes(events: Sequence[FaultEvent], traits: MemberTraits) -> Plan:
+    """Let removed nodes return as the adapter allows. The kind `membership` does without transfers if it must."""
+    kept = []
+    for event in events:
+        fault = event.fault
+        if isinstance(fault, Membership) and not traits.why_no_changes:
+            is_transfer_optional = event.kind.partition(":")[0] == "membership" and traits.why_no_transfers
+            if fault.change == "transfer" and is_transfer_optional:
+                fault = replace(fault, change="remove")
+            if fault.change == "replace" and traits.why_no_wipes:
+                fault = replace(fault, change="remove")
+            if fault.change == "remove" and traits.must_wipe:
+                fault = replace(fault, change="replace")
+        kept.append(replace(event, fault=fault))
+    return tuple(kept)
+
+
+def without_optional_sites(events: Sequence[FaultEvent]) -> Plan:
+    """Leave out the faults of episodes that wait for a system call, for a cluster that sees none."""
+    return tuple(event for event in events if not (event.episode and event.is_at_site))
 
 
 def without_total_outage(events: Sequence[FaultEvent], nodes: Sequence[str], survivor: str) -> Plan:

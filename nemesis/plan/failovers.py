@@ -56,6 +56,7 @@ class Step(NamedTuple):
     stop_ms: float
     fault: Fault
     when: Trigger | None = None
+    episode: int = 0  # see `FaultEvent`
 
 
 #: Draws the steps for a span of time and a failover time, both in milliseconds.

@@ -20,7 +20,7 @@ FAMILIES = {
         "duplicate reorder corrupt reset lost-response basic-lost-response",
     ),
     "succession": ("one leader after another is deposed", ""),
-    "kill": ("processes are killed and restarted", "crash basic-restart"),
+    "kill": ("processes are killed and restarted", "crash snapshot-interrupted basic-restart"),
     "stop": ("processes are stopped gracefully and restarted", "rolling-restart"),
     "pause": ("processes are paused or slowed down", "slow"),
     "upgrade": ("nodes restart with another version", ""),
@@ -29,7 +29,7 @@ FAMILIES = {
     "disk": ("writes and syncs are slow, or fail", ""),
     "power-loss": ("unsynced data is lost", "torn-write lying-disk"),
     "bit-flip": ("stored data is damaged", "misdirected-write truncate"),
-    "membership": ("nodes leave and rejoin", ""),
+    "membership": ("nodes leave and rejoin", "basic-replaced-node"),
     "transfer": ("leadership is transferred", ""),
 }
 

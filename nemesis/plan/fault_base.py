@@ -25,6 +25,7 @@ Aim = Literal[
     "primaries",  # all nodes that claim to be leader
     "trigger",  # the node whose event triggered the fault replaces the first of the nodes
     "others",  # all nodes except the one whose event triggered the fault
+    "follower",  # another node replaces the current leader, if that is among the nodes
 ]
 
 

@@ -71,7 +71,7 @@ Hearing = Literal[
     "mute",  # the group receives from the other nodes, but cannot send to them
 ]
 Direction = Literal["both", "in", "out"]  # see `Degrading.direction`
-Change = Literal["remove", "replace", "transfer"]  # see `Membership.change`
+Change = Literal["remove", "replace", "transfer", "evict"]  # see `Membership.change`
 
 #: The topologies that simply cut the group off from the rest. Only these can be made one-way with `hearing`.
 GROUP_TOPOLOGIES = (
@@ -479,6 +479,8 @@ class Membership(Aimed, frozen=True, kw_only=True, tag_field="fault", tag="membe
             `remove`: remove the nodes from the cluster, and add them again when the fault heals.
             `replace`: the same, but wipe their disks in between, so that they return as new nodes.
             `transfer`: ask the leader, once, to transfer leadership to the first of `nodes`.
+            `evict`: ask the first of `nodes`, through an adapter, to remove all other nodes at once. Those that leave
+                are added again when the fault heals.
         is_hasty: whether to test overlapping reconfigurations. Right after each request to change the membership, the
             nemesis then sends a second one, without waiting for the first change to finish. A correct system rejects
             the second request, since two concurrent changes can create two majorities that do not overlap.
@@ -539,7 +541,7 @@ def wants_leader(fault: Fault) -> bool:
     """Whether the fault's impact depends on the current leader."""
     if isinstance(fault, Partition):
         return fault.topology in (*LEADER_TOPOLOGIES, "primaries")
-    return fault.aim in ("leader", "primaries")
+    return fault.aim in ("leader", "primaries", "follower")
 
 
 def encode(fault: Fault) -> str:

@@ -122,6 +122,7 @@ class Impact:
         versions: the version that a killed node runs after its restart.
         custom: the name and the arguments of the user-defined fault that is injected on a node.
         stopped: the nodes in `killed` that are first asked to exit gracefully.
+        evicts_via: the node that is asked, once, to remove all others.
     """
 
     description: str
@@ -142,6 +143,7 @@ class Impact:
     versions: Mapping[str, Version] = field(default_factory=dict)
     custom: Mapping[str, tuple[str, dict[str, Any]]] = field(default_factory=dict)
     stopped: tuple[str, ...] = ()
+    evicts_via: str | None = None
 
     @property
     def touched(self) -> tuple[str, ...]:
@@ -348,6 +350,8 @@ def _resolve_membership(fault: Membership, hit: tuple[str, ...], details: Mappin
     description = f"membership {fault.change}{hastily}: {' '.join(hit)}"
     if fault.change == "transfer":
         return Impact(description, transfer_to=hit[0], details=details)
+    if fault.change == "evict":
+        return Impact(description, evicts_via=hit[0], details=details)
     wiped = hit if fault.change == "replace" else ()
     return Impact(description, removed=hit, wiped=wiped, is_hasty=fault.is_hasty, details=details)
 
@@ -401,6 +405,9 @@ def _resolve_nodes(aim: str, drawn: tuple[str, ...], cluster: Sequence[str], now
         return primaries or drawn
     if aim == "others" and now.trigger is not None:  # all but the triggering node
         return tuple(node for node in cluster if node != now.trigger) or drawn
+    if aim == "follower":
+        spare = [node for node in cluster if node not in drawn]
+        return tuple(spare[0] if node == now.leader and spare else node for node in drawn)
     aimed_at = {"leader": now.leader, "trigger": now.trigger}.get(aim)
     if aimed_at is None or aimed_at in drawn or aimed_at not in cluster:
         return drawn
@@ -410,7 +417,7 @@ def _resolve_nodes(aim: str, drawn: tuple[str, ...], cluster: Sequence[str], now
 def _aim_details(aim: str, now: Now) -> dict[str, Any]:
     """Return the facts of `now` that an aim depends on, for `Impact.details`."""
     match aim:
-        case "leader":
+        case "leader" | "follower":
             return {"leader": now.leader}
         case "trigger" | "others":
             return {"trigger": now.trigger}

@@ -30,7 +30,7 @@ from typing import Literal, NamedTuple
 from splitbrain.nemesis.abilities import CRASH_POINTS
 from splitbrain.nemesis.draws import chance, integer, log_uniform, pick, uniform
 from splitbrain.nemesis.old_order import init_accepts_old_order
-from splitbrain.nemesis.plan import basic_faults, contention, failovers, failpoints, succession
+from splitbrain.nemesis.plan import basic_faults, contention, failovers, failpoints, interruptions, succession
 from splitbrain.nemesis.plan.fault_base import FaultError
 from splitbrain.nemesis.plan.faults import Topology
 from splitbrain.nemesis.plan.trigger import Trigger
@@ -702,6 +702,22 @@ _SERVER_KINDS = (
         draw_kills(("one",)), nodes_min=3, category="process", draw_steps=contention.restarting_bridge,
         scales_with_restarts=True,
     ),
+    FaultKind(
+        "membership-interrupted", "changes of members overlap, go to a cut-off leader, or lose one of their parties",
+        draw_hasty_changes, nodes_min=3, category="membership", draw_steps=interruptions.member_changes,
+    ),
+    FaultKind(
+        "membership-snapshot", "a node is replaced, and the transfer of its first snapshot is interrupted",
+        draw_changes(("replace",)), nodes_min=3, category="membership", draw_steps=interruptions.joins,
+    ),
+    FaultKind(
+        "transfer-interrupted", "transfers of leadership overlap, are noticed late, or lose one of their parties",
+        draw_changes(("transfer",)), nodes_min=3, category="membership", draw_steps=interruptions.transfers,
+    ),
+    FaultKind(
+        "snapshot-interrupted", "a follower lags; the receiver or sender of its snapshot is killed, paused or cut off",
+        draw_kills(("one",)), nodes_min=3, category="process", draw_steps=interruptions.snapshots,
+    ),
 )  # fmt: skip
 #: The faults of a sweep's basic checks.
 _BASIC_KINDS = (
@@ -736,6 +752,10 @@ _BASIC_KINDS = (
     FaultKind(
         "basic-leader-clock", "the leader is cut off, and its wall clock is set back",
         draw_clocks, nodes_min=3, category="clock", draw_steps=basic_faults.leader_clock,
+    ),
+    FaultKind(
+        "basic-replaced-node", "a follower is replaced, and then all nodes restart",
+        draw_changes(("replace",)), nodes_min=3, category="membership", draw_steps=interruptions.replacement,
     ),
 )  # fmt: skip
 BASIC_NAMES = frozenset(fault_kind.name for fault_kind in _BASIC_KINDS)

@@ -110,6 +110,8 @@ class FaultEvent(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_field
         targets: the only nodes that it may hit as the leader or the trigger; empty for all.
         failover_ms: in a replay, how long after the injection another leader was elected. Later operations and faults
             wait for that election.
+        episode: on real servers, the events with the same number other than 0 are delayed together, until the cluster
+            has recovered from the previous such group. A replay has the actual times, and ignores it.
     """
 
     id: str
@@ -121,6 +123,7 @@ class FaultEvent(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_field
     leader: str | None = None
     targets: tuple[str, ...] = ()
     failover_ms: int | None = None
+    episode: int = 0
 
     def __post_init__(self) -> None:
         if not 0 <= (self.failover_ms or 0) <= 10**9:
@@ -371,6 +374,7 @@ class _Drawer:
         self._known_timing: Timing | None = None
         self._stream_uses: Counter[str] = Counter()  # how often each stream name has been used
         self._event_counts: Counter[str] = Counter()  # the events so far, by kind
+        self._last_episode = 0  # the highest `FaultEvent.episode` so far
 
     def events(self, composition: Composition, start_ms: float, end_ms: float) -> Iterator[FaultEvent]:
         """Yield the events of a composition between two times."""
@@ -408,8 +412,11 @@ class _Drawer:
     def _place_steps(
         self, fault_kind: FaultKind, steps: Iterable[Step], start_ms: float
     ) -> Iterator[FaultEvent]:
-        for from_ms, to_ms, fault, when in steps:
-            yield self._event(fault_kind, Step(start_ms + from_ms, start_ms + to_ms, fault, when))
+        earlier_episodes = self._last_episode
+        for from_ms, to_ms, fault, when, number in steps:
+            episode = earlier_episodes + number if number else 0
+            self._last_episode = max(self._last_episode, episode)
+            yield self._event(fault_kind, Step(start_ms + from_ms, start_ms + to_ms, fault, when, episode))
 
     def _scripted_episodes(self, fault_kind: FaultKind, span_ms: float) -> _Episodes:
         """Yield a script again and again, short enough that the other kinds of a `mix` get a turn."""
@@ -550,6 +557,7 @@ class _Drawer:
             when=step.when,
             kind=fault_kind.name,
             targets=fault_kind.targets,
+            episode=step.episode,
         )
 
     def _faults_with_triggers(

@@ -124,7 +124,10 @@ def test_members_are_compared_by_what_they_hold(tmp_path, is_well):
             ("--cluster", "local", "--workload", "log"),
             "does not support the workload log: it has no send",
         ),
-        (("--cluster", "local", "--fault", "membership"), "its adapter cannot change the membership"),
+        (
+            ("--cluster", "local", "--fault", "membership", "--fault", "partition-in-joint"),
+            "cannot parse this system's logs",
+        ),
         (("--cluster", "local", "--via", "lb"), "does not support a load balancer"),
     ],
 )

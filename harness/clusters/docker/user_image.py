@@ -43,7 +43,7 @@ from splitbrain.harness.plan import Plan
 from splitbrain.harness.systems.base import Service
 from splitbrain.nemesis.linux import launcher
 from splitbrain.nemesis.linux.programs import RETRYING
-from splitbrain.nemesis.plan.faults import Custom
+from splitbrain.nemesis.plan.faults import Custom, Membership
 
 ROOT_USERS = ("", "0", "root")
 #: Matches the output of a server that refuses to run as root.
@@ -125,7 +125,11 @@ class UserImage:
         service, addresses = self._service, dict.fromkeys(plan.nodes, "10.0.0.1")
         faults = (event.fault for event in plan.faults)
         # A wiped node may be started by other programs, so if the plan wipes nodes, inspect those too.
-        wipes = any(isinstance(fault, Custom) and service.faults[fault.name].traits.wipes for fault in faults)
+        wipes = any(
+            (isinstance(fault, Custom) and service.faults[fault.name].traits.wipes)
+            or (isinstance(fault, Membership) and fault.change in ("replace", "evict"))
+            for fault in faults
+        )
         # The last argument of a node's command line is its encoded `nemesis.linux.programs.Order`: what to start.
         orders = [
             service.argv("python3", node, addresses, DATA, None, is_wiped=is_wiped)[-1]

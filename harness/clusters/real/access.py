@@ -9,7 +9,7 @@ from __future__ import annotations
 import asyncio
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Mapping, Sequence
-from typing import Any
+from typing import Any, NamedTuple
 
 import msgspec
 
@@ -21,12 +21,23 @@ from splitbrain.harness.systems.base import (
     Call,
     Digests,
 )
+from splitbrain.harness.systems.member_methods import METHODS
 from splitbrain.harness.systems.transport import Transport
 from splitbrain.nemesis.target import (
     CustomStep,
+    MemberAction,
+    RequestOutcome,
 )
 
 REQUEST_TIMEOUT_S = 2.0
+MEMBER_REQUEST_TIMEOUT_S = 20.0
+
+
+class MemberResponse(NamedTuple):
+    """How a request to change the members ended."""
+
+    outcome: RequestOutcome
+    error: str = ""
 
 
 class NodeAccess(ABC):
@@ -66,6 +77,14 @@ class NodeAccess(ABC):
 
     async def fault(self, name: str, step: CustomStep, node: str, arguments: Mapping[str, Any]) -> bool:
         """Perform a step of a fault that the system defines."""
+        raise NotImplementedError
+
+    async def change_member(self, action: MemberAction, node: str, via: str) -> MemberResponse:
+        """Ask `via` to add or remove a node, or to hand over to it."""
+        raise NotImplementedError
+
+    async def voters(self, node: str) -> list[str] | str:
+        """Return the voters according to a node, or an error message."""
         raise NotImplementedError
 
     async def recover_from_total_outage(self) -> bool:
@@ -171,6 +190,18 @@ class AdapterAccess(NodeAccess):
 
     async def fault(self, name: str, step: CustomStep, node: str, arguments: Mapping[str, Any]) -> bool:
         return await self.clients.fault(name, step, node, arguments)
+
+    async def change_member(self, action: MemberAction, node: str, via: str) -> MemberResponse:
+        clients = self.clients
+        try:
+            async with asyncio.timeout(MEMBER_REQUEST_TIMEOUT_S):
+                response = await clients.ask("member", METHODS[action], clients.node(node), clients.node(via))
+        except TimeoutError:
+            return MemberResponse("unknown", f"it did not return within {MEMBER_REQUEST_TIMEOUT_S:g} s")
+        return MemberResponse(response.get("outcome", "unknown"), response.get("error", ""))
+
+    async def voters(self, node: str) -> list[str] | str:
+        return await self.clients.voters(node)
 
     async def recover_from_total_outage(self) -> bool:
         response = await self.clients.ask("recover", self.clients.node(next(iter(self._machines.nodes))))

@@ -117,6 +117,11 @@ class Clients:
         version: str | None = (await self._poll("version", node, POLL_TIMEOUT_S)).get("version")
         return version[:VERSION_CHARS] if version else version
 
+    async def voters(self, node: str) -> list[str] | str:
+        """Return the voters according to a node, or the adapter's error message."""
+        response = await self._poll("voters", node, POLL_TIMEOUT_S)
+        return response.get("error") or list(response["voters"])
+
     async def fault(self, name: str, step: str, node: str, arguments: Mapping[str, Any]) -> bool:
         """Call a method of a user-defined fault; raise `RefusedError` if it raises or times out."""
         timeout_s = self._service.faults[name].timeout_s

@@ -22,7 +22,7 @@ from typing import Any, TypeVar
 
 import msgspec
 
-from splitbrain.harness.clusters.base import Observations, OptionalFeatures
+from splitbrain.harness.clusters.base import Observations, OptionalFeatures, RefusedError
 from splitbrain.harness.clusters.real import retention
 from splitbrain.harness.clusters.real.log_patterns import LogPatterns
 from splitbrain.harness.clusters.real.machines import Machines
@@ -142,8 +142,17 @@ class RealCluster(RealTarget, OptionalFeatures):
 
     async def call_custom(self, name: str, step: CustomStep, node: str, arguments: Mapping[str, Any]) -> bool:
         traits, replicas = self.custom_traits(name), self.monitor.replicas
+        may_remove = step == "inject" and traits.removes is not False and self.roster.is_readable
+        if may_remove and not traits.has_undo:
+            self.roster.note_custom_change()
+        needs_removal = traits.wipes and not (
+            traits.has_probe or self.machines.service.faults[name].is_destructive
+        )
         try:
-            return await super().call_custom(name, step, node, arguments)
+            result = await super().call_custom(name, step, node, arguments)
+            if may_remove and needs_removal and not await self.roster.has_left(node):
+                raise RefusedError(f"nothing, but `voters` does not show that {node} has left")
+            return result
         finally:  # a call that raised may have taken effect
             if step == "inject" and not traits.has_undo and traits.removes is not False:
                 (self._removed if traits.removes else self._maybe_removed)[node] = name
@@ -159,13 +168,31 @@ class RealCluster(RealTarget, OptionalFeatures):
         has_policies = any(spec.restart.condition != "never" for spec in self.machines.specs.values())
         timeout_s = self.monitor.readiness.timeout_s
         self._recovery = Recovery(timeout_s, unready, tuple(damaged), has_restart_policies=has_policies)
-        self._recovery.removed = self._removed
+        self._recovery.removed = dict(self._removed)
         self._recovery.maybe_removed = {
             node: fault
             for node, fault in self._maybe_removed.items()
             if self.monitor.replicas is None or not self.monitor.replicas.has_replicated_since_fault(node)
         }
+        if self.roster.may_have_changed and not unexcused(self.exits()):
+            knows_voters = await self.roster.judge(self._recovery)
+            if not knows_voters and self.roster.last_error and await self.leader() is not None:
+                self._loop.problems.append(f"the members are unknown, because {self.roster.last_error}")
+                self._recovery.removed = dict.fromkeys(self.nodes, "membership")  # no node can be blamed
         return self._recovery
+
+    async def is_in_step(self) -> bool:
+        statuses = await self.monitor.statuses()
+        if (leader := self.monitor.claims.leader(statuses)) is None:
+            return False
+        voters = self.nodes
+        if self.roster.may_have_changed:
+            if (view := await self.roster.members()) is None or await self.roster.dissenters(view):
+                return False
+            voters = view.voters
+        if any(statuses[node] is None for node in voters):
+            return False
+        return self.monitor.replicas is None or await self.monitor.replicas.keep_up(voters, leader)
 
     async def restart_after_disk_errors(self) -> bool:
         for disk in self.supervisor.disks.values():
@@ -273,6 +300,10 @@ class RealCluster(RealTarget, OptionalFeatures):
 
     async def compare_replicas(self, write: Write | None = None) -> None:
         await self.monitor.compare_replicas(await self._excuses_for_lag(), write)
+        replicas = self._replicas()
+        # A request of unknown outcome may have removed a node meanwhile.
+        if replicas and replicas.lags and self.roster.may_have_changed and (view := await self.members()):
+            replicas.lags = tuple(lag for lag in replicas.lags if lag.node in view.voters)
 
     async def _excuses_for_lag(self) -> dict[str, str]:
         """Return the nodes whose positions are compared, each with its excuse for staying behind, or else ""."""

@@ -30,6 +30,8 @@ from splitbrain.harness.systems.base import (
     Service,
 )
 from splitbrain.nemesis.target import (
+    ClusterEvent,
+    EventKind,
     Listener,
 )
 
@@ -83,6 +85,11 @@ class EventStream:
             for listener in self.listeners:
                 listener(translated)
 
+    def trigger(self, node: str, kind: EventKind) -> None:
+        """Pass an event to the listeners that needs no translation."""
+        for listener in self.listeners:
+            listener(ClusterEvent(kind, node, self._loop.now_ns() / 1e6))
+
     def starting(self, node: str) -> None:
         """Note that the rest of a node's log is from a new process."""
         self._translators[node].ended()
@@ -122,6 +129,8 @@ class EventStream:
         self.has_output[node].set()
         if any(pattern.search(data.decode(errors="replace")) for pattern in self._snapshot_patterns):
             self.record(node, RESTORED)
+            if not self._nodes[node].may_be_loading:
+                self.trigger(node, "snapshot-receiving")
         return len(data) == READ_BYTES_MAX
 
     def time_of(self, node: str, offset: int) -> float:

@@ -187,6 +187,10 @@ class Monitor:
         """Return the nodes other than one-shot jobs that have finished."""
         return tuple(name for name, node in self._nodes.items() if not node.is_finished)
 
+    async def leader(self) -> str | None:
+        """Poll all nodes, and return the one with the latest claim."""
+        return self.claims.leader(await self.statuses())
+
     async def primaries(self) -> Sequence[str]:
         """Return all nodes that claim to lead."""
         statuses = self._latest_statuses

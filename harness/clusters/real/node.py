@@ -50,6 +50,8 @@ class RealNode:
         damaged_from: the log offset at which a fault first destroyed data that the node had synced.
         log_error: why some of its output may be missing from the log.
         is_finished: it turned out to be a one-shot job, and is never started again.
+        possible_removals: the number of requests that may have removed it, if a removed node may exit.
+        wiped_after: the number of its incarnations before it was last wiped.
     """
 
     name: str
@@ -63,6 +65,21 @@ class RealNode:
     incarnations: list[Incarnation] = field(default_factory=list)
     log_error: str = ""
     is_finished: bool = False
+    possible_removals: int = 0
+    wiped_after: int = 0
+
+    @property
+    def may_be_loading(self) -> bool:
+        """Whether it has restarted with its files, and was not ready since. A snapshot may then be its own."""
+        return len(self.incarnations) > self.wiped_after + 1 and not self.incarnations[-1].was_ready
+
+    @property
+    def has_exited_as_removed(self) -> bool:
+        """Whether a possible removal has excused the exit of a process that had served, since the last wipe."""
+        return any(
+            process.was_ready and "removal" in process.faults
+            for process in self.incarnations[self.wiped_after :]
+        )
 
     @property
     def can_respond(self) -> bool:

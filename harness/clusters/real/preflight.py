@@ -27,11 +27,13 @@ from splitbrain.harness.systems.contract import OPERATIONS, operation_of
 from splitbrain.harness.systems.embedded.adapter import Embedded
 from splitbrain.nemesis.linux.backend import needs
 from splitbrain.nemesis.linux.shim import CAN_TRACE
-from splitbrain.nemesis.plan.faults import Custom, FaultError, Upgrade
+from splitbrain.nemesis.plan.faults import Custom, FaultError, Membership, Upgrade
 from splitbrain.nemesis.plan.schedule import FaultEvent, kind_of
 
 #: The triggers of faults that work without parsing logs. Polls find the first two; a "site" is a call in the program.
 TRIGGERS_WITHOUT_LOGS = ("leader", "deposed", "site")
+#: The triggers that follow an adapter's requests.
+REQUEST_TRIGGERS = ("member-removing", "member-removed", "member-adding", "leader-transferring")
 BYPASSES = "its program makes system calls without libc, which bypasses the LD_PRELOAD shim"
 CLOCK_HELP = "its clock can be shifted only on x86-64"
 
@@ -132,18 +134,40 @@ def _why_ineffective(event: FaultEvent, plan: Plan, system: Driver, *, skips_lib
         return why
     if isinstance(event.fault, Custom | Upgrade) and (why := _why_adapter_lacks(event.fault, plan, system)):
         return why
-    if (
-        event.when is not None
-        and event.when.on not in TRIGGERS_WITHOUT_LOGS
-        and not _service_of(system).logs_events
-    ):
-        return "it is triggered by node events, and splitbrain cannot parse this system's logs"
+    if why := _why_no_change(event, plan, _service_of(system)) or _why_no_trigger(event, _service_of(system)):
+        return why
     shim_kinds = {library_of(name) for name in capabilities}
     if skips_libc and "clock" in shim_kinds and not CAN_TRACE:
         return f"{BYPASSES}; {CLOCK_HELP}"
     if skips_libc and "disk" in shim_kinds and not fuse_disks.is_used(plan):
         return f"{BYPASSES}, so it needs a FUSE disk; but {fuse_disks.why_unused(plan)}"
     return ""
+
+
+def _why_no_trigger(event: FaultEvent, service: Service) -> str:
+    if event.when is None or event.when.on in TRIGGERS_WITHOUT_LOGS:
+        return ""
+    if event.when.on in REQUEST_TRIGGERS:
+        return "" if service.member_traits else "it is triggered by the requests of an adapter; give --system"
+    if service.logs_events:
+        return ""
+    if event.when.on == "snapshot-receiving":
+        return "" if service.snapshot_patterns else "the adapter needs `snapshot_patterns`"
+    return "it is triggered by node events, and splitbrain cannot parse this system's logs"
+
+
+def _why_no_change(event: FaultEvent, plan: Plan, service: Service) -> str:
+    fault, traits = event.fault, service.member_traits
+    if not isinstance(fault, Membership) or traits is None:
+        return ""
+    if fault.change == "transfer" and kind_of(event) != "membership":
+        return traits.why_no_transfers
+    if fault.change == "transfer":
+        return traits.why_no_transfers and (traits.why_no_changes or traits.why_no_transfers)
+    wipes = fault.change == "replace" or traits.must_wipe
+    if wipes and plan.config.compose_file:
+        return "it wipes a node, which is not possible with a Compose file"
+    return traits.why_no_changes or (traits.why_no_wipes if wipes else "")
 
 
 def _why_adapter_lacks(fault: Custom | Upgrade, plan: Plan, system: Driver) -> str:

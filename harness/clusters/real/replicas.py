@@ -94,7 +94,7 @@ class ReplicaWatch:
 
     async def settle(self) -> bool:
         """Poll until the nodes have converged, after the last heal; return False if they are still apart."""
-        for pause_s in _growing_pauses_s(SETTLE_S):
+        for pause_s in growing_pauses_s(SETTLE_S):
             await asyncio.sleep(pause_s)
             positions = await self._poll_all()
             self.replicas.silent = tuple(node for node in self._progress.nodes() if node not in positions)
@@ -102,6 +102,20 @@ class ReplicaWatch:
             if has_converged or not self._has_any_digest or self.replicas.is_broken:
                 return True
         return False
+
+    async def keep_up(self, nodes: Collection[str], leader: str) -> bool:
+        """Under load, return whether each of these nodes that reports positions is at the leader's, or is moving."""
+        before = await self._poll_all()
+        behind = [
+            node
+            for node in self._progress.nodes()
+            if node in nodes and before.get(node) != before.get(leader)
+        ]
+        if not behind:
+            return True
+        await asyncio.sleep(SETTLE_PAUSE_S)
+        after = await self._poll_all()
+        return all(node in before and node in after and before[node] != after[node] for node in behind)
 
     async def wait_for_laggards(
         self,
@@ -127,7 +141,7 @@ class ReplicaWatch:
         self.replicas.excused_lags = {lag.node: why for lag in lags if (why := excuses.get(lag.node))}
         lags = [lag for lag in lags if not excuses.get(lag.node)]
         positions: dict[str, str] = {}
-        for pause_s in _growing_pauses_s(timeout_s):
+        for pause_s in growing_pauses_s(timeout_s):
             await asyncio.sleep(pause_s)
             positions = await self._poll_all()
             lags = [lag for lag in map(self._progress.remaining, lags) if lag is not None]
@@ -185,7 +199,7 @@ class ReplicaWatch:
         return position
 
 
-def _growing_pauses_s(timeout_s: float) -> Iterator[float]:
+def growing_pauses_s(timeout_s: float) -> Iterator[float]:
     """Yield the pause before each round: none before the first, and the last one ends at the timeout."""
     loop = asyncio.get_running_loop()
     deadline_s = loop.time() + timeout_s

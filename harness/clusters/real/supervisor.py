@@ -93,6 +93,8 @@ class Supervisor:
         output = node.log_tail() + machines.limits.hint()
         cause: Cause = "clock-skew" if node.has_logged(machines.service.clock_exit_message) else "status"
         crash = machines.crash_of(name) or CrashStack(crash_signal(status))
+        if node.possible_removals > 0 and not crash.signal:
+            node.expose("removal")
         # A program aborts on purpose, and usually logs why. Before any other signal, its output is unrelated.
         if crash.signal not in ("", "SIGABRT"):
             cause = "signal"

@@ -22,8 +22,10 @@ from splitbrain.harness.clusters.real.faults import interposition
 from splitbrain.harness.clusters.real.machines import Machines
 from splitbrain.harness.clusters.real.monitor import Monitor
 from splitbrain.harness.clusters.real.operator import Operator
+from splitbrain.harness.clusters.real.roster import Roster
 from splitbrain.harness.clusters.real.run_loop import RunLoop
 from splitbrain.harness.clusters.real.supervisor import Supervisor
+from splitbrain.harness.record.member_requests import WIPED
 from splitbrain.harness.systems.base import (
     Call,
     MemberService,
@@ -41,8 +43,11 @@ from splitbrain.nemesis.target import (
     Link,
     LinkProbe,
     Listener,
+    MemberAction,
     Members,
+    MemberTraits,
     ProcessState,
+    RequestOutcome,
     Ruleset,
     Version,
 )
@@ -63,6 +68,7 @@ class RealTarget:
         self.supervisor = Supervisor(machines, self.events, loop.now_ns)
         self.monitor = Monitor(machines, self.access, self.supervisor, self.events, loop.now_ns)
         self.operator = Operator(machines, self.access)
+        self.roster = Roster(machines, self.access, self.monitor, self.events)
         # How many packets each link has carried while it had a fault, up to the last `set_network`.
         self._packets_met: Counter[Link] = Counter()
         # The nodes to kill at their next membership change.
@@ -189,7 +195,9 @@ class RealTarget:
     async def wipe(self, node: str) -> None:
         async with self.machines.fuse.changing_files(node):
             await self.machines.wipe(node)
-        self.machines.nodes[node].is_wiped = True
+        wiped = self.machines.nodes[node]
+        wiped.is_wiped, wiped.wiped_after = True, len(wiped.incarnations)
+        self.events.record(node, WIPED)
 
     async def probe_troubles(self, node: str) -> Mapping[str, int]:
         """Return how often each disk fault, and the slowdown, have taken effect on a node."""
@@ -226,12 +234,25 @@ class RealTarget:
     # -- leaders and members
 
     async def leader(self) -> str | None:
-        return self.monitor.claims.leader(await self.monitor.statuses())
+        return await self.monitor.leader()
 
     async def primaries(self) -> Sequence[str]:
         return await self.monitor.primaries()
 
+    @property
+    def member_traits(self) -> MemberTraits | None:
+        return self.machines.service.member_traits
+
+    async def request_change(self, action: MemberAction, node: str, via: str) -> RequestOutcome:
+        await self.supervisor.is_up(node)  # an earlier exit must be judged by the earlier requests
+        return await self.roster.request(action, node, via)
+
+    async def voters(self, node: str) -> Sequence[str] | None:
+        return await self.roster.voters(node)
+
     async def members(self) -> Members | None:
+        if self.roster.is_readable:
+            return await self.roster.members()
         statuses = await self.monitor.statuses()
         leader = self.monitor.claims.leader(statuses)
         return None if leader is None else self._membership().members(statuses[leader])

@@ -21,7 +21,7 @@ from splitbrain.checkers.formats.unpack import open_lines
 from splitbrain.checkers.history import HistoryError, Op
 from splitbrain.checkers.verdict.words import counted
 from splitbrain.harness.config.own_code import short
-from splitbrain.harness.record import files, node_events
+from splitbrain.harness.record import files, member_requests, node_events
 from splitbrain.harness.record.events import NEMESIS, Event, Kind
 from splitbrain.harness.record.failure import CRASH, Failure
 from splitbrain.harness.record.fault_events import FaultJournal, event_id
@@ -89,6 +89,7 @@ def select(
         Event(failure.time_ns, DETECTION, symptom + VIOLATION_MARK)
     ]
     context = [*_faults(failure, history, [event.time_ns for event in proof]), *_leaders(failure, of_nodes)]
+    context += _member_requests(failure, of_nodes, context)
     total = len(proof) + len(context)
     event_rows = total if total <= rows_max else rows_max - 1  # one row is needed to count the omitted events
     proof_rows_max = max(2, event_rows - min(len(context), CONTEXT_ROWS_MIN))
@@ -195,6 +196,17 @@ def _faults(failure: Failure, ops: Sequence[Op], proof_ns: Sequence[int]) -> Ite
             rank = _RANK_ACTIVE_FAULT if is_active else _RANK_OTHER
             yield _Ranked(_RANK_CRASH if injection in decisive else rank, injection)
             yield from (_Ranked(_RANK_HEAL, heal) for heal in heals)
+
+
+def _member_requests(
+    failure: Failure, of_nodes: Sequence[node_events.NodeEvent], context: Sequence[_Ranked]
+) -> list[_Ranked]:
+    """Return the outcomes of the requests to change members, since the first fault of the context."""
+    start_ns = min([failure.start_ns, *(event.time_ns for _, event in context if event.source == NEMESIS)])
+    outcomes = member_requests.timeline_events(
+        event for event in of_nodes if event.event != member_requests.REQUEST
+    )
+    return [_Ranked(_RANK_OTHER, event) for event in outcomes if start_ns <= event.time_ns <= failure.time_ns]
 
 
 def _leaders(failure: Failure, of_nodes: Sequence[node_events.NodeEvent]) -> Iterator[_Ranked]:

@@ -19,7 +19,7 @@ from splitbrain.checkers.verdict.words import counted
 from splitbrain.harness.clusters.base import Cluster
 from splitbrain.harness.clusters.maelstrom.journal import between_nodes
 from splitbrain.harness.clusters.sim.messages import SimCluster
-from splitbrain.harness.record import files, node_events, node_logs
+from splitbrain.harness.record import files, member_requests, node_events, node_logs
 from splitbrain.harness.record.events import EVENTS_MAX, Event, Kind, Message
 from splitbrain.harness.report.timeline.text import truncate
 
@@ -228,8 +228,9 @@ def logged_events(run_dir: Path, moments_ns: Sequence[int]) -> list[Event]:
 
 
 def _stored_node_events(events_file: Path) -> Iterator[Event]:
-    """Yield when each node began and ceased to report that it leads, its exits, and its panics."""
+    """Yield when each node began and ceased to report that it leads, its exits, panics and changes of members."""
     events = node_events.read(events_file)
+    yield from member_requests.timeline_events(events)
     for at_s, node, event, fields in events:
         if event == "panic":
             yield Event(int(at_s * 1e9), node, f"logs: {fields.get('line')}")

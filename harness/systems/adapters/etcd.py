@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import itertools
 from collections.abc import Mapping, Sequence
 from typing import Any
 
@@ -19,16 +20,24 @@ from splitbrain.harness.systems.adapters.etcd_gateway import (
 from splitbrain.harness.systems.adapters.guarded import Guarded
 from splitbrain.harness.systems.adapters.http import BadStatus, NotConnected
 from splitbrain.harness.systems.adapters.polling import PollConnections
-from splitbrain.harness.systems.contract import PANICS, Node, System
+from splitbrain.harness.systems.contract import PANICS, Node, Refused, System
 from splitbrain.harness.systems.custom_faults import fault
 
 #: Under load, members are rarely at the same revision. So each also reports its keys at the latest multiple of this
 #: number, where they can be compared.
 CHECKPOINT_REVISIONS = 50
 ADMIN_TIMEOUT_S = 3.0
-#: A new member exits if it cannot reach the others. This script runs its arguments, the member's command line, again
-#: and again until the member has a write-ahead log.
-_JOINING = 'while :; do "$@"; code=$?; test -d etcd/member/wal && exit $code; sleep 0.5; done'
+#: A new member exits unless it reaches the others, and its command line lists exactly the current members. This script
+#: runs that command line, as it is and with each of some further flags, until the member has a write-ahead log.
+_JOINING = (
+    'while :; do for flag in "" {flags}; do "$@" $flag; code=$?; test -d etcd/member/wal && exit $code; done; '
+    "sleep 0.5; done"
+)
+#: A removed member, which is about to exit, panics if it is asked for its status. On any other, the exit is reported.
+_NOT_REMOVED = "(?!.*failed to find local ID)"
+MEMBER_LISTS_MAX = 30
+#: etcd gives these errors before it proposes a change.
+_CHANGE_REFUSALS = ("unhealthy cluster", "not enough started members", "not leader", "bad leader transferee")
 
 #: The connections for status polls, which are reused from one poll to the next.
 _POLLS = PollConnections(lambda address, timeout_s: Gateway(address, 2379, timeout_s))
@@ -55,7 +64,11 @@ class Etcd(Coordination, Guarded, System):
     bypasses_libc = True
     # etcd reports the term of its last applied entry, so a new leader may briefly report its predecessor's term.
     has_unique_terms = False
-    log_patterns = (*PANICS, r"\bC \| .*(?:corrupt|mismatch|out of range)", r'"level":"panic"')
+    log_patterns = (
+        *(pattern + _NOT_REMOVED for pattern in (*PANICS, r'"level":"panic"')),
+        r"\bC \| .*(?:corrupt|mismatch|out of range)",
+    )
+    removed_node_needs_wipe = True
     serializable = False
     snapshot_count = 0
     has_experimental_flags = True
@@ -74,13 +87,12 @@ class Etcd(Coordination, Guarded, System):
         return {f"{prefix}_SNAPSHOT_CATCHUP_ENTRIES": str(self.snapshot_count)}
 
     def start(self, node: Node) -> list[str]:
-        members = ",".join(f"{name}=http://{address}:2380" for name, address in node.nodes.items())
         peer_url, client_url = _peer_url(node), f"http://{node.address}:2379"
         return [
             "etcd",
             f"--name={node.name}",
             "--data-dir=etcd",
-            f"--initial-cluster={members}",
+            _cluster_flag(node),
             f"--listen-peer-urls={peer_url}",
             f"--initial-advertise-peer-urls={peer_url}",
             f"--listen-client-urls={client_url}",
@@ -90,7 +102,21 @@ class Etcd(Coordination, Guarded, System):
 
     def start_empty(self, node: Node) -> list[str]:
         """Return the command line of a member that a fault has wiped, and that must join the existing cluster."""
-        return ["sh", "-c", _JOINING, "join", *self.start(node), "--initial-cluster-state=existing"]
+        others = [name for name in node.nodes if name != node.name]
+        absences = (
+            names for count in range(1, len(others)) for names in itertools.combinations(others, count)
+        )
+        flags = " ".join(
+            _cluster_flag(node, absent) for absent in itertools.islice(absences, MEMBER_LISTS_MAX)
+        )
+        return [
+            "sh",
+            "-c",
+            _JOINING.format(flags=flags),
+            "join",
+            *self.start(node),
+            "--initial-cluster-state=existing",
+        ]
 
     def leads(self, node: Node) -> int | bool:
         """Return the Raft term if the member is the leader, and otherwise False."""
@@ -176,14 +202,49 @@ class Etcd(Coordination, Guarded, System):
         return not _member_ids(_other_member(node), node)
 
     @replace_member.undo
-    def add_member(self, node: Node) -> None:
+    def add_member(self, node: Node, via: Node | None = None) -> None:
         """Add the node as a new member.
 
-        etcd rejects this while the old member exists. So once it has succeeded, wiping the node's disk is safe.
+        Without `via`, this undoes `replace_member`. etcd rejects the request while the old member exists. So once it
+        has succeeded, wiping the node's disk is safe.
         """
-        etcd = _other_member(node)
+        etcd = _admin(via.address) if via else _other_member(node)
+        if via is None:
+            _remove_member(etcd, node)
+        if via is None or not _member_ids(etcd, node):
+            _change(etcd, "cluster/member/add", peerURLs=[_peer_url(node)])
+
+    def remove_member(self, node: Node, via: Node) -> None:
+        etcd = _admin(via.address)
+        if not _member_ids(etcd, node):
+            etcd.call("kv/range", key=json_base64(""))  # after a linearizable read, the list is current
         _remove_member(etcd, node)
-        etcd.call("cluster/member/add", peerURLs=[_peer_url(node)])
+
+    def transfer_leadership(self, node: Node, via: Node) -> None:
+        etcd = _admin(via.address)
+        if not (member_ids := _member_ids(etcd, node)):
+            raise Refused(f"{node.name} is no member")
+        _change(etcd, "maintenance/transfer-leadership", targetID=member_ids[0])
+
+    def voters(self, node: Node) -> list[str]:
+        """Identify the members by their addresses, since one that has never started has no name."""
+        members = Gateway(node.address, 2379, self.status_timeout_s).call("cluster/member/list")["members"]
+        urls = {url for member in members if not member.get("isLearner") for url in member["peerURLs"]}
+        return [name for name, address in node.nodes.items() if f"http://{address}:2380" in urls]
+
+
+def _cluster_flag(node: Node, absent: Sequence[str] = ()) -> str:
+    members = (f"{name}=http://{address}:2380" for name, address in node.nodes.items() if name not in absent)
+    return f"--initial-cluster={','.join(members)}"
+
+
+def _change(etcd: Gateway, endpoint: str, **fields: Any) -> None:
+    try:
+        etcd.call(endpoint, **fields)
+    except BadStatus as error:
+        if reason := next((text for text in _CHANGE_REFUSALS if text in str(error)), None):
+            raise Refused(reason) from None
+        raise
 
 
 def _admin(address: str) -> Gateway:
@@ -212,7 +273,7 @@ def _member_ids(etcd: Gateway, node: Node) -> list[str]:
 
 def _remove_member(etcd: Gateway, node: Node) -> None:
     for member_id in _member_ids(etcd, node):
-        etcd.call("cluster/member/remove", ID=member_id)
+        _change(etcd, "cluster/member/remove", ID=member_id)
 
 
 class StaleReads(Etcd):

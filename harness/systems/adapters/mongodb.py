@@ -27,6 +27,9 @@ COMMIT_RETRY_S = 20.0  # how long a commit with an unknown outcome is retried
 COMMIT_ATTEMPT_S = 1.0  # the timeout of one attempt
 COMMIT_PAUSE_S = 0.1  # between two attempts
 TRANSACTION_ATTEMPTS = 3
+CHANGE_TIMEOUT_S = 5.0
+STEP_DOWN_S = 2  # for so long, the old primary and the frozen secondaries start no election
+MEMBER_IDS = 256
 PRIMARY, SECONDARY = 1, 2  # values of `myState` in a member's status
 
 
@@ -50,6 +53,8 @@ class MongoDB(System):
         "append": {"model": "snapshot-isolation"},
         "wr": {"model": "snapshot-isolation"},
     }
+    removed_node_needs_wipe = True
+    snapshot_patterns: Sequence[str] = (r"Starting initial sync",)
     reads = "linearizable"
     writes = "majority"
     election_timeout_ms = 1000
@@ -106,6 +111,43 @@ class MongoDB(System):
     def server_version(self, node: Node) -> str:
         with _connect_directly(node.address, self.port, self.status_timeout_s) as db:
             return str(db.server_info()["version"])
+
+    def voters(self, node: Node) -> list[str]:
+        """Read the stored configuration, which alone shows that a new member has no vote yet."""
+        with _connect_directly(node.address, self.port, self.status_timeout_s) as db:
+            members = (db.local.system.replset.find_one() or {}).get("members", ())
+        hosts = {member["host"] for member in members if member["votes"] and not member.get("newlyAdded")}
+        return [name for name, address in node.nodes.items() if f"{address}:{self.port}" in hosts]
+
+    def add_member(self, node: Node, via: Node) -> None:
+        host = f"{node.address}:{self.port}"
+        with _connect_directly(via.address, self.port, CHANGE_TIMEOUT_S) as db:
+            config = _next_config(db)
+            if all(member["host"] != host for member in config["members"]):
+                config["members"].append(
+                    {"_id": (len(node.nodes) + config["version"]) % MEMBER_IDS, "host": host}
+                )
+                db.admin.command("replSetReconfig", config)
+
+    def remove_member(self, node: Node, via: Node) -> None:
+        """A primary cannot remove itself, so it steps down, and its successor gets the next request."""
+        host = f"{node.address}:{self.port}"
+        with _connect_directly(via.address, self.port, CHANGE_TIMEOUT_S) as db:
+            config = _next_config(db)
+            if node.name == via.name:
+                _step_down(db)
+                raise Refused("the primary has stepped down first")
+            config["members"] = [member for member in config["members"] if member["host"] != host]
+            db.admin.command("replSetReconfig", config)
+
+    def transfer_leadership(self, node: Node, via: Node) -> None:
+        """Keep all other secondaries from running for election, and make the primary step down."""
+        for name, address in node.nodes.items():
+            if name not in (node.name, via.name):
+                with _connect_directly(address, self.port, self.status_timeout_s) as db:
+                    db.admin.command("replSetFreeze", STEP_DOWN_S)
+        with _connect_directly(via.address, self.port, CHANGE_TIMEOUT_S) as db:
+            _step_down(db)
 
     def connect(self, node: Node, timeout_s: float) -> Client:
         db = _connect_directly(node.address, self.port, timeout_s)
@@ -207,6 +249,7 @@ class Sharded(MongoDB):
 
     roles = ("config", "shards", "shards", "shards")
     is_application = False
+    inapplicable_faults = dict.fromkeys(("membership", "transfer"), "its nodes are in several replica sets")
     serves_with_majority = False  # it needs the config server, and a majority of each shard
     # The failover time of a shard. Measuring it would add the 30 s that an old `mongos` waits for a silent node.
     failover_s = 2.0
@@ -270,6 +313,21 @@ def _commit(session: ClientSession) -> bool:
             time.sleep(COMMIT_PAUSE_S)
         else:
             return True
+
+
+def _next_config(db: Client) -> dict[str, Any]:
+    """Return the primary's configuration with the next version."""
+    try:
+        response = db.admin.command("replSetGetConfig", commitmentStatus=True)
+    except PyMongoError as error:
+        raise Refused(str(error)) from None
+    if "commitmentStatus" not in response:
+        raise Refused("before 4.4, MongoDB does not wait for a configuration to be committed")
+    return {**response["config"], "version": response["config"]["version"] + 1}
+
+
+def _step_down(db: Client) -> None:
+    db.admin.command("replSetStepDown", STEP_DOWN_S, secondaryCatchUpPeriodSecs=1)
 
 
 def _connect_directly(address: str, port: int, timeout_s: float) -> Client:

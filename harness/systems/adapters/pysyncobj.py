@@ -8,7 +8,10 @@ from pathlib import Path
 from typing import Any
 
 from splitbrain.harness.systems.adapters.http import Http, NotConnected
-from splitbrain.harness.systems.contract import Node, System
+from splitbrain.harness.systems.contract import Node, Refused, System
+
+CHANGE_TIMEOUT_S = 3.0
+SUCCESS, REQUEST_DENIED = 0, 6  # of the library's `FAIL_REASON`
 
 
 class PySyncObj(System):
@@ -16,6 +19,7 @@ class PySyncObj(System):
 
     Attributes:
         snapshot_entries: the length of the log at which a node takes a snapshot; 0 for the library's default.
+        changes_members: the library's `dynamicMembershipChange`.
     """
 
     port = 8080
@@ -24,12 +28,19 @@ class PySyncObj(System):
     has_unique_terms = True
     packages = ("python3-pysyncobj",)
     refusals = (NotConnected,)
+    removed_node_needs_wipe = True  # it never learns of its removal
     snapshot_entries = 0
+    changes_members = True
     option_values: Mapping[str, Sequence[Any]] = {"snapshot_entries": (0, 5, 30)}
+
+    @property
+    def inapplicable_faults(self) -> Mapping[str, str]:  # type: ignore[override]
+        return {} if self.changes_members else {"membership": "changes_members is false"}
 
     def files(self, _node: Node) -> dict[str, str]:
         program = Path(__file__).with_name("pysyncobj_node.py").read_text(encoding="utf-8")
         settings = {"logCompactionMinEntries": self.snapshot_entries} if self.snapshot_entries else {}
+        settings["dynamicMembershipChange"] = self.changes_members
         return {"node.py": program, "settings.json": json.dumps(settings)}
 
     def start(self, node: Node) -> list[str]:
@@ -47,6 +58,37 @@ class PySyncObj(System):
     def digests(self, node: Node) -> dict[int, int]:
         """Return checksums of all commands that the node has applied, and of their results, by their number."""
         return dict(Http(node.address, self.port, self.status_timeout_s).ask("GET", "/"))
+
+    def voters(self, node: Node) -> list[str]:
+        status = Http(node.address, self.port, self.status_timeout_s).ask("POST", "/", [])
+        return [
+            name
+            for name, address in node.nodes.items()
+            if name == node.name or f"partner_node_status_server_{address}:4321" in status
+        ]
+
+    def add_member(self, node: Node, via: Node) -> None:
+        if node.name not in self.voters(via):
+            self._change("add", node, via)
+
+    def remove_member(self, node: Node, via: Node) -> None:
+        """A leader refuses to remove itself."""
+        if node.name not in self.voters(via):
+            self.read(self.connect(via, CHANGE_TIMEOUT_S), "")  # commits or discards all earlier entries
+        if node.name in self.voters(via):
+            self._change("remove", node, via)
+
+    def transfer_leadership(self, node: Node, via: Node) -> None:
+        self._change("transfer", node, via)
+
+    def _change(self, action: str, node: Node, via: Node) -> None:
+        reason = self.connect(via, CHANGE_TIMEOUT_S).ask("POST", "/members", [action, node.address])
+        if reason != SUCCESS:
+            raise (
+                Refused("the request was denied")
+                if reason == REQUEST_DENIED
+                else OSError(f"FAIL_REASON {reason}")
+            )
 
     def connect(self, node: Node, timeout_s: float) -> Http:
         return Http(node.address, 8080, timeout_s)

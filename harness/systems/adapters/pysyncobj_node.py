@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import json
 import os
+import queue
 import sys
 import zlib
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
@@ -16,10 +17,11 @@ from typing import Any
 if __name__ == "__main__":
     sys.path.append("/usr/lib/python3/dist-packages")  # Debian's package, in an image with another Python
 
-from pysyncobj import SyncObj, SyncObjConf, SyncObjConsumer, replicated
+from pysyncobj import FAIL_REASON, SyncObj, SyncObjConf, SyncObjConsumer, replicated
 
 RAFT_PORT, CLIENT_PORT = 4321, 8080
 COMMAND_TIMEOUT_S = 10
+CHANGES = {"add": "addNodeToCluster", "remove": "removeNodeFromCluster", "transfer": "transferLeadership"}
 CHECKSUMS_KEPT = 20  # under load, nodes are a few commands apart
 
 
@@ -56,7 +58,10 @@ class Registers(SyncObjConsumer):  # type: ignore[misc]
 
 
 class Handler(BaseHTTPRequestHandler):
-    """Answers a POST of `[f, key, ...]` with the result, one of `[]` with the status, and a GET with the checksums."""
+    """Answers a POST of `[f, key, ...]` with the result, one of `[]` with the status, and a GET with the checksums.
+
+    A POST of `[action, address]` to /members gets the library's `FAIL_REASON`.
+    """
 
     protocol_version = "HTTP/1.1"
     disable_nagle_algorithm = True
@@ -68,11 +73,21 @@ class Handler(BaseHTTPRequestHandler):
 
     def do_POST(self) -> None:
         request = json.loads(self.rfile.read(int(self.headers["Content-Length"])))
+        if self.path == "/members":
+            self._respond(self._change_members(*request))
+            return
         if request:
             result = self.registers.apply(*request, sync=True, timeout=COMMAND_TIMEOUT_S)
         else:
             result = self.raft.getStatus()
         self._respond(result)
+
+    def _change_members(self, action: str, address: str) -> int:
+        reasons: queue.Queue[int] = queue.Queue()
+        if (change := getattr(self.raft, CHANGES[action], None)) is None:  # an old release has no transfers
+            return int(FAIL_REASON.REQUEST_DENIED)
+        change(f"{address}:{RAFT_PORT}", callback=lambda _result, reason: reasons.put(reason))
+        return reasons.get(timeout=COMMAND_TIMEOUT_S)
 
     def _respond(self, result: Any) -> None:
         body = json.dumps(result, default=str).encode()

@@ -1,8 +1,10 @@
 // Command raftkv keeps registers on HashiCorp's Raft library, so that the library can be tested:
 //
-//	raftkv -name=n1 -data=DIR [-reads=log|verify|local] n1=10.0.0.1 n2=10.0.0.2 n3=10.0.0.3
+//	raftkv -name=n1 -data=DIR [-reads=log|verify|local] [-join] n1=10.0.0.1 n2=10.0.0.2 n3=10.0.0.3
 //
 // Nodes talk on port 7000. Clients send lines of words to port 8000, see harness/systems/adapters/words.py.
+// An operator sends "voters", or one of "add", "remove" and "transfer" with a name and an address.
+// The variable RAFTKV_SNAPSHOT_ENTRIES makes snapshots frequent.
 //
 // Rules of this program
 //  1. Every write is an entry of the log, and its answer comes from the state machine.
@@ -19,6 +21,7 @@ import (
 	"net"
 	"os"
 	"path/filepath"
+	"strconv"
 	"strings"
 	"sync"
 	"time"
@@ -90,12 +93,50 @@ func (r *registers) Restore(from io.ReadCloser) error {
 	return nil
 }
 
-var arguments = map[string]int{"lead": 1, "read": 2, "write": 3, "cas": 4}
+var arguments = map[string]int{"lead": 1, "read": 2, "write": 3, "cas": 4, "voters": 1, "add": 3, "remove": 3, "transfer": 3}
+
+func voters(node *raft.Raft) string {
+	latest := node.GetConfiguration()
+	if err := latest.Error(); err != nil {
+		return failure(err)
+	}
+	response := "ok"
+	for _, server := range latest.Configuration().Servers {
+		if server.Suffrage == raft.Voter {
+			response += " " + string(server.ID)
+		}
+	}
+	return response
+}
+
+// change waits until a change of members is committed, or a transfer has begun.
+func change(node *raft.Raft, action string, id raft.ServerID, address raft.ServerAddress) error {
+	switch action {
+	case "add":
+		return node.AddVoter(id, address, 0, applyTimeout).Error()
+	case "remove":
+		return node.RemoveServer(id, 0, applyTimeout).Error()
+	default:
+		return node.LeadershipTransferToServer(id, address).Error()
+	}
+}
+
+func failure(err error) string {
+	switch err {
+	case raft.ErrNotLeader, raft.ErrEnqueueTimeout, raft.ErrLeadershipTransferInProgress:
+		return "refused " + err.Error()
+	default: // leadership was lost, or it shuts down: the entry may be committed yet
+		return "unknown " + err.Error()
+	}
+}
 
 func answer(node *raft.Raft, state *registers, reads string, line string) string {
 	words := strings.Fields(line)
 	if len(words) == 0 || arguments[words[0]] != len(words) {
 		return "refused no such request"
+	}
+	if words[0] == "voters" {
+		return voters(node)
 	}
 	if node.State() != raft.Leader {
 		if words[0] == "lead" && node.Leader() != "" {
@@ -105,6 +146,12 @@ func answer(node *raft.Raft, state *registers, reads string, line string) string
 	}
 	if words[0] == "lead" {
 		return "ok " + node.Stats()["term"]
+	}
+	if words[0] == "add" || words[0] == "remove" || words[0] == "transfer" {
+		if err := change(node, words[0], raft.ServerID(words[1]), raft.ServerAddress(words[2]+":7000")); err != nil {
+			return failure(err)
+		}
+		return "ok"
 	}
 	if words[0] == "read" && reads != "log" {
 		if reads == "verify" {
@@ -117,14 +164,10 @@ func answer(node *raft.Raft, state *registers, reads string, line string) string
 		return "ok " + state.held(words[1])
 	}
 	done := node.Apply([]byte(line), applyTimeout)
-	switch err := done.Error(); err {
-	case nil:
-		return done.Response().(string)
-	case raft.ErrNotLeader, raft.ErrEnqueueTimeout, raft.ErrLeadershipTransferInProgress:
-		return "refused " + err.Error()
-	default: // leadership was lost, or it shuts down: the entry may be committed yet
-		return "unknown " + err.Error()
+	if err := done.Error(); err != nil {
+		return failure(err)
 	}
+	return done.Response().(string)
 }
 
 func fatal(err error) {
@@ -137,6 +180,7 @@ func main() {
 	name := flag.String("name", "", "this node")
 	data := flag.String("data", "raft", "its directory")
 	reads := flag.String("reads", "log", "how a read finds its value: log, verify or local")
+	joins := flag.Bool("join", false, "wait to be added, instead of founding a cluster")
 	flag.Parse()
 
 	addresses := map[string]string{}
@@ -166,11 +210,18 @@ func main() {
 	settings.HeartbeatTimeout = 500 * time.Millisecond
 	settings.ElectionTimeout = 500 * time.Millisecond
 	settings.LeaderLeaseTimeout = 250 * time.Millisecond
+	settings.ShutdownOnRemove = false // a removed leader may be added again
+	if entries, _ := strconv.ParseUint(os.Getenv("RAFTKV_SNAPSHOT_ENTRIES"), 10, 64); entries > 0 {
+		settings.SnapshotThreshold, settings.TrailingLogs = entries, entries
+		settings.SnapshotInterval = 250 * time.Millisecond
+	}
 	state := &registers{values: map[string]string{}}
 	node, err := raft.NewRaft(settings, state, store, store, snapshots, transport)
 	fatal(err)
-	if err := node.BootstrapCluster(raft.Configuration{Servers: members}).Error(); err != raft.ErrCantBootstrap {
-		fatal(err) // who has a log already needs none
+	if !*joins {
+		if err := node.BootstrapCluster(raft.Configuration{Servers: members}).Error(); err != raft.ErrCantBootstrap {
+			fatal(err) // a node that has a log needs no bootstrap
+		}
 	}
 
 	door, err := net.Listen("tcp", own+":8000")

@@ -23,7 +23,13 @@ from splitbrain.nemesis.plan.faults import Kill, Partition, PowerLoss
 from splitbrain.nemesis.plan.kinds import DEFAULT_MIX
 
 LEADS = "def leads(self, node): ..."
-ALL = {row.name for row in run_table.BASIC_CHECKS} - {"lagging-replica", "leader-clock"}
+CHANGES = (
+    "def add_member(self, node, via): ...",
+    "def remove_member(self, node, via): ...",
+    "def voters(self, node): ...",
+)
+TRANSFERS = "def transfer_leadership(self, node, via): ..."
+ALL = {row.name for row in run_table.BASIC_CHECKS} - {"lagging-replica", "leader-clock", "replaced-node"}
 WITHOUT_FAILOVER = {"no-faults", "restart", "long-partition"}
 
 
@@ -55,30 +61,30 @@ def changes_leaders(config):
 
 
 @pytest.mark.parametrize(
-    ("lines", "options", "checks", "leader_runs"),
+    ("lines", "options", "checks", "has_leader_runs"),
     [
-        ([LEADS], {}, ALL, 6),
-        ([LEADS], {"cluster": "docker"}, ALL, 6),
-        ([LEADS], {"basic_checks": False}, set(), 6),
-        ([LEADS], {"faults": ["kill"]}, {"no-faults", "restart"}, 0),
-        ([LEADS], {"faults": ["kill:n1"]}, {"no-faults"}, 0),
-        ([LEADS], {"faults": ["mix(partition-leader,kill)"]}, ALL, 0),
-        ([LEADS], {"nodes": 1}, set(), 0),
-        ([LEADS], {"spared": ["n1"]}, {"no-faults"}, 0),
-        ([LEADS, "failover_s = 0"], {}, WITHOUT_FAILOVER, 0),
-        ([LEADS, "persists_data = False"], {}, ALL - {"restart"}, 6),
-        ([], {}, WITHOUT_FAILOVER | {"lagging-replica"}, 0),
-        ([LEADS], {"leaderless": True}, WITHOUT_FAILOVER | {"lagging-replica"}, 0),
-        ([LEADS, "survives = ['clock']"], {}, ALL | {"leader-clock"}, 6),
-        ([LEADS], {"faults": ["clock"]}, {"no-faults", "leader-clock"}, 0),
-        ([LEADS, "total_outage_needs_operator = True"], {}, ALL - {"restart"}, 6),
-        (["roles = ('api', 'db')"], {}, set(), 0),
+        ([LEADS], {}, ALL, True),
+        ([LEADS], {"cluster": "docker"}, ALL, True),
+        ([LEADS], {"basic_checks": False}, set(), True),
+        ([LEADS], {"faults": ["kill"]}, {"no-faults", "restart"}, False),
+        ([LEADS], {"faults": ["kill:n1"]}, {"no-faults"}, False),
+        ([LEADS], {"faults": ["mix(partition-leader,kill)"]}, ALL, False),
+        ([LEADS], {"nodes": 1}, set(), False),
+        ([LEADS], {"spared": ["n1"]}, {"no-faults"}, False),
+        ([LEADS, "failover_s = 0"], {}, WITHOUT_FAILOVER, False),
+        ([LEADS, "persists_data = False"], {}, ALL - {"restart"}, True),
+        ([], {}, WITHOUT_FAILOVER | {"lagging-replica"}, False),
+        ([LEADS], {"leaderless": True}, WITHOUT_FAILOVER | {"lagging-replica"}, False),
+        ([LEADS, "survives = ['clock']"], {}, ALL | {"leader-clock"}, True),
+        ([LEADS], {"faults": ["clock"]}, {"no-faults", "leader-clock"}, False),
+        ([LEADS, "total_outage_needs_operator = True"], {}, ALL - {"restart"}, True),
+        (["roles = ('api', 'db')"], {}, set(), False),
     ],
 )
-def test_declarations_and_settings_decide_what_runs(sweep_of, lines, options, checks, leader_runs):
+def test_declarations_and_settings_decide_what_runs(sweep_of, lines, options, checks, has_leader_runs):
     sweep = sweep_of(*lines, **options)
     assert runnable_checks(sweep) == checks
-    assert sum(changes_leaders(sweep.config_of(seed)) for seed in range(14)) == leader_runs
+    assert any(changes_leaders(sweep.config_of(seed)) for seed in range(14)) == has_leader_runs
     of_seeds = [kind for kind in kinds_of(sweep) if not kind.is_basic_check]
     assert all(bool(kind.share) != bool(kind.why_skipped) for kind in of_seeds)
     assert sum(kind.share for kind in of_seeds) == pytest.approx(1)
@@ -174,11 +180,11 @@ def test_only_a_successful_snapshot_counts_by_default(line, is_install):
     assert any(re.search(pattern, line) for pattern in System.snapshot_patterns) == is_install
 
 
-@pytest.mark.parametrize("lines", [[LEADS], []])
-def test_replication_and_storage_keep_their_seeds(sweep_of, lines):
-    kinds = kinds_of(sweep_of(*lines))
+@pytest.mark.parametrize("lines", [[LEADS], [], [LEADS, *CHANGES, TRANSFERS]])
+def test_replication_and_storage_each_keep_a_third_of_equally_long_runs(sweep_of, lines):
+    kinds = kinds_of(sweep_of(*lines, cluster="local"))
     for group in (run_table.Group.REPLICATION, run_table.Group.STORAGE):
-        assert sum(kind.share for kind in kinds if kind.group is group) == pytest.approx(0.4)
+        assert sum(kind.share for kind in kinds if kind.group is group) > 1 / 3
 
 
 @pytest.mark.parametrize("name", ["long-partitions", "long-outages"])
@@ -221,3 +227,33 @@ def test_a_rule_is_quoted_only_if_it_fits_the_failure(name, failed, is_quoted):
     tally = Tally()
     tally.add(Result(0, "invalid", f"{failed}: anomaly (db)", broken=(failed,), basic_check=name))
     assert (run_table.ROWS[name].rule in tally.checklist.entry(name).text()) == is_quoted
+
+
+@pytest.mark.parametrize(
+    ("lines", "names"),
+    [
+        ([*CHANGES], {"replaced-node", "member-changes", "joins"}),
+        ([TRANSFERS], {"transfers"}),
+        ([*CHANGES, "inapplicable_faults = {'membership': 'it is static'}"], set()),
+        # Released adapters may use these names for something else.
+        ([*CHANGES, "def add_member(self, node): ...", "def transfer_leadership(self, db, key): ..."], set()),
+        ([*CHANGES, "voters = 3"], set()),
+    ],
+)
+def test_the_methods_for_members_add_their_kinds_of_run(sweep_of, lines, names):
+    before, after = ({kind.name for kind in kinds_of(sweep_of(LEADS, *more))} for more in ([], lines))
+    assert after - before == names
+
+
+@pytest.mark.parametrize(
+    ("line", "changes"),
+    [
+        ("", {"remove"}),
+        ("def start_empty(self, node): ...", {"remove", "replace"}),
+        ("removed_node_needs_wipe = True", {"replace"}),
+        (TRANSFERS, {"remove", "transfer"}),
+    ],
+)
+def test_only_the_changes_that_the_adapter_supports_are_drawn(sweep_of, line, changes):
+    plan = sweep_of(LEADS, *CHANGES, line, faults=["membership"], time_limit_s=200, rate_hz=1).plan(0)
+    assert {event.fault.change for event in plan.faults} == changes

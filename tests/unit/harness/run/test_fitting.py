@@ -127,7 +127,7 @@ def test_calibration_does_not_add_up_the_latencies_of_its_keys():
 
 def test_the_printed_command_draws_the_same_plan(of):
     task = Task(
-        Prepared(fitted(of("Slow", workload="append", rate_hz=2.0), ["rate_hz"]), ("rate_hz",), "search"), 4
+        Prepared(fitted(of("Slow", workload="append", rate_hz=2.0), ["rate_hz"]), ("rate_hz",), "search"), 5
     )
     plan = task.draw()
     args = cli.parser(["run"]).parse_args(shlex.split(command_of(plan.config, plan.seed))[1:])
@@ -215,7 +215,7 @@ def test_a_suite_lists_versions_and_its_runs_are_long_enough_and_vary_the_load(o
         ("db-2.0", str(tmp_path / "2.0"), 3),
     ]
     task = schedule.task_of(replace(new, config=fitted(new.config, new.explicit)), is_long=False)
-    configs = [task.prepared.config_of(seed) for seed in (1, 4, 6, 9, 11)]  # the first that test storage
+    configs = [task.prepared.config_of(seed) for seed in (1, 5, 7, 10, 12)]  # the first that test storage
     assert {config.time_limit_s for config in configs} == {270}
     assert len({config.faults for config in configs}) == 4
     assert len({(config.keys, config.ops_per_key) for config in configs}) == 5

@@ -1,0 +1,139 @@
+"""Changes of members through an adapter, on a Raft server with seeded bugs."""
+
+from pathlib import Path
+
+import pytest
+
+from splitbrain.harness.config import Config, Resolved
+from splitbrain.harness.record import files, member_requests, node_events
+from splitbrain.harness.subjects import run_task
+from splitbrain.harness.subjects.base import Task
+from splitbrain.harness.subjects.prepare import prepare
+from splitbrain.harness.verdict import reach
+
+pytestmark = [pytest.mark.usefixtures("host_tracer"), pytest.mark.integration]
+
+ADAPTERS = f"""
+import runpy
+import splitbrain
+
+class Good(runpy.run_path("{Path(__file__).parents[2]}/benchmarks/raftkv/adapter.py")["MemberKv"]):
+    ready_timeout_s = 6
+
+class RefusesToRemove(Good):
+    def remove_member(self, node, via):
+        raise splitbrain.Refused("never")
+
+class RefusesToAdd(Good):
+    add_member = RefusesToRemove.remove_member
+
+class NeverAdds(Good):
+    def add_member(self, node, via): ...
+
+class FollowersForget(Good):
+    def voters(self, node):
+        return super().voters(node) if self.leads(node) else list(node.nodes)
+
+class ReturnsEarly(Good):
+    def remove_member(self, node, via):
+        if node.name in self.voters(via):
+            super().remove_member(node, via)
+
+class WipesMembers(Good):
+    @splitbrain.fault(wipes=True)
+    def replace(self, node): ...
+"""
+KINDS = {"changes-overlap": "member-changes", "lease-kept": "transfers", "chunks-not-resent": "joins"}
+
+
+@pytest.fixture
+def adapters(tmp_path):
+    (tmp_path / "members.py").write_text(ADAPTERS)
+    return tmp_path / "members.py"
+
+
+def sweep_of(adapters, name="Good", bug="none"):
+    store = str(adapters.parent / "store")
+    config = Config(cluster="virtual", system=f"{adapters}:{name}", system_options={"bug": bug}, store=store)
+    return prepare(Resolved(config, ("cluster", "system")), "campaign", variation="search")
+
+
+def replace_node(sweep, *, keep=False):
+    return run_task(Task(sweep.for_basic_check("replaced-node", 0), 0, keep=keep))
+
+
+def verdicts(sweep, name):
+    kind = next(kind for kind in sweep.kinds() if kind.name == name)
+    return (run_task(Task(sweep, kind.seed_near(0, turn), keep=False)).valid for turn in range(6))
+
+
+@pytest.mark.parametrize(
+    ("name", "line"),
+    [
+        ("Good", "1 removal, 1 addition"),
+        ("RefusesToAdd", "no removed node became a voter again"),
+        pytest.param("RefusesToRemove", "no change of members succeeded", marks=pytest.mark.long),
+    ],
+)
+def test_a_system_may_refuse_changes_and_the_reach_says_so(adapters, name, line):
+    result = replace_node(sweep_of(adapters, name))
+    assert result.valid == "valid", result.evidence
+    assert line in "\n".join(reach.lines(result.exercise))
+
+
+@pytest.mark.parametrize(
+    ("name", "text"),
+    [
+        ("NeverAdds", "is no voter"),
+        pytest.param("FollowersForget", "lists the voters", marks=pytest.mark.long),
+    ],
+)
+def test_members_that_do_not_recover_are_a_failure(adapters, name, text):
+    result = replace_node(sweep_of(adapters, name))
+    assert (result.valid, text in result.evidence[0]) == ("invalid", True)
+
+
+@pytest.mark.long
+def test_the_basic_check_finds_forgotten_members_and_records_the_requests(adapters):
+    result = replace_node(sweep_of(adapters, bug="config-forgotten"), keep=True)
+    assert result.valid == "invalid"
+    rows = member_requests.timeline_events(node_events.read(Path(result.run_dir) / files.EVENTS))
+    texts = [row.text.rstrip("n123 ") for row in rows]
+    assert (
+        texts.index("is asked to remove")
+        < texts.index("accepts the request to remove")
+        < texts.index("is wiped")
+    )
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("bug", KINDS)
+def test_a_kind_of_run_finds_its_bug_and_passes_the_correct_server(adapters, bug):
+    assert "invalid" in verdicts(sweep_of(adapters, bug=bug), KINDS[bug])
+    assert set(verdicts(sweep_of(adapters), KINDS[bug])) == {"valid"}
+
+
+@pytest.mark.long
+def test_a_custom_fault_wipes_no_voter(adapters, cli, tmp_path):
+    options = f"--cluster virtual --nodes 3 --seed 1 --rate 10 --time-limit 6 --fault replace --store {tmp_path}/store"
+    cli("run", "--system", f"{adapters}:WipesMembers", *options.split())
+    events = {
+        event.event for file in tmp_path.glob(f"store/*/{files.EVENTS}") for event in node_events.read(file)
+    }
+    assert ("killed" in events, member_requests.WIPED in events) == (True, False)
+
+
+def test_verify_finds_a_removal_that_returns_before_its_commit(adapters, cli):
+    result = cli("verify", f"{adapters}:ReturnsEarly", "--cluster", "virtual")
+    assert "it returned although" in result.stdout
+
+
+@pytest.mark.parametrize(
+    ("fault", "method"), [("membership", "remove_member"), ("transfer", "transfer_leadership")]
+)
+def test_the_refusal_of_a_fault_names_the_missing_method(cli, tmp_path, fault, method):
+    system = f"{Path(__file__).parents[2]}/benchmarks/raftkv/adapter.py:RaftKv"
+    result = cli(
+        "run", "--cluster", "virtual", "--system", system, "--fault", fault, "--seed", 1, cwd=tmp_path
+    )
+    assert f"`{method}(node," in result.stderr
