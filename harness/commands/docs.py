@@ -18,7 +18,7 @@ GROUPS = {
         "other-formats"
     ),
     "Guides: how to": (
-        "sweeps nightly shrinking virtual virtual-containers failpoints secrets recording convert "
+        "sweeps nightly shrinking virtual virtual-containers failpoints membership secrets recording convert "
         "own-workload own-model python coming-from"
     ),
     "Reference: interfaces": "glossary commands settings api adapters systems store limits",

@@ -403,6 +403,7 @@ _CATCH_UP = ReplicationFocus(
 _MEMBER_CHANGES = _member_changes(
     name="member-changes",
     title="changes of members overlap, go to a cut-off leader, or lose one of their parties",
+    needs=(Sweep.why_no_leader_changes, Sweep.why_no_new_members, Sweep.why_no_outage_of_voters),
     focus=replace(_CHANGES, has_low_thresholds=True),
 )
 #: With one of four nodes removed, the other voters can replace a leader that is cut off.

@@ -13,7 +13,7 @@ from splitbrain.harness.config.requirements import draws_failpoints, fault_kinds
 from splitbrain.harness.config.system_profiles import CLOCK
 from splitbrain.harness.config.table import SETTINGS
 from splitbrain.harness.plan import replication
-from splitbrain.harness.plan.model import has_leader, member_traits_of, profile_of
+from splitbrain.harness.plan.model import has_leader, has_several_roles, member_traits_of, profile_of
 from splitbrain.harness.systems.base import Driver
 from splitbrain.harness.systems.tuning import system_of
 from splitbrain.nemesis.plan.families import family_of
@@ -131,11 +131,19 @@ class Sweep:
         return self.why_no_failover() or self.why_no_scripts()
 
     def why_no_requests(self) -> str:
-        return "the nodes come from a Compose file" if self.config.compose_file else ""
+        if self.config.compose_file:
+            return "the nodes come from a Compose file"
+        return "the nodes have different roles" if has_several_roles(self.config) else ""
+
+    def why_no_outage_of_voters(self) -> str:
+        """While a node is removed, all voters may be killed. An operator's step would wait for that node too."""
+        service = self.system.service
+        has_step = service is not None and service.has_operator_step
+        return "a total outage needs the adapter's step" if has_step else self.why_no_total_outage()
 
     def why_no_new_members(self) -> str:
         """A user's image may lack the programs of `start_empty`."""
-        if self.config.image and self.config.faults:
+        if self.config.image and not self.why_no_requests():
             return self.why_not_runnable(replace(self.config, faults=("basic-replaced-node",)))
         return self.why_no_requests()
 

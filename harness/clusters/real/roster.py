@@ -158,11 +158,11 @@ class Roster:
         recovery.voters, recovery.maybe_removed = view.voters, {}
         for name, node in self._nodes.items():
             first_s, latest_s = self._add_times_s.get(name, (0.0, 0.0))
-            if latest_s - first_s > JOIN_SHARE * recovery.timeout_s:
+            if latest_s - first_s > JOIN_SHARE * recovery.timeout_s and not recovery.damaged:
                 recovery.unready[name] = f"{name} is no voter, although the requests to add it are accepted"
             elif name not in view.voters or (name in self._removed and not node.is_up):
                 recovery.removed.setdefault(name, "membership")
-            elif name in dissenters:
+            elif name in dissenters and not recovery.damaged:
                 recovery.unready[name] = (
                     f"{name} lists the voters {', '.join(dissenters[name]) or 'none'}, but the leader {view.leader} "
                     f"lists {', '.join(view.voters)}"
