@@ -208,6 +208,7 @@ def test_a_real_failure_gets_an_exact_form_which_replay_and_confirm_use(cli, tmp
         'runs = 1\n[suites.s]\ncluster = "local"\nnodes = 3\nbug = "stale-read"\nfaults = ["basic-isolated-leader"]\n'
         'via = "own"\nconcurrency = 25\nkeys = 1\nrate_hz = 100\nrecovery_s = 0.2\ntime_limit_s = 3\nfailover_s = 0.5\n'
         "system_options.check_quorum = false\nworkload_options = { reads = 70, cas = false }\n"
+        "basic_checks = false\n"  # in further runs, the bug could have a second signature
     )
     assert cli("nightly", "--seed", 1).returncode == 1
     (folder,) = Path("failures").iterdir()
