@@ -43,6 +43,7 @@ from typing import Any, Literal
 
 import msgspec
 
+from splitbrain.checkers.errors import HistoryError as HistoryError
 from splitbrain.checkers.history.assumptions import Assumption
 from splitbrain.checkers.history.origin import Locator, Origin
 from splitbrain.checkers.history.values import freeze, show
@@ -124,10 +125,6 @@ class CheckerCall(msgspec.Struct, frozen=True, omit_defaults=True):
 
 class CheckerCallError(ValueError):
     """A checker, an option or an option's value is unknown. The message lists the valid ones."""
-
-
-class HistoryError(ValueError):
-    """An error in reading a history or pairing its events. The message gives the location, the problem and the fix."""
 
 
 class NoHistoryError(HistoryError):

@@ -22,9 +22,7 @@ from contextvars import ContextVar
 from pathlib import Path
 from typing import NamedTuple
 
-from splitbrain.checkers.formats.stores import is_stored_run
-from splitbrain.checkers.formats.unpack import read_document
-from splitbrain.checkers.history import HistoryError
+from splitbrain.checkers.errors import HistoryError
 from splitbrain.checkers.plugins import user_state
 
 _RECORD_KIND = "stores"  # the kind of record in `user_state` under which `remember` writes
@@ -76,6 +74,8 @@ def admit(spec: str, files: Iterable[Path]) -> Path | None:
     source = _source.get()
     if source is None:
         return next(iter(files), None)
+    from splitbrain.checkers.formats.stores import is_stored_run  # noqa: PLC0415 - it would delay the start of nodes
+
     with contextlib.suppress(OSError, ValueError):  # a name that no file can have
         run = Path(source.name).resolve().parent
         may_be_own_run = source.trusts_own_runs and Path(source.name).is_file() and is_stored_run(run)
@@ -124,6 +124,8 @@ def _is_of_project(run: Path, file: Path) -> bool:
 def _stores_of(project: Path) -> Iterator[str]:
     """Yield the default folders of runs, and those that the project's configuration files name."""
     import tomllib  # noqa: PLC0415 - few histories name code
+
+    from splitbrain.checkers.formats.unpack import read_document  # noqa: PLC0415
 
     yield from ("store", "nightly")
     for file in sorted(project.glob("*.toml"))[:_CONFIG_FILES_MAX]:

@@ -18,9 +18,8 @@ import sys
 import threading
 import time
 from collections.abc import Callable, Sequence
+from dataclasses import dataclass
 from typing import Any, Literal
-
-import msgspec
 
 from splitbrain.harness.config.credentials.masking import mask
 from splitbrain.harness.systems.contract import Aborted, Node, Refused, System, time_left_s
@@ -44,7 +43,8 @@ class Mismatch(Exception):
     """A client program reported that the condition of an operation did not hold."""
 
 
-class Response(msgspec.Struct):
+@dataclass(frozen=True, slots=True)
+class Response:
     """A line from a client program."""
 
     id: int
@@ -154,6 +154,8 @@ def _parse(line: bytes) -> Response | None:
     ):
         sys.stderr.write(mask(line.decode(errors="replace")) + "\n")
         return None
+    import msgspec  # noqa: PLC0415 - it would delay the clients of all other adapters
+
     try:
         return msgspec.convert(fields, Response)
     except msgspec.ValidationError as error:

@@ -7,7 +7,6 @@ it is like the crash of a client. An operation that is merely blocked, or sleeps
 from __future__ import annotations
 
 import asyncio
-import ctypes
 import sys
 from collections.abc import Callable
 
@@ -32,6 +31,8 @@ async def interrupt_if_looping(thread_id: Callable[[], int | None]) -> None:
         if frame is None or frame is previous:
             return
         previous = frame
+    import ctypes  # noqa: PLC0415 - rarely needed
+
     ctypes.pythonapi.PyThreadState_SetAsyncExc(
         ctypes.c_ulong(thread_id() or 0), ctypes.py_object(EndlessLoop)
     )

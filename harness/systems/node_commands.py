@@ -8,8 +8,10 @@ from __future__ import annotations
 
 import itertools
 from collections.abc import Callable, Sequence
-from concurrent.futures import Future
-from typing import Any, ClassVar, NamedTuple
+from typing import TYPE_CHECKING, Any, ClassVar, NamedTuple
+
+if TYPE_CHECKING:
+    from concurrent.futures import Future
 
 TIMEOUT_S_MAX = 600.0
 OUTPUT_BYTES_MAX = 1 << 20
@@ -51,6 +53,8 @@ class CommandChannel:
 
     def run(self, node: str, argv: Sequence[str], timeout_s: float) -> str:
         """Block until the command has ended, and return its output."""
+        from concurrent.futures import Future  # noqa: PLC0415 - it would delay the start of embedded nodes
+
         if not argv or not 0 < timeout_s <= TIMEOUT_S_MAX:
             raise ValueError(f"node.run needs a program, and a timeout_s above 0 and up to {TIMEOUT_S_MAX:g}")
         number = next(self._numbers)

@@ -3,11 +3,11 @@
 from __future__ import annotations
 
 import copy
-import inspect
 import json
 from collections.abc import Mapping
 from typing import Any
 
+from splitbrain._compat.attributes import class_attribute
 from splitbrain.harness.config.credentials.masking import mask_value, register_secrets
 from splitbrain.harness.errors import TYPE_NAMES
 from splitbrain.harness.systems.contract import System
@@ -31,7 +31,8 @@ def options_of(system: System) -> dict[str, Any]:
 def register_secrets_of(system: System) -> None:
     """Mask the secrets among the adapter's attributes and environment variables, wherever their values come from."""
     register_secrets(options_of(system) | vars(system))
-    if isinstance(environment := inspect.getattr_static(system, "environment"), Mapping):
+    environment = vars(system).get("environment", class_attribute(type(system), "environment"))
+    if isinstance(environment, Mapping):
         register_secrets(environment)
 
 

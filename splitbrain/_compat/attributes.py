@@ -7,7 +7,6 @@ built-in adapter that reads the new name sees what a user's subclass has set und
 
 from __future__ import annotations
 
-import inspect
 from typing import Any
 
 #: The new name for each name of release 0.4.0.
@@ -39,13 +38,18 @@ def link_names(cls: type) -> None:
             continue
         base, name = winner
         alias_name = new if name == old else old
-        is_hidden_by_alias = isinstance(inspect.getattr_static(cls, name), _Alias)  # of an earlier base
+        is_hidden_by_alias = isinstance(class_attribute(cls, name), _Alias)  # of an earlier base
         if is_hidden_by_alias:
             setattr(cls, name, vars(base)[name])
-        alias = inspect.getattr_static(cls, alias_name, None)
+        alias = class_attribute(cls, alias_name)
         # An inherited alias will do only if it was made for the winning definition, in its class or a subclass.
         if not (isinstance(alias, _Alias) and issubclass(alias.cls, base)):
             setattr(cls, alias_name, _Alias(cls, alias_name, name))
+
+
+def class_attribute(cls: type, name: str) -> Any:
+    """Return an attribute as its class defines it, or None. `inspect.getattr_static` takes too long to import."""
+    return next((vars(base)[name] for base in cls.__mro__ if name in vars(base)), None)
 
 
 class _Alias:
@@ -55,11 +59,11 @@ class _Alias:
         self.cls, self._name, self._target = cls, name, target
 
     def __get__(self, instance: object, owner: type) -> Any:
-        if inspect.getattr_static(owner, self._name) is self:
+        if class_attribute(owner, self._name) is self:
             return getattr(owner if instance is None else instance, self._target)
         # A subclass overrides this alias with a property, which has called `super()`. On the instance, the target is
         # now an alias of that property, and reading it would recurse forever. So read the target as `cls` defines it.
-        value = inspect.getattr_static(self.cls, self._target)
+        value = class_attribute(self.cls, self._target)
         return value.__get__(instance, owner) if hasattr(value, "__get__") else value
 
     def __set__(self, instance: object, value: object) -> None:

@@ -7,11 +7,9 @@ The first such class in a module is the system of the module's name. Later ones 
 from __future__ import annotations
 
 import importlib
-import pkgutil
-from importlib import resources
+from pathlib import Path
 
 from splitbrain._compat.attributes import link_names
-from splitbrain._origin import install_command
 from splitbrain.harness.config.own_code import is_place, made
 from splitbrain.harness.errors import ConfigError, SetupError, unknown_name
 from splitbrain.harness.systems.contract import System
@@ -24,12 +22,12 @@ SHARED = frozenset(
 
 def names() -> list[str]:
     """Return the names of the built-in adapters."""
-    return [module.name for module in pkgutil.iter_modules(__path__) if module.name not in SHARED]
+    return sorted({file.stem for file in Path(__file__).parent.glob("[!_.]*.py")} - SHARED)
 
 
 def summary(name: str) -> str:
     """Return the first line of an adapter's docstring, without importing it: its driver may be missing."""
-    source = resources.files(__name__).joinpath(f"{name}.py").read_text(encoding="utf-8")
+    source = Path(__file__).with_name(f"{name}.py").read_text(encoding="utf-8")
     return source.partition("\n")[0].strip('"')
 
 
@@ -41,7 +39,7 @@ def system_at(name: str) -> System:
         SetupError: the database's client library is not installed.
     """
     module, _, variant = name.partition(":")
-    if module in names():
+    if module.isidentifier() and module in names():
         return _built_in(module, variant)
     if not is_place(name):  # not an import spec either
         raise ConfigError(
@@ -61,6 +59,8 @@ def _built_in(module: str, variant: str) -> System:
     try:
         namespace = vars(importlib.import_module(f"{__name__}.{module}"))
     except ModuleNotFoundError as error:
+        from splitbrain._origin import install_command  # noqa: PLC0415 - it would delay the start of nodes
+
         raise SetupError(
             f"--system {module} needs the package {error.name}; {install_command('databases')}"
         ) from None

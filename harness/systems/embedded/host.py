@@ -6,7 +6,6 @@ the first one last, so the node is ready once the adapter's port is open.
 
 from __future__ import annotations
 
-import ast
 import contextlib
 import json
 import math
@@ -15,7 +14,6 @@ import socket
 import sys
 import threading
 import time
-import traceback
 from pathlib import Path
 from typing import Any, NoReturn
 
@@ -57,6 +55,8 @@ class _Session:
         client = self._client
         client.deadline_s = time.monotonic() + time_left_s
         if state != self._sent_state:
+            import ast  # noqa: PLC0415 - each import delays every restart
+
             client.state = ast.literal_eval(state)
         response = self._respond(*request)
         self._sent_state = ascii(dict(filter(_is_literal, client.state.items())))
@@ -105,6 +105,8 @@ def _is_literal(value: Any, depth: int = 0) -> bool:
 
 def _exit_with(headline: str, error: BaseException) -> NoReturn:
     """End the process without closing the store, as a crash would."""
+    import traceback  # noqa: PLC0415 - each import delays every restart
+
     summary = f"{type(error).__name__}: {error}".partition("\n")[0]
     sys.stderr.write(f"{headline}: {summary}\n{''.join(traceback.format_exception(error))}")
     sys.stderr.flush()
