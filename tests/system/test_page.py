@@ -3,12 +3,16 @@
 import hashlib
 import json
 import os
+import re
 
 import pytest
 
-from splitbrain.harness import cli
+from splitbrain.checkers import read_history
+from splitbrain.harness.record.results import read_results
 from splitbrain.harness.report import page
+from tests.support.command import run_command
 from tests.system import browser
+from tests.tiers import found_within
 
 NASTY = "</script><img src=x onerror=alert(1)><b>&amp;"
 
@@ -22,13 +26,20 @@ pytestmark = [
 def run_dir(tmp_path_factory):
     """A stale read in the simulator, whose values people chose badly."""
     store = tmp_path_factory.mktemp("page")
-    options = ("--bug", "stale-read", "--seed", "10", "--time-limit", "5", "--rate", "20")
-    assert cli.main(["run", *options, "--store", str(store)]) == 1
+    options = ("--bug", "stale-read", "--time-limit", "5", "--rate", "20", "--store", store, "--json")
+    found_within(
+        60,
+        lambda seed: run_command("run", *options, "--seed", seed).json,
+        until=lambda summary: summary["signature"].startswith("linearizable: stale read"),
+    )
     run_dir = (store / "latest").resolve()
     history, results = run_dir / "history.jsonl", run_dir / "results.json"
     nasty = json.dumps(NASTY)
-    history.write_text(history.read_text().replace('"k5"', nasty).replace('"value":6}', f'"value":{nasty}}}'))
-    judged = json.loads(results.read_text().replace("write 6", f"write {nasty[1:-1]}"))
+    failure, ops = read_results(run_dir).failure, read_history(history).lines
+    value = next(ops[index].value for index in failure.operations if ops[index].f == "write")
+    text = history.read_text().replace(f'"{failure.key}"', nasty)
+    history.write_text(text.replace(f'"value":{value}}}', f'"value":{nasty}}}'))
+    judged = json.loads(re.sub(rf"write {value}\b", f"write {nasty[1:-1]}", results.read_text()))
     judged["history_sha256"] = hashlib.sha256(history.read_bytes()).hexdigest()
     results.write_text(json.dumps(judged))
     page.save(run_dir)
@@ -68,14 +79,21 @@ def test_a_page_is_whole_by_itself_and_can_be_explored(run_dir, tmp_path):
         lines = [json.loads(line) for line in (run_dir / "history.jsonl").read_text().splitlines()[1:]]
         called = [one for one in lines if one["type"] == "invoke" and isinstance(one["process"], int)]
         mine = [one for one in called if one.get("key") == NASTY]
+        shown, lanes = (
+            "document.getElementById('shown').textContent",
+            "+document.getElementById('canvas').dataset.lanes",
+        )
+        proof = read_results(run_dir).failure.operations
+        assert tab.tell(shown) == f"{len(proof)} of {len(called)} operations", "it opens on the proof"
+        tab.wait_for(f"{lanes} === {len({lines[index]['process'] % 10 for index in proof})}")
         choose(tab, "key", NASTY)
-        shown = "document.getElementById('shown').textContent"
         assert tab.tell(shown) == f"{len(mine)} of {len(called)} operations"
         choose(tab, "client", "2")
         of_client = [one for one in mine if one["process"] % 10 == 2]
         assert tab.tell(shown) == f"{len(of_client)} of {len(called)} operations"
         choose(tab, "client", "")
         choose(tab, "key", "")
+        tab.wait_for(f"{lanes} === 10")
 
         # Zoom where the pointer is.
         tab.tell("document.getElementById('canvas').scrollIntoView()")
@@ -92,13 +110,15 @@ def test_a_page_is_whole_by_itself_and_can_be_explored(run_dir, tmp_path):
         tab.tell(
             "[...document.querySelectorAll('button')].find((b) => b.textContent.includes('failure')).click()"
         )
+        tab.wait_for(f"{lanes} <= {len(proof)}")
+        tab.tell("document.getElementById('proof-only').click()")
+        tab.wait_for(f"{lanes} === 10")
+        tab.tell("document.getElementById('canvas').scrollIntoView()")
         told = hovered(tab, box)
         assert "called" in told, told
         assert "ok" in told or "effect" in told or "rejected" in told, told
-        tab.tell("document.querySelector('a.op').click()")
-        assert "previous on this key: write 8 (process 12)" in tab.tell(
-            "document.getElementById('chosen').textContent"
-        )
+        tab.tell("[...document.querySelectorAll('a.op')].pop().click()")
+        assert "previous on this key: " in tab.tell("document.getElementById('chosen').textContent")
 
         # The same by keyboard: nearer, the next operation, and back to the whole run.
         tab.tell("document.getElementById('canvas').focus()")

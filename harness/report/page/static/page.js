@@ -16,6 +16,8 @@
  *   messages    [sent, arrived, source, destination, type, body, is lost]
  *   wrong, cause, inevitable   the times of the failure and its cause, and the interval in which it became certain
  *
+ * A failure opens on its proof: the filter then passes only the marked operations. Lanes that a filter empties are hidden.
+ *
  * A lane is the row of one client. Operations narrower than a pixel are drawn once per pixel and lane, unless a later
  * one has a worse outcome. Labels and messages are drawn only if there is room. This keeps long histories fast to draw.
  */
@@ -52,6 +54,8 @@
   for (let i = 0; i < count; i++) opsByKey[ops.key[i]].push(i);
   const matchesFilter = new Uint8Array(count).fill(1);
   const markedOps = [...Array(count).keys()].filter((i) => marked.has(ops.from[i]));
+  const laneOfOp = (i) => laneOf.get(clientOf(ops.process[i]));
+  let shownLanes = [];
   const messages = run.messages || [];
 
   // -- controls -----------------------------------------------------------------------------------------------------
@@ -72,9 +76,12 @@
     const all = [...new Set(lanes[lane].map((i) => ops.process[i]))];
     make("option", clientBox, { value: c, textContent: `process ${all.slice(0, 4).join(", ")}${all.length > 4 ? ", \u2026" : ""}` });
   });
+  const proofLabel = make("label", tools, { hidden: !markedOps.length });
+  const proofBox = make("input", proofLabel, { id: "proof-only", type: "checkbox" });
+  proofLabel.append(" only the proof");
   button("+", "zoom in", () => zoom(0.5));
   button("\u2212", "zoom out", () => zoom(2));
-  button("show all", "Show the whole history", () => setView(0, end));
+  button("show all", "Show the whole history", () => { showOnlyProof(false); setView(0, end); });
   if (markedOps.length || run.wrong) button("go to failure", "Show the counterexample", () => showFailure());
   const countLabel = make("span", tools, { id: "shown", className: "hint" });
   const canvas = make("canvas", stage, { id: "canvas", tabIndex: 0 });
@@ -86,16 +93,27 @@
   function filter() {
     const wanted = keyBox.value.trim(), client = clientBox.value;
     const key = wanted ? keys.findIndex((k) => k === wanted || unquote(k) === wanted) : -2; // -2: no filter; -1: no such key
+    const matchingLanes = new Set();
     let matching = 0;
     for (let i = 0; i < count; i++) {
-      matchesFilter[i] = (key === -2 || ops.key[i] === key) && (client === "" || clientOf(ops.process[i]) === +client) ? 1 : 0;
-      matching += matchesFilter[i];
+      const isChosen = (key === -2 || ops.key[i] === key) && (client === "" || clientOf(ops.process[i]) === +client);
+      matchesFilter[i] = proofBox.checked ? marked.has(ops.from[i]) : isChosen;
+      if (matchesFilter[i]) { matching++; matchingLanes.add(laneOfOp(i)); }
     }
+    shownLanes = [...matchingLanes]; // a proof reads from the top, in order of time
+    if (!proofBox.checked) shownLanes.sort((a, b) => a - b);
+    height = clientsTop + LANE_HEIGHT * shownLanes.length + 4;
     countLabel.textContent = matching === count ? `${count} operations` : `${matching} of ${count} operations`;
     if (run.clipped) countLabel.textContent += "; indeterminate ones are drawn only where they begin";
     requestDraw();
   }
-  keyBox.oninput = clientBox.onchange = filter;
+  function showOnlyProof(isWanted) {
+    proofBox.checked = isWanted && markedOps.length > 0;
+    if (proofBox.checked) keyBox.value = clientBox.value = "";
+    filter();
+  }
+  keyBox.oninput = clientBox.onchange = () => showOnlyProof(false);
+  proofBox.onchange = () => showOnlyProof(proofBox.checked);
 
   // -- layout and view: from the top, an overview of the whole run, the axis, faults, nodes and clients --------------
   const kinds = [...new Set(run.faults.map((f) => f[0]))];
@@ -103,9 +121,9 @@
   const CHAR_WIDTH = 5.8; // the average, in pixels
   const MESSAGES_MAX = 1500; // with more in view, none is drawn
   const faultsTop = OVERVIEW_HEIGHT + AXIS_HEIGHT, nodesTop = faultsTop + FAULT_HEIGHT * kinds.length + GAP;
-  const clientsTop = nodesTop + NODE_HEIGHT * nodes.length + GAP, height = clientsTop + LANE_HEIGHT * lanes.length + 4;
+  const clientsTop = nodesTop + NODE_HEIGHT * nodes.length + GAP;
   const nodeY = (name) => nodesTop + NODE_HEIGHT * (nodes.indexOf(name) + 0.5);
-  let width = 0, plotLeft = 0, viewStart = 0, viewEnd = end, selected = -1, colours = {};
+  let width = 0, height = 0, plotLeft = 0, viewStart = 0, viewEnd = end, selected = -1, colours = {};
   const x = (t) => plotLeft + ((t - viewStart) / (viewEnd - viewStart)) * (width - plotLeft);
   const timeAt = (px) => viewStart + ((px - plotLeft) / (width - plotLeft)) * (viewEnd - viewStart);
 
@@ -120,6 +138,7 @@
     setView(at - span * share, at + span * (1 - share));
   };
   function showFailure() {
+    showOnlyProof(true);
     const times = markedOps.flatMap((i) => [ops.call[i], Math.min(endTimes[i], ops.call[i] + 5e6)]);
     times.push(...[run.wrong, run.cause, ...(run.inevitable || [])].filter(Boolean));
     // A failure inside the nodes has no operations, so include the last few elections before it.
@@ -148,7 +167,7 @@
 
   function draw() {
     const ratio = window.devicePixelRatio || 1;
-    if (canvas.width !== Math.round(width * ratio)) {
+    if (canvas.width !== Math.round(width * ratio) || canvas.height !== Math.round(height * ratio)) {
       canvas.width = Math.round(width * ratio);
       canvas.height = Math.round(height * ratio);
       canvas.style.height = `${height}px`;
@@ -175,6 +194,7 @@
     ctx.restore();
     drawRowLabels();
     canvas.dataset.view = `${viewStart} ${viewEnd}`;
+    canvas.dataset.lanes = shownLanes.length;
   }
   function drawLine(x1, y1, x2, y2, colour, dash = []) {
     ctx.strokeStyle = colour;
@@ -293,8 +313,8 @@
   }
   function drawOperations() {
     const SEVERITY = [0, 1, 3, 2]; // by outcome: ok, refused, failed, unknown
-    lanes.forEach((indexes, lane) => {
-      const y = clientsTop + LANE_HEIGHT * lane;
+    shownLanes.forEach((lane, row) => {
+      const indexes = lanes[lane], y = clientsTop + LANE_HEIGHT * row;
       let column = -1, worst = -1;
       const drawOperation = (i) => {
         const a = x(ops.call[i]), b = x(endTimes[i]), outcome = ops.outcome[i];
@@ -316,7 +336,8 @@
       unfinishedInLane[lane].forEach((i) => ops.call[i] < viewStart - longestInLane[lane] && drawOperation(i));
     });
     for (const i of [...markedOps, ...(selected >= 0 ? [selected] : [])]) {
-      const a = x(ops.call[i]), y = clientsTop + LANE_HEIGHT * laneOf.get(clientOf(ops.process[i]));
+      if (!matchesFilter[i]) continue;
+      const a = x(ops.call[i]), y = clientsTop + LANE_HEIGHT * shownLanes.indexOf(laneOfOp(i));
       const barWidth = Math.max(4, x(endTimes[i]) - a);
       ctx.strokeStyle = i === selected ? colours.ink : colours.mark;
       ctx.lineWidth = 2.5;
@@ -358,11 +379,11 @@
     ctx.fillStyle = colours.ink;
     kinds.forEach((kind, n) => drawLabel(kind, 2, faultsTop + FAULT_HEIGHT * (n + 0.5), plotLeft - 6, colours.soft));
     nodes.forEach((name) => drawLabel(name, 2, nodeY(name), plotLeft - 6, colours.ink));
-    lanes.forEach((_, n) => drawLabel(`process ${processesInView(n).join(", ")}`, 2, clientsTop + LANE_HEIGHT * (n + 0.5), plotLeft - 6, colours.ink));
+    shownLanes.forEach((lane, n) => drawLabel(`process ${processesInView(lane).join(", ")}`, 2, clientsTop + LANE_HEIGHT * (n + 0.5), plotLeft - 6, colours.ink));
   }
   /** Return the processes that label a lane: those of its marked operations in view, or else of its first one in view. */
   function processesInView(lane) {
-    const isHere = (i) => laneOf.get(clientOf(ops.process[i])) === lane && endTimes[i] >= viewStart && ops.call[i] <= viewEnd;
+    const isHere = (i) => laneOfOp(i) === lane && endTimes[i] >= viewStart && ops.call[i] <= viewEnd;
     const ofFailure = [...new Set(markedOps.filter(isHere).map((i) => ops.process[i]))];
     if (ofFailure.length) return ofFailure;
     const indexes = lanes[lane];
@@ -401,8 +422,8 @@
   }
   /** Return the tooltip for a point of the canvas, or "". */
   function describeAt(px, py) {
-    const lane = Math.floor((py - clientsTop) / LANE_HEIGHT), t = timeAt(px), tolerance = ((viewEnd - viewStart) / (width - plotLeft)) * 4;
-    if (lane >= 0 && lane < lanes.length) {
+    const lane = shownLanes[Math.floor((py - clientsTop) / LANE_HEIGHT)], t = timeAt(px), tolerance = ((viewEnd - viewStart) / (width - plotLeft)) * 4;
+    if (lane !== undefined) {
       let best = -1, distance = tolerance;
       const consider = (i) => {
         const d = Math.max(ops.call[i] - t, t - endTimes[i], 0);
@@ -451,6 +472,7 @@
   }
   function select(i) {
     selected = i;
+    if (!matchesFilter[i]) { keyBox.value = clientBox.value = ""; showOnlyProof(false); }
     selectionText.textContent = describe(i);
     if (endTimes[i] < viewStart || ops.call[i] > viewEnd) setView(ops.call[i] - (viewEnd - viewStart) / 2, ops.call[i] + (viewEnd - viewStart) / 2);
     requestDraw();
