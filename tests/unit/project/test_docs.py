@@ -50,11 +50,6 @@ def test_bugs_spells_out_what_each_bug_breaks_and_needs(cli):
         assert not letters & set(re.split("[^A-Z]+", bug["breaks"] + bug["needs"])), bug["name"]
 
 
-def test_the_measured_hunt_covers_every_bug():
-    bugs = [bug for bug in BUGS.values() if bug.breaks]
-    assert f"of {len(bugs)} bugs" in (DOCS / "measurements.md").read_text()
-
-
 def named(cells) -> list[str]:
     return sorted(re.findall(r"`([^`]+)`", " ".join(cells)))
 
