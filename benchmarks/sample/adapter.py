@@ -110,6 +110,15 @@ class Store(splitbrain.System):
     def cas(self, db, key, old, new):
         return self._update(db, "POST", key, {"expected": old, "new": new})
 
+    def delete(self, db, key):
+        self._update(db, "DELETE", key, None)
+
+    def scan(self, db, prefix):
+        page = db.http.ask("GET", f"/v1/keys?prefix={prefix}")
+        if page["more"]:
+            raise splitbrain.Refused("the keys do not fit one page")
+        return {record["key"]: record["value"] for record in page["records"]}
+
     def _update(self, db, method, key, body):
         """Send an update. If its outcome is unknown, repeat it with the same request id on the next node."""
         state = client_state()

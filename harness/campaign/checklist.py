@@ -107,13 +107,19 @@ class Checklist:
             Entry(*about, "passed") if missing is None else Entry(*about, "not reached", NOT_REACHED[missing])
         )
 
+    def overview(self) -> Iterator[str]:
+        """Yield one line, which names the checks that did not pass; nothing if the campaign has no checks."""
+        names: dict[Status, list[str]] = {}
+        for entry in self.entries():
+            names.setdefault(entry.status, []).append(entry.name)
+        if names:
+            passed = f"basic checks: {len(names.pop('passed', ()))} of {len(self._why_skipped)} passed"
+            yield "; ".join([passed, *(f"{status}: {', '.join(group)}" for status, group in names.items())])
+
     def lines(self) -> Iterator[str]:
-        """Yield the checklist for a summary; nothing if the campaign has no checks."""
-        if entries := self.entries():
-            statuses = [entry.status for entry in entries]
-            skipped = f", {statuses.count('skipped')} skipped" if "skipped" in statuses else ""
-            yield f"basic checks: {statuses.count('passed')} of {len(entries)} passed{skipped}"
-            yield from (entry.text() for entry in entries)
+        """Yield the overview, and a line for each check."""
+        yield from self.overview()
+        yield from (entry.text() for entry in self.entries())
 
     def to_json(self) -> list[dict[str, Any]]:
         return [entry._asdict() for entry in self.entries()]

@@ -11,6 +11,7 @@ import functools
 import itertools
 import math
 import time
+from collections import Counter
 from collections.abc import Callable, Generator, Iterable, Iterator, Sequence
 from dataclasses import dataclass, field
 from typing import Protocol
@@ -25,6 +26,7 @@ from splitbrain.harness.subjects.base import DISAGREEMENT, Result, Task, error_r
 from splitbrain.harness.subjects.stored_failures import StoredFailures
 
 STORED_MAX = 100  # run directories of one campaign; later failures are listed with their seeds
+REPEATED_MAX = 2  # failures of each signature that run a second time, to check that they replay exactly
 
 Work = Callable[[Task], Result]
 
@@ -58,7 +60,7 @@ class Campaign:
         task: the template of all tasks. Its seed is replaced, and its `keep` (whether to store a run) is turned off
             once `STORED_MAX` runs are stored.
         is_single_run: the user asked for one particular seed, so the rules for many seeds do not apply.
-        stops_at_failure: start no seed after one has failed. Seeds start in order, so the lowest failing one is found.
+        stops_at_failure: start no run after one has failed. Seeds start in order, so the lowest failing one is found.
         until_s: start no seed after this many seconds. The basic checks leave time for at least one.
         tally: the results so far, and their verdict.
     """
@@ -96,11 +98,17 @@ class Campaign:
             for result in results:
                 yield self.tally.add(result)
 
+    @property
+    def _is_stopped(self) -> bool:
+        return self.stops_at_failure and self.tally.has_failure
+
     def _tasks(self, checks: Sequence[Task], seeds: Iterable[int]) -> Iterator[Task]:
         deadline_s = math.inf if self.until_s is None else time.monotonic() + self.until_s
-        yield from itertools.takewhile(lambda _check: time.monotonic() < deadline_s, checks)
+        yield from itertools.takewhile(
+            lambda _check: time.monotonic() < deadline_s and not self._is_stopped, checks
+        )
         for number, seed in enumerate(seeds):
-            if self.stops_at_failure and self.tally.has_failure:
+            if self._is_stopped:
                 return
             # A resumed sweep first tries again.
             if number >= GIVEN_UP_AFTER and self.tally.give_up_if_futile():
@@ -130,7 +138,11 @@ def run_tasks(
         work: runs one task.
         idle: called about twice a second while the workers are busy.
     """
-    tasks = _with_determinism_checks(tasks)
+    stored: Counter[str] = Counter()  # failures, by signature
+    tasks = (
+        replace(task, known_signatures=tuple(text for text, count in stored.items() if count >= REPEATED_MAX))
+        for task in _with_determinism_checks(tasks)
+    )
     if workers is None:
         results = (work(task) for task in tasks)
     elif workers.is_local:
@@ -139,6 +151,8 @@ def run_tasks(
         results = workers.results(tasks, work=work, failed=error_result, idle=idle)
     with contextlib.closing(results):
         for result in results:
+            if result.is_failure and result.run_dir and len(stored) < STORED_MAX:
+                stored[result.signature] += 1
             yield result
             if result.signature == DISAGREEMENT:
                 return

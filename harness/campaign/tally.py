@@ -27,11 +27,11 @@ from splitbrain.checkers.verdict.unknown import INCONCLUSIVE
 from splitbrain.checkers.verdict.words import counted
 from splitbrain.harness.campaign.checklist import Checklist
 from splitbrain.harness.campaign.site_coverage import SiteCoverage
+from splitbrain.harness.campaign.summary import Summary
 from splitbrain.harness.config import Config
 from splitbrain.harness.config.requirements import Requirements, fault_kinds
 from splitbrain.harness.errors import EXIT_CODES, EXIT_INTERNAL, Valid
 from splitbrain.harness.subjects.base import DISAGREEMENT, Result
-from splitbrain.harness.verdict import reach
 from splitbrain.harness.verdict.exercise import Exercise
 
 GIVEN_UP_AFTER = 5  # seeds
@@ -267,12 +267,19 @@ class Tally:
                 ),
             )
 
-    def coverage(self) -> list[str]:
-        """Return lines on what was tested: the basic checks, the server's versions, and what the runs exercised."""
-        versions = f"server version: {', '.join(self.server_versions)}" if self.server_versions else ""
-        lines = (*self.checklist.lines(), versions, self.exercise.summary(), *reach.lines(self.exercise))
-        lines += tuple(f"note: {limit}" for limit in self.exercise.disk_limits)
-        return [line for line in lines if line] + [f"warning: {warning}" for warning in self.warnings]
+    def summary(self) -> Summary:
+        """Return the part of the results that every command reports."""
+        return Summary(
+            valid=self.valid,
+            code=self.code,
+            ops=self.ops,
+            faults=self.faults,
+            untested=self.gaps(),
+            warnings=self.warnings,
+            checklist=self.checklist,
+            exercise=self.exercise,
+            server_versions=self.server_versions,
+        )
 
     @property
     def valid(self) -> Valid:

@@ -10,13 +10,14 @@ from pathlib import Path
 
 from msgspec.structs import replace
 
-from splitbrain.checkers.verdict.text import one_line
+from splitbrain.checkers.verdict.text import one_message
 from splitbrain.harness.campaign import pool
 from splitbrain.harness.commands.console import Console
 from splitbrain.harness.commands.nightly import locked
+from splitbrain.harness.commands.progress import ProgressLine
 from splitbrain.harness.config.paths import from_here
 from splitbrain.harness.errors import EXIT_CODES, EXIT_INTERNAL, ConfigError
-from splitbrain.harness.nightly import night, relocation, reports, settings
+from splitbrain.harness.nightly import night, plain_text, relocation, reports, settings
 from splitbrain.harness.nightly.findings import FAILING, Night
 from splitbrain.harness.record.files import REPORT, command
 from splitbrain.harness.reproduce import corpus
@@ -40,15 +41,11 @@ def main(args: argparse.Namespace) -> int:
     relocation.require_failures_in_place(config)
     selected = _select(args.folders, config)
     suites = tuple(suite for suite in config.suites if suite in selected.values())
-    with locked(config.artifacts):
+    with locked(config.artifacts), ProgressLine(console) as progress:
         config = replace(config, suites=suites)
-        result = night.confirm(config, {folder.name for folder in selected}, jobs, console.print_plain)
-    lines = []
-    for finding in result.findings:
-        lines += [f"{finding.name}: {finding.status}", *(f"  {line}" for line in finding.coverage)]
-    lines += (f"a failing run is in {finding.run_dir}" for finding in result.findings if finding.run_dir)
-    lines += [*result.problems, f"{result.valid.upper()}  {_next_step(result, config)}"]
-    console.print_plain(*map(one_line, lines))
+        result = night.confirm(config, {folder.name for folder in selected}, jobs, progress)
+    console.print_plain(*map(one_message, plain_text.lines(result)))
+    console.print_verdict(result.valid, _next_step(result, config))
     if args.json:
         sys.stdout.write(json.dumps(reports.to_json(result)) + "\n")
     return EXIT_INTERNAL if result.has_disagreement else EXIT_CODES[result.valid]

@@ -10,9 +10,13 @@ from typing import IO, Any
 
 from rich import console
 from rich.segment import Segment
+from rich.text import Text
 
-from splitbrain.checkers.verdict.text import printable
+from splitbrain.checkers.verdict.text import one_line, printable
+from splitbrain.harness.errors import Valid
 from splitbrain.harness.process.workflow_commands import disarmed
+
+STYLES = {"valid": "bold green", "invalid": "bold red", "unknown": "bold yellow"}
 
 
 class Console(console.Console):
@@ -35,6 +39,10 @@ class Console(console.Console):
         """Print lines as they are, without markup, highlighting or wrapping."""
         for line in lines:
             self.print(line, highlight=False, markup=False, soft_wrap=True)
+
+    def print_verdict(self, verdict: Valid, text: str) -> None:
+        """Print the line with a command's verdict."""
+        self.print(Text.assemble((verdict.upper(), STYLES[verdict]), f"  {one_line(text)}"), soft_wrap=True)
 
     def render(
         self, renderable: console.RenderableType, options: console.ConsoleOptions | None = None

@@ -16,6 +16,7 @@ from typing import Any
 
 from rich.markup import escape
 
+from splitbrain.checkers.verdict.text import one_line
 from splitbrain.checkers.verdict.words import counted
 from splitbrain.harness import clusters
 from splitbrain.harness.campaign.loop import Campaign
@@ -239,8 +240,8 @@ def main(args: argparse.Namespace) -> int:
     for _ in campaign.run(range(first_seed, first_seed + args.test_count), work=run_and_print):
         pass
     if args.test_count > 1 and not campaign.tally.has_failure:
-        for gap in campaign.tally.gaps():  # what all the runs together did not test
-            console.print_plain(f"UNKNOWN  {gap}")
+        console.print_plain(*map(one_line, campaign.tally.summary().lines()))
+        console.print_verdict(campaign.tally.valid, counted(campaign.tally.seeds, "test"))
     return campaign.tally.exit_code
 
 

@@ -10,18 +10,20 @@ import sys
 from collections.abc import Iterator
 from pathlib import Path
 
-from splitbrain.checkers.verdict.text import one_line
+from splitbrain.checkers.verdict.text import one_line, one_message
 from splitbrain.checkers.verdict.words import counted
 from splitbrain.harness.archive import prune
 from splitbrain.harness.archive.listing import shown_size
 from splitbrain.harness.campaign import pool
 from splitbrain.harness.commands.console import Console
+from splitbrain.harness.commands.progress import ProgressLine
+from splitbrain.harness.config.paths import from_here
 from splitbrain.harness.config.seeds import MAX_SEED, fresh_seed
 from splitbrain.harness.errors import EXIT_CODES, EXIT_INTERNAL, ConfigError, SetupError, SplitbrainError
-from splitbrain.harness.nightly import night, relocation, reports, settings
+from splitbrain.harness.nightly import night, plain_text, relocation, reports, settings
 from splitbrain.harness.nightly.findings import Night
 from splitbrain.harness.nightly.settings import Settings
-from splitbrain.harness.record.files import try_lock
+from splitbrain.harness.record.files import command, try_lock
 
 # GitHub Actions names a file in this variable, and shows what is appended to it.
 JOB_SUMMARY_VARIABLE = "GITHUB_STEP_SUMMARY"
@@ -51,6 +53,11 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
         help="split the work into N parts and run part I; for the jobs of a CI matrix",
     )
     add("--jobs", type=int, metavar="N", help="number of parallel simulations (default: one for each core)")
+    add(
+        "--verbose",
+        action="store_true",
+        help="also print each basic check, the statistics, and the remedy for each gap",
+    )
     add("--json", action="store_true", help="print one JSON object as the last line of standard output")
 
 
@@ -84,7 +91,8 @@ def locked(artifacts: Path) -> Iterator[None]:
 
 
 def _run_and_report(args: argparse.Namespace, config: Settings, jobs: int) -> int:
-    print_line = Console(stderr=args.json).print_plain
+    console = Console(stderr=args.json)
+    print_line = console.print_plain
 
     def save(night: Night) -> None:
         try:
@@ -96,7 +104,8 @@ def _run_and_report(args: argparse.Namespace, config: Settings, jobs: int) -> in
     print_line(
         f"nightly run with root seed {seed}: {counted(len(config.suites), 'suite')}, time budget {config.budget_s:g} s"
     )
-    result = night.run(config, seed, jobs, print_line, save)
+    with ProgressLine(console) as progress:
+        result = night.run(config, seed, jobs, progress, save)
     # Record the arguments with which this nightly run can be repeated.
     options = [word for name in args.suite for word in ("--suite", name)]
     if args.shard:
@@ -105,20 +114,31 @@ def _run_and_report(args: argparse.Namespace, config: Settings, jobs: int) -> in
     save(result)  # before pruning: an interrupted CI job has only seconds left
     _prune_runs(result, config)
     save(result)
-    text = reports.markdown(result)
     if summary_file := os.environ.get(JOB_SUMMARY_VARIABLE):
         try:
             with Path(summary_file).open("a", encoding="utf-8", errors="replace") as file:
-                file.write(text)
+                file.write(reports.markdown(result))
         except OSError as error:
             print_line(f"{JOB_SUMMARY_VARIABLE} {summary_file}: cannot be written ({error.strerror})")
-    print_line(
-        f"\n{text}\n"
-        + one_line(f"reports are in {config.artifacts}; saved failures are in {config.failures}")
-    )
+    print_line(*map(one_message, plain_text.lines(result, is_verbose=args.verbose)))
+    artifacts, failures = from_here(config.artifacts), from_here(config.failures)
+    print_line(one_line(f"reports are in {artifacts}; saved failures are in {failures}"))
+    console.print_verdict(result.valid, reports.totals(result))
+    print_line(one_line(_next_step(result, config)))
     if args.json:
         sys.stdout.write(json.dumps(reports.to_json(result)) + "\n")
     return EXIT_INTERNAL if result.has_disagreement else EXIT_CODES[result.valid]
+
+
+def _next_step(result: Night, config: Settings) -> str:
+    for finding in plain_text.deciding_failures(result):
+        if finding.saved is not None:
+            return f"next, replay a failure: {command('replay', from_here(finding.saved.directory))}"
+    if any(finding.state == "not-reproduced" and finding.accepted is None for finding in result.findings):
+        return "next, run the remaining trials of the saved failures: splitbrain confirm"
+    if result.valid != "valid":
+        return "next, fix the cause that is reported above, and run again"
+    return f"next, read in {from_here(config.artifacts) / reports.SUMMARY} how to test more"
 
 
 def _prune_runs(result: Night, config: Settings) -> None:

@@ -1,19 +1,15 @@
-"""The progress display of a run: a live display on a terminal, and plain lines elsewhere.
+"""The progress of a command: one live line on a terminal, and a line a minute in a log.
 
-The runner calls `update` with the run's own time, which may be simulated. The display reads the real clock only to
-limit its output, and the run does not depend on it.
+The display reads the real clock only to limit its output, and no run depends on it.
 """
 
 from __future__ import annotations
 
+import math
 import time
-from types import TracebackType
 from typing import Self
 
-from rich.console import Group
 from rich.live import Live
-from rich.progress_bar import ProgressBar
-from rich.table import Table
 from rich.text import Text
 
 from splitbrain.checkers.verdict.text import one_line
@@ -21,82 +17,58 @@ from splitbrain.harness.commands.console import Console
 from splitbrain.harness.plan import Plan
 from splitbrain.harness.record.recorder import Recorder
 
-PLAIN_INTERVAL_S = 5.0  # wall seconds between plain lines
+LIVE_INTERVAL_S, LOG_INTERVAL_S = 0.1, 60.0
 FAULTS_SHOWN = 4
 
 
-class _Announcements:
-    """The method that both displays share."""
+class ProgressLine:
+    """A line that is erased at the end of its `with` block. Without `may_redraw`, a terminal is treated as a log."""
 
-    _console: Console
+    def __init__(self, console: Console, *, may_redraw: bool = True) -> None:
+        self._console = console
+        is_live = console.is_interactive and may_redraw
+        # No thread redraws it, since commands fork workers meanwhile.
+        self._live = Live(console=console, auto_refresh=False, transient=True) if is_live else None
+        self._interval_s = LIVE_INTERVAL_S if is_live else LOG_INTERVAL_S
+        self._shown_s = -math.inf if is_live else time.monotonic()
+
+    def __enter__(self) -> Self:
+        if self._live is not None:
+            self._live.start()
+        return self
+
+    def __exit__(self, *_exception: object) -> None:
+        if self._live is not None:
+            self._live.stop()
+
+    def show(self, text: str) -> None:
+        """Show this text, unless the last one is too recent."""
+        if time.monotonic() - self._shown_s < self._interval_s:
+            return
+        self._shown_s = time.monotonic()
+        if self._live is None:
+            self.announce(text)
+        else:
+            self._live.update(Text(one_line(text), no_wrap=True, overflow="ellipsis"), refresh=True)
 
     def announce(self, message: str) -> None:
-        """Print a line at once."""
+        """Print a line at once, and keep it."""
         self._console.print_plain(one_line(message))
 
 
-class PlainProgress(_Announcements):
-    """Prints a line of progress every few seconds of wall time."""
+class RunProgress:
+    """Shows the progress of a run on a line, after a prefix such as the number of a try."""
 
-    def __init__(self, console: Console, plan: Plan) -> None:
-        self._console = console
-        self._plan = plan
-        self._last_s = time.monotonic()
+    def __init__(self, line: ProgressLine, plan: Plan, prefix: str = "") -> None:
+        self.announce = line.announce
+        self._line, self._prefix = line, prefix
+        self._limit_s = plan.config.time_limit_s
+        self._unit = "s simulated" if plan.config.cluster_kind.has_virtual_time else "s"
 
     def update(self, now_s: float, recorder: Recorder, faults_in_force: list[str]) -> None:
-        """Print a line if the last one is old enough."""
-        if time.monotonic() - self._last_s < PLAIN_INTERVAL_S:
-            return
-        self._last_s = time.monotonic()
+        """Show the run's own time, its outcomes and its active faults."""
+        is_loaded = now_s <= self._limit_s
+        phase = f"{now_s:.1f} / {self._limit_s:g} {self._unit}" if is_loaded else "checking the recovery"
+        outcomes = f"{recorder.count('ok')} ok, {recorder.count('fail')} fail, {recorder.count('info')} info"
         faults = "; ".join(faults_in_force[:FAULTS_SHOWN]) or "none"
-        self._console.print_plain(
-            f"at {now_s:6.1f} s (load ends at {self._plan.config.time_limit_s:g} s)  {_counts(recorder)}  "
-            f"active faults: {faults}"
-        )
-
-
-class LiveProgress(_Announcements):
-    """A bar, counts and the active faults, redrawn in place; a context manager."""
-
-    def __init__(self, console: Console, plan: Plan) -> None:
-        self._plan = plan
-        self._console = console
-        self._unit = " simulated" if plan.config.cluster_kind.has_virtual_time else ""
-        self._live = Live(console=console, refresh_per_second=10, transient=True)
-
-    def __enter__(self) -> Self:
-        self._live.start()
-        return self
-
-    def __exit__(
-        self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
-    ) -> None:
-        self._live.stop()
-
-    def update(self, now_s: float, recorder: Recorder, faults_in_force: list[str]) -> None:
-        """Replace the display's content; rich redraws it at its own rate."""
-        limit_s = self._plan.config.time_limit_s
-        table = Table.grid(padding=(0, 1))
-        table.add_row(
-            Text(f"seed {self._plan.seed}", style="bold"),
-            ProgressBar(total=limit_s, completed=min(now_s, limit_s), width=30),
-            f"{min(now_s, limit_s):.1f} / {limit_s:g} s{self._unit}"
-            if now_s <= limit_s
-            else "faults are healed; checking the recovery",
-            _counts(recorder),
-        )
-        faults: list[Text] = [
-            Text(f"  fault: {fault}", style="red") for fault in faults_in_force[:FAULTS_SHOWN]
-        ]
-        more = len(faults_in_force) - FAULTS_SHOWN
-        if more > 0:
-            faults.append(Text(f"  and {more} more", style="red"))
-        faults += [Text("") for _ in range(FAULTS_SHOWN - len(faults))]  # keeps the height constant
-        self._live.update(Group(table, *faults))
-
-
-def _counts(recorder: Recorder) -> str:
-    return (
-        f"{len(recorder.ops)} history events; outcomes: {recorder.count('ok')} ok, {recorder.count('fail')} fail, "
-        f"{recorder.count('info')} info"
-    )
+        self._line.show(f"{self._prefix}{phase}: {outcomes}; active faults: {faults}")

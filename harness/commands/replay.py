@@ -21,8 +21,9 @@ from rich.markup import escape
 from splitbrain.checkers.formats import unpack
 from splitbrain.checkers.verdict.text import one_line, one_message
 from splitbrain.harness.commands.console import Console
+from splitbrain.harness.commands.progress import ProgressLine, RunProgress
 from splitbrain.harness.commands.recording import new_run
-from splitbrain.harness.commands.run import add_verbose_flag, print_summary, run_with_progress
+from splitbrain.harness.commands.run import add_verbose_flag, print_conclusion
 from splitbrain.harness.config import flags
 from splitbrain.harness.config.credentials import masking
 from splitbrain.harness.config.paths import from_here
@@ -38,6 +39,7 @@ from splitbrain.harness.errors import (
 )
 from splitbrain.harness.plan import Plan
 from splitbrain.harness.record import files, moments, version
+from splitbrain.harness.report.summary import LINES_MAX, evidence
 from splitbrain.harness.reproduce.original import Original
 from splitbrain.harness.reproduce.replay import TRIES_AFTER_EXACT, Replay, forms_of
 from splitbrain.harness.run.execute import Execution
@@ -47,7 +49,7 @@ from splitbrain.harness.subjects.cluster import ClusterSubject, summarize
 from splitbrain.harness.verdict.signature import describe
 
 TRIES_MAX = 100_000
-TRIES_PER_LINE = 20  # tries in the simulator are fast, so only every 20th gets a line of output
+EVIDENCE_LINES_MAX = LINES_MAX - 3  # with the notes on the replay, a failure still fits one screen
 
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
@@ -95,26 +97,34 @@ def main(args: argparse.Namespace) -> int:
     console = Console(stderr=args.json)
     results = []
     for replay in replays:
-        if replays[0].reproduced:
+        if is_explained := bool(replays[0].reproduced):
             replay.tries_max = TRIES_AFTER_EXACT
-        results.append(_replay(replay, source, args, console))
+        results.append(_replay(replay, source, args, console, is_explained=is_explained))
         if replay.shown.results.interrupted:
             break
-    if (source / files.EXACT).exists() and args.until is None:
-        for replay in replays[: len(results)]:
-            form = "real" if replay.plan.config.repeatability == "statistical" else "exact"
-            notes.append(f"the {form} form, on {replay.plan.config.cluster}: {replay.conclusion}")
     for note in notes:
         console.print_plain(one_line(f"replay: {note}"))
     # The first form that shows the failure decides, and otherwise the worst verdict.
     code, summary = max(
         results, key=lambda pair: (pair[1]["reproduced"] > 0, pair[1]["valid"] is False, pair[0])
     )
+    deciding = replays[results.index((code, summary))]
+    console.print_plain("")
+    print_conclusion(
+        deciding.shown, console, deciding.valid, _next_steps(deciding, source), is_verbose=args.verbose
+    )
     if args.json:
         fields = ("cluster", "valid", "outcome", "tries", "reproduced", "run_dir")
         forms = [{name: values[name] for name in fields} for _, values in results]
         sys.stdout.write(json.dumps(summary | {"forms": forms}) + "\n")
     return code
+
+
+def _next_steps(replay: Replay, source: Path) -> list[str]:
+    if (source / files.FAILURE).exists():
+        return [f"test a fix: {files.command('confirm', source)}"]
+    results = replay.shown.results
+    return [f"shrink it: {files.command('shrink', results.run_dir)}"] if results.failure is not None else []
 
 
 def _forms_of(source: Path, args: argparse.Namespace) -> tuple[list[Replay], list[str]]:
@@ -140,30 +150,30 @@ def _forms_of(source: Path, args: argparse.Namespace) -> tuple[list[Replay], lis
 
 
 def _replay(
-    replay: Replay, source: Path, args: argparse.Namespace, console: Console
+    replay: Replay, source: Path, args: argparse.Namespace, console: Console, *, is_explained: bool
 ) -> tuple[int, dict[str, Any]]:
-    """Run and report one form; return its exit code and its JSON."""
+    """Run and report one form; return its exit code and its JSON. With `is_explained`, omit its evidence."""
     # `saved` is the failure to look for, or None; `is_run` says that the source is a run directory.
     plan, saved, is_run = replay.plan, replay.saved, replay.is_run
     original = Original(source, replay, has_new_options=bool(args.system_options))
     recorded_version = version.of_run(source) if is_run else None
     default_store = from_here(source.resolve().parent) if is_run else Path(plan.config.store)
-    console.print(
-        f"[bold]seed {plan.seed}[/]: replaying {escape(one_line(str(source)))}",
-        highlight=False,
-        soft_wrap=True,
-    )
-    for mistake in mistakes(plan.config):
-        console.print_plain(one_line(f"warning: {mistake}"))
+    form = "real" if plan.config.repeatability == "statistical" else "exact"
+    label = f"the {form} form, on {plan.config.cluster}: " if (source / files.EXACT).exists() else ""
+    if not is_explained:
+        headline = f"[bold]seed {plan.seed}[/]: replaying {escape(one_line(str(source)))}"
+        console.print(headline, highlight=False, soft_wrap=True)
+    console.print_plain(*(one_line(f"warning: {mistake}") for mistake in mistakes(plan.config)))
     subject = subject_of(plan.config)
     if isinstance(subject, ClusterSubject):
         subject.original_sha256 = original.sha256
-    execution = _run(
-        replay, Path(args.store) if args.store else default_store, console, subject, original.compare
-    )
+    with ProgressLine(console, may_redraw=plan.debugged_node is None) as progress:  # gdb needs the terminal
+        directory = Path(args.store) if args.store else default_store
+        execution = _run(replay, directory, progress, subject, original.compare, is_verbose=args.verbose)
     identical = original.is_identical
     outcome = replay.outcome(is_identical=bool(identical))
-    print_summary(execution, console, is_verbose=args.verbose, is_replay=True)
+    if args.verbose or not is_explained:
+        console.print_plain("", *evidence(execution, is_verbose=args.verbose, lines_max=EVIDENCE_LINES_MAX))
     for line in (*original.notes, *replay.notes, *_notes_on_stop(execution)):
         console.print_plain(f"replay: {one_message(line)}")
     is_same_version = recorded_version == version.current()
@@ -172,9 +182,9 @@ def _replay(
     if saved is not None and (versions := saved.failure.versions(summarize(execution).server_version)):
         console.print_plain(one_line(f"replay: {versions}"))
     if (saved is not None or args.tries is not None) and args.until is None:
-        if saved is not None and replay.reproduced:
+        if saved is not None and replay.reproduced and not is_explained:
             console.print_plain(f"replay: {outcome}")
-        console.print_plain(f"replay: {replay.conclusion}")
+        console.print_plain(f"replay: {label}{replay.conclusion}")
     summary = execution.results.summary()
     summary |= {"identical": identical, "same_version": is_same_version if is_run else None}
     summary |= {"valid": JSON_VALID[replay.valid], "tries": replay.tries, "reproduced": replay.reproduced}
@@ -205,29 +215,31 @@ def _check_arguments(source: Path, args: argparse.Namespace) -> None:
 def _run(
     replay: Replay,
     directory: Path,
-    console: Console,
-    subject: Subject | None,
+    progress: ProgressLine,
+    subject: Subject,
     on_first: Callable[[Execution], None],
+    *,
+    is_verbose: bool,
 ) -> Execution:
-    """Make the tries, print their outcomes, and return the most relevant run.
+    """Make the tries, and return the most relevant run.
 
     `on_first` gets the first run as soon as it ends, because a later try may delete its directory.
     """
 
     def execute(plan: Plan) -> Execution:
         with new_run(directory, plan) as run_dir:
-            execution = run_with_progress(plan, run_dir, console, subject)
+            prefix = f"try {replay.tries} of {replay.tries_max}: " if replay.tries > 1 else ""
+            execution = subject.execute(plan, run_dir, RunProgress(progress, plan, prefix))
         if replay.tries == 1:
             on_first(execution)
         return execution
 
     for result in replay.run(execute):
         is_only_try = replay.tries_max <= 1 or (replay.tries == 1 and replay.reproduced)
-        prints_this_try = replay.plan.config.repeatability != "exact" or replay.tries % TRIES_PER_LINE == 0
-        if prints_this_try and not is_only_try:
+        if is_verbose and not is_only_try:
             finding = describe(result.signature) if result.is_failure else result.reason
             outcome = ", ".join(filter(None, (str(result.valid), one_line(finding))))
-            console.print_plain(f"try {replay.tries} of {replay.tries_max}: {outcome}")
+            progress.announce(f"try {replay.tries} of {replay.tries_max}: {outcome}")
     return replay.shown
 
 

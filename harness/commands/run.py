@@ -3,9 +3,9 @@
 from __future__ import annotations
 
 import argparse
-import contextlib
 import json
 import sys
+from collections.abc import Sequence
 from pathlib import Path
 
 from rich.markup import escape
@@ -13,17 +13,16 @@ from rich.markup import escape
 from splitbrain.checkers.verdict.text import one_line
 from splitbrain.checkers.verdict.words import counted
 from splitbrain.harness.commands.console import Console
-from splitbrain.harness.commands.progress import LiveProgress, PlainProgress
+from splitbrain.harness.commands.progress import ProgressLine, RunProgress
 from splitbrain.harness.commands.recording import new_run
 from splitbrain.harness.config import flags
 from splitbrain.harness.config.own_code import short
-from splitbrain.harness.errors import EXIT_CODES
+from splitbrain.harness.errors import EXIT_CODES, Valid
 from splitbrain.harness.plan import Plan, timing_of
 from splitbrain.harness.record import files
 from splitbrain.harness.report import summary
 from splitbrain.harness.run.execute import Execution
 from splitbrain.harness.subjects import settings, single_run, subject_of
-from splitbrain.harness.subjects.base import Subject
 from splitbrain.harness.subjects.prepare import prepare
 from splitbrain.harness.verdict import report
 from splitbrain.harness.verdict.signature import describe_and_quote
@@ -37,9 +36,7 @@ examples:
   splitbrain run --system mydb.py:MyDb --cluster compose --file compose.yaml
       test your own containers through your adapter; see docs/own-system.md
 """
-STYLES = {"valid": "bold green", "invalid": "bold red", "unknown": "bold yellow"}
 RERUN_CHARS_MAX = 110  # in the one-screen summary; a longer rerun command appears only in report.txt
-REPLAY_LINES = 3  # `replay` prints this many extra lines, so its summary must be shorter to fit one screen
 
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
@@ -101,21 +98,10 @@ def _headline(plan: Plan) -> str:
     )
 
 
-def run_with_progress(
-    plan: Plan, run_dir: Path, console: Console, subject: Subject | None = None, *, rerun_command: str = ""
-) -> Execution:
-    """Execute a plan and write its HTML report, with a live display on a terminal and plain lines elsewhere.
-
-    The subject is the object that knows how to run this kind of test; by default the plan's configuration decides.
-    """
-    with contextlib.ExitStack() as stack:
-        progress = (
-            stack.enter_context(LiveProgress(console, plan))
-            if console.is_terminal and plan.debugged_node is None  # gdb needs the terminal
-            else PlainProgress(console, plan)
-        )
-        subject = subject or subject_of(plan.config)
-        execution = subject.execute(plan, run_dir, progress)
+def run_with_progress(plan: Plan, run_dir: Path, console: Console, *, rerun_command: str = "") -> Execution:
+    """Execute a plan and write its HTML report, with a line of progress."""
+    with ProgressLine(console) as line:
+        execution = subject_of(plan.config).execute(plan, run_dir, RunProgress(line, plan))
     if rerun_command and execution.results.verdict != "valid":
         return execution.revise(rerun_command=rerun_command)
     return execution
@@ -126,51 +112,57 @@ def add_verbose_flag(parser: argparse.ArgumentParser, *, shows_sources: bool = F
     parser.add_argument(
         "--verbose",
         action="store_true",
-        help=f"print all evidence of a failure, instead of a one-screen report{sources}",
+        help=f"print all evidence of a failure, the statistics, and the remedy for each gap{sources}",
     )
 
 
 def print_summary(
+    execution: Execution, console: Console, *, is_verbose: bool = False, is_seed_random: bool = False
+) -> None:
+    """Print the evidence and the conclusion of a run."""
+    console.print_plain("", *summary.evidence(execution, is_verbose=is_verbose), "")
+    steps = [f"{name} it: {files.command(name, execution.results.run_dir)}" for name in ("replay", "shrink")]
+    print_conclusion(
+        execution,
+        console,
+        execution.results.verdict,
+        steps if execution.results.failure is not None else (),
+        is_verbose=is_verbose,
+        is_seed_random=is_seed_random,
+    )
+
+
+def print_conclusion(
     execution: Execution,
     console: Console,
+    verdict: Valid,
+    next_steps: Sequence[str],
     *,
-    is_verbose: bool = False,
-    is_replay: bool = False,
+    is_verbose: bool,
     is_seed_random: bool = False,
 ) -> None:
-    """Print the evidence, the verdict, the run directory, the next commands for a failure, and the seed last."""
+    """Print the verdict, the run directory, the next steps, and the seed last."""
     results, run_dir = execution.results, execution.results.run_dir
-    verdict, failure = results.verdict, results.failure
-    rerun = report.rerun_lines(results)
-    if failure is None or is_verbose:
-        evidence = summary.full(execution)
-    else:
-        lines_max = summary.LINES_MAX - REPLAY_LINES if is_replay else summary.LINES_MAX
-        evidence = summary.short(execution, failure, lines_max)
-        rerun = [line for line in rerun if len(line) <= RERUN_CHARS_MAX]
-    console.print_plain("", *evidence, "")
     times = (
         "{:.1f} s simulated in {:.1f} s"
         if execution.plan.config.cluster_kind.has_virtual_time
         else "ran for {:.1f} s, {:.1f} s in total"
     )
-    console.print(
-        f"[{STYLES[verdict]}]{verdict.upper()}[/]  {results.ops} ops: {results.ok} ok, {results.fail} fail, "
-        f"{results.info} info (outcome unknown); {counted(results.faults, 'fault')}; "
-        + times.format(results.sim_seconds, results.wall_seconds),
-        highlight=False,
-        soft_wrap=True,
+    console.print_verdict(
+        verdict,
+        f"{results.ops} ops: {results.ok} ok, {results.fail} fail, {results.info} info (outcome unknown); "
+        f"{counted(results.faults, 'fault')}; {times.format(results.sim_seconds, results.wall_seconds)}",
     )
-    if verdict == "invalid" and results.signature:
+    if results.verdict == "invalid" and results.signature:
         console.print_plain(
             f"failure: {one_line(describe_and_quote(results.signature, is_brief=not is_verbose))}"
         )
-    console.print_plain(*rerun, f"stored in {one_line(run_dir)}")
-    if failure is not None:
-        console.print_plain(
-            one_line(f"  read more: {Path(run_dir) / files.PAGE}, or {files.REPORT} beside it")
-        )
-        commands = ("shrink",) if is_replay else ("replay", "shrink")
-        console.print_plain(*(one_line(f"  {name} it: {files.command(name, run_dir)}") for name in commands))
+    rerun = report.rerun_lines(results)
+    if results.failure is not None:
+        next_steps = [f"read more: {Path(run_dir) / files.PAGE}, or {files.REPORT} beside it", *next_steps]
+        rerun = [line for line in rerun if is_verbose or len(line) <= RERUN_CHARS_MAX]
+    console.print_plain(
+        *rerun, f"stored in {one_line(run_dir)}", *(f"  {one_line(step)}" for step in next_steps)
+    )
     seed_origin = "random " if is_seed_random else ""
     console.print(f"this run used {seed_origin}[bold]seed {results.seed}[/]", highlight=False)

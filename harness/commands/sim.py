@@ -138,11 +138,9 @@ def main(args: argparse.Namespace) -> int:
     tally = campaign.tally
     if args.json:
         first = reports[0]
-        summary: dict[str, Any] = {"valid": JSON_VALID[tally.valid], "seed": first.seed, "seeds": tally.seeds}
-        summary |= {
-            "code": tally.code,
-            "ops": tally.ops,
-            "faults": tally.faults,
+        summary = tally.summary().to_json() | {
+            "seed": first.seed,
+            "seeds": tally.seeds,
             "sim_seconds": tally.sim_seconds,
         }
         summary |= {"wall_seconds": round(time.monotonic() - started_s, 3), **first.to_json()}
@@ -265,8 +263,6 @@ class _Command:
             shrink_s = 0.0 if tally.is_interrupted else self._args.budget / len(groups)
             reports = [self._explain(group, shrink_s) for group in groups]
         else:
-            for limit in tally.exercise.disk_limits:
-                self._print(f"note: {limit}")
             reports = [self._overall()]
         for index, report in enumerate(reports):
             self._print_report(
@@ -318,15 +314,17 @@ class _Command:
 
     def _overall(self) -> _Report:
         """Build the report of a campaign in which no seed failed; it lists what was not tested."""
-        untested, subject = self._tally.gaps(), self._subject
-        report = _Report(self._last_seed, self._tally.valid, untested, untested)
+        summary, subject = self._tally.summary(), self._subject
+        report = _Report(
+            self._last_seed, summary.valid, summary.untested, summary.lines(is_verbose=subject is None)
+        )
         if subject is None or subject.last is None:
             return report
         if self._args.watch and self._args.seed is not None:
             explained = subject.explain(self._config, subject.last)
-            return report._replace(lines=[*untested, *explained.lines()], story=explained.story)
-        notes = [f"note: {note}" for note in subject.last.notes]
-        return report._replace(lines=[*untested, *notes], orders=subject.last.orders)
+            return report._replace(lines=[*report.lines, *explained.lines()], story=explained.story)
+        notes = [f"note: {note}" for note in subject.last.notes if note not in summary.warnings]
+        return report._replace(lines=[*report.lines, *notes], orders=subject.last.orders)
 
     def _headline(self, report: _Report) -> str:
         """Return the text after the verdict: the totals, or for `--search` with one seed, the number of schedules."""

@@ -14,6 +14,7 @@ import functools
 import json
 import sys
 from collections.abc import Callable, Iterable
+from concurrent.futures import Future
 from pathlib import Path
 
 import msgspec
@@ -29,6 +30,7 @@ from splitbrain.harness.config.credentials.settings import concealed
 from splitbrain.harness.config.seeds import seed_range
 from splitbrain.harness.config.situations import NO_FAULTS_CHECK
 from splitbrain.harness.errors import ConfigError, CutShort, Interrupted, RefusedCall, SplitbrainError
+from splitbrain.harness.record import files
 from splitbrain.harness.subjects import settings, subject_of
 from splitbrain.harness.subjects.base import Task, result_of
 from splitbrain.harness.subjects.code_version import code_version
@@ -54,8 +56,12 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
     )
     add = parser.add_argument
     add(
-        "--verbose", action="store_true", help="when a sweep begins, print the source of each changed setting"
+        "--verbose",
+        action="store_true",
+        help="also print the source of each changed setting, each basic check and failing seed, the statistics, and "
+        "the remedy for each gap",
     )
+    add("--fail-fast", action="store_true", help="start no run after the first failure")
     add(
         "--seeds",
         metavar="A:B",
@@ -128,21 +134,34 @@ def main(args: argparse.Namespace) -> int:
         if args.resume is not None:
             resolved = Resolved(file.header.config, file.header.explicit)
         calibrate = functools.partial(_calibrate, resolved, "search", console, is_verbose=args.verbose)
-        display = _sweep(file, workers, until_s, console, calibrate)
-        tally = display.tally
-        lines = display.closing_lines()
-        if tally.is_interrupted:
-            resume_command = ["splitbrain", "sweep", "--resume", str(file.path)]
-            if args.dask:
-                resume_command += ["--dask", args.dask]
-            if args.resume is not None and args.until is not None:  # the results file lacks this value
-                resume_command += ["--until", args.until]
-            lines.insert(0, f"interrupted; resume with: {shell_command(*resume_command)}")
-        for line in (*lines, one_line(f"results in {file.path}")):
-            console.print_plain(line)
+        sweep = _Sweep(file, workers, until_s, console, args)
+        sweep.run(calibrate, has_spare_core=jobs > 1 and file.header.config.cluster_kind.is_parallel)
+        display = sweep.display
+        console.print_plain(*display.closing_lines(), one_line(f"results in {file.path}"))
+        console.print_verdict(display.tally.valid, display.totals())
+        console.print_plain(_next_step(display, file, args))
         if args.json:
             sys.stdout.write(json.dumps(display.to_json() | {"results_file": str(file.path)}) + "\n")
-    return tally.exit_code
+    return display.tally.exit_code
+
+
+def _next_step(display: SweepDisplay, file: ResultsFile, args: argparse.Namespace) -> str:
+    tally = display.tally
+    resume_command = ["splitbrain", "sweep", "--resume", str(file.path)]
+    if args.dask:
+        resume_command += ["--dask", args.dask]
+    if args.resume is not None and args.until is not None:  # the results file lacks this value
+        resume_command += ["--until", args.until]
+    if tally.is_interrupted:
+        return f"interrupted; resume with: {shell_command(*resume_command)}"
+    if run_dir := display.first_stored_failure():
+        return f"next, shrink the failure: {files.command('shrink', run_dir)}"
+    if tally.valid != "valid":
+        return "next, fix the cause that is reported above, and sweep again"
+    first, last = file.header.first, file.header.last
+    if tally.seeds < last - first:
+        return f"next, test more seeds: {shell_command(*resume_command)}"
+    return f"next, test more seeds with --seeds {last}:{2 * last - first}"
 
 
 def _stored_until_s(header: Header, console: Console) -> float | None:
@@ -239,48 +258,75 @@ def _reject_other_settings(resolved: Resolved, file: ResultsFile) -> None:
             )
 
 
-def _sweep(
-    file: ResultsFile,
-    workers: Workers,
-    until_s: float | None,
-    console: Console,
-    calibrate: Callable[[], Prepared],
-) -> SweepDisplay:
-    """Run the seeds that the results file lacks, recording and displaying each result."""
-    header = file.header
-    campaign = Campaign(Task(header.prepared, header.first), until_s=until_s)
-    for result in file.done:
-        campaign.tally.add(result)
-    done = {result.seed for result in file.done if not result.basic_check}
-    seeds = (seed for seed in range(header.first, header.last) if seed not in done)
-    display = SweepDisplay(campaign.tally, header.last - header.first if until_s is None else None, console)
+class _Sweep:
+    """Runs the seeds that a results file lacks, and records and displays each result."""
 
-    def run(seeds: Iterable[int], only_check: str = "") -> None:
-        results = campaign.run(seeds, workers, idle=display.refresh, only_check=only_check)
-        with display, contextlib.closing(results):
-            for result in results:
-                file.append(result)
-                display.announce(result)
+    def __init__(
+        self,
+        file: ResultsFile,
+        workers: Workers,
+        until_s: float | None,
+        console: Console,
+        args: argparse.Namespace,
+    ) -> None:
+        header = file.header
+        self._file, self._workers, self._fails_fast = file, workers, args.fail_fast
+        self._campaign = Campaign(Task(header.prepared, header.first), until_s=until_s)
+        for result in file.done:
+            self._campaign.tally.add(result)
+        total = header.last - header.first if until_s is None else None
+        self.display = SweepDisplay(self._campaign.tally, total, console, is_verbose=args.verbose)
 
-    try:
-        if header.needs_calibration:
-            run((), NO_FAULTS_CHECK)
-            file.update_header(config=calibrate().config, needs_calibration=False)
-            campaign.task = Task(file.header.prepared, header.first)
-        run(seeds)
-    except (KeyboardInterrupt, Interrupted):
-        campaign.tally.is_interrupted = True
-    except RefusedCall as error:  # a seed would have returned it as its result
-        check = Check("calibration", "unknown", (str(error),), code=error.code)
-        campaign.tally.add(
-            replace(result_of(header.first, [check], header.config.system), basic_check=check.name)
+    def run(self, calibrate: Callable[[], Prepared], *, has_spare_core: bool) -> None:
+        """Run the first basic check, the calibration, and then the other checks and the seeds."""
+        header, tally = self._file.header, self._campaign.tally
+        done = {result.seed for result in self._file.done if not result.basic_check}
+        try:
+            if header.needs_calibration:
+                self._check_and_calibrate(calibrate, has_spare_core=has_spare_core)
+            self._run(seed for seed in range(header.first, header.last) if seed not in done)
+        except (KeyboardInterrupt, Interrupted):
+            tally.is_interrupted = True
+        except RefusedCall as error:  # a seed would have returned it as its result
+            check = Check("calibration", "unknown", (str(error),), code=error.code)
+            tally.add(replace(result_of(header.first, [check], header.config.system), basic_check=check.name))
+        except SplitbrainError as error:
+            # A measurement that fails must not hide a violation that the first check has found.
+            has_violation = self._file.header.needs_calibration and tally.valid == "invalid"
+            if not (isinstance(error, CutShort) or has_violation):
+                raise
+            tally.is_interrupted = True
+            self.display.progress.announce(str(error))
+
+    def _check_and_calibrate(self, calibrate: Callable[[], Prepared], *, has_spare_core: bool) -> None:
+        """With a spare core, this process calibrates while a worker runs the first check."""
+        calibrated: Future[Prepared] = Future()
+
+        def calibrate_once() -> None:
+            if calibrated.done():
+                return
+            try:
+                calibrated.set_result(calibrate())
+            except Interrupted:
+                raise KeyboardInterrupt from None
+            except SplitbrainError as error:  # raised below, after the result of the check has been recorded
+                calibrated.set_exception(error)
+
+        self._run((), NO_FAULTS_CHECK, calibrate_once if has_spare_core else None)
+        if not self._campaign.stops_at_failure:
+            calibrate_once()
+            self._file.update_header(config=calibrated.result().config, needs_calibration=False)
+            self._campaign.task = Task(self._file.header.prepared, self._file.header.first)
+
+    def _run(
+        self, seeds: Iterable[int], only_check: str = "", idle: Callable[[], None] | None = None
+    ) -> None:
+        display = self.display
+        results = self._campaign.run(
+            seeds, self._workers, idle=idle or display.refresh, only_check=only_check
         )
-    except SplitbrainError as error:
-        # A measurement that fails must not hide a violation that the first check has found.
-        if not isinstance(error, CutShort) and not (
-            file.header.needs_calibration and campaign.tally.valid == "invalid"
-        ):
-            raise
-        campaign.tally.is_interrupted = True
-        console.print_plain(one_line(str(error)))
-    return display
+        with display.progress, contextlib.closing(results):
+            for result in results:
+                self._file.append(result)
+                display.announce(result)
+                self._campaign.stops_at_failure |= self._fails_fast and result.is_failure

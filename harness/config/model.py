@@ -147,6 +147,7 @@ class Config(msgspec.Struct, metaclass=_ConfigMeta, frozen=True, dict=True, forb
         strict: whether the verdict is unknown if the checks ignore anything that was recorded.
         fields: what errors and results mean, as in `splitbrain check --field`: `absent=`, `mismatch=` or `assume=`.
         leaderless: whether the system has no leader, although its adapter has `leads`.
+        stop_after_faults: whether the load ends once all faults are over and the system has served for a while.
     """
 
     cluster: str = "sim"
@@ -213,6 +214,7 @@ class Config(msgspec.Struct, metaclass=_ConfigMeta, frozen=True, dict=True, forb
     strict: bool = False
     fields: tuple[str, ...] = ()
     leaderless: bool = False
+    stop_after_faults: bool = False
 
     def replace(self, **changes: Any) -> Self:
         """Return a copy with these settings changed. They count as set explicitly, as do the original's keywords.

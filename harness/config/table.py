@@ -379,6 +379,10 @@ GROUPS: Mapping[str, tuple[Setting, ...]] = {
             help="after the final reads, require a write to succeed with each node in a bare majority",
         ),
         Setting(
+            "stop_after_faults", "--stop-after-faults",
+            help="end the load before its time limit, once all faults are over and the system has served for a while",
+        ),
+        Setting(
             "basic_checks", "--basic-checks",
             help="open a sweep or nightly suite of replicated servers with short checks of textbook situations "
             "(default: those that the faults allow)",

@@ -6,7 +6,7 @@ import contextlib
 import itertools
 import time
 from collections.abc import Callable, Iterable, Iterator, Sequence
-from typing import TypeVar
+from typing import Protocol, TypeVar
 
 from msgspec.structs import replace
 
@@ -25,12 +25,20 @@ from splitbrain.harness.reproduce.forms import FormName, FormState
 from splitbrain.harness.subjects.base import DISAGREEMENT, Result, Task
 
 SAVE_EVERY_S = 10.0
-#: Progress is logged every so many seconds, or after each such fraction of the budget if that is longer.
-PROGRESS_EVERY_S, PROGRESS_SHARE = 10.0, 0.1
+PROGRESS_EVERY_S = 0.5
 
 Owner = TypeVar("Owner")  # what a task is run for: a failure or a suite
-Log = Callable[[str], None]
 Save = Callable[[Night], None]
+
+
+class Display(Protocol):
+    """The output of a nightly run while it is in progress."""
+
+    def announce(self, message: str) -> None:
+        """Print a line that the summary will not repeat."""
+
+    def show(self, text: str) -> None:
+        """Replace the line of progress."""
 
 
 class NightContext:
@@ -42,8 +50,8 @@ class NightContext:
         confirmation: in `confirm`, the stem of the files that it writes.
     """
 
-    def __init__(self, settings: Settings, night: Night, jobs: int, log: Log, save: Save) -> None:
-        self.settings, self.night, self.log = settings, night, log
+    def __init__(self, settings: Settings, night: Night, jobs: int, display: Display, save: Save) -> None:
+        self.settings, self.night, self.display = settings, night, display
         self.suites = {suite.name: suite for suite in settings.suites}
         self.rechecks: list[Recheck] = []
         self.triage = Triage(settings, self.rechecks)
@@ -51,7 +59,7 @@ class NightContext:
         self.confirmation = ""
         self.started_s = time.monotonic()
         self._jobs, self._save = jobs, save
-        self._saved_s = self._logged_s = 0.0
+        self._saved_s = self._shown_s = 0.0
 
     def finish(self) -> None:
         self._write_evidence()
@@ -123,23 +131,27 @@ class NightContext:
         return (1 - share) * time.monotonic() + share * self.time_at(1.0)
 
     def checkpoint(self, *, at_once: bool = False) -> None:
-        """Periodically log progress, and write the evidence and the reports in case the process is killed."""
+        """Periodically show progress, and write the evidence and the reports in case the process is killed."""
         night = self.night
         night.seconds = time.monotonic() - self.started_s
         if at_once or night.seconds - self._saved_s >= SAVE_EVERY_S:
             self._saved_s = night.seconds
             self._write_evidence()
             self._save(night)
-        if self.confirmation and night.seconds - self._logged_s >= PROGRESS_EVERY_S:
-            self._logged_s = night.seconds
-            self.log(self.estimate())
-        elif night.seconds - self._logged_s >= max(PROGRESS_EVERY_S, self.settings.budget_s * PROGRESS_SHARE):
-            self._logged_s = night.seconds
-            runs = sum(campaign.tally.seeds for campaign in night.campaigns)
-            rechecks = (
-                f"{counted(self.recheck_runs, 'run')} of saved failures and " if self.recheck_runs else ""
-            )
-            self.log(f"{rechecks}{counted(runs, 'new seed')} tested in {night.seconds:.0f} s")
+        if night.seconds - self._shown_s >= PROGRESS_EVERY_S:
+            self._shown_s = night.seconds
+            self.display.show(self.estimate() if self.confirmation else self._progress())
+
+    def _progress(self) -> str:
+        tallies = [campaign.tally for campaign in self.night.campaigns]
+        counts = {
+            "recheck": self.recheck_runs,
+            "basic check": sum(len(tally.checklist.results) for tally in tallies),
+            "new seed": sum(tally.seeds for tally in tallies),
+            "failure": sum(finding.state in FAILING for finding in self.night.findings),
+        }
+        done = ", ".join(counted(count, noun) for noun, count in counts.items() if count)
+        return f"{self.night.seconds:.0f} of {self.settings.budget_s:g} s: {done or 'no run has ended yet'}"
 
     def estimate(self) -> str:
         """Say how many trials `confirm` has yet to run, and for how long. Failures share their suite's seeds."""

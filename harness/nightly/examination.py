@@ -19,7 +19,7 @@ from splitbrain.harness.nightly.findings import FAILING
 from splitbrain.harness.nightly.recheck import Recheck
 from splitbrain.harness.plan import Plan
 from splitbrain.harness.record import files
-from splitbrain.harness.record.failure import Failure, is_same_failure
+from splitbrain.harness.record.failure import Failure
 from splitbrain.harness.record.results import find_results
 from splitbrain.harness.report.timeline import excerpt
 from splitbrain.harness.reproduce import exact_form, trials
@@ -97,12 +97,14 @@ class Examiner:
                     recheck.record_original(result)
         if not is_found:
             recheck.record_move(FormName.EXACT, exact_form.conclusion(saved, config.cluster, misses))
-        self._context.log(f"saved failure {finding.name}: {finding.exact_form}")
 
     def _shrink(self, recheck: Recheck, name: FormName, seconds: float) -> None:
         """Shrink a form. It counts as shrunk if more time in a later nightly run would not help."""
         finding, plan = recheck.finding, recheck.saved.plan_of(name)
         assert plan is not None, "`next_step` shrinks only forms with a plan"
+        self._context.display.show(
+            f"shrinking {finding.name} on {plan.config.cluster}, for up to {seconds:.0f} s"
+        )
         try:
             with scratch.temporary("shrink") as directory:
                 start, stored = self._start_of_shrinking(recheck, plan, Path(directory))
@@ -124,7 +126,7 @@ class Examiner:
     def _keep_reduction(self, recheck: Recheck, name: FormName, plan: Plan, reduction: Reduction) -> bool:
         """Replace a form's plan. Return false if the search has followed another bug of the same run."""
         finding = recheck.finding
-        if reduction.failure is not None and not _has_signature(reduction.failure, finding.signature):
+        if reduction.failure is not None and not Signature.parse(finding.signature).names(reduction.failure):
             return False
         # Replays are compared with a run of the new plan.
         can_run = trials.is_parallel(plan.config) and not reduction.is_interrupted
@@ -132,9 +134,8 @@ class Examiner:
         if result and result.is_failure and not self._context.triage.signature_in(result, recheck):
             return False
         self._context.save_form(recheck, name, reduction.plan, reduction.story, FormState.UNSHRUNK)
-        self._context.log(
-            f"saved failure {finding.name}: shrunk from {_size_text(plan)} to {_size_text(reduction.plan)} on "
-            f"{plan.config.cluster}"
+        finding.notes.append(
+            f"shrunk from {_size_text(plan)} to {_size_text(reduction.plan)} on {plan.config.cluster}"
         )
         if result is not None:
             recheck.record_original(result)
@@ -219,20 +220,13 @@ class Examiner:
             results += [result for _, _, result in self._run_jobs([(recheck, task)], is_parallel=False)]
         for recheck, results in tries.items():
             recheck.record_move(FormName.REAL, real_cluster.conclusion(recheck.saved, results))
-            self._context.log(f"saved failure {recheck.saved.name}: {recheck.finding.real_cluster}")
 
 
 def _stored_failure(run_dir: str | None, signature: str) -> Failure | None:
     """Return a stored run's failure with this signature, or else its first."""
     if run_dir is None or (results := find_results(Path(run_dir))) is None:
         return None
-    return next(
-        (failure for failure in results.failures or () if _has_signature(failure, signature)), results.failure
-    )
-
-
-def _has_signature(failure: Failure, signature: str) -> bool:
-    return is_same_failure((failure.check, failure.anomaly), Signature.parse(signature)[:2])
+    return next(filter(Signature.parse(signature).names, results.failures or ()), results.failure)
 
 
 def story_of(result: Result) -> str:

@@ -170,6 +170,10 @@ class Finding:
         return self.saved.failure.versions(rechecked) if self.saved is not None else ""
 
     @property
+    def status_with_versions(self) -> str:
+        return f"{self.status} ({self.versions})" if self.versions else self.status
+
+    @property
     def status(self) -> str:
         """Its state in words, with the evidence."""
         evidence = self.evidence

@@ -32,12 +32,11 @@ from pathlib import Path
 from msgspec.structs import replace
 
 import splitbrain
-from splitbrain.checkers.verdict.words import counted
 from splitbrain.harness.config import Resolved
 from splitbrain.harness.errors import ConfigError, RefusedCall, SplitbrainError
 from splitbrain.harness.nightly import relocation, schedule, suite_trials, tested_code
 from splitbrain.harness.nightly.backlog import Backlog
-from splitbrain.harness.nightly.context import Log, NightContext, Save, exact_suite
+from splitbrain.harness.nightly.context import Display, NightContext, Save, exact_suite
 from splitbrain.harness.nightly.examination import Examiner, story_of
 from splitbrain.harness.nightly.findings import FAILING, Finding, Night, SuiteCampaign, Uncovered
 from splitbrain.harness.nightly.recheck import Recheck
@@ -54,7 +53,6 @@ from splitbrain.harness.reproduce.trials import Kind
 from splitbrain.harness.subjects import subject_of
 from splitbrain.harness.subjects.base import Result, Task
 from splitbrain.harness.subjects.prepare import prepare
-from splitbrain.harness.verdict.signature import describe
 
 #: The fractions of the budget at which the rechecks and the fresh seeds end.
 RECHECKS_END, FRESH_END = 0.5, 0.8
@@ -65,32 +63,39 @@ NEW_MAX = 100  # new findings in one nightly run
 Trial = tuple[Sequence[Recheck], Kind]  # the failures for which a run counts, and its kind
 
 
-def run(settings: Settings, seed: int, jobs: int, log: Log, save: Save = lambda _night: None) -> Night:
+def run(
+    settings: Settings, seed: int, jobs: int, display: Display, save: Save = lambda _night: None
+) -> Night:
     """Perform a nightly run and return its results; after Ctrl-C, the results so far.
 
     Args:
         settings: the suites, the budget and the folders.
         seed: the root of the fresh seeds.
         jobs: how many simulations run at a time.
-        log: takes lines of progress.
+        display: shows the progress.
         save: writes the reports; called periodically.
     """
-    return _perform(_NightRunner.run, settings, seed, jobs, log, save)
+    return _perform(_NightRunner.run, settings, seed, jobs, display, save)
 
 
-def confirm(settings: Settings, names: Collection[str], jobs: int, log: Log) -> Night:
+def confirm(settings: Settings, names: Collection[str], jobs: int, display: Display) -> Night:
     """Recheck the saved failures with these names, until each is fixed or fails again."""
-    return _perform(lambda runner: runner.confirm(names), settings, 0, jobs, log, lambda _night: None)
+    return _perform(lambda runner: runner.confirm(names), settings, 0, jobs, display, lambda _night: None)
 
 
 def _perform(
-    phases: Callable[[_NightRunner], None], settings: Settings, seed: int, jobs: int, log: Log, save: Save
+    phases: Callable[[_NightRunner], None],
+    settings: Settings,
+    seed: int,
+    jobs: int,
+    display: Display,
+    save: Save,
 ) -> Night:
     started = dt.datetime.now(dt.UTC).isoformat(timespec="seconds")
     night = Night(
         seed, started, list(map(SuiteCampaign, settings.suites)), commit=checkout_commit(settings.folder)
     )
-    context = NightContext(settings, night, jobs, log, save)
+    context = NightContext(settings, night, jobs, display, save)
     try:
         phases(_NightRunner(context))
     except KeyboardInterrupt:
@@ -108,7 +113,7 @@ def _perform(
 class _NightRunner:
     def __init__(self, context: NightContext) -> None:
         self._context, self._night, self._settings = context, context.night, context.settings
-        self._suites, self._rechecks, self._log = context.suites, context.rechecks, context.log
+        self._suites, self._rechecks, self._log = context.suites, context.rechecks, context.display.announce
         self._examiner, self._triage = Examiner(context), context.triage
         self._backlog = Backlog(self._settings.artifacts / NIGHTS)
         self._kept_runs: set[str | None] = set()
@@ -230,9 +235,6 @@ class _NightRunner:
     def _recheck_saved(self, rechecks: Sequence[Recheck], until_s: float) -> None:
         self._run_saved_plans(rechecks)
         self._run_trials(rechecks, until_s)
-        for recheck in rechecks:
-            if not self._context.confirmation:
-                self._log(f"saved failure {recheck.saved.name}: {recheck.finding.status}")
         self._add_other_failures()
 
     def _add_other_failures(self) -> None:
@@ -249,8 +251,6 @@ class _NightRunner:
 
     def _run_saved_plans(self, rechecks: Sequence[Recheck]) -> None:
         """Run the plans of each failure as they are, the cheapest first, until one fails."""
-        if rechecks:
-            self._log(f"rechecking {counted(len(rechecks), 'saved failure')}")
         queues = [
             [(recheck, kind, kind.plan) for kind in recheck.finding.all_kinds if kind.plan]
             for recheck in rechecks
@@ -482,7 +482,7 @@ class _NightRunner:
             self._unexamined.append(self._track(finding))
             self._unexamined[-1].record_original(result)
         night.findings.append(finding)
-        self._log(f"new failure: {describe(finding.signature)}; saved as {finding.name}")
+        self._log(f"new failure, saved as {finding.name}")
         self._context.checkpoint(at_once=True)
         return finding
 

@@ -25,6 +25,7 @@ Rules of this module
 from __future__ import annotations
 
 import contextlib
+import itertools
 import re
 from collections.abc import Iterator, Sequence
 from pathlib import Path
@@ -40,7 +41,8 @@ from splitbrain.harness.config.paths import from_here
 from splitbrain.harness.errors import JSON_VALID, SetupError, Valid
 from splitbrain.harness.nightly.findings import FAILING, Finding, Night, SuiteCampaign
 from splitbrain.harness.record.files import PAGE, STORY, write_atomically
-from splitbrain.harness.verdict import reach
+from splitbrain.harness.report.timeline import excerpt
+from splitbrain.harness.reproduce.forms import FormName
 from splitbrain.harness.verdict.signature import describe
 
 SUMMARY, JUNIT, VALUES, NIGHTS = "summary.md", "junit.xml", "nightly.json", "nights"
@@ -178,7 +180,8 @@ def markdown(night: Night) -> str:
     return "\n".join(lines) + "\n"
 
 
-def _headline(night: Night) -> str:
+def totals(night: Night) -> str:
+    """Return the counts of failures by state, the number of seeds and the time."""
     states = [finding.state for finding in night.findings]
     labels = {
         "new": "new",
@@ -194,12 +197,17 @@ def _headline(night: Night) -> str:
         counts.append(f"{accepted} of them accepted")
     runs = sum(campaign.tally.seeds for campaign in night.campaigns)
     failures = f"Failures: {', '.join(counts)}." if counts else "No failure."
-    gaps = "".join(
+    return (
+        f"{failures} Tested {counted(runs, 'new random seed')}; the nightly run took {night.seconds:.0f} s."
+    )
+
+
+def _headline(night: Night) -> str:
+    return totals(night) + "".join(
         f" Left out in `{campaign.suite.name}`: {'; '.join(left_out)}."
         for campaign in night.campaigns
         if (left_out := list(campaign.left_out()))
     )
-    return f"{failures} Tested {counted(runs, 'new random seed')}; the nightly run took {night.seconds:.0f} s.{gaps}"
 
 
 def _finding_section(finding: Finding) -> list[str]:
@@ -217,7 +225,7 @@ def _finding_section(finding: Finding) -> list[str]:
         f"Failures of this kind have the signature {_code_span(finding.signature)}{wildcard_note}.",
         *(f"- {_escaped(_truncated(line))}" for line in finding.coverage),
     ]
-    lines += ["", *_fenced(story)] if (story := _story(finding)) else []
+    lines += ["", *_fenced(story)] if (story := short_story(finding)) else []
     lines += [
         part
         for command, description in _next_steps(finding)
@@ -227,13 +235,17 @@ def _finding_section(finding: Finding) -> list[str]:
 
 
 def _status(finding: Finding) -> str:
-    return _escaped(f"{finding.status} ({finding.versions})" if finding.versions else finding.status)
+    return _escaped(finding.status_with_versions)
 
 
-def _story(finding: Finding) -> list[str]:
-    """Return an excerpt of the finding's timeline, or else the output of its checks."""
-    story = finding.story or (finding.saved.story if finding.saved and finding.state in FAILING else "")
-    return in_short(story.splitlines()) if story else list(finding.why[:WHY_LINES])
+def short_story(finding: Finding, lines_max: int = STORY_LINES) -> list[str]:
+    """Return an excerpt of the timeline of a finding's smallest form, or else the output of its checks."""
+    stories = [finding.story]
+    if finding.saved and finding.state in FAILING:
+        stories = [finding.saved.form(FormName.EXACT).story, finding.story, finding.saved.story]
+    if story := next(filter(None, stories), ""):
+        return in_short(story.splitlines(), lines_max)
+    return list(finding.why[: min(WHY_LINES, lines_max)])
 
 
 def _next_steps(finding: Finding) -> Iterator[tuple[str, str]]:
@@ -253,18 +265,27 @@ def _next_steps(finding: Finding) -> Iterator[tuple[str, str]]:
         yield str(from_here(finding.run_dir) / PAGE), "shows the failure in a browser."
 
 
-def in_short(story: Sequence[str]) -> list[str]:
-    """Return an excerpt of a timeline: its start, which shows the cause, and its end, which has the explanation."""
-    if len(story) <= STORY_LINES:
+def in_short(story: Sequence[str], lines_max: int = STORY_LINES) -> list[str]:
+    """Shorten a timeline to its table from cause to symptom and its explanation, or else its start and end."""
+    if len(story) <= lines_max:
         return list(story)
-    head = STORY_LINES * 3 // 5
-    tail = STORY_LINES - head - 2  # two lines go to the "..." and the closing note
+    if table := _section(story, excerpt.TITLE):
+        # A run that was not shrunk has no explanation. The table is then followed by the verdict of its check.
+        rest = story[story.index(excerpt.TITLE) + len(table) + 2 :]
+        return [*table, *(_section(rest, "Explanation:") or rest[:1])][:STORY_LINES]
+    head = lines_max * 3 // 5
+    tail = lines_max - head - 2  # two lines go to the "..." and the closing note
     return [
         *story[:head],
         "...",
         *story[-tail:],
         f"(an excerpt; {STORY} has all {len(story)} lines)",
     ]
+
+
+def _section(story: Sequence[str], title: str) -> list[str]:
+    """Return the lines between a title and the next empty line."""
+    return list(itertools.takewhile(bool, story[story.index(title) + 1 :])) if title in story else []
 
 
 def _fenced(texts: Sequence[str]) -> list[str]:
@@ -302,7 +323,7 @@ def _suite_row(campaign: SuiteCampaign) -> str:
 
 
 def _coverage(campaign: SuiteCampaign) -> list[str]:
-    lines = campaign.tally.coverage()
+    lines = campaign.tally.summary().details()
     config, heading = campaign.suite.config, f"`{campaign.suite.name}`:"
     if not campaign.tally.exercise.profile:
         return [f"{heading} {_escaped('; '.join(lines))}", ""] if lines else []
@@ -333,18 +354,7 @@ def junit(night: Night) -> bytes:
     for campaign in night.campaigns:
         suite_findings = [finding for finding in night.findings if finding.suite == campaign.suite.name]
         suite = ET.SubElement(root, "testsuite", name=campaign.suite.name)
-        seeds_case = _add_case(suite, campaign.suite.name, "fresh seeds", campaign.tally.wall_seconds)
-        # Unknown runs, or something that the suite failed to test, are an error even if it has findings too.
-        if campaign.without_evidence or campaign.unclear:
-            why = campaign.without_evidence or "runs without a verdict"
-            _add_outcome(seeds_case, "error", why, [why, *list(campaign.unclear)[:WHY_LINES]])
-        if left_out := list(campaign.left_out()):
-            _add_outcome(
-                _add_case(suite, campaign.suite.name, "left out", 0.0),
-                "skipped",
-                "; ".join(left_out),
-                left_out,
-            )
+        _add_seeds(suite, campaign)
         _add_basic_checks(suite, campaign)
         for finding in suite_findings:
             case = _add_case(suite, campaign.suite.name, finding.name, finding.seconds)
@@ -353,7 +363,7 @@ def junit(night: Night) -> bytes:
                 finding_lines = [
                     finding.status,
                     *finding.coverage,
-                    *_story(finding),
+                    *short_story(finding),
                     "",
                     *(f"{command}  {description}" for command, description in _next_steps(finding)),
                 ]
@@ -380,6 +390,24 @@ def junit(night: Night) -> bytes:
     _set_counts(root)
     text: bytes = ET.tostring(root, encoding="utf-8", xml_declaration=True)
     return text + b"\n"
+
+
+def _add_seeds(suite: ET.Element, campaign: SuiteCampaign) -> None:
+    """Add a case for the new seeds, and one for what they have left out."""
+    seeds_case = _add_case(suite, campaign.suite.name, "fresh seeds", campaign.tally.wall_seconds)
+    # Unknown runs, or something that the suite failed to test, are an error even if it has findings too.
+    if campaign.without_evidence or campaign.unclear:
+        why = campaign.without_evidence or "runs without a verdict"
+        _add_outcome(seeds_case, "error", why, [why, *list(campaign.unclear)[:WHY_LINES]])
+    if details := campaign.tally.summary().details():
+        ET.SubElement(seeds_case, "system-out").text = _xml("\n".join(map(_truncated, details)))
+    if left_out := list(campaign.left_out()):
+        _add_outcome(
+            _add_case(suite, campaign.suite.name, "left out", 0.0),
+            "skipped",
+            "; ".join(left_out),
+            left_out,
+        )
 
 
 def _add_basic_checks(suite: ET.Element, campaign: SuiteCampaign) -> None:
@@ -477,20 +505,13 @@ def to_json(night: Night) -> dict[str, Any]:
         "suites": [
             {
                 "name": campaign.suite.name,
-                "valid": JSON_VALID[campaign.tally.valid],
-                "code": campaign.tally.code,
+                **campaign.tally.summary().to_json(),
                 "runs": campaign.tally.seeds,
-                "ops": campaign.tally.ops,
-                "faults": campaign.tally.faults,
                 "seconds": round(campaign.tally.wall_seconds, 3),
                 "first_failure_s": campaign.first_failure_s and round(campaign.first_failure_s, 3),
                 "unclear": campaign.unclear,
                 "without_evidence": campaign.without_evidence,
                 "left_out": list(campaign.left_out()),
-                "exercised": msgspec.to_builtins(campaign.tally.exercise),
-                "basic_checks": campaign.tally.checklist.to_json(),
-                "reach": reach.to_json(campaign.tally.exercise),
-                "server_versions": campaign.tally.server_versions,
             }
             for campaign in night.campaigns
         ],

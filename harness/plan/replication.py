@@ -44,6 +44,7 @@ class ReplicationFocus:
         read_percents, keys, ops_per_key: for registers. A later write to a key would hide the loss of its value.
         timeout_failovers: the least timeout of an operation.
         has_low_thresholds: whether the adapter's `option_values` take their lowest values.
+        stop_after_faults: the setting of that name.
         bare_majorities: the setting of that name, if any majority must serve.
     """
 
@@ -64,6 +65,7 @@ class ReplicationFocus:
     timeout_failovers: float = 2.0
     has_low_thresholds: bool = False
     bare_majorities: bool = False
+    stop_after_faults: bool = False
 
     def length_s(self, config: Config, seed: int) -> int:
         """Return the length of the run for a system."""
@@ -92,6 +94,11 @@ def why_no_failover(config: Config) -> str:
     if config.failover_s == 0:
         return "the system has no failover"
     return "there are fewer than 3 nodes" if config.nodes < 3 else ""
+
+
+def has_free_size(config: Config) -> bool:
+    """Whether a sweep may choose the number of nodes, unless the user has."""
+    return not (system_of(config).node_count or config.hosts or config.damaged_nodes)
 
 
 def has_rare_operations(config: Config) -> bool:
@@ -126,13 +133,13 @@ def for_basic_check(focus: ReplicationFocus, config: Config, seed: int, explicit
 
 def _with_focus(config: Config, focus: ReplicationFocus, seed: int, explicit: Collection[str]) -> Config:
     """Apply the fault, nodes, options and load of a focus, except for settings that the user gave."""
-    streams, system = Streams(seed), system_of(config)
+    streams = Streams(seed)
     config = replace(config, faults=(focus.fault,) if focus.fault else ())
     drawn: dict[str, Any] = {"recovery_s": RECOVERY_S} if config.cluster_kind.is_traced else {}
     if config.faults and config.failover_s is None:  # our own store, which is never measured
         drawn["failover_s"] = turn_s(config)
     drawn["fault_intensity"] = config.fault_intensity * focus.fault_intensity
-    if focus.nodes and not (system.node_count or config.hosts or config.damaged_nodes):
+    if focus.nodes and has_free_size(config):
         drawn["nodes"] = pick(streams.stream("search/nodes"), focus.nodes)
     timeout_ms = max(
         config.op_timeout_ms,
@@ -141,7 +148,7 @@ def _with_focus(config: Config, focus: ReplicationFocus, seed: int, explicit: Co
     )
     drawn["op_timeout_ms"] = SETTINGS["op_timeout_ms"].capped(timeout_ms)
     if not has_rare_operations(config):
-        drawn |= _load(config, focus)
+        drawn |= _load(config, focus) | {"stop_after_faults": focus.stop_after_faults}
     config = replace(config, **{name: value for name, value in drawn.items() if name not in explicit})
     if config.via == "own" and config.concurrency < config.nodes and "via" not in explicit:
         config = replace(config, via="nodes")  # some leaders would have no client

@@ -201,6 +201,7 @@ class RunRecord:
         events: what the nodes did, from all sources.
         replicas: the comparison of the nodes' data; None if the system reports no digests of its data.
         early_stop: when and why a check during the run ended the load; None if the load ran to its time limit.
+        load_ended_ms: when `Config.stop_after_faults` ended the load; None if it did not.
         waited_ms: how long a recording waited for the cluster, which postponed its time limit.
         positions: on real nodes, the position in `Plan.ops` of each invocation, by its index in the history.
         recovery: None in the simulator, and for a run that ended early.
@@ -237,6 +238,7 @@ class RunRecord:
     recovery: Recovery | None = None
     early_stop: EarlyStop | None = None
     waited_ms: int = 0
+    load_ended_ms: int | None = None
     sites: dict[str, int] = field(default_factory=dict)
     positions: dict[int, int] = field(default_factory=dict)
     disk_losses: Sequence[DiskLoss] = ()

@@ -20,14 +20,21 @@ TABLE_ROWS_MIN = 4  # of the events from cause to symptom
 LINE_CHARS = 300
 
 
-def full(execution: Execution) -> list[str]:
+def evidence(execution: Execution, *, is_verbose: bool, lines_max: int = LINES_MAX) -> list[str]:
+    """Return the lines that precede the verdict."""
+    if (failure := execution.results.failure) is None or is_verbose:
+        return full(execution, is_verbose=is_verbose)
+    return short(execution, failure, lines_max)
+
+
+def full(execution: Execution, *, is_verbose: bool = True) -> list[str]:
     """Return the lines of all checks, the invalid ones first, and what the run covered."""
     results = execution.results
     checks = sorted(execution.checks, key=lambda check: check.valid != "invalid")
     return [
         *(line for check in checks for line in report.lines_in_run(check, results.verdict)),
         *report.confirmed_fault_lines(results),
-        *report.coverage(results, execution.checks),
+        *report.coverage(results, execution.checks, is_brief=not is_verbose),
     ]
 
 

@@ -52,6 +52,8 @@ ANSWERS_IN_A_ROW = 3
 #: The most keys to probe. With 16 keys and three shards, the chance that some shard gets no probe is 1 in 200.
 PROBED_KEYS_MAX = 16
 POLL_S = 0.05
+#: Between the starts of two probes. A burst of connections can overflow a server's backlog, and then times out.
+PROBE_GAP_S = 0.005
 #: How long a new cluster may take to answer the workload. If it does not, only the nodes' own status is measured.
 FIRST_ANSWER_S = 5.0
 #: A cluster may serve before it can fail over, for example until it has chosen a synchronous standby.
@@ -126,11 +128,12 @@ class _Calibration:
         self.run_dir = store.create(Path(plan.config.store), plan)
         cluster = clusters.make_cluster(plan, components.system, self.run_dir)
         assert isinstance(cluster, RealCluster), "an adapter runs only on real nodes"
+        # On virtual time a wait is over in a moment.
+        self._log = None if plan.config.cluster_kind.has_virtual_time else log
         cluster.announce_waits(log)
         self._plan = plan
         self._components = components
         self._adapter = adapter
-        self._log = log
         self._cluster = cluster
         self._recorder = Recorder(
             self.run_dir / store.HISTORY, model=components.model_name, now_ns=cluster.now_ns
@@ -336,13 +339,18 @@ class _Calibration:
         """Return whether the workload is answered, and every key has been served by now.
 
         `unserved` holds one operation (a probe) for each key that has not been served yet; those that succeed are
-        removed. They run at once: one after another, their latencies would add up to seconds on a slow system.
+        removed. They overlap: one after another, their latencies would add up to seconds on a slow system.
         """
         if not self._uses_clients:
             return True
         if not await self._are_answered(nodes, itertools.islice(self._ops, ANSWERS_IN_A_ROW)):
             return False
-        answered = await asyncio.gather(*(self._are_answered(nodes, [op]) for op in unserved))
+
+        async def probe(number: int, op: PlannedOp) -> bool:
+            await asyncio.sleep(number * PROBE_GAP_S)
+            return await self._are_answered(nodes, [op])
+
+        answered = await asyncio.gather(*itertools.starmap(probe, enumerate(unserved)))
         unserved[:] = [op for op, is_answered in zip(unserved, answered, strict=True) if not is_answered]
         return not unserved
 

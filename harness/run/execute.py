@@ -117,11 +117,8 @@ def _execute(plan: Plan, run_dir: Path, progress: Progress, load: LoadSource) ->
         store.save_log(run_dir, committed_log)
     save_observations(run_dir, record)
     # Judge the run by the time that it really had.
-    load_s = (
-        record.early_stop.at_ms / 1000
-        if record.early_stop
-        else plan.config.time_limit_s + record.waited_ms / 1000
-    )
+    ended_ms = record.early_stop.at_ms if record.early_stop else record.load_ended_ms
+    load_s = plan.config.time_limit_s + record.waited_ms / 1000 if ended_ms is None else ended_ms / 1000
     components = replace(components, config=msgspec.structs.replace(plan.config, time_limit_s=load_s))
     if poll_history and isinstance(progress, Announcer) and len(recorder.ops) >= LONG_HISTORY_EVENTS:
         progress.announce(f"waiting for the check of all {len(recorder.ops):,} history events")

@@ -38,6 +38,7 @@ from splitbrain.harness.record import node_events
 from splitbrain.harness.record.facts import EarlyStop, FaultRecord, RunRecord
 from splitbrain.harness.record.node_events import NodeEvent
 from splitbrain.harness.record.recorder import Recorder
+from splitbrain.harness.run import fault_aftermath
 from splitbrain.harness.run.conducted_load import ConductedLoad, Conductor
 from splitbrain.harness.run.context import RunContext
 from splitbrain.harness.run.generated_load import GeneratedLoad
@@ -220,6 +221,8 @@ class _Runner:
                 if self._poll_history is not None or self._plan.profile:
                     poller = asyncio.create_task(self._stop_at_violation(faults))
                     stack.callback(poller.cancel)
+                if self._may_stop_after_faults():
+                    stack.callback(asyncio.create_task(self._stop_after_faults(faults)).cancel)
                 await self._load.perform(self._run, workers)
             await self._finish_faults(faults)
         except BaseException:
@@ -232,6 +235,14 @@ class _Runner:
         if self._record.early_stop is not None:  # `_stop_at_violation` has already cancelled the faults
             await asyncio.wait([faults])
             records[:] = [fault for fault in records if fault.requested_ms or fault.started_ns]
+        elif (ended_ms := self._record.load_ended_ms) is not None:
+            await asyncio.wait([faults])
+            if not faults.cancelled():
+                faults.result()  # raises the injector's error
+            for armed in [fault for fault in records if fault.started_ns is None and not fault.set_off]:
+                await self._injector.stop(armed)
+            unneeded = sum(op.at_us >= 1000 * ended_ms for op in self._plan.ops)
+            self._record.skipped = max(0, self._record.skipped - unneeded)
         elif recorder.is_violated or self._load.is_test:
             # The online checker has found a violation, or the user's async test, which is the load, has ended.
             faults.cancel()
@@ -287,6 +298,24 @@ class _Runner:
             await asyncio.sleep(STEP_POLL_S)
         if not self._run.time_is_up():
             self._record.early_stop = EarlyStop(self._cluster.now_ns() // 1_000_000, self._violation)
+            faults.cancel()
+
+    def _may_stop_after_faults(self) -> bool:
+        """A recording is already cut to its length, and the liveness check begins at the time limit."""
+        plan = self._plan
+        return (
+            plan.config.stop_after_faults
+            and self._load.is_planned
+            and not (plan.is_recording or plan.liveness)
+        )
+
+    async def _stop_after_faults(self, faults: asyncio.Future[None]) -> None:
+        await fault_aftermath.wait(self._run)
+        while self._injector.steps_in_flight:  # noqa: ASYNC110 - the last fault's proof is not complete
+            await asyncio.sleep(STEP_POLL_S)
+        if not self._run.time_is_up():
+            self._run.limit_ns = self._cluster.now_ns()
+            self._record.load_ended_ms = self._run.limit_ns // 1_000_000
             faults.cancel()
 
     async def _poll_nodes(self) -> str:

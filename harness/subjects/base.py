@@ -66,6 +66,7 @@ class Task(msgspec.Struct, frozen=True):
         checks_determinism: a scenario that passes is run twice, and is unknown if the runs differ.
         covered_sites: for each kind of fault, the sites that earlier seeds have covered. Only a search uses it.
         basic_check: the name of the basic check that this task runs, which is copied to the result.
+        known_signatures: a failure with one of these is not run again to check that it replays exactly.
     """
 
     prepared: Prepared
@@ -78,6 +79,7 @@ class Task(msgspec.Struct, frozen=True):
     checks_determinism: bool = False
     covered_sites: dict[str, tuple[str, ...]] = {}
     basic_check: str = ""
+    known_signatures: tuple[str, ...] = ()
 
     @property
     def config(self) -> Config:

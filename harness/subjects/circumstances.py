@@ -10,7 +10,7 @@ from msgspec.structs import replace
 from splitbrain.checkers import Op
 from splitbrain.harness.clusters.real.log_patterns import MATCHES_MAX
 from splitbrain.harness.record.circumstance import Circumstance
-from splitbrain.harness.record.failure import Failure, is_same_failure
+from splitbrain.harness.record.failure import Failure
 from splitbrain.harness.record.node_events import NodeEvent, leaderships
 from splitbrain.harness.report.timeline.roles import STARTUP_S, NodeRoles, Role
 from splitbrain.harness.subjects.base import CRASH_SIGNATURE, Result
@@ -49,7 +49,7 @@ def with_circumstances(
         if signature.startswith(CRASH_SIGNATURE) and _has_crash_without_panic(events):
             yield Circumstance.WITHOUT_PANIC
         for symptom in symptoms:
-            if is_same_failure((symptom.check, symptom.anomaly), Signature.parse(signature)[:2]):
+            if Signature.parse(signature).names(symptom):
                 yield from of_symptom(symptom)
 
     return replace(

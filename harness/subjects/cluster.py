@@ -171,7 +171,9 @@ class ClusterSubject:
                 # The signal that interrupts a run may also end a node, which is no crash.
                 if result.valid == "invalid" or not execution.results.interrupted:
                     note_stored(task, result)
-                present(self.check_exactness(plan, execution, QuietProgress()))
+                if result.signature not in task.known_signatures:
+                    execution = self.check_exactness(plan, execution, QuietProgress())
+                present(execution)
                 return result
             store.discard(run_dir)
         return replace(result, run_dir=None)

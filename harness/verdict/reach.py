@@ -43,6 +43,20 @@ _CHANGES = {
     Situation.LEADER_TRANSFER: "leadership transfer",
     Situation.SNAPSHOT_INTERRUPTED: "interrupted snapshot",
 }
+#: For `brief_lines`, the gaps whose keys would be unclear.
+_BRIEF_NAMES = {
+    PAYLOADS: "large values",
+    REWRITES: "compactions",
+    DIGESTS: "equal replicas",
+    LEADS: "faults of a leader",
+    TERMS: "election safety",
+    Situation.DEPOSED_LEADER: "deposed leaders",
+    Situation.FULL_RESTART: "total outages",
+    Situation.BARE_MAJORITIES: "bare majorities",
+    Situation.LEADER_CLOCK: "leader clocks",
+    Situation.MEMBER_REMOVED: "changes of members",
+    Situation.MEMBER_ADDED: "changes of members",
+}
 
 
 def to_json(figures: Exercise | None) -> dict[str, Any] | None:
@@ -126,3 +140,21 @@ def fallbacks(refused_calls: list[str]) -> list[str]:
     return [
         f"not reached: the code that needs {calls}, which the virtual cluster refused; --cluster local tests it"
     ]
+
+
+def brief_lines(figures: Exercise | None) -> list[str]:
+    """Return one line that names the gaps of `lines`, without their remedies; none if there are no gaps."""
+    if figures is None or (reach := to_json(figures)) is None:
+        return []
+    gaps = [*dict.fromkeys(_BRIEF_NAMES.get(name, name.replace("-", " ")) for name in reach["gaps"])]
+    gaps += (f"faults of {name}" for name, count in figures.services.items() if not count)
+    gaps += (f"the code that needs {call}" for call in reach["refused_calls"])
+    if uncrashed := reach["sites_seen"] - reach["sites_crashed"]:
+        gaps.append(f"crashes at {uncrashed} of {counted(reach['sites_seen'], 'site')}")
+    if reach["never_fired"]:
+        gaps.append(f"{counted(len(reach['never_fired']), 'armed fault')} that never fired")
+    if unused := sum(not count for count in reach["workloads"].values()):
+        gaps.append(counted(unused, "other workload"))
+    if reach["left_out"]:
+        gaps.append(f"{counted(len(reach['left_out']), 'kind')} of run")
+    return [f"not tested: {', '.join(gaps)} (see --verbose)"] if gaps else []

@@ -20,7 +20,7 @@ from typing import NamedTuple
 from splitbrain.checkers.verdict.words import meaning
 from splitbrain.harness.config.own_code import short
 from splitbrain.harness.errors import RefusedCall
-from splitbrain.harness.record.failure import UNCLASSIFIED
+from splitbrain.harness.record.failure import UNCLASSIFIED, Failure, is_same_failure
 from splitbrain.harness.systems.invariants import INVARIANTS
 from splitbrain.harness.verdict.checks import Check
 
@@ -47,6 +47,10 @@ class Signature(NamedTuple):
 
     def __str__(self) -> str:
         return f"{self.check}: {self.anomaly[:ANOMALY_CHARS]} ({self.system})"
+
+    def names(self, failure: Failure) -> bool:
+        """Whether a failure has this check and anomaly."""
+        return is_same_failure((failure.check, failure.anomaly), (self.check, self.anomaly))
 
     @classmethod
     def parse(cls, text: str) -> Signature:

@@ -143,7 +143,7 @@ def test_what_cannot_be_injected_is_rejected(run):
 @pytest.mark.parametrize(("defect", "code"), cases([("none", 0), ("in-place", 1)], default=[("in-place", 1)]))
 def test_a_sweep_has_failpoints_by_default(cli, project, inline_workers, defect, code):
     options = ("--seeds", "3:5", "--time-limit", 4, "--rate", 20, "--system-option", f"defect={defect}")
-    done = cli("sweep", *LOAD, *options, "--jobs", 1, cwd=project)
+    done = cli("sweep", *LOAD, *options, "--jobs", 1, "--verbose", cwd=project)
     assert (done.returncode, "reach: nodes were crashed at" in done.stdout + done.stderr) == (code, True), (
         done
     )

@@ -5,6 +5,7 @@ import shutil
 import tempfile
 from pathlib import Path
 from types import SimpleNamespace
+from unittest.mock import Mock
 from xml.etree import ElementTree as ET
 
 import hypothesis
@@ -121,13 +122,13 @@ class Project:
     def night(self, **options):
         self.nights += 1
         config = self._start(**options)
-        result = night.run(config, 1000 + self.nights, 1, lambda _line: None)
+        result = night.run(config, 1000 + self.nights, 1, Mock())
         assert result.problems == []
         reports.write(result, config.artifacts)
         return result
 
     def confirm(self):
-        return night.confirm(self._start(), self.records(), 1, lambda _line: None)
+        return night.confirm(self._start(), self.records(), 1, Mock())
 
     def records(self):
         return {

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+from unittest.mock import Mock
 from xml.etree import ElementTree as ET
 
 import msgspec
@@ -215,7 +216,7 @@ def test_a_night_that_was_killed_has_reports_which_say_so(tmp_path):
     wanted = settings.read(tmp_path / "splitbrain.toml")
     seen = []
     save = lambda one: seen.append((one.valid, reports.markdown(one), reports.junit(one)))  # noqa: E731
-    nights.run(wanted, 1, 1, lambda _line: None, save)
+    nights.run(wanted, 1, 1, Mock(), save)
     verdict, page, junit = seen[0]
     assert verdict == "unknown"
     assert "it is still running, or was killed" in page
@@ -233,7 +234,7 @@ def test_an_interrupted_night_keeps_what_it_found(tmp_path):
         if seen:
             raise KeyboardInterrupt
 
-    done = nights.run(wanted, 2, 1, lambda _line: None, save)
+    done = nights.run(wanted, 2, 1, Mock(), save)
     assert (done.interrupted, done.valid, seen) == (True, "invalid", [1])
     assert "valid order" in reports.markdown(done), "why, though there was no time for a story"
     (saved,) = map(corpus.read, corpus.directories(wanted.failures))

@@ -21,7 +21,7 @@ def long(*values):
 @pytest.mark.parametrize("command", [("run", "--seed", 1), long(("sweep", "--seeds", 2, "--jobs", 1))])
 def test_a_pass_names_the_call_but_no_probe(cli, tmp_path, command):
     done = cli(*command, *STORE, *SHORT, cwd=tmp_path)
-    assert (done.returncode, "needs io_uring_setup, which" in done.stdout) == (0, True), done
+    assert (done.returncode, "the code that needs io_uring_setup" in done.stdout) == (0, True), done
 
 
 @pytest.mark.parametrize("reaction", ["panics", long("cannot-open"), long("fails-writes")])

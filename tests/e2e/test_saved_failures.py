@@ -75,6 +75,10 @@ def short_measurement(monkeypatch):
     monkeypatch.setitem(recheck.MEASURED_TIMES, True, 2)
 
 
+def conclusion_of(replay):
+    return [line for line in replay.stdout.splitlines() if line.startswith("replay: ")][-1]
+
+
 def files_with(path):
     """Return the files below the current folder that name this path."""
     files = (file for file in Path().rglob("*") if file.is_file() and file.suffix != ".pyc")
@@ -149,7 +153,7 @@ def test_a_saved_failure_replays_in_another_checkout_with_the_code_there(cli, mo
 
     def replay(*options):
         done = cli("replay", found["directory"], *options, cwd=clone)
-        return done.returncode, done.stdout.splitlines()[-1]
+        return done.returncode, conclusion_of(done)
 
     code, last_line = replay()
     assert (code, last_line.startswith("replay: the failure was reproduced in 1 of ")) == (1, True)
@@ -165,10 +169,10 @@ def test_the_replay_of_a_valid_run_has_no_failure_to_reproduce(cli, tmp_path):
     (tmp_path / "mine.py").write_text("async def test(sim):\n    pass\n")
     run_dir = cli("run", "--scenario", "mine.py:test", "--json", cwd=tmp_path).json["run_dir"]
     done = cli("replay", run_dir, "--tries", 2, cwd=tmp_path)
-    assert (done.returncode, done.stdout.splitlines()[-1]) == (0, "replay: 0 of 2 tries failed")
+    assert (done.returncode, conclusion_of(done)) == (0, "replay: 0 of 2 tries failed")
     (tmp_path / "mine.py").write_text("async def test(sim):\n    assert False\n")
     done = cli("replay", run_dir, "--tries", 2, cwd=tmp_path)
-    assert (done.returncode, done.stdout.splitlines()[-1]) == (1, "replay: 2 of 2 tries failed")
+    assert (done.returncode, conclusion_of(done)) == (1, "replay: 2 of 2 tries failed")
 
 
 @pytest.mark.integration
@@ -229,7 +233,7 @@ def test_the_crash_of_a_maelstrom_node_is_a_failure_with_a_signature(cli, tmp_pa
     assert group["signature"] == "harness: crash: KeyError: 'text' (node)"
     result = cli("replay", group["run_dir"])
     assert result.returncode == 2
-    assert result.stdout.endswith("replay: the failure was reproduced in 1 of 1 try\n")
+    assert conclusion_of(result) == "replay: the failure was reproduced in 1 of 1 try"
 
 
 @pytest.mark.system

@@ -42,8 +42,7 @@ def test_from_init_to_a_green_night(cli, tmp_path, limit_shrinking, *, attempts,
     (tmp_path / "tiny.py").write_text(manual.blocks(PAGE, "python")[0])
     run(verify, 0)
     printed = run(sweep, 1, "--jobs", 1)
-    run(sweep, 1, command=f"splitbrain sweep --resume {re.search('results in (.*)', printed)[1]}")
-    run(shrink, 1, command=re.search("to shrink the stored run: (.*)", printed)[1])
+    run(shrink, 1, command=re.search("shrink the failure: (.*)", printed)[1])
     run(replay, 1)
 
     edit(tmp_path / "tinyraft.py", fix)

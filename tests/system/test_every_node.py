@@ -29,7 +29,7 @@ def answers_of_n3(summary):
 
 
 def test_clients_return_to_a_restarted_node(tmp_path):
-    code, summary, said, _ = run(tmp_path, *LOAD, *kill_of_n3(tmp_path, 300, 600), system=STORE)
+    code, summary, said, _ = run(tmp_path, *LOAD, *kill_of_n3(tmp_path, 300, 600), "--verbose", system=STORE)
     assert code == 0, said
     assert any(1 < at_s < 4 for at_s in answers_of_n3(summary))
     assert (

@@ -29,6 +29,7 @@ from splitbrain.harness.report.timeline.operations import VIOLATION_MARK, descri
 from splitbrain.harness.report.timeline.roles import STARTUP_S, NodeRoles
 from splitbrain.harness.report.timeline.text import HEADER, row
 
+TITLE = "From cause to symptom:"
 ROWS_MAX = 10
 CONTEXT_ROWS_MIN = 3  # for faults and leaders, however many operations there are
 VALUE_CHARS = 60
@@ -60,7 +61,7 @@ class Excerpt(NamedTuple):
 
     def section(self) -> list[str]:
         """Return the table as the opening of a longer text."""
-        return [] if self.is_trivial else ["From cause to symptom:", *self.lines(), ""]
+        return [] if self.is_trivial else [TITLE, *self.lines(), ""]
 
 
 class _Ranked(NamedTuple):

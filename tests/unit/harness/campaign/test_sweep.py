@@ -15,9 +15,10 @@ import pytest
 
 from splitbrain.harness.campaign import pool
 from splitbrain.harness.campaign import results_file as results
+from splitbrain.harness.campaign.loop import run_tasks
 from splitbrain.harness.campaign.results_file import Header
 from splitbrain.harness.campaign.tally import Tally
-from splitbrain.harness.commands import sweep_display
+from splitbrain.harness.commands import progress, sweep_display
 from splitbrain.harness.commands.console import Console
 from splitbrain.harness.config import Config
 from splitbrain.harness.errors import ConfigError
@@ -344,18 +345,32 @@ def test_seeds_a_minute_are_those_of_this_time(monkeypatch):
     tally.add(Result(2, "valid"))
     now_s[0] = 30.0
     assert display.to_json()["seeds_per_minute"] == 2.0
-    assert "3 of 4 seeds run (2 per minute)" in display.closing_lines()[-1]
+    assert display.totals() == "3 of 4 seeds in 30 s"
 
 
-def test_progress_has_the_time_left_and_is_not_repeated(monkeypatch, capsys):
+def test_a_log_gets_a_line_of_progress_a_minute(monkeypatch, capsys):
     now_s, tally = [0.0], Tally()
-    monkeypatch.setattr(sweep_display, "time", SimpleNamespace(monotonic=lambda: now_s[0]))
-    display = sweep_display.SweepDisplay(tally, 100, Console())
-    tally.add(Result(0, "valid"))
-    for now_s[0] in (30.0, 40.0, 50.0):
-        display.refresh()
-    (line,) = capsys.readouterr().out.splitlines()
-    assert line.endswith("about 50 minutes left")
+    for module in (sweep_display, progress):
+        monkeypatch.setattr(module, "time", SimpleNamespace(monotonic=lambda: now_s[0]))
+    display = sweep_display.SweepDisplay(tally, 1000, Console())
+    for seed in range(150):
+        now_s[0] += 1
+        display.announce(tally.add(Result(seed, "valid")))
+    assert capsys.readouterr().out.splitlines() == [
+        "60 of 1000 seeds in 60 s; about 16 minutes left",
+        "120 of 1000 seeds in 120 s; about 15 minutes left",
+    ]
+
+
+def test_only_the_first_stored_failures_of_a_signature_run_again():
+    signatures, repeated = "aabaabb", []
+
+    def fail(task):
+        repeated.append(signatures[task.seed] not in task.known_signatures)
+        return Result(task.seed, "invalid", signatures[task.seed], run_dir="stored")
+
+    assert len(list(run_tasks(tasks(len(signatures)), work=fail))) == len(signatures)
+    assert repeated == [True, True, True, False, False, True, False]
 
 
 def test_swarmed_configurations_differ_by_seed_and_keep_what_the_user_named():

@@ -16,7 +16,7 @@ def test_a_pass_names_what_its_model_leaves_out(model):
     assert "missing directory syncs" in check.lines[0]
     tally = Tally.of(Config(crash_model=model), ())
     tally.exercise += Exercise(disk_limits=check.lines)
-    assert f"note: {check.lines[0]}" in tally.coverage()
+    assert f"note: {check.lines[0]}" in tally.summary().lines()
 
 
 @pytest.mark.parametrize(

@@ -60,7 +60,7 @@ def _in_an_empty_folder(tmp_path, monkeypatch):
 
 @pytest.mark.integration
 def test_partitions_without_a_failover_are_unknown_and_the_terminal_says_why(cli):
-    code, printed, _ = cli("run", "--seed", "1", *FLAGS)
+    code, printed, _ = cli("run", "--seed", "1", *FLAGS, "--verbose")
     assert code == 2
     assert MISSED in printed
     assert "run statistics: 0 leader changes, 0 restarts; responses by node: n1=" in printed

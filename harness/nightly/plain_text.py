@@ -1,0 +1,60 @@
+"""The result of a nightly run or of `confirm` for a terminal. `reports` has the full forms."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from splitbrain.checkers.verdict.words import counted
+from splitbrain.harness.config.paths import from_here
+from splitbrain.harness.nightly.findings import FAILING, Finding, Night, SuiteCampaign
+from splitbrain.harness.nightly.reports import LINE_CHARS, WHY_LINES, short_story
+from splitbrain.harness.record.files import PAGE
+from splitbrain.harness.report.timeline.text import truncate
+from splitbrain.harness.verdict.signature import describe
+
+TIMELINES_SHOWN, TIMELINE_LINES = 5, 16
+
+
+def lines(night: Night, *, is_verbose: bool = False) -> Iterator[str]:
+    """Yield the lines that precede the verdict: the failures, the other findings, the suites and the problems."""
+    failures = deciding_failures(night)
+    for number, finding in enumerate(failures):
+        yield from ("", f"{finding.name}: {describe(finding.signature)}", f"  {finding.status_with_versions}")
+        yield from (f"  {note}" for note in finding.coverage)
+        if is_verbose or number < TIMELINES_SHOWN:
+            yield from (truncate(line, LINE_CHARS) for line in short_story(finding, TIMELINE_LINES) if line)
+        if finding.command and (is_verbose or finding.saved is None):
+            yield f"  to rerun its seed: {finding.command}"
+        if finding.run_dir is not None:
+            yield f"  read more: {from_here(finding.run_dir) / PAGE}"
+    yield ""
+    for finding in night.findings:
+        is_news = finding.state != "passes" or finding.notes or not night.campaigns
+        if finding not in failures and (is_news or is_verbose):
+            yield f"{finding.name}: {finding.status_with_versions}"
+            yield from (f"  {line}" for line in finding.coverage)
+    for key, runs in sorted(night.accepted_runs.items()):
+        yield f'"{key}" in [accept] covered {counted(runs, "run")}'
+    for campaign in night.campaigns:
+        yield from _suite_lines(campaign, is_verbose=is_verbose)
+    yield from (*night.notes, *night.problems)
+    if night.interrupted:
+        yield "interrupted; these are the results so far"
+
+
+def deciding_failures(night: Night) -> list[Finding]:
+    """Return the findings that have failed and are not accepted, the known ones last."""
+    failures = [
+        finding for finding in night.findings if finding.state in FAILING and finding.accepted is None
+    ]
+    return sorted(failures, key=lambda finding: finding.state == "known")
+
+
+def _suite_lines(campaign: SuiteCampaign, *, is_verbose: bool) -> Iterator[str]:
+    summary = campaign.tally.summary()
+    yield f"suite {campaign.suite.name}: {summary.valid} in {counted(campaign.tally.seeds, 'new seed')}"
+    yield from (f"  {line}" for line in summary.lines(is_verbose=is_verbose))
+    if campaign.cut_short:
+        yield f"  an accepted failure cut {counted(campaign.cut_short, 'run')} short"
+    for reason, count in list(campaign.unclear.items())[:WHY_LINES]:
+        yield f"  no verdict in {counted(count, 'run')}: {truncate(reason, LINE_CHARS)}"
