@@ -309,7 +309,7 @@ HUNTED = {
     # A deposed leader reads locally until its lease ends, so this workload reads only after the faults.
     "vault": Subject(f"--system openbao:Vault --workload set {THREE_VIRTUAL}", "vault=2.0.1"),
     "sqlite": Subject("--system sqlite --cluster virtual"),
-    "slatedb": Subject(VIRTUAL + "examples/stores/slate_db.py:SlateDb", pypi="slatedb"),
+    "slatedb": Subject(VIRTUAL + "examples/stores/slate_db.py:SlateDb", pypi="slatedb==0.17.0"),
     "postgresql": Subject("--system postgresql --cluster virtual --nodes 2"),
     "zookeeper": Subject(f"--system zookeeper {THREE_VIRTUAL}"),
     "dqlite": Subject(f"{DQLITE}:Dqlite"),

@@ -3,9 +3,19 @@
 import asyncio
 import json
 
-from slatedb.uniffi import DbBuilder, DurabilityLevel, ObjectStore, ReadOptions, Settings
+from slatedb.uniffi import (
+    DbBuilder,
+    DurabilityLevel,
+    KeyRange,
+    ObjectStore,
+    ReadOptions,
+    ScanOptions,
+    Settings,
+)
 
 import splitbrain
+
+DURABLE = {"durability_filter": DurabilityLevel.REMOTE, "dirty": False, "cache_blocks": True}
 
 
 class SlateDb(splitbrain.Embedded):
@@ -20,7 +30,7 @@ class SlateDb(splitbrain.Embedded):
         return asyncio.run(builder.build())
 
     def read(self, db, key):
-        durable = ReadOptions(durability_filter=DurabilityLevel.REMOTE, dirty=False, cache_blocks=True)
+        durable = ReadOptions(**DURABLE)
         return json.loads(asyncio.run(db.get_with_options(key.encode(), durable)) or "null")
 
     def write(self, db, key, value):
@@ -30,3 +40,15 @@ class SlateDb(splitbrain.Embedded):
     def delete(self, db, key):
         handle = asyncio.run(db.delete(key.encode()))
         asyncio.run(handle.await_durable())
+
+    def scan(self, db, prefix):
+        return asyncio.run(pairs_with(db, prefix))
+
+
+async def pairs_with(db, prefix):
+    whole = KeyRange(start=None, start_inclusive=True, end=None, end_inclusive=True)
+    options = ScanOptions(**DURABLE, read_ahead_bytes=1, max_fetch_tasks=1)
+    cursor, pairs = await db.scan_prefix_with_options(prefix.encode(), whole, options), {}
+    while pair := await cursor.next():
+        pairs[pair.key] = json.loads(pair.value)
+    return pairs

@@ -153,7 +153,7 @@ class Verifier:
         has_no_quorum = profile_in(machines.plan).is_ready_by_ports and len(self._cluster.client_nodes) < 3
         if self._system.is_eventually_consistent and len(self._cluster.client_nodes) > 1:
             checks.append(self._check_convergence)
-        elif not self._settle_s and not has_no_quorum:
+        elif not self._settle_s and not has_no_quorum and self._system.node_count != 1:
             checks.append(self._check_stale_reads)
         without_writes = (self._check_reads, self._check_leaders)
         for check in checks:

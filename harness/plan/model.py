@@ -287,7 +287,7 @@ def catalogue_of(config: Config) -> Mapping[str, FaultKind]:
         return KINDS
     system = systems.by_name(config.system)
     adapter_faults = system.service.faults if system.service is not None else {}
-    tasks = [adapter_faults[name].kind(name, prefers_any_node=True) for name in harmless_faults(config)]
+    tasks = [adapter_faults[name].task(name) for name in harmless_faults(config)]
     return {
         **supported_kinds(system.unsupported),
         **maintenance.kinds_of(tasks),

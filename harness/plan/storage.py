@@ -61,6 +61,8 @@ VIRTUAL_LOADS: Sequence[Mapping[str, Any]] = (
 )
 #: Most keys are written once, and then read several times. So clients see a write before a crash, and again after it.
 INSERT_LOAD, INSERT_OPTIONS = {"keys": 1, "ops_per_key": 5}, {"reads": 70, "cas": False}
+#: A compaction needs overwritten and deleted data to work on.
+MAINTENANCE_OPTIONS = {"reads": 30, "cas": False}
 VIRTUAL_RATE_HZ_MIN = 10.0
 SINGLE_NODE_OPERATIONS_MIN = 300  # without replication, operations are cheap beside restarts
 VIRTUAL_RUN_S_MIN = 12.0
@@ -118,7 +120,7 @@ FAILPOINT_ROUND = (
     dataclasses.replace(_CRASHES, faults=("partition",), disk_fault=POWER_LOSS),
 )
 #: An adapter with harmless faults has them in every fourth run, once in place of a similar run.
-_MAINTENANCE = dataclasses.replace(_CRASHES, operations=240, inserts=True, has_maintenance=True)
+_MAINTENANCE = dataclasses.replace(_CRASHES, operations=400, inserts=True, has_maintenance=True)
 _MAINTENANCE_ROUND = (
     _MAINTENANCE,
     *FAILPOINT_ROUND[:3],
@@ -241,10 +243,9 @@ def _with_light_load(
         drawn["unique_values"] = True
         if focus.inserts:
             drawn |= INSERT_LOAD
+            options = MAINTENANCE_OPTIONS if focus.has_maintenance else INSERT_OPTIONS
             declared = system_of(config).workload_defaults.get("register", {})
-            config = replace(
-                config, workload_options={**INSERT_OPTIONS, **declared, **config.workload_options}
-            )
+            config = replace(config, workload_options={**options, **declared, **config.workload_options})
     return replace(config, **{name: value for name, value in drawn.items() if name not in explicit})
 
 

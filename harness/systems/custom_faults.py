@@ -86,16 +86,22 @@ class FaultMethod:
         )
         return cast("Callable[..., Any]", attribute if is_override else method.__get__(system))
 
-    def kind(self, name: str, *, prefers_any_node: bool = False) -> FaultKind:
-        """Return the kind of fault that `--fault NAME` schedules; `prefers_any_node` keeps only the aim "one"."""
+    def kind(self, name: str) -> FaultKind:
+        """Return the kind of fault that `--fault NAME` schedules."""
         # A destructive fault ignores its aims: the plan names its node, so that it can confine the damage.
         aims = cast("Sequence[Aim]", ("named",) if self.is_destructive else self.aims)
-        if prefers_any_node and "one" in aims:
-            aims = ("one",)
         return FaultKind(
             name, self.summary, draw_custom(name, aims, self.choices), nodes_min=self.nodes_min, category="process",
             survivable=not self.is_destructive,
         )  # fmt: skip
+
+    def task(self, name: str) -> FaultKind:
+        """Return it as a task of `maintenance`: on any one node if it may, and often with its first choices."""
+        aims = cast("Sequence[Aim]", ("one",) if "one" in self.aims else self.aims)
+        choices = {
+            argument: [*values, *[values[0]] * len(values)] for argument, values in self.choices.items()
+        }
+        return FaultKind(name, self.summary, draw_custom(name, aims, choices))
 
 
 @overload

@@ -204,7 +204,7 @@ class LeaseWorkload:
 
 
 WATCHED_DELETE_SHARE = 0.45  # of the updates; some find no key
-FROM_START_SHARE = 0.1  # of the watches
+FROM_START_SHARE = 0.2  # of the watches
 
 
 class WatchWorkload:

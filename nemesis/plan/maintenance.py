@@ -27,13 +27,11 @@ from splitbrain.nemesis.plan.trigger import Trigger
 
 NAME, WITH_CRASHES = "maintenance", "maintenance-crash"
 ROUNDS_MAX = 20  # of `maintenance`, in one run
-BUSY_SHARE_MAX = 0.25  # the tasks of `maintenance` take at most this fraction of the run
+BUSY_SHARE_MAX = 0.4  # the tasks of `maintenance` take at most this fraction of the run
 TASK_MS = 250.0  # the time for one task
 ARMED_AHEAD_MS = 2.0
 DOWN_MS = 50.0
-RECOVERY_MS_MIN = 500.0
-#: One node returns in about this fraction of the time that all nodes need, since they must also hold an election.
-RECOVERY_SHARE = 0.5
+RECOVERY_MS_MIN = 1000.0
 ANY_SITE_CHANCE = 0.4
 KILLS_HZ = 4.0  # all sites share this rate, so a kill is likely only at those that are seldom visited
 
@@ -75,7 +73,7 @@ def _draw_cycles(
     tasks: Sequence[FaultKind], nodes: Sequence[str], random: Random, span_ms: float, restart_ms: float
 ) -> Iterator[Step]:
     sources = [task.draw(nodes, random) for task in tasks]
-    recovery_ms = max(RECOVERY_MS_MIN, restart_ms * (RECOVERY_SHARE if len(nodes) > 1 else 1))
+    recovery_ms = max(RECOVERY_MS_MIN, restart_ms)
     tasks_ms = len(tasks) * TASK_MS
     visit_ms = recovery_ms + tasks_ms + DOWN_MS
     node_count = max(1, min(len(nodes), int(span_ms // (2 * visit_ms))))

@@ -58,7 +58,7 @@ class Etcd(Coordination, Guarded, System):
     port = 2379
     takes_payloads = True
     survives: Sequence[str] = ("power-loss", "disk-error")
-    sweep_workloads: Sequence[str] = ("register", "watch", "lease", "append")
+    sweep_workloads: Sequence[str] = ("register", "append", "lease", "watch")
     packages = ("etcd-server",)
     refusals = (NotConnected,)
     bypasses_libc = True
