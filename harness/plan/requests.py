@@ -45,7 +45,7 @@ def with_drawn_workload(sweep: Sweep, turn: int, *, has_calm_periods: bool) -> C
     others = [
         replace(config, workload=name, workload_options=dict(system.workload_defaults.get(name, {})))
         for name in system.sweep_workloads
-        if name != config.workload
+        if name != config.workload and config.rate_hz * config.time_limit_s >= WORKLOAD_OPS_MIN.get(name, 0)
     ]
     # The groups start at opposite ends, so that few seeds cover the whole list.
     others = (

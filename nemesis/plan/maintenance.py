@@ -2,12 +2,12 @@
 
 `maintenance` runs all tasks on one node after another, throughout the run and beside any other faults.
 
-`maintenance-crash` has cycles. Each visits a few nodes twice, and runs all tasks at each visit:
+`maintenance-crash` has cycles of visits to a few nodes:
 
-    1. At the first visit, a failpoint kills the node before a rename, when a rewrite is complete but not yet in effect.
-       In some visits, any other file change may trigger the kill too.
-    2. At the second visit, clients have changed the data, and a task may meet the files of its interrupted attempt.
-       The node then restarts, so that it serves what its files hold.
+    1. All tasks run on each node. A failpoint kills it before a rename, when a rewrite is complete but not yet in
+       effect. In some visits, any other file change may trigger the kill too.
+    2. When clients have changed the data, each task runs there again, and may meet the files of its first attempt.
+       The node restarts after each, so that it serves what its files hold before another task can repair them.
 """
 
 from __future__ import annotations
@@ -73,24 +73,23 @@ def _draw_cycles(
     tasks: Sequence[FaultKind], nodes: Sequence[str], random: Random, span_ms: float, restart_ms: float
 ) -> Iterator[Step]:
     sources = [task.draw(nodes, random) for task in tasks]
-    recovery_ms = max(RECOVERY_MS_MIN, restart_ms)
-    tasks_ms = len(tasks) * TASK_MS
-    visit_ms = recovery_ms + tasks_ms + DOWN_MS
-    node_count = max(1, min(len(nodes), int(span_ms // (2 * visit_ms))))
-    cycles = max(1, int(span_ms // (2 * node_count * visit_ms)))
-    period_ms = span_ms / (2 * node_count * cycles)
-    ends_ms = (max(number * period_ms, visit_ms - recovery_ms) - DOWN_MS for number in itertools.count(1))
-    victims, last_sources = deck(random, nodes), deck(random, sources)
+    tasks_ms, visits_per_node = len(tasks) * TASK_MS, 1 + len(tasks)
+    node_ms = visits_per_node * (max(RECOVERY_MS_MIN, restart_ms) + tasks_ms)
+    node_count = max(1, min(len(nodes), int(span_ms // node_ms)))
+    cycles = max(1, int(span_ms // (node_count * node_ms)))
+    period_ms = span_ms / (cycles * node_count * visits_per_node)
+    starts_ms = itertools.count(max(0.0, period_ms - tasks_ms - DOWN_MS), period_ms)
+    victims, shuffled = deck(random, nodes), deck(random, sources)
     for _ in range(cycles):
-        visited = list(itertools.islice(victims, node_count))
-        for is_first_visit, node in itertools.product((True, False), visited):
-            end_ms, last = next(ends_ms), next(last_sources)
-            start_ms, kill = end_ms - tasks_ms, Kill(aim="named", nodes=(node,))
-            for trigger in _draw_triggers(random) if is_first_visit else ():
-                yield Step(start_ms, end_ms, kill, trigger)
-            yield from _visit(node, [*(other for other in sources if other is not last), last], start_ms)
-            if not is_first_visit:
-                yield Step(end_ms, end_ms + DOWN_MS, kill)
+        kills = [(node, Kill(aim="named", nodes=(node,))) for node in itertools.islice(victims, node_count)]
+        for node, kill in kills:
+            start_ms = next(starts_ms)
+            yield from (Step(start_ms, start_ms + tasks_ms, kill, when) for when in _draw_triggers(random))
+            yield from _visit(node, [next(shuffled) for _ in tasks], start_ms)
+        for (node, kill), _task in itertools.product(kills, tasks):
+            start_ms = next(starts_ms)
+            yield from _visit(node, [next(shuffled)], start_ms)
+            yield Step(start_ms + TASK_MS, start_ms + TASK_MS + DOWN_MS, kill)
 
 
 def _draw_triggers(random: Random) -> Iterator[Trigger]:

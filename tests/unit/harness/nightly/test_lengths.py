@@ -24,7 +24,8 @@ def test_a_long_run_lasts_as_the_suite_says_and_most_short_ones_do_not():
         }  # fmt: skip
 
 
-def test_on_real_nodes_nothing_is_drawn():
+@pytest.mark.integration
+def test_on_real_nodes_no_length_is_drawn_and_only_long_runs_have_leases():
     suite = Suite("etcd", 1, Config(system="etcd", cluster="local", time_limit_s=20.0))
-    assert lengths(suite, is_long=True) == {(20.0, False)}
+    assert lengths(suite, is_long=True) == {(20.0, False), (20.0, True)}
     assert lengths(suite, is_long=False) == {(5.0, False)}

@@ -102,7 +102,7 @@ def test_maintenance_takes_no_time_from_other_faults() -> None:
 def test_maintenance_interrupts_each_task_and_repeats_it_before_a_restart() -> None:
     events = sweep(faults=("maintenance-crash",), workload="register").plan(1).faults
     armed = next(event for event in events if event.is_at_site)
-    restart = next(event for event in events if event.fault == armed.fault and event.when is None)
+    restart = next(event for event in reversed(events) if event.fault == armed.fault and event.when is None)
     for start_ms, stop_ms in ((armed.start_ms, armed.stop_ms), (armed.stop_ms, restart.start_ms)):
         tasks = [event.fault for event in events if start_ms < event.start_ms < stop_ms]
         names = {task.name for task in tasks if isinstance(task, Custom) and task.nodes == armed.fault.nodes}  # type: ignore[union-attr]
