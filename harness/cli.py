@@ -199,7 +199,7 @@ def _run_command(argv: Sequence[str] | None) -> int:
             args = _parser_of_command(arguments[:1], owns_process=argv is None).parse_args(arguments)
             if getattr(args, "run_dir", None) == LATEST and not LATEST.exists():
                 args.run_dir = Path("store") / LATEST
-            # Control characters cannot reach the terminal. A check ends with its verdict, whoever reads the output.
+            # Control characters cannot reach the terminal. A check ends with its verdict, even if its pipe is closed.
             with escaped_output(outlives_reader=arguments[:1] == ["check"]):
                 code = _call_main(args)
     except SplitbrainError as error:

@@ -1,4 +1,4 @@
-"""What the small servers share: JSON over UDP, a synced journal, and generators as tasks.
+"""The common parts of the small servers: JSON over UDP, a synced journal, and generators as tasks.
 
 A task yields a number to sleep, or a message to ask all nodes. It then gets the positive
 answers of a majority, or None.

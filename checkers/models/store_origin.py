@@ -1,4 +1,4 @@
-"""What a history has revealed about a store as it was before the first operation.
+"""The state of a store before the first operation, as far as a history reveals it.
 
 Rules
     1. The store's first revision is unknown. So are the revisions and the version of each initial value.

@@ -1,4 +1,4 @@
-"""What earlier nightly runs have left out, from their stored JSON. The next one begins with that."""
+"""The runs that earlier nights have left out, from their stored JSON. The next night begins with those."""
 
 from __future__ import annotations
 

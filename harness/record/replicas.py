@@ -101,7 +101,7 @@ class Replicas:
 
     @property
     def lines(self) -> tuple[str, ...]:
-        """What the comparison has left out."""
+        """The gaps of the comparison."""
         if self.compared:
             return (
                 *(

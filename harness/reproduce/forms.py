@@ -84,7 +84,7 @@ def next_step(forms: Iterable[Form], postponed: Collection[Step], *, is_measured
 
 
 class Move(NamedTuple):
-    """The result of trying a failure on another kind of cluster, with a sentence for reports."""
+    """The result of trying a failure on another kind of cluster, with a description for reports."""
 
     state: FormState
     description: str

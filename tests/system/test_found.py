@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import itertools
 import os
 import re
 import subprocess
@@ -71,15 +72,14 @@ def test_redis_gives_a_user_the_page_of_another(tmp_path):
 @pytest.mark.timeout(900)
 def test_pysyncobj_fails_as_the_readme_shows(cli, tmp_path, host_tracer):
     """The development tools include that version."""
-    sweep, replay = (one for one in manual.transcripts("README.md") if "pysyncobj" in one.command)
+    (sweep,) = (one for one in manual.transcripts("README.md") if "pysyncobj" in one.command)
     printed = cli(*sweep.command.split()[1:], cwd=tmp_path).stdout
-    sweep.assert_matches(printed, any_numbers=True)
-    replayed = cli(
-        "replay", re.search(r"a follower that lags.*\n.*stored in (\S+)", printed)[1], cwd=tmp_path
-    ).stdout
-    # Which operations surround the stale read depends on the timing.
-    lines = ["..." if "process" in line and "violation" not in line else line for line in replay.lines]
-    replay._replace(lines=lines).assert_matches(replayed, any_numbers=True)
+    # Which run fails first, and with which events, depends on the installation.
+    lines = ["..." if re.match(r" *\d", line) else line for line in sweep.lines]
+    sweep._replace(lines=[line for line, _ in itertools.groupby(lines)]).assert_matches(
+        printed, any_numbers=True
+    )
+    assert cli("replay", printed.split()[-1], "--json", cwd=tmp_path).json["outcome"] == "identical"
 
 
 @pytest.mark.long

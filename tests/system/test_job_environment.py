@@ -1,4 +1,4 @@
-"""What a CI job needs from a run on `local`: files that its user can read, without the job's secrets."""
+"""A run on `local` leaves a CI job files that its user can read, without the job's secrets."""
 
 import stat
 from pathlib import Path

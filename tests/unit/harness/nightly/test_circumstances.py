@@ -1,4 +1,4 @@
-"""What distinguishes two bugs with one signature, and what an accepted bug must not hide."""
+"""Circumstances distinguish two bugs with one signature, so that an accepted bug hides no other."""
 
 from types import SimpleNamespace
 

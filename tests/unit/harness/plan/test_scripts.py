@@ -15,7 +15,7 @@ NODES = ("n1", "n2", "n3")
 
 
 def shapes(steps):
-    """Of a script with episodes, only the first is certain to fit into a run."""
+    """Only the first episode of a script is certain to fit into a run."""
     return {(type(step.fault), step.when is not None) for step in steps if step.episode <= 1}
 
 
