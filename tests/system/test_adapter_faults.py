@@ -126,8 +126,16 @@ def test_etcd_survives_compaction_defragmentation_and_new_members_under_partitio
     _, results = run(tmp_path, "etcd", "--nodes", "3", *faults, cluster=cluster)
     assert [results["checks"][name]["valid"] for name in ("linearizable", "replicas")] == [True, True]
     assert proved(results, "compact") + proved(results, "defragment") + proved(results, "replace-member")
-    # etcd 3.4 can panic if a member that has just been removed is asked for its status.
-    assert results["checks"]["logs"]["valid"] is True or "failed to find local ID" in results["signature"]
+    assert results["checks"]["logs"]["valid"] is True
+
+
+@pytest.mark.long
+def test_a_member_of_etcd_is_replaced_on_docker(engine, tmp_path):
+    options = "--nodes 3 --fault basic-replaced-node --time-limit 30 --rate 10 --failover 2 --restart 3"
+    code, results = run(tmp_path, "etcd", *options.split(), "--bare-majorities", cluster="docker")
+    events = Path(results["run_dir"], "nodes/events.jsonl").read_text()
+    assert code == 0
+    assert events.index('"wiped"') < events.index('"joined"')
 
 
 def need(program):

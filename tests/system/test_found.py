@@ -109,3 +109,10 @@ def test_raftos_commits_nothing_after_a_restart(tmp_path, monkeypatch, host_trac
         cwd=ROOT, capture_output=True, text=True, check=False, timeout=300,
     )  # fmt: skip
     assert "recovery check failed" in run.stdout, run.stdout + run.stderr
+
+
+@pytest.mark.long
+def test_pysyncobj_has_a_split_brain_without_splitbrain():
+    command = [sys.executable, "examples/found/pysyncobj_split_brain.py"]
+    found = subprocess.run(command, cwd=ROOT, capture_output=True, text=True, check=False, timeout=120)
+    assert "split brain: both" in found.stderr
