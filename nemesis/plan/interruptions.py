@@ -41,8 +41,15 @@ DEPTHS: dict[EventKind, tuple[float, float]] = {
 #: Responses that are this late still renew a lease, and the news of a successor comes as late.
 LATE_NEWS = (0.1, 0.3)
 HASTY_PROBABILITY = 0.3
-#: The calls whose files are named like snapshots. A node is killed at some of the first of them.
-SNAPSHOT_CALLS, SNAPSHOT_CALLS_SKIPPED_MAX = ("create(*snap*", "rename(*snap*", "write(*snap*"), 1
+#: A second kill comes this far into the repeated transfer of a snapshot, which may take many round trips.
+RETRY_DEPTH = (6.0, 13.0)
+#: The calls on files that are named like snapshots, and how many of each may pass before the node is killed.
+SNAPSHOT_CALLS = (
+    ("create(*snap*", (0, 1)),
+    ("rename(*snap*", (0, 1)),
+    ("write(*snap*", (0, 1)),
+    ("write(*snap*", (3, 6)),
+)
 #: The thread waits there, so that the node's other threads get ahead of it.
 SITE_DELAY = 0.05
 
@@ -77,6 +84,14 @@ class _Episode:
         fault = Pause(aim=party, nodes=nodes) if outage == "pause" else Partition(topology=party, nodes=nodes)
         return self.on(event, ELECTION, fault, delay)
 
+    def interrupt_snapshot(self, party: Party, outage: Outage | None) -> Iterator[Step]:
+        """A receiver that is certain to be killed is killed again, deeper into the next attempt."""
+        yield self.interrupt("snapshot-receiving", party, outage)
+        if (party, outage) == ("trigger", "kill"):
+            delay_ms = self.ms(LINK_DELAY * uniform(self.random, *RETRY_DEPTH))
+            when = Trigger(on="snapshot-receiving", skip=1, delay_ms=delay_ms, hold_ms=self.ms(RESTART))
+            yield self.at(0, MOMENT, Kill(aim=party, nodes=self.order[:1]), when)
+
     def leave(self, aim: Aim | None = None, change: Change | None = None, absence: float = ABSENCE) -> Step:
         """Return the removal of a node, which is added again afterwards."""
         aims: tuple[Aim, ...] = ("follower", "follower", "leader")
@@ -95,8 +110,8 @@ class _Episode:
         )
 
     def kills_at_snapshot_files(self, start: float) -> Iterator[Step]:
-        for site in SNAPSHOT_CALLS:
-            skip = integer(self.random, 0, SNAPSHOT_CALLS_SKIPPED_MAX)
+        for site, skips in SNAPSHOT_CALLS:
+            skip = integer(self.random, *skips)
             when = Trigger(
                 on="site", site=site, skip=skip, delay_ms=self.ms(SITE_DELAY), hold_ms=self.ms(RESTART)
             )
@@ -188,7 +203,7 @@ def _transfer_twice(episode: _Episode) -> Iterator[Step]:
 
 def _lag(party: Party, outage: Outage | None, episode: _Episode) -> Iterator[Step]:
     side = episode.order[: majority(len(episode.order))]
-    yield episode.interrupt("snapshot-receiving", party, outage)
+    yield from episode.interrupt_snapshot(party, outage)
     yield episode.at(0, LAG, Partition(topology="leader-in-majority", nodes=side))
 
 
@@ -198,7 +213,7 @@ def _lag_and_crash_at_files(episode: _Episode) -> Iterator[Step]:
 
 
 def _join(party: Party, outage: Outage | None, episode: _Episode) -> Iterator[Step]:
-    yield episode.interrupt("snapshot-receiving", party, outage)
+    yield from episode.interrupt_snapshot(party, outage)
     yield episode.leave("follower", "replace")
 
 
