@@ -110,8 +110,8 @@ def check_linearizable(  # noqa: PLR0911 - one for each kind of history, and of 
     if etcd.stands_for_checker(model.name, history):
         return _check_etcd_report(history, budget)
     if scans.has_scans(history, model):
-        check = partial(check_linearizable, model=model, budget=budget, algorithm=algorithm, confirm=confirm)
-        return scans.check_by_key(history, check, explain=explain)
+        check = partial(check_linearizable, model=model, algorithm=algorithm, confirm=confirm)
+        return scans.check_by_key(history, check, budget, explain=explain)
     empty_reason = why_empty(history)
     if empty_reason is not None:
         return Verdict(

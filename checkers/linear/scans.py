@@ -20,6 +20,7 @@ from typing import Any
 
 import msgspec
 
+from splitbrain.checkers.budget import Budget
 from splitbrain.checkers.history import SCAN, History, HistoryError, Op, check_answer, paired_places
 from splitbrain.checkers.history.calls import hashable
 from splitbrain.checkers.history.ties import has_ties
@@ -28,6 +29,9 @@ from splitbrain.checkers.models import Model, Register
 from splitbrain.checkers.verdict import Confirmation, Verdict
 
 _OUTSIDE_PREFIX, _UNKNOWN_KEY = "listed, although it lacks the prefix", "listed, although it was never used"
+_TIES_NOTE = (
+    "operations of one client share a timestamp; for scans, their order was checked only within each key"
+)
 
 
 def has_scans(history: History, model: Model) -> bool:
@@ -94,18 +98,23 @@ def _with_prefix(sorted_names: Sequence[str], prefix: str) -> Iterator[str]:
         yield sorted_names[position]
 
 
-def check_by_key(history: History, check: Callable[..., Verdict], *, explain: bool) -> Verdict:
-    """Check each projection with `check(history, explain=...)`, and combine the verdicts."""
+def check_by_key(
+    history: History, check: Callable[..., Verdict], budget: Budget, *, explain: bool
+) -> Verdict:
+    """Check each projection with `check(history, budget=..., explain=...)`. They share the started budget."""
     verdicts: dict[Hashable, Verdict] = {}
     for key, projection in projections(history).items():
-        verdicts[key] = check(projection, explain=explain)
+        verdicts[key] = check(projection, budget=budget, explain=explain)
+        budget = replace(budget, configurations=max(1, budget.configurations - verdicts[key].configurations))
         explain &= verdicts[key].valid != "invalid"  # one counterexample is enough
     failing, unknown = (
         [key for key, verdict in verdicts.items() if verdict.valid == valid]
         for valid in ("invalid", "unknown")
     )
-    if not verdicts or (not failing and has_ties(history)):  # with ties, a violation may span several keys
-        whole = check(history.with_lines([op for op in history.lines if op.f != SCAN]), explain=explain)
+    may_span_keys = not failing and has_ties(history)
+    if may_span_keys or not verdicts:
+        without_scans = history.with_lines([op for op in history.lines if op.f != SCAN])
+        whole = check(without_scans, budget=budget, explain=explain)
         if whole.valid != "valid":
             return whole
     disputed = [key for key in unknown if verdicts[key].has_disagreement]
@@ -121,6 +130,7 @@ def check_by_key(history: History, check: Callable[..., Verdict], *, explain: bo
         failing_keys=tuple(show(key, KEY_CHARS) for key in failing),
         unknown_keys=tuple(show(key, KEY_CHARS) for key in unknown),
         evidence=(*worst.evidence, *cited_scans(worst, history.lines)),
+        notes=(*worst.notes, _TIES_NOTE) if may_span_keys else worst.notes,
         confirmation=_summed(worst.confirmation, [*verdicts.values()]),
     )
 

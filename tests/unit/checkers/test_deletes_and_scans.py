@@ -2,14 +2,16 @@
 
 from __future__ import annotations
 
+import itertools
 import json
+import time
 from pathlib import Path
 from random import Random
 from typing import Any
 
 import pytest
 
-from splitbrain.checkers import History, HistoryError, Op, encode_op, read_history
+from splitbrain.checkers import Budget, History, HistoryError, Op, encode_op, read_history
 from splitbrain.checkers.history import CheckerCall
 from splitbrain.checkers.judge.catalogue import run_checker
 from splitbrain.checkers.judge.decision import judge
@@ -64,6 +66,19 @@ def test_a_scan_reads_each_key_with_its_prefix(
 def test_a_scan_that_returns_no_map_is_rejected() -> None:
     with pytest.raises(HistoryError, match="a map from keys to values"):
         check_linearizable(in_sequence(*WRITES, ("scan", "k", ["k1"])), "kv")
+
+
+def test_all_keys_share_one_budget(monkeypatch: pytest.MonkeyPatch) -> None:
+    listed = {f"k{number}": number for number in range(100)}
+    history = in_sequence(*[("write", *pair) for pair in listed.items()] * 5, ("scan", "k", listed))
+    assert (
+        check_linearizable(history, "kv", budget=Budget(configurations=50), algorithm="search").code
+        == "over-budget"
+    )
+    monkeypatch.setattr(time, "process_time", itertools.count(1).__next__)
+    assert (
+        check_linearizable(history, "kv", budget=Budget(seconds=90), algorithm="search").code == "over-budget"
+    )
 
 
 def test_scans_get_the_verdict_of_concurrent_reads() -> None:
