@@ -98,7 +98,7 @@ def test_a_node_returns_after_a_removal_that_took_effect_late():
     async def script():
         cluster.outcome = lambda *_: "unknown"
         cluster.steps.evict_others("n1")
-        await cluster.driver.wait()
+        await cluster.driver.wait(timeout_s=60)
         cluster.outcome = lambda *_: "accepted"
         cluster.apply("remove", "n2")
         await cluster.driver.settle()
