@@ -9,6 +9,7 @@ Rules
 
 from __future__ import annotations
 
+import math
 from collections.abc import Collection
 
 from msgspec.structs import replace
@@ -55,14 +56,18 @@ def with_drawn_workload(sweep: Sweep, turn: int, *, has_calm_periods: bool) -> C
     if not others or position != 1 + below(Streams(block).stream("search/workload"), TURNS_PER_BLOCK - 1):
         return config
     drawn = others[block % len(others)]
-    if (
-        drawn.workload in WORKLOAD_OPS_MIN
-        and config.cluster_kind.is_traced
-        and "rate_hz" not in sweep.explicit
-    ):
-        needed_hz = round(WORKLOAD_OPS_MIN[drawn.workload] / config.time_limit_s, 2)
-        return replace(drawn, rate_hz=min(config.rate_hz, needed_hz))  # each operation costs CPU time
+    is_load_given = not {"rate_hz", "concurrency"}.isdisjoint(sweep.explicit)
+    if drawn.workload in WORKLOAD_OPS_MIN and config.cluster_kind.is_traced and not is_load_given:
+        return _with_fewer_clients(drawn)
     return drawn
+
+
+def _with_fewer_clients(config: Config) -> Config:
+    """Save CPU time. Each client keeps its rate, at which it renews its lease in time."""
+    client_hz = config.rate_hz / config.concurrency
+    needed = math.ceil(WORKLOAD_OPS_MIN[config.workload] / (client_hz * config.time_limit_s))
+    clients = min(config.concurrency, max(config.nodes, needed))
+    return replace(config, concurrency=clients, rate_hz=clients * client_hz)
 
 
 def with_optional_operations(config: Config) -> Config:
