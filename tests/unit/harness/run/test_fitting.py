@@ -106,12 +106,13 @@ def test_times_are_measured_once_and_again_when_the_server_changes(of, tmp_path,
 
 
 def test_calibration_does_not_add_up_the_latencies_of_its_keys():
-    pending, peak = set(), []
+    pending, peak, all_begun = set(), [], asyncio.Barrier(3)
 
     async def answer(_client, process, op):
         pending.add(process)
         peak.append(len(pending))
-        await asyncio.sleep(0)
+        if isinstance(op, str):  # the probe of a key
+            await asyncio.wait_for(all_begun.wait(), 30)
         pending.discard(process)
         return op != "unserved"
 
