@@ -83,6 +83,7 @@ class Connection:
 
 class RaftKv(splitbrain.System):
     port = PORT
+    retries_safely = True
     bypasses_libc = True
     has_unique_terms = True
     failover_s = restart_s = 0.5  # as splitbrain measures them

@@ -124,7 +124,7 @@ def test_a_custom_fault_wipes_no_voter(adapters, cli, tmp_path):
 
 
 def test_verify_finds_a_removal_that_returns_before_its_commit(adapters, cli):
-    result = cli("verify", f"{adapters}:ReturnsEarly", "--cluster", "virtual")
+    result = cli("verify", f"{adapters}:ReturnsEarly", "--cluster", "virtual", cwd=adapters.parent)
     assert "it returned although" in result.stdout
 
 
