@@ -17,6 +17,7 @@ from bisect import bisect_left
 from collections import Counter
 from collections.abc import Callable, Hashable, Mapping, Sequence
 from dataclasses import replace
+from functools import lru_cache
 from typing import Any
 
 import msgspec
@@ -33,6 +34,7 @@ from splitbrain.checkers.workloads.sequential import check_sequential
 
 #: The search for a serial order may explore this many nodes (`Budget.configurations`), plus so many for each event.
 _SEARCH_STEPS, _STEPS_PER_EVENT = 200_000, 20
+_CACHED_VERDICTS = 32  # while a conflict is shrunk, many subsets omit the same reads
 _LABELS_NOTE = (
     "some values are written more than once, and 5#2 means the second write of 5 to its key. The example shows one "
     "way to match reads with those writes; every other way also violates the model"
@@ -132,6 +134,9 @@ class _LabelledHistory:
             for step, (f, key, value) in enumerate(transaction.ops)
             if f == "r" and transaction.committed
         }
+        self._choices_of_reads = {
+            frozenset(choice for _, choice in values if choice is not None) for values in self._reads.values()
+        }
 
     def _is_repeated(self, key: Any, value: Hashable) -> bool:
         return len(self._writes.get((key, value), ())) + (value in self._initial) > 1
@@ -176,6 +181,15 @@ class _LabelledHistory:
                 if choice is not None and self._transactions[t].call.invoke.index in shown
             }
         )
+
+    def effective(self, choices: _Choices) -> _Choices:
+        """Return the choices that `history` uses. A read of a list needs one for each of its repeated values."""
+        return {
+            number: choices[number]
+            for numbers in self._choices_of_reads
+            if numbers <= choices.keys()
+            for number in numbers
+        }
 
     def history(self, choices: _Choices | None) -> History:
         """Return the history with labels for repeated values, omitting each read whose choice is not in `choices`.
@@ -228,10 +242,15 @@ def _by_choices(
     example: _Choices = {}  # the latest conflict that `check` found; it becomes the counterexample
     steps_left = budget.configurations
 
-    def is_invalid(numbers: Sequence[int]) -> bool:
+    @lru_cache(_CACHED_VERDICTS)
+    def verdict_with(items: frozenset[tuple[int, Any]]) -> Verdict:
         nonlocal steps_left
         steps_left -= base.operations
-        return check(labelled.history({number: choices[number] for number in numbers})).valid == "invalid"
+        return check(labelled.history(dict(items)))
+
+    def is_invalid(numbers: Sequence[int]) -> bool:
+        effective = labelled.effective({number: choices[number] for number in numbers})
+        return verdict_with(frozenset(effective.items())).valid == "invalid"
 
     while steps_left > 0 and budget.seconds_left() > 0:
         steps_left -= 1
@@ -241,7 +260,7 @@ def _by_choices(
             if conflict is None:
                 continue
         else:
-            verdict = check(labelled.history(choices))
+            verdict = verdict_with(frozenset(choices.items()))
             if verdict.valid != "invalid":
                 return verdict
             # Shrink the choices to a conflict, starting from those in the counterexample if they suffice.

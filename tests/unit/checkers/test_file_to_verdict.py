@@ -12,6 +12,7 @@ import pytest
 
 from splitbrain import AnyOf, Inconsistent, check, read_history
 from splitbrain.checkers import check_linearizable, linearizations
+from splitbrain.checkers.budget import Budget
 from splitbrain.checkers.history.values import show
 from splitbrain.checkers.judge.stream import check_stream
 from tests.tiers import cases
@@ -287,3 +288,12 @@ def test_transactions(seeds, written, agree):
         for prefix in ("strict-", "strong-session-", ""):
             expected = brute_force(operations, real_time=prefix == "strict-", sessions=bool(prefix))
             agree(check(file, f"{prefix}serializable"), expected, (seed, prefix))
+
+
+@pytest.mark.integration
+def test_a_list_with_many_repeated_values_is_decided_within_a_small_budget(written):
+    operations = transactions(575)
+    assert ["r", "x", [1, 2, 1, 1, 2]] in operations[-2].result
+    assert (
+        check(written(operations, 575), "serializable", budget=Budget(configurations=10_000)).valid == "valid"
+    )
