@@ -350,7 +350,7 @@ def main():
     parser.add_argument("--without", choices=("quick", "level"), help="switch off one compiled search")
     options = parser.parse_args()
     if options.without == "quick":
-        easy_keys.decide = lambda *_: {}
+        easy_keys.decide = lambda *_: easy_keys.Results({}, {})
     elif options.without == "level":
         compiled_search.search = search
     results = []

@@ -382,7 +382,7 @@ def quick(history, model):
     if columns is None or not columns.keys:
         return None
     with mock.patch.object(easy_keys, "SEGMENT", (1, 2, 3, 100)[len(history) // 2 % 4]):
-        decided = easy_keys.decide(columns, columns.keys, Meter(10**6, 1 << 28, now_s() + 1000))
+        decided, _ = easy_keys.decide(columns, columns.keys, Meter(10**6, 1 << 28, now_s() + 1000))
     return all(decided.values()) if len(decided) == len(columns.keys) else "undecided"
 
 

@@ -507,8 +507,7 @@ class Check:
         if self.columns is None or not keys:
             return keys
         meter = Meter(self.budget.configurations // 2, self.budget.bytes_max, self.deadline_s)
-        stuck: dict[Hashable, int] = {}
-        decided = easy_keys.decide(self.columns, keys, meter, stuck)
+        decided, stuck = easy_keys.decide(self.columns, keys, meter)
         self.spent += meter.used
         for key, is_linearizable in decided.items():
             self._record_outcome(

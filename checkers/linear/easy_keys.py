@@ -7,6 +7,7 @@ The *columns* are the operations as parallel arrays of integers (`ObjectColumns`
 from __future__ import annotations
 
 from collections.abc import Hashable, Sequence
+from typing import NamedTuple
 
 from splitbrain.checkers.compiled import pairing
 from splitbrain.checkers.compiled.arrays import full
@@ -29,12 +30,20 @@ EASY, EASY_COUNTER, EASY_PER_OPERATION = 2_000, 300_000, 8
 SEGMENT = 8_192
 
 
-def decide(
-    columns: ObjectColumns, keys: Sequence[Hashable], meter: Meter, stuck: dict[Hashable, int] | None = None
-) -> dict[Hashable, bool]:
-    """Return whether each easy key is linearizable; the other keys are missing from the result.
+class Results(NamedTuple):
+    """What the search found out.
 
-    For each key whose search found no linearization, `stuck` receives the position of the last return that it reached.
+    Attributes:
+        decided: whether each easy key is linearizable; the other keys are missing.
+        stuck: for each key whose search found no linearization, the position of the last return that it reached.
+    """
+
+    decided: dict[Hashable, bool]
+    stuck: dict[Hashable, int]
+
+
+def decide(columns: ObjectColumns, keys: Sequence[Hashable], meter: Meter) -> Results:
+    """Search each key, up to the step limit.
 
     Raises:
         OrderError: a linearization from the search fails verification.
@@ -46,7 +55,7 @@ def decide(
         strings = StringStates(columns.pairs.table.texts)
         strings.learn(columns.f, columns.a)
         if not strings.is_usable:
-            return {}
+            return Results({}, {})
         operands = strings.operands(columns.f, columns.a)
     search = QuickSearch(columns, operands, SEGMENT, strings, meter.is_late)
     base_limit = EASY_COUNTER if columns.kind == pairing.COUNTERS else EASY
@@ -54,6 +63,7 @@ def decide(
     # stands for any other status.
     status = full(len(columns.keys), UNPLACED)
     decided: dict[Hashable, bool] = {}
+    stuck: dict[Hashable, int] = {}
     next_clock_read = 0  # reading the clock is slow, so it is done only once in `CLOCK_MASK` steps
     for key in keys:
         if meter.used >= next_clock_read:
@@ -71,7 +81,7 @@ def decide(
         )
         answer = search.decide(rows, initial if strings is None else strings.state_of(initial), step_limit)
         meter.count(search.configurations)
-        if answer != LINEARIZABLE and stuck is not None:
+        if answer != LINEARIZABLE:
             stuck[key] = search.reached
         if answer != UNDECIDED:
             decided[key] = answer == LINEARIZABLE
@@ -85,4 +95,4 @@ def decide(
         expect_no_misfit(
             replay_strings(texts, order, columns.f, columns.a, columns.key, columns.initial_value[0])
         )
-    return decided
+    return Results(decided, stuck)

@@ -28,7 +28,7 @@ def decide(history, model):
     columns = from_events(history, model)
     if columns is None or not columns.keys:
         return None
-    decided = easy_keys.decide(columns, columns.keys, Meter(10**6, 1 << 28, math.inf))
+    decided, _ = easy_keys.decide(columns, columns.keys, Meter(10**6, 1 << 28, math.inf))
     assert list(decided) == columns.keys
     return list(decided.values())
 
@@ -72,7 +72,7 @@ def test_a_long_key_needs_no_search_as_a_whole(monkeypatch):
         monkeypatch.setattr(easy_keys, "SEGMENT", segment)
         tracemalloc.start()
         try:
-            decided = easy_keys.decide(columns, columns.keys, Meter(10**6, 1 << 28, math.inf))
+            decided, _ = easy_keys.decide(columns, columns.keys, Meter(10**6, 1 << 28, math.inf))
             peaks.append(tracemalloc.get_traced_memory()[1])
         finally:
             tracemalloc.stop()
