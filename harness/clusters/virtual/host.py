@@ -318,7 +318,7 @@ class Host:
         if reply.unavailable[0]:
             for name in call_name(reply.unavailable).splitlines():
                 self._note_unavailable(name)
-        if reply.log_bytes != self._log_bytes or reply.exit_status != RUNNING:  # an exit's reply has no size
+        if reply.log_bytes != self._log_bytes:
             self._log_bytes = reply.log_bytes
             self.on_output()
         self.after_step()

@@ -112,6 +112,7 @@ static size_t exchange(void) {
 }
 
 bool send_reply(void) {
+  if (is_host) reply.log_bytes = lseek(STDERR_FILENO, 0, SEEK_END);
   append((struct iovec){&reply, sizeof reply});
   return flush();
 }

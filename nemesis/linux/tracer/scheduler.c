@@ -451,7 +451,6 @@ void step(const struct request *request) {
   while (next_timer_ns() < request->monotonic_ns) fire_next_timer(); /* the kernel's timers ran during a pause */
   while (advance(request->monotonic_ns + LEAD_NS)) {}
   report_ended_command();
-  if (is_host) reply.log_bytes = lseek(STDERR_FILENO, 0, SEEK_END);
 }
 
 /* No thread gets further than the end of its call, and a pending call is not made. */
