@@ -294,8 +294,7 @@ class _Runner:
         if continues:
             return
         await asyncio.sleep(AFTERMATH_S)
-        while self._injector.steps_in_flight:  # noqa: ASYNC110 - a kill that is cancelled would look like a crash
-            await asyncio.sleep(STEP_POLL_S)
+        await self._finish_steps()
         if not self._run.time_is_up():
             self._record.early_stop = EarlyStop(self._cluster.now_ns() // 1_000_000, self._violation)
             faults.cancel()
@@ -311,12 +310,16 @@ class _Runner:
 
     async def _stop_after_faults(self, faults: asyncio.Future[None]) -> None:
         await fault_aftermath.wait(self._run)
-        while self._injector.steps_in_flight:  # noqa: ASYNC110 - the last fault's proof is not complete
-            await asyncio.sleep(STEP_POLL_S)
+        await self._finish_steps()
         if not self._run.time_is_up():
             self._run.limit_ns = self._cluster.now_ns()
             self._record.load_ended_ms = self._run.limit_ns // 1_000_000
             faults.cancel()
+
+    async def _finish_steps(self) -> None:
+        """Wait for injections and heals. A cancelled kill would look like a crash, and a probe must complete."""
+        while self._injector.steps_in_flight:  # noqa: ASYNC110 - each step has its own task
+            await asyncio.sleep(STEP_POLL_S)
 
     async def _poll_nodes(self) -> str:
         """Describe a violation that the nodes show: two leaders in a term, a panic, or replicas that differ."""
