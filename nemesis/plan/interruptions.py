@@ -207,8 +207,19 @@ def _lag(party: Party, outage: Outage | None, episode: _Episode) -> Iterator[Ste
     yield episode.at(0, LAG, Partition(topology="leader-in-majority", nodes=side))
 
 
-def _lag_and_crash_at_files(episode: _Episode) -> Iterator[Step]:
+def _miss_entries(episode: _Episode) -> Iterator[Step]:
+    """After a partition alone, TCP may deliver all that a leader has pipelined. A restart ends those connections."""
     yield episode.at(0, LAG, Partition(topology="one", nodes=episode.order[:1]))
+    yield episode.at(MOMENT, RESTART, Kill(aim="named", nodes=episode.order[:1]))
+
+
+def _lag_after_restart(party: Party, outage: Outage | None, episode: _Episode) -> Iterator[Step]:
+    yield from episode.interrupt_snapshot(party, outage)
+    yield from _miss_entries(episode)
+
+
+def _lag_and_crash_at_files(episode: _Episode) -> Iterator[Step]:
+    yield from _miss_entries(episode)
     yield from episode.kills_at_snapshot_files(LAG)
 
 
@@ -278,8 +289,8 @@ transfers = _script(
     has_slow_links=False,
 )
 snapshots = _script(
-    (partial(_lag, "trigger", "kill"),),
-    (_lag_and_crash_at_files, partial(_lag, "trigger", None), partial(_lag, "leader", None)),
+    (partial(_lag, "trigger", "kill"), partial(_lag_after_restart, "trigger", None)),
+    (_lag_and_crash_at_files, partial(_lag_after_restart, "leader", None), partial(_lag, "leader", None)),
 )
 joins = _script(
     (_join_and_crash_at_files, partial(_join, "trigger", "kill")),

@@ -137,3 +137,13 @@ def test_the_refusal_of_a_fault_names_the_missing_method(cli, tmp_path, fault, m
         "run", "--cluster", "virtual", "--system", system, "--fault", fault, "--seed", 1, cwd=tmp_path
     )
     assert f"`{method}(node," in result.stderr
+
+
+@pytest.mark.long
+def test_snapshots_are_interrupted_although_the_leader_pipelines_its_entries(tmp_path):
+    config = Config(cluster="virtual", store=str(tmp_path))
+    sweep = prepare(Resolved(config, ("cluster",)), "campaign", variation="search")
+    kind = next(kind for kind in sweep.kinds() if kind.name == "interrupted-snapshots")
+    result = run_task(Task(sweep, kind.offsets[0], keep=False))
+    assert result.valid == "valid"
+    assert result.exercise.situations["interrupted-snapshots"] > 0
