@@ -37,7 +37,7 @@ from splitbrain.nemesis.draws import deck
 
 #: The seeds of each group in one pass. They follow the costs that `benchmarks/kinds_of_run.py` measures.
 REPLICATION_SEEDS = 8
-#: On virtual time, by the number of nodes: a storage run pays for all of them, while most other runs have three.
+#: On virtual time, by the number of nodes in a storage run.
 VIRTUAL_STORAGE_SEEDS = {3: 10, 4: 7, 5: 5}
 MINOR_SEEDS = {Group.TIMEOUTS: 3, Group.MEMBERS: 1}
 MINOR_SEEDS_WITH_CHANGES = {Group.TIMEOUTS: 1, Group.MEMBERS: 4}  # if the adapter can change members
@@ -191,7 +191,8 @@ class _Dealer:
 def _seeds_per_pass(sweep: Sweep) -> dict[Group, int]:
     storage_seeds = REPLICATION_SEEDS  # on real time, all runs are equally long
     if sweep.config.cluster_kind.is_traced:
-        nearest_size = min(VIRTUAL_STORAGE_SEEDS, key=lambda size: abs(size - sweep.config.nodes))
+        nodes = storage.node_count(sweep)
+        nearest_size = min(VIRTUAL_STORAGE_SEEDS, key=lambda size: abs(size - nodes))
         storage_seeds = VIRTUAL_STORAGE_SEEDS[nearest_size]
     return {
         Group.REPLICATION: REPLICATION_SEEDS,

@@ -21,7 +21,13 @@ from splitbrain.harness.config.requirements import draws_failpoints
 from splitbrain.harness.config.seeds import Streams, pick
 from splitbrain.harness.config.system_profiles import DISK_ERROR, LARGE_BYTES, MEDIUM_BYTES, POWER_LOSS
 from splitbrain.harness.plan import replication
-from splitbrain.harness.plan.model import catalogue_of, harmless_faults, profile_of, timing_of
+from splitbrain.harness.plan.model import (
+    catalogue_of,
+    harmless_faults,
+    has_several_roles,
+    profile_of,
+    timing_of,
+)
 from splitbrain.harness.plan.operations import PlannedOp
 from splitbrain.harness.plan.sweep import Sweep
 from splitbrain.harness.systems import payloads
@@ -63,6 +69,7 @@ VIRTUAL_LOADS: Sequence[Mapping[str, Any]] = (
 INSERT_LOAD, INSERT_OPTIONS = {"keys": 1, "ops_per_key": 5}, {"reads": 70, "cas": False}
 #: A compaction needs overwritten and deleted data to work on.
 MAINTENANCE_OPTIONS = {"reads": 30, "cas": False}
+REPLICAS = 3  # in a run with failpoints, if the sweep may choose
 VIRTUAL_RATE_HZ_MIN = 10.0
 SINGLE_NODE_OPERATIONS_MIN = 300  # without replication, operations are cheap beside restarts
 VIRTUAL_RUN_S_MIN = 12.0
@@ -168,9 +175,24 @@ def round_of(sweep: Sweep) -> list[StorageFocus]:
     ]
 
 
+def node_count(sweep: Sweep) -> int:
+    """Return the size of the cluster. Fewer replicas cost less, and hide fewer of each other's losses."""
+    config = sweep.config
+    is_fixed = (
+        "nodes" in sweep.explicit
+        or not replication.has_free_size(config)
+        or sweep.why_no_failpoints()
+        or sweep.why_no_leader_changes()
+        or has_several_roles(config)
+        or harmless_faults(replace(config, nodes=REPLICAS)) != harmless_faults(config)
+    )
+    return config.nodes if is_fixed else REPLICAS
+
+
 def configure(focus: StorageFocus, sweep: Sweep, config: Config, seed: int) -> Config:
     """Apply a focus to the settings of a seed."""
     streams, explicit = Streams(seed), sweep.explicit
+    config = replace(config, nodes=node_count(sweep))
     if focus.bare_majorities:
         config = replication.with_majority_check(config, explicit)
     if not focus.failpoint:

@@ -257,3 +257,19 @@ def test_the_methods_for_members_add_their_kinds_of_run(sweep_of, lines, names):
 def test_only_the_changes_that_the_adapter_supports_are_drawn(sweep_of, line, changes):
     plan = sweep_of(LEADS, *CHANGES, line, faults=["membership"], time_limit_s=200, rate_hz=1).plan(0)
     assert {event.fault.change for event in plan.faults} == changes
+
+
+@pytest.mark.parametrize(
+    ("lines", "options", "nodes"),
+    [
+        ([LEADS], {}, 3),
+        ([LEADS], {"nodes": 5}, 5),
+        ([LEADS], {"faults": ["kill"]}, 5),
+        ([LEADS], {"cluster": "docker"}, 5),
+        ([LEADS, "node_count = 4"], {}, 4),
+        ([], {}, 5),
+    ],
+)
+def test_failpoints_hit_three_replicas_unless_the_size_may_matter(sweep_of, lines, options, nodes):
+    kinds = [kind for kind in kinds_of(sweep_of(*lines, **options)) if kind.group == "storage" and kind.share]
+    assert {kind.configure(kind.offsets[0]).nodes for kind in kinds} == {nodes}
