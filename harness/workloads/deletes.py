@@ -24,7 +24,8 @@ DELETED_KEY_SHARE = 0.35
 DELETING_WRITE_SHARE = 0.06
 SOON_SHARE = 0.5
 SOON_OPERATIONS = 40  # "soon" is within the time of so many operations
-SCANNING_READ_SHARE = 0.1
+#: Other reads see only the keys in use, so only a scan shows what a short-lived leader holds under the older keys.
+SCANNING_READ_SHARE = 0.3
 SCANNED_KEYS_MAX = 20
 FINAL_SCANS_MAX = 10
 #: The reads on each node precede a delete by this time, so that they have usually ended when it begins.
