@@ -115,7 +115,7 @@ def check_run(
         *check_online(recorder, config),
         *check_log(ops, components, record, confirm=confirm),
     ]
-    hints = tuple(hints_for(checks, components, record))
+    hints = tuple(hints_for(checks, ops, components, record))
     availability_check = check_availability(spans, config, record, ops)
     checks += [
         availability_check,

@@ -12,6 +12,10 @@ pytestmark = [pytest.mark.usefixtures("host_tracer", "inline_workers"), pytest.m
 
 STORE = ("--cluster", "virtual", "--system", f"{log_store.__file__}:LogStore")
 SQLITE = ("--cluster", "virtual", "--system", "sqlite")
+DELETES = shlex.split(
+    "--time-limit 1 --rate 150 --keys 1 --ops-per-key 3 --payload-bytes 50 --seed 1 "
+    "--option delete=true --option scan=true"
+)
 SHORT = ("--time-limit", 3, "--rate", 20, "--recovery", 0)
 
 
@@ -143,40 +147,22 @@ def test_a_deleted_key_that_returns_is_reported_with_its_delete_and_the_fault(cl
         "fault": {"fault": "kill", "aim": "named", "nodes": ["n1"]},
     }
     (tmp_path / "kill.json").write_text(json.dumps([kill]))
-    options = (
-        "--cluster",
-        "virtual",
-        "--system",
-        f"{log_store.__file__}:WithDeletes",
-        "--fault-plan",
-        "kill.json",
-    )
-    load = (
-        "--time-limit",
-        1,
-        "--rate",
-        150,
-        "--keys",
-        1,
-        "--ops-per-key",
-        3,
-        "--payload-bytes",
-        50,
-        "--seed",
-        1,
-    )
-    requests = (
-        "--option",
-        "delete=true",
-        "--option",
-        "scan=true",
-        "--system-option",
-        "defect=delete-not-logged",
-    )
-    done = cli("run", *options, *load, *requests, "--no-require-effect", cwd=tmp_path)
+    options = ("--cluster", "virtual", "--system", f"{log_store.__file__}:WithDeletes")
+    defect = ("--system-option", "defect=delete-not-logged", "--fault-plan", "kill.json")
+    done = cli("run", *options, *DELETES, *defect, "--no-require-effect", cwd=tmp_path)
     assert done.returncode == 1, done
     for text in ("linearizable: a deleted key came back (WithDeletes)", "delete k", "n1 is killed"):
         assert text in done.stdout
+    assert "another purpose" not in done.stdout
+
+
+def test_a_delete_that_never_has_an_effect_may_have_another_purpose(cli, tmp_path):
+    other = "\nclass Other(WithDeletes):\n    def delete(self, db, key): ...\n"
+    (tmp_path / "other.py").write_text(Path(log_store.__file__).read_text() + other)
+    done = cli(
+        "run", "--cluster", "virtual", "--system", "other.py:Other", *DELETES, "--fault", "none", cwd=tmp_path
+    )
+    assert (done.returncode, "give --option delete=false" in done.stdout) == (1, True), done
 
 
 @pytest.mark.parametrize(("defect", "result"), [("none", "ok"), ("wrong-requests", "wrong")])
