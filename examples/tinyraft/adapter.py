@@ -44,6 +44,9 @@ class Tiny(splitbrain.System):
     def write(self, db, key, value):
         request(db, type="client", command=["write", key, value])
 
+    def delete(self, db, key):
+        request(db, type="client", command=["delete", key])
+
 
 class WithDigests(Tiny):
     """Also reports each node's position and state, so that replicas can be compared."""

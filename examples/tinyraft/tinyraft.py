@@ -9,7 +9,7 @@ A message is a JSON object. One of the type T goes to the method `on_T`, with it
 
     ask, vote         Raft's RequestVote, and its response
     entries, stored   Raft's AppendEntries, and its response
-    client            a command: ["read", key] or ["write", key, value]
+    client            a command: ["read", key], ["write", key, value] or ["delete", key]
     status            a request for the node's leadership and state
 """
 
@@ -237,6 +237,8 @@ class Node:
             match entry.command:
                 case ["write", key, value]:
                     self.data[key] = value
+                case ["delete", key]:
+                    self.data.pop(key, None)
             if self.applied_index in self.pending:
                 client, proposed = self.pending.pop(self.applied_index)
                 self.respond(client, proposed, entry)
