@@ -52,7 +52,7 @@ _PRINT_VERSION = (
     "import sys; assert sys.version_info >= (3, 11), sys.version; print(*sys.version_info[:2], sep='.')"
 )
 BASE_TIMEOUT_S = 900
-PROGRESS_INTERVAL_S = 10.0
+PROGRESS_INTERVAL_S = 60.0
 _ARCHIVE_ERRORS: tuple[type[Exception], ...] = (
     *STEP_ERRORS,
     *DECOMPRESSION_ERRORS,

@@ -36,7 +36,7 @@ from splitbrain.harness.verdict.judge import check_liveness
 
 ELECTIONS_SHOWN = 3
 CRASHES_SHOWN = 3
-WIDTH = 110
+WIDTH = 100
 
 
 @dataclass(frozen=True, slots=True)
