@@ -50,6 +50,8 @@ def main() -> None:
     for seed, kind in itertools.islice(seeds, args.count):
         before_s = cpu_s()
         result = run_task(Task(prepared, seed))
+        if result.code == "interrupted":
+            raise KeyboardInterrupt
         took_s = cpu_s() - before_s
         times_s[kind.group] += took_s
         verdicts[result.valid] += 1

@@ -12,7 +12,12 @@ from typing import Any
 from pymongo import MongoClient, timeout
 from pymongo.client_session import ClientSession
 from pymongo.collection import Collection
-from pymongo.errors import ConnectionFailure, DuplicateKeyError, PyMongoError, ServerSelectionTimeoutError
+from pymongo.errors import (
+    DuplicateKeyError,
+    OperationFailure,
+    PyMongoError,
+    ServerSelectionTimeoutError,
+)
 from pymongo.read_concern import ReadConcern
 from pymongo.write_concern import WriteConcern
 
@@ -225,8 +230,8 @@ class MongoDB(System):
                     results = [[f, key, _step(db, session, f, key, value)] for f, key, value in operations]
                 except PyMongoError as error:
                     # No commit was sent, so the transaction has failed. `Refused` also moves the client to
-                    # another node, which it needs if this one is down or deposed.
-                    failure_class = Refused if isinstance(error, ConnectionFailure) else Aborted
+                    # another node, which it needs if this one is down, deposed or wiped.
+                    failure_class = Aborted if isinstance(error, OperationFailure) else Refused
                     raise failure_class(f"{type(error).__name__}: {error}") from None
                 if _commit(session):
                     return results

@@ -294,6 +294,13 @@ def test_a_consul_renewal_stays_unknown_if_its_confirmation_reaches_no_server():
     assert not system.is_refusal(raised.value)
 
 
+def test_a_mongodb_transaction_leaves_a_connection_that_was_made_to_a_wiped_node(monkeypatch):
+    error = importlib.import_module("pymongo.errors").ConfigurationError("Sessions are not supported")
+    system, db, _ = mongodb_with(monkeypatch, [], error)
+    with pytest.raises(Refused):
+        system.txn(db, None, [("append", "k", 1)])
+
+
 def test_a_mongodb_transaction_leaves_a_deposed_primary(monkeypatch):
     errors = importlib.import_module("pymongo.errors")
     system, db, _ = mongodb_with(monkeypatch, [], errors.NotPrimaryError("x", {"errorLabels": [TRANSIENT]}))
