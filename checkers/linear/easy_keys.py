@@ -31,7 +31,7 @@ SEGMENT = 8_192
 
 
 class Results(NamedTuple):
-    """What the search found out.
+    """The results of the search, by key.
 
     Attributes:
         decided: whether each easy key is linearizable; the other keys are missing.
