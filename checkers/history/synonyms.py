@@ -8,7 +8,6 @@ to converge (`Op.final`).
 from __future__ import annotations
 
 from collections.abc import Collection, Mapping
-from typing import Any
 
 from msgspec.structs import replace
 
@@ -99,16 +98,13 @@ def with_invoked_writes(history: History) -> History:
         for call in calls_of(history)
         if call.status == "ok" and (steps := completed_steps(call)) is not call.result
     }
-    return with_steps(history, steps_by_index)
-
-
-def with_steps(history: History, steps_by_index: Mapping[int, Any]) -> History:
-    """Replace the steps of some transactions' events. Without any, return the history itself."""
     if not steps_by_index:
         return history
     return history.with_lines(
         [
-            replace(op, value=steps_by_index[op.index]) if op.index in steps_by_index else op
+            replace(op, value=steps_by_index[op.index])
+            if op.type == "ok" and op.index in steps_by_index
+            else op
             for op in history.lines
         ]
     )

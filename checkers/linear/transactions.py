@@ -15,9 +15,10 @@ from __future__ import annotations
 from collections.abc import Hashable
 from typing import Any
 
+from msgspec.structs import replace
+
 from splitbrain.checkers.history import History, HistoryError, is_transaction
 from splitbrain.checkers.history.calls import calls_of, hashable
-from splitbrain.checkers.history.synonyms import with_steps
 from splitbrain.checkers.linear.problem import NEVER
 from splitbrain.checkers.models import ANYTHING, MultiRegister
 from splitbrain.checkers.verdict import Verdict
@@ -36,12 +37,8 @@ def decide(history: History, model: MultiRegister) -> Verdict | None:
     try:
         verdict = check_rw_register(history)
         is_lenient = not model.strict_nil or model.default is ANYTHING
-        if (
-            verdict.valid == "invalid"
-            and is_lenient
-            and (rest := _without_lenient_reads(history, model)) is not history
-        ):
-            verdict = check_rw_register(rest)
+        if verdict.valid == "invalid" and is_lenient:
+            verdict = check_rw_register(_without_lenient_reads(history, model))
             if verdict.valid == "valid" and model.default is ANYTHING:
                 return None  # the reads of initial values may contradict each other
     except HistoryError:
@@ -66,4 +63,9 @@ def _without_lenient_reads(history: History, model: MultiRegister) -> History:
             kept.append(step)
         if len(kept) < len(call.result):
             steps_by_index[call.invoke.index] = steps_by_index[call.complete.index] = kept
-    return with_steps(history, steps_by_index)
+    return history.with_lines(
+        [
+            replace(op, value=steps_by_index[op.index]) if op.index in steps_by_index else op
+            for op in history.lines
+        ]
+    )
