@@ -7,7 +7,7 @@ reading an element that only a failed operation wrote is an aborted read.
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Hashable, Sequence
+from collections.abc import Hashable, Mapping, Sequence
 from typing import Any, Literal
 
 import msgspec
@@ -192,6 +192,21 @@ def _call(order: Sequence[int], lines: Sequence[Op], call_position: int, complet
         ret,
         invocation,
         completion,
+    )
+
+
+def with_values(history: History, values: Mapping[int | None, Any]) -> History:
+    """Replace the values of some events; without any, return the history itself.
+
+    The keys are positions, as in `Call.call` and `Call.ret`. Unlike indexes, those never repeat.
+    """
+    if not values:
+        return history
+    return history.with_lines(
+        [
+            msgspec.structs.replace(op, value=values[position]) if position in values else op
+            for position, op in zip(order_numbers(history), history.lines, strict=True)
+        ]
     )
 
 

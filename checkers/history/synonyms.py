@@ -12,7 +12,7 @@ from collections.abc import Collection, Mapping
 from msgspec.structs import replace
 
 from splitbrain.checkers.history import READS, WRITES, History
-from splitbrain.checkers.history.calls import calls_of, completed_steps
+from splitbrain.checkers.history.calls import calls_of, completed_steps, with_values
 
 #: Operations whose result only reports whether they took effect.
 ACKNOWLEDGED = WRITES | {"cas", "enqueue", "enq", "offer", "push", "release", "unlock"}
@@ -93,21 +93,12 @@ def _with_final_reads(history: History) -> History:
 def with_invoked_writes(history: History) -> History:
     """Add to each ``ok`` transaction the invoked writes that its completion leaves out."""
     # `completed_steps` returns the recorded result itself if nothing is missing.
-    steps_by_index = {
-        call.complete.index: steps
+    values = {
+        call.ret: steps
         for call in calls_of(history)
         if call.status == "ok" and (steps := completed_steps(call)) is not call.result
     }
-    if not steps_by_index:
-        return history
-    return history.with_lines(
-        [
-            replace(op, value=steps_by_index[op.index])
-            if op.type == "ok" and op.index in steps_by_index
-            else op
-            for op in history.lines
-        ]
-    )
+    return with_values(history, values)
 
 
 def empty_as_absent(history: History) -> History:

@@ -15,10 +15,8 @@ from __future__ import annotations
 from collections.abc import Hashable
 from typing import Any
 
-from msgspec.structs import replace
-
 from splitbrain.checkers.history import History, HistoryError, is_transaction
-from splitbrain.checkers.history.calls import calls_of, hashable
+from splitbrain.checkers.history.calls import calls_of, hashable, with_values
 from splitbrain.checkers.linear.problem import NEVER
 from splitbrain.checkers.models import ANYTHING, MultiRegister
 from splitbrain.checkers.verdict import Verdict
@@ -38,7 +36,8 @@ def decide(history: History, model: MultiRegister) -> Verdict | None:
         verdict = check_rw_register(history)
         is_lenient = not model.strict_nil or model.default is ANYTHING
         if verdict.valid == "invalid" and is_lenient:
-            verdict = check_rw_register(_without_lenient_reads(history, model))
+            if (rest := _without_lenient_reads(history, model)) is not history:
+                verdict = check_rw_register(rest)
             if verdict.valid == "valid" and model.default is ANYTHING:
                 return None  # the reads of initial values may contradict each other
     except HistoryError:
@@ -50,7 +49,7 @@ def _without_lenient_reads(history: History, model: MultiRegister) -> History:
     """Remove the reads that the model may accept, whichever transaction wrote their register last."""
     committed = [call for call in calls_of(history) if call.status == "ok" and is_transaction(call.result)]
     first_write_ret: dict[Hashable, int] = {}  # by group and register
-    steps_by_index: dict[int, list[Any]] = {}
+    values: dict[int | None, list[Any]] = {}
     for call in sorted(committed, key=lambda call: call.ret or 0):
         kept = []
         for step in call.result:
@@ -62,10 +61,5 @@ def _without_lenient_reads(history: History, model: MultiRegister) -> History:
                 continue
             kept.append(step)
         if len(kept) < len(call.result):
-            steps_by_index[call.invoke.index] = steps_by_index[call.complete.index] = kept
-    return history.with_lines(
-        [
-            replace(op, value=steps_by_index[op.index]) if op.index in steps_by_index else op
-            for op in history.lines
-        ]
-    )
+            values[call.call] = values[call.ret] = kept
+    return with_values(history, values)

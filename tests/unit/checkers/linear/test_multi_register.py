@@ -145,3 +145,15 @@ def test_many_clients_that_never_heard_back_are_decided():
     verdict = check_multi_register(history)
     assert (verdict.valid, verdict.failing_keys) == ("invalid", ('"g"',))
     assert verdict.evidence
+
+
+@pytest.mark.parametrize("index_of", [lambda n: n, lambda n: 1 if n % 2 else n], ids=["unique", "repeated"])
+@pytest.mark.parametrize("check", [check_linearizable, decide])
+def test_completing_a_transaction_changes_no_other_with_its_index(check, index_of):
+    write, read, stale = [["w", "x", 1]], [["r", "x", None]], [["r", "x", 7]]
+    first = (write, []) if check is check_linearizable else ([*write, ["r", "y", None]],) * 2
+    events = [
+        Op(index_of(n), n, n // 2, "ok" if n % 2 else "invoke", "txn", value=value)
+        for n, value in enumerate([*first, read, stale])
+    ]
+    assert check(History(events), MultiRegister(default=None)).valid == "invalid"
