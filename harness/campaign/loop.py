@@ -61,7 +61,7 @@ class Campaign:
             once `STORED_MAX` runs are stored.
         is_single_run: the user asked for one particular seed, so the rules for many seeds do not apply.
         stops_at_failure: start no run after one has failed. Seeds start in order, so the lowest failing one is found.
-        until_s: start no seed after this many seconds. The basic checks leave time for at least one.
+        until_s: start no seed after this many seconds. Unless it is 0, the basic checks leave time for at least one.
         tally: the results so far, and their verdict.
     """
 
@@ -113,7 +113,7 @@ class Campaign:
             # A resumed sweep first tries again.
             if number >= GIVEN_UP_AFTER and self.tally.give_up_if_futile():
                 return
-            if time.monotonic() >= deadline_s and (number or not checks):
+            if time.monotonic() >= deadline_s and (number or not checks or self.until_s == 0):
                 return
             yield replace(
                 self.task,

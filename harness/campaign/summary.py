@@ -39,13 +39,14 @@ class Summary:
         hints = [f"note: {hint}" for hint in self.exercise.hints]
         if self.valid == "invalid":  # the gaps matter only once the failure is fixed
             return [*self.checklist.overview(), *hints]
-        gaps = reach.brief_lines(self.exercise)
-        return [*self.checklist.overview(), *gaps, *hints, *self._caveats(), *self._unknowns()]
+        coverage = [*reach.tested_lines(self.exercise), *reach.brief_lines(self.exercise)]
+        return [*self.checklist.overview(), *coverage, *hints, *self._caveats(), *self._unknowns()]
 
     def details(self) -> list[str]:
         """Return the text for a stored report: each basic check, the statistics, and the gaps with their remedies."""
         versions = f"server version: {', '.join(self.server_versions)}" if self.server_versions else ""
-        lines = (*self.checklist.lines(), versions, self.exercise.summary(), *reach.lines(self.exercise))
+        coverage = [*reach.tested_lines(self.exercise), *reach.lines(self.exercise)]
+        lines = (*self.checklist.lines(), versions, self.exercise.summary(), *coverage)
         return [*filter(None, lines), *self._caveats()]
 
     def _caveats(self) -> list[str]:
@@ -55,7 +56,7 @@ class Summary:
         ]
 
     def _unknowns(self) -> list[str]:
-        return [f"unknown: {gap}" for gap in self.untested]
+        return [] if self.valid == "invalid" else [f"unknown: {gap}" for gap in self.untested]
 
     def to_json(self) -> dict[str, Any]:
         return {

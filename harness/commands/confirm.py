@@ -28,7 +28,12 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
     add(
         "folders", type=Path, nargs="*", metavar="FOLDER", help="a saved failure (default: all that are open)"
     )
-    add("--config", type=Path, metavar="FILE", help="the file with the suites (default: as for `nightly`)")
+    add(
+        "--config",
+        type=Path,
+        metavar="FILE",
+        help="the file with the suites (default: that of FOLDER, or as for `nightly`)",
+    )
     add("--budget", metavar="TIME", default="2h", help="start no trial after this time (default 2h)")
     add("--jobs", type=int, metavar="N", help="number of parallel trials (default: one for each core)")
     add("--json", action="store_true", help="print one JSON object as the last line of standard output")
@@ -37,7 +42,10 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
 def main(args: argparse.Namespace) -> int:
     """Exit with 0 if all these failures are fixed, with 1 if one still fails, and otherwise with 2."""
     jobs, console = pool.job_count(args.jobs), Console(stderr=args.json)
-    config = settings.read(args.config or settings.default_file(), budget=args.budget)
+    file = args.config or (
+        relocation.settings_file_of(args.folders[0]) if args.folders else settings.default_file()
+    )
+    config = settings.read(file, budget=args.budget)
     relocation.require_failures_in_place(config)
     selected = _select(args.folders, config)
     suites = tuple(suite for suite in config.suites if suite in selected.values())

@@ -37,7 +37,7 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
     add(
         "--budget", "--budget-s", dest="budget_s", type=durations.in_seconds, metavar="TIME",
         help=f"how long to search for a smaller run (default {SHRINK_S:g}s; {SHRINK_MAELSTROM_S:g}s for "
-        f"Maelstrom nodes, {SHRINK_REAL_S:g}s on real nodes)",
+        f"Maelstrom nodes, {SHRINK_REAL_S:g}s for real servers, also on virtual)",
     )  # fmt: skip
     add(
         "--tries", type=int, default=3, metavar="N",
@@ -142,8 +142,8 @@ class _Display:
             end += f". The shrunk run reproduced the failure on try {search.tries} of at most {max_tries}"
         self.print(f"\n{reduction.story}")
         self.print(
-            f"shrunk from {_size(original)} to {_size(reduction.plan)} in {counted(search.attempts, 'attempt')} "
-            f"({search.seconds:.1f} s); {end}"
+            f"the plan was shrunk from {_size(original)} to {_size(reduction.plan)} in "
+            f"{counted(search.attempts, 'attempt')} ({search.seconds:.1f} s); {end}"
         )
         for line in exactness(execution.results.facts):
             self.print(one_line(line))

@@ -101,7 +101,8 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
         "--resume",
         type=Path,
         metavar="FILE",
-        help="continue the sweep that wrote this results file, with the same options",
+        help="continue the sweep that wrote this results file, with the same settings and seeds; "
+        "with --until 0, only print its summary",
     )
     add(
         "--dask",
@@ -112,7 +113,7 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
 
 def main(args: argparse.Namespace) -> int:
     """Sweep until the seeds or the time are used up."""
-    until_s = seconds(args.until, "--until") if args.until is not None else None
+    until_s = None if args.until is None else seconds(args.until, "--until", allows_zero=bool(args.resume))
     pool.job_count(args.jobs)  # reject a bad --jobs before the results file is created
     console = Console(stderr=args.json)
     if args.guided:
@@ -139,18 +140,22 @@ def main(args: argparse.Namespace) -> int:
         display = sweep.display
         console.print_plain(*display.closing_lines(), one_line(f"results in {file.path}"))
         console.print_verdict(display.tally.valid, display.totals())
-        console.print_plain(_next_step(display, file, args))
+        console.print_plain(_next_step(display, file, args, until_s))
         if args.json:
             sys.stdout.write(json.dumps(display.to_json() | {"results_file": str(file.path)}) + "\n")
     return display.tally.exit_code
 
 
-def _next_step(display: SweepDisplay, file: ResultsFile, args: argparse.Namespace) -> str:
+def _next_step(
+    display: SweepDisplay, file: ResultsFile, args: argparse.Namespace, until_s: float | None
+) -> str:
     tally = display.tally
     resume_command = ["splitbrain", "sweep", "--resume", str(file.path)]
     if args.dask:
         resume_command += ["--dask", args.dask]
-    if args.resume is not None and args.until is not None:  # the results file lacks this value
+    if args.jobs is not None:
+        resume_command += ["--jobs", str(args.jobs)]
+    if args.resume is not None and args.until is not None and until_s:  # the results file lacks this value
         resume_command += ["--until", args.until]
     if tally.is_interrupted:
         return f"interrupted; resume with: {shell_command(*resume_command)}"
@@ -282,7 +287,7 @@ class _Sweep:
         header, tally = self._file.header, self._campaign.tally
         done = {result.seed for result in self._file.done if not result.basic_check}
         try:
-            if header.needs_calibration:
+            if header.needs_calibration and self._campaign.until_s != 0:
                 self._check_and_calibrate(calibrate, has_spare_core=has_spare_core)
             self._run(seed for seed in range(header.first, header.last) if seed not in done)
         except (KeyboardInterrupt, Interrupted):

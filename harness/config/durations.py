@@ -37,14 +37,14 @@ def in_unit_of(name: str, value: Any) -> Any:
     return value
 
 
-def seconds(text: str, what: str) -> float:
+def seconds(text: str, what: str, *, allows_zero: bool = False) -> float:
     """Parse a positive duration, or raise a `ConfigError` that names `what`.
 
     >>> seconds("90s", "budget"), seconds("2h", "budget")
     (90.0, 7200.0)
     """
     with contextlib.suppress(ValueError):
-        if 0 < (value := parse_duration(text, "s")) < math.inf:
+        if 0 < (value := parse_duration(text, "s")) < math.inf or (allows_zero and value == 0):
             return value
     raise ConfigError(f"{what} is {text!r}; give a time as in 90s, 10m or 2h")
 

@@ -50,6 +50,15 @@ def find_suite(directory: Path) -> Suite | None:
     return None
 
 
+def settings_file_of(directory: Path) -> Path:
+    """Return the settings that have the suite of a saved failure, or else the default ones."""
+    files = _settings_files(directory.resolve().parent)
+    return (
+        next((file for file in files if suite_in(settings.read(file), directory)), None)
+        or settings.default_file()
+    )
+
+
 def missing_suite(directory: Path, name: str) -> str:
     return (
         f"failure {directory.name}: there is no suite {name!r}; if it has a new name, add "

@@ -17,8 +17,8 @@ Rules
 ('replicas were not compared: no two nodes reported their state at the same position; the last were n1 at entry 7',)
 >>> replicas.take("n2", {"entry 7": {"key x": "a1", "clock": "0"}}, 0)
 >>> replicas.take("n3", {"entry 7": {"key x": "b2", "clock": "0"}}, 4_200_000_000)
->>> replicas.difference
-Difference(nodes=('n3',), others=('n1', 'n2'), position='entry 7', detected_s=4.2, parts=('key x',))
+>>> replicas.difference.nodes, replicas.difference.parts
+(('n3',), ('key x',))
 """
 
 from __future__ import annotations
@@ -33,13 +33,18 @@ POSITIONS_MAX = 100
 
 
 class Difference(NamedTuple):
-    """A disagreement at one position: `nodes` differ from the largest group, `others`, in the named `parts`."""
+    """A disagreement at one position: `nodes` differ from the largest group, `others`, in the named `parts`.
+
+    Of those, none of `nodes` has the `missing` ones, and only they have the `extra` ones.
+    """
 
     nodes: tuple[str, ...]
     others: tuple[str, ...]
     position: str
     detected_s: float
     parts: tuple[str, ...]
+    missing: tuple[str, ...] = ()
+    extra: tuple[str, ...] = ()
 
 
 class Replicas:
@@ -137,12 +142,15 @@ def _difference(position: str, by_node: Mapping[str, Digest], at_ns: int) -> Dif
     (majority_digest, majority), *others = groups
     runner_up_digest, _ = others[0]
     dissenters = [node for _, nodes in others for node in nodes]
+    parts = tuple(_differing_parts(majority_digest, runner_up_digest))
     return Difference(
         tuple(dissenters),
         tuple(majority),
         position,
         at_ns / 1e9,
-        tuple(_differing_parts(majority_digest, runner_up_digest)),
+        parts,
+        missing=tuple(part for part in parts if all(part not in digest for digest, _ in others)),
+        extra=tuple(part for part in parts if part not in majority_digest),
     )
 
 

@@ -63,6 +63,7 @@ class Exercise(msgspec.Struct, frozen=True, omit_defaults=True):
         left_out: the kinds that the search skips, or of which no seed has run, each with the reason.
         hints: declarations that would explain a failure (`harness.verdict.hints`).
         workloads: on real servers, the number of runs of each workload that the system supports.
+        successes: on real servers, the number of `ok` operations of each kind.
     """
 
     failover_s: float | None = None
@@ -93,6 +94,7 @@ class Exercise(msgspec.Struct, frozen=True, omit_defaults=True):
     left_out: dict[str, str] = {}
     hints: tuple[str, ...] = ()
     workloads: dict[str, int] = {}
+    successes: dict[str, int] = {}
 
     def __add__(self, other: Exercise) -> Exercise:
         changes = [count for count in (self.leader_changes, other.leader_changes) if count is not None]
@@ -103,6 +105,7 @@ class Exercise(msgspec.Struct, frozen=True, omit_defaults=True):
         return Exercise(
             kinds=kinds,
             workloads=_summed(self.workloads, other.workloads),
+            successes=_summed(self.successes, other.successes),
             hints=tuple(dict.fromkeys((*self.hints, *other.hints))),
             left_out={
                 name: why for name, why in (self.left_out | other.left_out).items() if name not in kinds

@@ -73,6 +73,7 @@ def exercise_of(ops: Sequence[Op], config: Config, record: RunRecord, availabili
         profile=f"{record.profile.name}, because {record.profile.reason}" if record.profile else "",
         gaps=gaps,
         workloads=workloads,
+        successes=dict(Counter(op.f for op in ops if op.type == "ok")) if record.profile else {},
         refused_calls=without_probes(record.facts.refused_calls),
         disk_limits=limits_of_run(config, record),
         name_words=record.name_words,

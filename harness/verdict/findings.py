@@ -76,7 +76,7 @@ class NodeCrashed(_Finding, frozen=True, tag="node-crashed"):
 class ReplicasDiffer(_Finding, frozen=True, tag="replicas-differ"):
     """At one position of the log, the data of `nodes` differs from that of the largest group of nodes, `others`.
 
-    `parts` names the parts of the data that differ.
+    `parts` names the parts of the data that differ. `nodes` lack the `missing` ones, and `others` the `extra` ones.
     """
 
     nodes: tuple[str, ...]
@@ -84,6 +84,8 @@ class ReplicasDiffer(_Finding, frozen=True, tag="replicas-differ"):
     position: str
     detected_s: float
     parts: tuple[str, ...]
+    missing: tuple[str, ...] = ()
+    extra: tuple[str, ...] = ()
 
     def lines(self) -> tuple[str, ...]:
         headline = (
@@ -93,7 +95,11 @@ class ReplicasDiffer(_Finding, frozen=True, tag="replicas-differ"):
         if not self.parts:
             return (headline,)
         more = f" and {len(self.parts) - PARTS_SHOWN} more" if len(self.parts) > PARTS_SHOWN else ""
-        return headline, f"they differ in: {', '.join(self.parts[:PARTS_SHOWN])}{more}"
+        return headline, f"they differ in: {', '.join(map(self._describe, self.parts[:PARTS_SHOWN]))}{more}"
+
+    def _describe(self, part: str) -> str:
+        lacking = self.nodes if part in self.missing else self.others if part in self.extra else ()
+        return f"{part} (absent on {', '.join(lacking)})" if lacking else part
 
     def anomaly(self) -> str:
         verb = "holds another state" if len(self.nodes) == 1 else "hold other states"

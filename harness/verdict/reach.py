@@ -38,8 +38,8 @@ _DESCRIPTIONS = {
     TERMS: "election safety was not checked",
 }
 _CHANGES = {
-    Situation.MEMBER_REMOVED: "removal",
-    Situation.MEMBER_ADDED: "addition",
+    Situation.MEMBER_REMOVED: "removed member",
+    Situation.MEMBER_ADDED: "added member",
     Situation.LEADER_TRANSFER: "leadership transfer",
     Situation.SNAPSHOT_INTERRUPTED: "interrupted snapshot",
 }
@@ -91,9 +91,7 @@ def lines(figures: Exercise | None) -> list[str]:
         text.append(f"reach: nodes were crashed at {crashed} of {counted(seen, 'site')}{remedy}")
     if figures.situations:
         text.append(_replication_line(figures.situations, has_leader=figures.leader_changes is not None))
-    if changes := [
-        counted(n, noun) for name, noun in _CHANGES.items() if (n := figures.situations.get(name))
-    ]:
+    if changes := _changes(figures):
         text.append(f"members and snapshots: {', '.join(changes)}")
     if unfired := [f"{name} ({counted(count, 'time')})" for name, count in reach["never_fired"].items()]:
         text.append(f"armed, but never fired: {', '.join(unfired)}")
@@ -107,6 +105,22 @@ def lines(figures: Exercise | None) -> list[str]:
     text += fallbacks(reach["refused_calls"])
     text += [f"not reached: {gap}; {gaps[name]}" for name, gap in _DESCRIPTIONS.items() if name in gaps]
     return text + [f"note: {hint}" for hint in figures.hints]
+
+
+def tested_lines(figures: Exercise) -> list[str]:
+    """Return one line with the main events and the operations that succeeded; none in the simulator."""
+    if not figures.successes:
+        return []
+    counts = {"leader change": figures.leader_changes, "restart": figures.restarts}
+    events = [*(counted(count, noun) for noun, count in counts.items() if count), *_changes(figures)]
+    operations = "successful operations: " + ", ".join(
+        f"{f} {n}" for f, n in sorted(figures.successes.items())
+    )
+    return [f"tested: {', '.join(events)}; {operations}" if events else operations]
+
+
+def _changes(figures: Exercise) -> list[str]:
+    return [counted(n, noun) for name, noun in _CHANGES.items() if (n := figures.situations.get(name))]
 
 
 def _replication_line(counts: Mapping[str, int], *, has_leader: bool) -> str:

@@ -350,7 +350,7 @@ def _figures(result: Results) -> list[str]:
 
 
 def _fault_lines(events: Sequence[StoredFault]) -> list[str]:
-    """List the faults: first a total for each kind and trigger of the armed ones, then the others one by one."""
+    """List the faults: first totals of those that were armed or not injected, then the others one by one."""
     if not events:
         return ["faults: none"]
     lines = ["faults:"]
@@ -361,12 +361,14 @@ def _fault_lines(events: Sequence[StoredFault]) -> list[str]:
     lines += [
         f"  {describe_trigger(kind, trigger, count)}" for (kind, trigger), count in trigger_counts.items()
     ]
-    events = [event for event in events if not event.is_armed]
+    skipped = Counter(
+        (event.kind, event.is_late) for event in events if not event.is_armed and event.start_s is None
+    )
+    for (kind, is_late), count in skipped.items():
+        why = ", because its scheduled time had passed" if is_late else ""
+        lines.append(f"  a planned {kind} fault was not injected{why}" + f" ({count} times)" * (count > 1))
+    events = [event for event in events if not event.is_armed and event.start_s is not None]
     for event in events[:FAULTS_LISTED]:
-        if event.start_s is None:
-            why = ", because its scheduled time had passed" if event.is_late else ""
-            lines.append(f"  a planned {event.kind} fault was not injected{why}")
-            continue
         stop = f"{event.stop_s:.2f} s" if event.stop_s is not None else "the end"
         lines += [
             f"  {event.start_s:.2f} s to {stop}: {event.text}",

@@ -104,6 +104,8 @@ def describe(text: str) -> str:
         return f'Raft invariant "{anomaly}" violated (the rule: {INVARIANTS[anomaly].rule})'
     if check == "liveness" and anomaly.startswith("no progress"):
         anomaly = "a healthy majority made no progress"
+    if check == "replicas" and re.search(" (holds another state|hold other states) than ", anomaly):
+        anomaly = "nodes hold different data at the same position"
     if check == "harness" and anomaly.startswith("crash: "):
         return f"a node crashed ({anomaly.removeprefix('crash: ')})"
     outcome = _OUTCOMES.get(check, f"{check} check failed")

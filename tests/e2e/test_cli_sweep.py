@@ -245,3 +245,12 @@ def test_a_resumed_sweep_does_not_count_the_passes_of_older_code(cli, tmp_path):
     edited = sweep("--resume", file)
     assert edited.returncode == 1
     assert "the tested code has changed" in edited.stderr
+
+
+def test_the_summary_of_an_endless_sweep_is_printed_again_without_a_run(cli, tmp_path, step_clock):
+    step_clock(loop, step_s=0.4)
+    first = cli("sweep", "--until", "1s", *SMALL, cwd=tmp_path).json
+    again = cli("sweep", "--resume", first["results_file"], "--until", 0, "--jobs", 1, "--json", cwd=tmp_path)
+    assert (again.json["valid"], again.json["seeds"]) == (True, first["seeds"])
+    assert again.stderr.endswith(f"--resume {first['results_file']} --jobs 1\n")
+    assert cli("sweep", "--until", 0, cwd=tmp_path).returncode == 254

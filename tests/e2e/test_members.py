@@ -70,7 +70,7 @@ def verdicts(sweep, name):
 @pytest.mark.parametrize(
     ("name", "line"),
     [
-        ("Good", "1 removal, 1 addition"),
+        ("Good", "1 removed member, 1 added member"),
         ("RefusesToAdd", "no removed node became a voter again"),
         pytest.param("RefusesToRemove", "no change of members succeeded", marks=pytest.mark.long),
     ],
@@ -79,6 +79,9 @@ def test_a_system_may_refuse_changes_and_the_reach_says_so(adapters, name, line)
     result = replace_node(sweep_of(adapters, name))
     assert result.valid == "valid", result.evidence
     assert line in "\n".join(reach.lines(result.exercise))
+    (tested,) = reach.tested_lines(result.exercise + result.exercise)
+    assert ("2 added members" in tested) == (name == "Good")
+    assert f"write {2 * result.exercise.successes['write']}" in tested
 
 
 @pytest.mark.parametrize(

@@ -113,7 +113,7 @@ def test_members_are_compared_by_what_they_hold(tmp_path, is_well):
     assert (code, found["valid"]) == ((0, True) if is_well else (1, False)), said
     assert found["positions_compared"] > 0
     assert is_well or found["lines"][0].startswith("n2 holds data different from n1, n3 at position ")
-    assert is_well or found["lines"][1] == "they differ in: forgotten"
+    assert is_well or found["findings"][0]["parts"] == ["forgotten"]
 
 
 @pytest.mark.parametrize(

@@ -53,10 +53,8 @@ def test_who_is_alone_and_what_differs_is_named():
 
 
 def test_a_key_that_one_node_lacks_differs():
-    assert (
-        "they differ in: key y"
-        in compared(("n1", {"1": {"key x": "a"}}), ("n2", {"1": {"key x": "a", "key y": "b"}}))[1]
-    )
+    _, said, _ = compared(("n1", {"1": {"x": "a", "y": "b"}}), ("n2", {"1": {"x": "c", "z": "d"}}))
+    assert said.endswith("they differ in: x, y (absent on n2), z (absent on n1)")
 
 
 def test_old_positions_are_forgotten():
