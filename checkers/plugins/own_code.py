@@ -171,6 +171,8 @@ def _import_module(option: str, place: str, module_or_file: str, usage: str) -> 
     except OwnCodeError:
         raise
     except (Exception, SystemExit) as error:  # a script without a main guard may exit when it is imported
+        if path and isinstance(error, ModuleNotFoundError):
+            usage = "install that module in the same Python as splitbrain"
         raise OwnCodeError(
             f"{option} {place} cannot be imported ({type(error).__name__}: {error}); {usage}"
         ) from error

@@ -42,10 +42,7 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
 def main(args: argparse.Namespace) -> int:
     """Exit with 0 if all these failures are fixed, with 1 if one still fails, and otherwise with 2."""
     jobs, console = pool.job_count(args.jobs), Console(stderr=args.json)
-    file = args.config or (
-        relocation.settings_file_of(args.folders[0]) if args.folders else settings.default_file()
-    )
-    config = settings.read(file, budget=args.budget)
+    config = relocation.settings_of(args.folders, args.config, args.budget)
     relocation.require_failures_in_place(config)
     selected = _select(args.folders, config)
     suites = tuple(suite for suite in config.suites if suite in selected.values())

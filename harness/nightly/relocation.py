@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import itertools
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from pathlib import Path
 
 from msgspec.structs import replace
@@ -43,20 +43,22 @@ def find_suite(directory: Path) -> Suite | None:
     folder, name = directory.resolve().parent, corpus.read_record(directory).suite
     files = list(_settings_files(folder))
     for file in files:
-        if suite := settings.read(file).suite_named(name):
+        if suite := settings.read(file, saved_names=[name]).suite_named(name):
             return suite
     if files:
         raise ConfigError(missing_suite(directory, name))
     return None
 
 
-def settings_file_of(directory: Path) -> Path:
-    """Return the settings that have the suite of a saved failure, or else the default ones."""
-    files = _settings_files(directory.resolve().parent)
-    return (
-        next((file for file in files if suite_in(settings.read(file), directory)), None)
-        or settings.default_file()
-    )
+def settings_of(directories: Sequence[Path], file: Path | None, budget: str) -> Settings:
+    """Read the suites of some saved failures, or else all. Without a file, prefer one that keeps its failures there."""
+    names = [
+        corpus.read_record(directory).suite for directory in directories if (directory / FAILURE).exists()
+    ]
+    for candidate in _settings_files(directories[0].resolve().parent) if names and file is None else ():
+        if (config := settings.read(candidate, budget=budget, saved_names=names)).suites:
+            return config
+    return settings.read(file or settings.default_file(), budget=budget, saved_names=names)
 
 
 def missing_suite(directory: Path, name: str) -> str:

@@ -30,7 +30,7 @@ from __future__ import annotations
 import contextlib
 import re
 import zlib
-from collections.abc import Mapping, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from pathlib import Path
 from typing import Any
 
@@ -208,7 +208,12 @@ def _suites_by_file(folder: Path) -> dict[Path, list[str]]:
 
 
 def read(
-    file: Path, *, budget: str | None = None, only: Sequence[str] = (), shard: str | None = None
+    file: Path,
+    *,
+    budget: str | None = None,
+    only: Sequence[str] = (),
+    shard: str | None = None,
+    saved_names: Collection[str] = (),
 ) -> Settings:
     """Read the settings of a nightly run; paths are relative to the file's folder.
 
@@ -217,6 +222,7 @@ def read(
         budget: overrides the file's.
         only: the names of the suites to run; by default all.
         shard: `I/N`, to run the I-th of N parts.
+        saved_names: the suite names in some saved failures. Other suites are left out, so their code need not import.
 
     Raises:
         ConfigError: the file cannot be read, or a setting is invalid.
@@ -252,6 +258,8 @@ def read(
         )
     # `only` may name a suite, or the table that it comes from, which selects all versions.
     selected = [name for name, (table, _) in suites.items() if not only or name in only or table in only]
+    if saved_names:
+        selected = [name for name in selected if {*saved_names} & {*_all_names(file, {name: suites[name]})}]
     parts = _parts_of(selected, shard)
     return Settings(
         suites=tuple(
@@ -343,7 +351,7 @@ def _parts_of(suites: Sequence[str], shard: str | None) -> dict[str, tuple[int, 
     if match is None or not 1 <= int(match[1]) <= int(match[2]):
         raise ConfigError(f"shard is {shard!r}; give I/N with I from 1 to N, as in 2/4")
     index, count = int(match[1]) - 1, int(match[2])
-    if count <= len(suites):
+    if count <= len(suites) or not suites:
         return dict.fromkeys(suites[index::count], (0, 1))
     # This shard runs one suite, which it shares with every `len(suites)`-th shard.
     part, suite_index = divmod(index, len(suites))

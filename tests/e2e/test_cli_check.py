@@ -361,6 +361,12 @@ ready = Max()
 """
 
 
+def test_a_missing_dependency_of_a_model_is_to_be_installed(cli, tmp_path):
+    (tmp_path / "needy.py").write_text("import not_installed\n")
+    code, _, err = cli("check", history(tmp_path, *GOOD), "--model", f"{tmp_path}/needy.py:Any")
+    assert (code, "'not_installed'); install that module" in err) == (254, True)
+
+
 def test_a_model_that_ends_the_program_is_no_pass(cli, tmp_path):
     """A script without a guard calls sys.exit(0) when it is imported."""
     (tmp_path / "script.py").write_text("raise SystemExit(0)\n")

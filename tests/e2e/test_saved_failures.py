@@ -363,6 +363,7 @@ def test_a_saved_failure_follows_its_code_its_suite_and_its_settings(cli, night)
     Path("splitbrain.toml").write_text(suite + edit)
     assert [cli(*command).returncode for command in commands] == [1, 1, 1]
     assert [*map(str, Path("failures").iterdir())] == [found["directory"]]
+    Path("splitbrain.toml").write_text(f'{suite}{edit}\n[suites.other]\nsystem = "not_installed:Db"')
     assert cli("confirm", Path("..", found["directory"]), cwd=Path("tests").resolve()).returncode == 1
     Path("splitbrain.toml").rename("tests/splitbrain.toml").write_text(suite)
     assert "move it to tests/failures" in cli("nightly", "tests/splitbrain.toml").stderr
