@@ -133,7 +133,7 @@ ROWS = {
     "duckdb-early-read": Row(
         "linearizable", Subject(VIRTUAL + "examples/stores/duck_db.py:DuckDb", pypi="duckdb==2.0.1")
     ),
-    "beanstalkd-torn-job": Row("", BEANSTALK, command=WITHOUT_DISK_ERRORS),
+    "beanstalkd-crash": Row("", BEANSTALK, command=WITHOUT_DISK_ERRORS),
     "beanstalkd-wrong-tube": Row("total-queue", BEANSTALK, anomaly="unexpected", command=WITH_DISK_ERRORS),
     # Planted bugs. Any failure of these servers counts, because `CONTROLS` has each without a bug.
     **{

@@ -27,6 +27,7 @@ ALLOWED_SKIPS = {
     r"new in Python 3|this Python does not have it|import '_interpreters'": ".ci/newest-python runs these tests",
     r"this kernel has netem": "the test is about kernels without netem",
     r"(netem|duplicate): ": "a kernel without netem runs these tests in a guest (test_nemesis_uml.py)",
+    r"no cowsql-demo": "the affected version is in neither Debian 12 nor conda-forge",
     r"systemd removes its scopes itself": "the test is about machines without systemd",
 }
 

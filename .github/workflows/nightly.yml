@@ -1,4 +1,4 @@
-# The project's own night. docs/nightly.md has one to copy.
+# The project's own night. `splitbrain init` writes one for yours.
 name: nightly
 on:
   schedule: [{ cron: "17 2 * * *" }]
@@ -27,5 +27,5 @@ jobs:
       - uses: ./.github/actions/system-tests
         with:
           target: test-long PART=${{ matrix.part }}
-          packages: rabbitmq-server zookeeper
+          packages: beanstalkd rabbitmq-server zookeeper
           conda: consul pyright

@@ -173,7 +173,8 @@ class System(OldAttributeNames):
         name: the name in reports; by default the class name in lowercase.
         port: the client port of each node. Probes connect to it to verify that network faults took effect.
         programs: local files to copy to the nodes, such as a server that you built. `start` refers to them by file
-            name alone, on any kind of cluster.
+            name alone, on any kind of cluster. An executable is on the PATH, so on `local` and `virtual` its
+            path must have no colon. Other files, such as a jar, are in the node's directory.
         packages: the Debian packages that provide the programs. They are installed in node images; on other clusters,
             the error for a missing program lists them.
         install: shell commands, run as root, that install programs in an image if no package provides them.
@@ -184,7 +185,8 @@ class System(OldAttributeNames):
         aborts: driver exceptions that mean that the operation was rolled back and the node keeps serving.
         node_count: the only supported number of nodes, which is then the default; 0 for any number.
         roles: the role of each node, if the nodes differ. The number of roles overrides `node_count`.
-        workload_defaults: for each workload, the options that state the system's guarantees.
+        workload_defaults: for each workload, the options that state the system's guarantees, such as
+            `{"append": {"model": "snapshot-isolation"}}`.
         failover_s: the time needed to replace a leader; 0 if there is no failover. If None, it is measured.
         restart_s: the time needed to serve clients again after all nodes restart. If None, it is measured.
         ready_timeout_s: the timeout for a new cluster to have all nodes ready and a leader. Unless the adapter sets
@@ -197,6 +199,7 @@ class System(OldAttributeNames):
         volatile_files: patterns of files that serve only as shared memory, such as `*-shm`. On `virtual`, a power loss
             leaves them as they are. With any other writable mapping, it cannot be simulated.
         keep: patterns of files in a node's directory to store with the run, in addition to the node's output.
+            Characters such as `:` are percent-encoded.
         log_patterns: regular expressions. The run is invalid if a line of a node's output matches one.
         clock_exit_message: text that a node logs when it exits on purpose because clocks disagree. After a clock
             fault such an exit is no finding, and the node is restarted once the clocks are right.
@@ -348,7 +351,8 @@ class System(OldAttributeNames):
         """Return the term or True if the node is the leader, and False otherwise. Raise until the node is ready.
 
         Two leaders of one term make the run invalid. A system without a leader needs no such method: a node is then
-        ready when its health check passes and, if it serves clients, its port is open.
+        ready when its health check passes and, if it serves clients, its port is open. In a sharded system, every
+        shard's leader leads.
         """
         del node
         return True

@@ -144,19 +144,16 @@ def steps_of(source, project):
         action = yaml.safe_load((ROOT / "action.yml").read_text())
         values = {f"inputs.{name}": told["default"] for name, told in action["inputs"].items()}
         return action["runs"]["steps"], values | {"inputs.install": "one\ntwo>=2\n"}
-    if source == "init":
-        assert project.cli("init", "mydb", cwd=project.user).returncode == 0
-        shutil.copy(project.user / "splitbrain.toml", project.user / "mydb.toml")
-        project.commit()
-        text = (project.user / ".github/workflows/mydb-nightly.yml").read_text()
-    else:
-        text = re.search(r"```yaml\n(.*?)```", (ROOT / "docs/nightly.md").read_text(), re.DOTALL)[1]
+    assert project.cli("init", "mydb", cwd=project.user).returncode == 0
+    shutil.copy(project.user / "splitbrain.toml", project.user / "mydb.toml")
+    project.commit()
+    text = (project.user / ".github/workflows/mydb-nightly.yml").read_text()
     (job,) = yaml.safe_load(text)["jobs"].values()
     return job["steps"], {}
 
 
 @pytest.mark.integration
-@pytest.mark.parametrize("source", ["action", "init", "manual"])
+@pytest.mark.parametrize("source", ["action", "init"])
 def test_the_process_that_a_cancelled_job_signals_is_the_nightly_run(project, source):
     (script,) = (
         step["run"] for step in steps_of(source, project)[0] if "splitbrain nightly" in step.get("run", "")
@@ -180,7 +177,7 @@ def test_each_job_has_its_own_artifact(project):
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("source", ["action", "init", "manual"])
+@pytest.mark.parametrize("source", ["action", "init"])
 def test_a_failure_is_rechecked_the_next_night_on_a_protected_branch(project, source):
     steps, values = steps_of(source, project)
     project.protect()
@@ -223,7 +220,7 @@ def test_a_second_run_of_the_action_builds_no_wheel(project):
     assert f"${{{{ runner.temp }}}}/{wheels.name}" in steps["build"]["with"]["path"].splitlines()
 
 
-@pytest.mark.parametrize("source", ["action", "init", "manual"])
+@pytest.mark.parametrize("source", ["action", "init"])
 def test_a_job_restores_its_caches_before_it_installs_and_saves_them_after_a_failure(project, source):
     steps = steps_of(source, project)[0]
     install = next(n for n, step in enumerate(steps) if "pip install" in step.get("run", ""))
@@ -263,7 +260,7 @@ def test_the_job_for_a_subdirectory_is_at_the_root_and_runs_splitbrain_as_the_us
 
 
 def test_a_commit_wins_over_the_cache_of_the_gitlab_job(project):
-    text = re.findall(r"```yaml\n(.*?)```", (ROOT / "docs/nightly.md").read_text(), re.DOTALL)[1]
+    (text,) = re.findall(r"```yaml\n(.*?)```", (ROOT / "docs/nightly.md").read_text(), re.DOTALL)
     script = ["bash", "-eo", "pipefail", "-c", "\n".join(yaml.safe_load(text)["nightly"]["before_script"])]
 
     def write(checkout, names, text):

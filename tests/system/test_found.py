@@ -1,10 +1,11 @@
-"""The bugs of other people's programs that examples/found shows: found in those versions, as the manual shows them."""
+"""The bugs of other people's programs in examples/found and examples/failures, with the versions that have them."""
 
 from __future__ import annotations
 
 import itertools
 import os
 import re
+import shutil
 import subprocess
 import sys
 from pathlib import Path
@@ -15,6 +16,15 @@ from tests import manual
 
 ROOT = Path(__file__).parents[2]
 pytestmark = pytest.mark.system
+#: What the saved failures need, by the first word of their names. The development tools include PySyncObj.
+FROM_PYPI = {
+    "turso": "pyturso==0.8.4",
+    "duckdb": "duckdb==2.0.1",
+    "rocksdict": "rocksdict==0.3.29",
+    "beanstalkd": "greenstalk",
+}
+FROM_CONDA = {"vault": "vault=2.0.1", "postgresql": "postgresql=18.6", "minio": "minio-server=2025.01.20"}
+PROGRAMS = {"beanstalkd": "beanstalkd", "cowsql": "cowsql-demo"} | dict.fromkeys(FROM_CONDA, "micromamba")
 
 
 def install(directory, *packages):
@@ -61,11 +71,7 @@ def test_saq_aborts_a_healthy_job_and_the_timeline_shows_the_sweep(tmp_path):
 def test_redis_gives_a_user_the_page_of_another(tmp_path):
     install(tmp_path / "site-packages", "redis==4.5.1")
     found = run_example(tmp_path, "redis_cancelled.py", "--fault", "latency")
-    shown = re.search(
-        r"redis_cancelled.*?```text\n(.*?)```", (ROOT / "docs/findings.md").read_text(), re.DOTALL
-    )[1]
-    printed = {" ".join(line.split()) for line in found.splitlines()}
-    assert [line for line in shown.splitlines() if " ".join(line.split()) not in printed] == []
+    assert re.search(r"(user\d) gives up: TimeoutError.*own pages.* page = b'\1'", found, re.DOTALL)
 
 
 @pytest.mark.long
@@ -83,19 +89,28 @@ def test_pysyncobj_fails_as_the_readme_shows(cli, tmp_path, host_tracer):
 
 
 @pytest.mark.long
-def test_turso_cannot_be_opened_after_a_crash_in_a_checkpoint(tmp_path, monkeypatch, host_tracer):
-    install(tmp_path / "site-packages", "pyturso==0.8.4")
-    monkeypatch.setenv("PYTHONPATH", str(tmp_path / "site-packages"))
-    command = next(line for line in manual.commands("docs/findings.md") if "turso" in line)
-    subprocess.run(
-        [sys.executable, "-m", *command.split(), "--store", tmp_path / "store"], cwd=ROOT, check=False
+@pytest.mark.timeout(1800)
+@pytest.mark.parametrize(
+    "command", manual.commands("docs/findings.md"), ids=lambda command: Path(command).name
+)
+def test_a_finding_replays_in_another_directory(command, tmp_path, monkeypatch, host_tracer):
+    system = Path(command).name.partition("-")[0]
+    if system in PROGRAMS and shutil.which(PROGRAMS[system]) is None:
+        pytest.skip(f"no {PROGRAMS[system]}; see examples/splitbrain.toml")
+    if system in FROM_PYPI:
+        install(tmp_path / "site-packages", FROM_PYPI[system])
+        monkeypatch.setenv("PYTHONPATH", str(tmp_path / "site-packages"))
+    if system in FROM_CONDA:
+        create = ["micromamba", "create", "-qy", "-c", "conda-forge", "-p", tmp_path / "server"]
+        subprocess.run([*create, FROM_CONDA[system]], check=True, timeout=600)
+        monkeypatch.setenv("PATH", str(tmp_path / "server/bin"), prepend=os.pathsep)
+    checkout = shutil.copytree(ROOT / "examples", tmp_path / "checkout/examples").parent
+    done = subprocess.run(
+        [sys.executable, "-m", *command.split()], cwd=checkout, capture_output=True, text=True, check=False
     )
-    shown = (
-        "is killed before truncate(test.db-wal)",
-        "WAL has committed frames but logical log header is missing",
+    assert (done.returncode, "the failure was reproduced" in done.stdout) == (1, True), (
+        done.stdout + done.stderr
     )
-    reports = [file.read_text() for file in tmp_path.glob("store/*/report.txt")]
-    assert any(all(line in report for line in shown) for report in reports)
 
 
 @pytest.mark.long

@@ -5,9 +5,13 @@ from __future__ import annotations
 import importlib
 import inspect
 import re
+import tomllib
 from pathlib import Path
 
 import pytest
+
+from splitbrain.harness.reproduce import corpus
+from tests import manual
 
 ROOT = Path(__file__).parents[3]
 FOLDERS = ("checkers", "harness", "nemesis", "raft", "splitbrain", "tests", "benchmarks", "examples", "docs")
@@ -67,4 +71,12 @@ def test_the_indexes_name_every_example_and_benchmark():
     for folder in (ROOT / "examples", ROOT / "benchmarks"):
         listed = set(re.findall(r"`(\w+(?:\.py|/))`", (folder / "README.md").read_text()))
         scripts = {file.name for file in folder.glob("*.py")}
-        assert listed == scripts | {f"{file.parent.name}/" for file in folder.glob("*/*.py")}
+        files = (*folder.glob("*/*.py"), *folder.glob("*/*/failure.json"))
+        assert listed == scripts | {f"{file.relative_to(folder).parts[0]}/" for file in files}
+
+
+def test_each_finding_is_a_saved_failure_with_a_suite():
+    named = [ROOT / command.split()[-1] for command in manual.commands("docs/findings.md")]
+    assert sorted(named) == corpus.directories(ROOT / "examples/failures")
+    suites = tomllib.loads((ROOT / "examples/splitbrain.toml").read_text())["suites"]
+    assert {corpus.read_record(folder).suite for folder in named} == set(suites)
