@@ -64,6 +64,7 @@ def test_the_correct_server_passes_and_a_resumed_sweep_keeps_the_checklist(cli, 
     assert (resumed["basic_checks"], file.read_text()) == (summary["basic_checks"], content)
 
 
+@pytest.mark.long
 def test_the_first_verdict_needs_no_calibration_and_replays(cli, tmp_path, monkeypatch):
     def fail(*_arguments):
         raise SetupError("no measurement")

@@ -303,7 +303,7 @@ def test_ctrl_c_keeps_the_history_checks_it_and_says_so(cli, tmp_path):
     """An interrupted run is unknown, its history complete up to there, and checkable."""
     process = subprocess.Popen(
         [sys.executable, "-m", "splitbrain", "run", "--json", "--store", str(tmp_path), "--seed", "1",
-         "--time-limit", "3000"],
+         "--time-limit", "600"],
         stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True, cwd=Path(__file__).parents[2],
     )  # fmt: skip
     deadline = time.monotonic() + 60

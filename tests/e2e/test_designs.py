@@ -27,6 +27,7 @@ def check(sweep, name, *, keep=False):
     return run_task(Task(sweep.for_basic_check(name, 0), 0, keep=keep))
 
 
+@pytest.mark.long
 def test_a_long_partition_finds_a_split_brain_and_names_no_leader(sweep_of):
     sweep = sweep_of("AllLead", "evict", rate_hz=0.3)
     assert sweep.basic_checks()["isolated-leader"] == "the system has no leader"
@@ -114,6 +115,7 @@ def test_a_total_outage_ends_only_with_the_operator(sweep_of, adapter, valid, hi
     assert (result.valid, result.exercise.hints) == (valid, hints)
 
 
+@pytest.mark.long
 def test_a_system_that_needs_an_operator_gets_all_other_kills(sweep_of):
     sweep = sweep_of("NeedsOperator", "operator", failover_s=1)
     assert "operator" in sweep.basic_checks()["restart"]

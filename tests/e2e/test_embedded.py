@@ -69,6 +69,7 @@ def test_sqlite_survives_power_losses_only_if_it_syncs(cli, tmp_path, synchronou
     assert done.returncode == code, done
 
 
+@pytest.mark.long
 def test_the_template_passes_until_its_store_loses_data(cli, tmp_path):
     assert cli("init", "--embedded", "mylib", cwd=tmp_path).returncode == 0
     sweep = ("sweep", "--cluster", "virtual", *SHORT, "--seeds", 1, "--jobs", 1, "--system")

@@ -80,7 +80,7 @@ def test_a_kill_at_a_named_site_is_exact_and_names_the_function(run, project):
     assert results["checks"]["exercised"]["sites"]["write(state) after truncate(state)"] == 1
 
 
-@pytest.mark.integration
+@pytest.mark.long
 @pytest.mark.skipif(shutil.which("gdb") is None, reason="no gdb; on Debian: apt-get install gdb")
 @pytest.mark.parametrize("has_secret", [False, True])
 def test_the_debugger_gets_the_node_as_it_was_just_before_its_kill(

@@ -23,6 +23,7 @@ def verdicts(bug, fault, store):
             yield run_task(Task(sweep, seed, keep=False)).valid
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("fault", BUGS)
 def test_a_kind_of_run_finds_the_bug_against_its_guarantee(fault, tmp_path):
     assert "invalid" in verdicts(BUGS[fault], fault, tmp_path)

@@ -89,7 +89,7 @@ def test_a_moved_run_with_a_users_checker_is_identical(cli, project):
     assert (done.returncode, done.json["identical"]) == (0, True), done
 
 
-@pytest.mark.integration
+@pytest.mark.long
 def test_a_virtual_failure_replays_in_a_clone_and_only_a_fix_confirms_it(cli, project, adapter, monkeypatch):
     monkeypatch.setattr(examination.real_cluster, "TRIES_MAX", 0)
     monkeypatch.setattr(examination, "SHRINK_S_MAX", 0.1)

@@ -90,7 +90,7 @@ def states(outcome):
     return code, [finding["state"] for finding in findings]
 
 
-@pytest.mark.integration
+@pytest.mark.long
 def test_a_failure_survives_harmless_changes_and_is_fixed_only_with_evidence(night, monkeypatch):
     code, (found,) = night(runs=30)
     assert (code, found["state"], found["evidence"]["reproduced"] >= 10) == (1, "new", True)
@@ -236,6 +236,7 @@ def test_the_crash_of_a_maelstrom_node_is_a_failure_with_a_signature(cli, tmp_pa
     assert conclusion_of(result) == "replay: the failure was reproduced in 1 of 1 try"
 
 
+@pytest.mark.long
 @pytest.mark.system
 def test_a_recheck_shows_the_versions_of_the_server(cli, tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)

@@ -7,12 +7,11 @@ import shutil
 import pytest
 
 from tests import manual
-from tests.tiers import cases
 
-pytestmark = [pytest.mark.usefixtures("host_tracer", "inline_workers"), pytest.mark.integration]
+pytestmark = [pytest.mark.usefixtures("host_tracer", "inline_workers"), pytest.mark.long]
 
 PAGE = "docs/tutorial.md"
-ENOUGH_ATTEMPTS = 200
+SHRINK_ATTEMPTS, NIGHT_RUNS = 200, 8
 
 
 def edit(file, diff):
@@ -22,13 +21,10 @@ def edit(file, diff):
 
 
 @pytest.mark.timeout(900)
-@pytest.mark.parametrize(("attempts", "runs"), cases([(2, 1), (ENOUGH_ATTEMPTS, 8)], default=[(2, 1)]))
-def test_from_init_to_a_green_night(cli, tmp_path, limit_shrinking, *, attempts, runs):
+def test_from_init_to_a_green_night(cli, tmp_path, limit_shrinking):
     """The shrinker and the night are bounded by counts, in place of their budgets of time."""
-    limit_shrinking(attempts=attempts)
+    limit_shrinking(attempts=SHRINK_ATTEMPTS)
     init, verify, sweep, shrink, replay, night = manual.transcripts(PAGE)
-    if attempts < ENOUGH_ATTEMPTS:  # more events remain
-        shrink = shrink._replace(lines=[one for line in shrink.lines for one in dict.fromkeys((line, "..."))])
     fix, choose_cluster = manual.blocks(PAGE, "diff")
 
     def run(transcript, code, *options, command=None):
@@ -48,5 +44,5 @@ def test_from_init_to_a_green_night(cli, tmp_path, limit_shrinking, *, attempts,
     edit(tmp_path / "tinyraft.py", fix)
     suites = tmp_path / "tiny.toml"
     edit(suites, choose_cluster)
-    suites.write_text(f"runs = {runs}\n{suites.read_text()}")
+    suites.write_text(f"runs = {NIGHT_RUNS}\n{suites.read_text()}")
     run(night, 0, "--budget", "1h", "--jobs", 1, "--seed", 1)

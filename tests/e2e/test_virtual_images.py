@@ -150,7 +150,7 @@ def test_a_saved_failure_replays_as_another_user_in_another_directory(run, proje
     assert (done.returncode, stored(elsewhere, "history.jsonl")) == (1, history), done
 
 
-@pytest.mark.integration
+@pytest.mark.long
 @pytest.mark.parametrize("volumes", [{}, {"/var/run/db": {}}], ids=["layer", "volume"])
 def test_an_adapter_may_remove_an_empty_file_anywhere_in_a_container(run, project, server, volumes):
     (project / "db.py").write_text(f"{ADAPTER}\nInImage.remove_if_empty = ['/var/run/db/state']\n")

@@ -93,6 +93,7 @@ def test_a_file_that_appears_in_tmp_is_revealed_at_the_next_start(tmp_path):
     assert view.real_path(late).read_text() == "late"
 
 
+@pytest.mark.long
 def test_a_node_that_dies_in_the_calibration_is_not_taken_for_a_missing_failover(run):
     done = run("DiesAtRestart", "--fault", "partition", "--time-limit", 3)
     assert "lost a node before its failover was measured" in done.stderr

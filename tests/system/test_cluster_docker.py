@@ -323,6 +323,7 @@ def test_a_node_forgets_its_disk_and_joins_again_and_another_dies_in_the_change(
     assert left_by(engine, os.getpid()) == []
 
 
+@pytest.mark.long
 @pytest.mark.exclusive
 def test_from_a_wheel_far_from_any_checkout(engine, tmp_path):
     """Builds the wheel, installs it aside, and lets it build its images and run by them."""

@@ -24,6 +24,7 @@ from splitbrain.harness.clusters.ssh.site import Site
 from splitbrain.harness.errors import SetupError
 from tests.support import payments
 from tests.system.verdicts import demand_valid, one_after_another, wait_for_answers
+from tests.tiers import cases
 
 pytestmark = [pytest.mark.system, pytest.mark.timeout(900)]
 pytest.importorskip("paramiko", reason="no paramiko; install the extra ssh")
@@ -146,7 +147,7 @@ def test_hosts_lose_power_with_what_was_not_synced(hosts, tmp_path, until_all_wa
     until_all_was_seen(once, seen, random="whether a write is unsynced at the instant of the power loss")
 
 
-@pytest.mark.parametrize("number", [signal.SIGINT, signal.SIGKILL])
+@pytest.mark.parametrize("number", cases([signal.SIGINT, signal.SIGKILL], default=[signal.SIGKILL]))
 def test_hosts_clean_up_by_themselves(hosts, tmp_path, number):
     options = ("--fault", "pause", "--fault", "partition", "--time-limit", "60", "--rate", "20")
     with subprocess.Popen(
@@ -256,6 +257,7 @@ def test_hosts_are_known_by_their_names_in_the_configuration_of_ssh(hosts, tmp_p
     assert found.can("htb", "u32"), found.refusals
 
 
+@pytest.mark.long
 def test_a_port_in_use_is_told_in_the_words_of_the_node(hosts, tmp_path):
     listener = hosts[2].open_channel("n2", "exec python3 -m http.server 8000")
     try:

@@ -16,9 +16,10 @@ from splitbrain import check
 from splitbrain.checkers import check_linearizable, linearizations, model_by_name
 from tests.support.raft_processes import free_ports
 from tests.support.revision_histories import ABSENT, Workload, is_valid_by_brute_force, with_false_revision
+from tests.tiers import cases
 
 pytestmark = [pytest.mark.system, pytest.mark.filterwarnings("ignore::splitbrain.checkers.WeakPassWarning")]
-HISTORIES, SHORT_SIZE, LONG_SIZE = 200, 6, 50
+SHORT_SIZE, LONG_SIZE = 6, 50
 START_TIMEOUT_S = 60
 FIELDS = {"value": "value", "create": "create_revision", "mod": "mod_revision", "version": "version"}
 RESULTS = {"=": "EQUAL", "!=": "NOT_EQUAL", "<": "LESS", ">": "GREATER"}
@@ -117,9 +118,10 @@ def etcd(tmp_path):
             server.kill()
 
 
-def test_histories_of_etcd_are_valid_and_false_revisions_are_found(etcd):
+@pytest.mark.parametrize("histories", cases([60, 200], default=[60]))
+def test_histories_of_etcd_are_valid_and_false_revisions_are_found(etcd, histories):
     verdicts = Counter()
-    for seed in range(HISTORIES):
+    for seed in range(histories):
         rng = random.Random(seed)
         workload = Workload(
             SHORT_SIZE if seed % 3 else LONG_SIZE,

@@ -46,6 +46,7 @@ def run_example(directory, example, *options):
     return found.stdout
 
 
+@pytest.mark.long
 def test_kademlia_does_not_find_what_it_has(tmp_path):
     install(tmp_path / "site-packages", "kademlia==2.2.3")
     found = run_example(tmp_path, "kademlia_lookup.py", "--seeds", "0:100")

@@ -73,12 +73,19 @@ def failures_in(console):
     return found[0] if found else console[-3000:]
 
 
-def test_netem_does_what_the_rules_say(guest, tmp_path):
+@pytest.mark.parametrize(
+    ("selection", "tests_min"),
+    [
+        pytest.param("(netem)and((one_direction)or(latency_is)or(loss_is))", 3, id="main"),
+        pytest.param("netem", 12, id="all", marks=pytest.mark.long),
+    ],
+)
+def test_netem_does_what_the_rules_say(guest, tmp_path, selection, tests_min):
     console = run_in_guest(
-        guest, tmp_path, "tests/system/test_nemesis_network.py", "-k", "netem", "--color=no"
+        guest, tmp_path, "tests/system/test_nemesis_network.py", "-k", selection, "--color=no"
     )
     print(console)
     assert "guest pytest exit code 0" in console, failures_in(console)
     passed = re.search(r"(\d+) passed", console)
     assert passed
-    assert int(passed[1]) >= 12, "the guest must have netem, or it proves nothing"
+    assert int(passed[1]) >= tests_min, "the guest must have netem, or it proves nothing"

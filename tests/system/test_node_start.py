@@ -9,6 +9,7 @@ import pytest
 from splitbrain.harness.clusters.docker import images, tags
 from splitbrain.harness.record.log_limit import LOG_BYTES_MAX
 from tests.support import defective_store
+from tests.tiers import cases
 
 pytestmark = [pytest.mark.system, pytest.mark.timeout(400)]
 
@@ -61,7 +62,10 @@ def test_a_server_inherits_no_ignored_signal(run, cluster):
 
 
 @pytest.mark.usefixtures("engine")
-@pytest.mark.parametrize("cluster", ["docker", "compose", "compose with a terminal"])
+@pytest.mark.parametrize(
+    "cluster",
+    cases(["docker", "compose", "compose with a terminal"], default=["docker", "compose with a terminal"]),
+)
 def test_an_early_panic_is_found_and_kept(run, tmp_path, cluster):
     has_terminal = cluster.endswith("terminal")
     script = "echo 'panic: early'; echo last" if has_terminal else FLOOD
@@ -86,8 +90,12 @@ def test_an_early_panic_is_found_and_kept(run, tmp_path, cluster):
     [
         (("--system-option", "before=echo running as root; touch /etc/mine || exit 1"), True),
         (("--system-option", f"before={REFUSAL}"), False),
-        (("--system-option", f"setup={REFUSAL}"), False),
-        (("--system", "db.py:AsStranger", "--system-option", f"before={REFUSAL}"), False),
+        pytest.param(("--system-option", f"setup={REFUSAL}"), False, marks=pytest.mark.long),
+        pytest.param(
+            ("--system", "db.py:AsStranger", "--system-option", f"before={REFUSAL}"),
+            False,
+            marks=pytest.mark.long,
+        ),
     ],
 )
 def test_an_image_runs_as_root_unless_the_server_refuses(run, options, is_root):

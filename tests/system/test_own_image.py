@@ -94,6 +94,7 @@ def valid_run(engine, start, tmp_path, until_all_was_seen):
     return run
 
 
+@pytest.mark.long
 def test_a_scratch_image_is_valid_with_every_fault_confirmed(image, adapter, valid_run):
     facts = valid_run("--system", f"{adapter}:GoClient", "--cluster", "docker", "--image", image)
     assert (facts["network_reached_by"], facts["clients_dial"]) == ("docker exec", "from a container")

@@ -197,6 +197,7 @@ def test_a_deployment_that_cannot_run_is_rejected_by_name(cli, probed, tmp_path,
     assert (done.returncode, message in done.stderr) == (code, True), done
 
 
+@pytest.mark.long
 @pytest.mark.usefixtures("engine")
 def test_the_example_restarts_its_worker_and_replays_exactly(run, cli, tmp_path, monkeypatch):
     monkeypatch.setenv("IMAGE", images.BASE)

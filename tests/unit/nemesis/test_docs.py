@@ -59,7 +59,7 @@ def test_the_fields_of_faults_are_those_of_the_code():
         one.__struct_config__.tag: list(fields(one, shared if issubclass(one, Aimed) else ()))
         for one in FAULT_TYPES
     }
-    links = re.search(r"^Link faults \(the table rows from `(\w+)` through `(\w+)`", PLANS, re.MULTILINE)
+    links = re.search(r"^Link faults \(`(\w+)` to `(\w+)`", PLANS, re.MULTILINE)
     names = list(told)
     assert names[names.index(links[1]) : names.index(links[2]) + 1] == [
         one.__struct_config__.tag for one in FAULT_TYPES if issubclass(one, Degrading)
@@ -80,9 +80,8 @@ def test_every_choice_is_on_the_page():
     assert sorted(topologies) == sorted(get_args(Topology))
     one_way = " ".join(PLANS.split()).partition("One-way partitions work with")[2].partition(".")[0]
     assert words(one_way) == list(GROUP_TOPOLOGIES)
-    like_named = " ".join(PLANS.split()).partition("the listed nodes. So do")[2].partition(";")[0]
-    aims = re.findall(r'^- `"aim": "([a-z-]+)"`', PLANS, re.MULTILINE)
-    assert sorted(aims + words(like_named)) == sorted(get_args(Aim))
+    aims = words("".join(name for name, _ in cells(PLANS, "`aim` | targets")))
+    assert sorted(aims) == sorted(get_args(Aim))
     assert sorted(words("".join(name for name, _ in cells(PLANS, "`on` | a node")))) == sorted(
         get_args(EventKind)
     )

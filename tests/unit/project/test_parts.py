@@ -48,7 +48,7 @@ def test_the_parts_together_run_each_test_once(run, tmp_path):
     assert sorted("".join(parts)) == list("01234567")
 
 
-@pytest.mark.integration
+@pytest.mark.long
 def test_a_killed_run_resumes_with_the_tests_that_have_not_passed(run, tmp_path):
     assert run() == (9, "012345")
     (tmp_path / "fixed").touch()

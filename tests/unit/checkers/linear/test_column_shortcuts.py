@@ -10,6 +10,7 @@ from splitbrain.checkers.interpret.files import parse_history
 from splitbrain.checkers.linear import check, column_shortcuts
 from splitbrain.checkers.linear.columns import from_events
 from splitbrain.checkers.linear.oracle import is_linearizable
+from tests.tiers import cases
 from tests.unit.checkers.linear.test_revisions import random_operations
 
 pytestmark = pytest.mark.integration
@@ -42,9 +43,10 @@ def register_events(operations):
             yield op.ret, n, "ok", f, op.result if f == "read" else argument, None, op.revision
 
 
-def test_revisions():
+@pytest.mark.parametrize("histories", cases([600, 3_000], default=[600]))
+def test_revisions(histories):
     model, seen = model_by_name("revision-register"), Counter()
-    for seed in range(3_000):
+    for seed in range(histories):
         _, operations = random_operations(random.Random(seed))
         if not any(
             operation.argument for operation in operations
@@ -56,8 +58,8 @@ def test_revisions():
         columns = column_shortcuts.revision_columns(history, model)
         if columns is not None:
             seen[expected, bool(column_shortcuts.keys_in_revision_order(columns))] += 1
-    assert seen[True, True] > 300
-    assert seen[False, False] > 300
+    assert seen[True, True] > histories / 10
+    assert seen[False, False] > histories / 10
 
 
 def counter_events(rng, *, returns_new):

@@ -12,6 +12,7 @@ from splitbrain.checkers import Budget, History, Op, check_linearizable, model_b
 from splitbrain.checkers.linear.transactions import decide
 from splitbrain.checkers.models import ANYTHING, MultiRegister
 from splitbrain.checkers.workloads.groups import check_multi_register
+from tests.tiers import cases
 
 
 def history(*results):
@@ -118,16 +119,17 @@ def test_dependencies_say_what_the_search_says():
 
 @pytest.mark.integration
 @pytest.mark.parametrize(("default", "strict_nil"), [(ANYTHING, False), (ANYTHING, True), (None, False)])
-def test_dependencies_agree_with_the_search_on_lenient_models(default, strict_nil):
+@pytest.mark.parametrize("histories", cases([80, 300], default=[80]))
+def test_dependencies_agree_with_the_search_on_lenient_models(default, strict_nil, histories):
     model = MultiRegister(default=default, strict_nil=strict_nil)
     seen = Counter()
-    for seed in range(300):
+    for seed in range(histories):
         history = transactions(random.Random(seed), 3, 40, wrong=0.2)
         if (found := decide(history, model)) is not None:
             expected = check_linearizable(history, model, algorithm="search", explain=False)
             assert found.valid == expected.valid, seed
             seen[found.valid] += 1
-    assert min(seen["valid"], seen["invalid"]) > 30
+    assert min(seen["valid"], seen["invalid"]) > histories / 10
 
 
 @pytest.mark.long

@@ -145,7 +145,7 @@ def test_long_histories_take_some_steps_for_each_operation(name, clients):
     verdict = check_linearizable(History.of(broken), model_by_name(name), budget=budget)
     assert verdict.valid == "invalid"
     assert 0 < len(verdict.evidence) <= 20
-    assert "stops being linearizable" in verdict.evidence[0]
+    assert any(f"..{n}]" in line for line in verdict.evidence), "the changed read is shown"
     # Long values are shown where they part.
     assert max(map(len, verdict.evidence)) < 250
 

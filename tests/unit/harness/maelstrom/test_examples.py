@@ -86,6 +86,7 @@ def test_logs_that_lose_their_ends_or_skip_messages_are_invalid(tmp_path, right,
     assert f"  {anomaly} (" in run.report
 
 
+@pytest.mark.long
 @pytest.mark.system
 def test_the_first_system_of_the_manual(tmp_path):
     """Its steps: an echo, nodes that tell nobody, nodes that tell once, and nodes that repeat what they know."""

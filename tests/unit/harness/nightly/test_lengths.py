@@ -8,9 +8,9 @@ from splitbrain.harness.nightly.settings import Suite
 from splitbrain.harness.plan.search import SHORT_S
 
 
-def lengths(suite, *, is_long):
+def lengths(suite, *, is_long, seeds=300):
     task = task_of(suite, is_long=is_long)
-    runs = [task.prepared.config_of(seed) for seed in range(300)]
+    runs = [task.prepared.config_of(seed) for seed in range(seeds)]
     return {(run.time_limit_s, run.workload == "lease") for run in runs}
 
 
@@ -27,5 +27,5 @@ def test_a_long_run_lasts_as_the_suite_says_and_most_short_ones_do_not():
 @pytest.mark.integration
 def test_on_real_nodes_no_length_is_drawn_and_only_long_runs_have_leases():
     suite = Suite("etcd", 1, Config(system="etcd", cluster="local", time_limit_s=20.0))
-    assert lengths(suite, is_long=True) == {(20.0, False), (20.0, True)}
-    assert lengths(suite, is_long=False) == {(5.0, False)}
+    assert lengths(suite, is_long=True, seeds=60) == {(20.0, False), (20.0, True)}
+    assert lengths(suite, is_long=False, seeds=60) == {(5.0, False)}

@@ -36,7 +36,7 @@ def stale():
     return plan, shrink(plan, BUDGET)
 
 
-@pytest.mark.integration
+@pytest.mark.long
 def test_a_stale_read_comes_down_to_a_few_operations_and_faults(stale):
     plan, shrunk = stale
     assert len(plan.ops) > 80
