@@ -55,7 +55,8 @@ def settings_of(directories: Sequence[Path], file: Path | None, budget: str) -> 
     names = [
         corpus.read_record(directory).suite for directory in directories if (directory / FAILURE).exists()
     ]
-    for candidate in _settings_files(directories[0].resolve().parent) if names and file is None else ():
+    candidates = _settings_files(directories[0].resolve().parent) if names and file is None else ()
+    for candidate in sorted(candidates, key=lambda path: path.resolve() != settings.DEFAULT_FILE.resolve()):
         if (config := settings.read(candidate, budget=budget, saved_names=names)).suites:
             return config
     return settings.read(file or settings.default_file(), budget=budget, saved_names=names)
