@@ -4,6 +4,7 @@ A mutant is one replacement in the text of a module. One that is not caught woul
 tests do not notice.
 """
 
+import inspect
 import math
 import random
 import sys
@@ -43,7 +44,7 @@ SEARCH = {
         "idle = state == config.state and opt & ~bit == config.opt & ~bit",
         "idle = state == config.state",
     ),
-    "R6 keeps the larger counts": ("return all(a <= b for", "return all(a >= b for"),
+    "R6 keeps the larger counts": ("all(map(operator.le,", "all(map(operator.ge,"),
     "R6 drops whatever has the same state": ("return not different & ~one.opt and", "return"),
     "info operations never happen": (
         "if config.infos[number] < len(calls) and calls[config.infos[number]] < horizon",
@@ -193,3 +194,8 @@ def test_random_seeds_do_not_depend_on_hashes():
     """Seeds are strings, which `random` takes the same way everywhere."""
     assert random.Random("x 1").random() == random.Random("x 1").random()
     assert sorted(checkers.__all__, key=lambda name: (not name.isupper(), name)) == checkers.__all__
+
+
+def test_the_mutants_of_the_long_tier_still_fit_the_search():
+    source = inspect.getsource(search)
+    assert [name for name, (text, _) in SEARCH.items() if source.count(text) != 1] == []
