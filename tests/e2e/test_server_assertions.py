@@ -66,7 +66,7 @@ def test_a_virtual_node_cannot_buffer_or_erase_a_failure(cli, tmp_path):
         pytest.param(
             "sdk.always(True, 'a', {}); sdk.sometimes(True, 'b', {}); sdk.reachable('c', {})",
             0,
-            "0 invalid",
+            "VALID  1 seed",
             marks=pytest.mark.long,
         ),
         ("sdk.unreachable('a leak', {'bytes': 7})", 1, "property check failed (a leak)"),
