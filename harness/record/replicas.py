@@ -17,8 +17,8 @@ Rules
 ('replicas were not compared: no two nodes reported their state at the same position; the last were n1 at entry 7',)
 >>> replicas.take("n2", {"entry 7": {"key x": "a1", "clock": "0"}}, 0)
 >>> replicas.take("n3", {"entry 7": {"key x": "b2", "clock": "0"}}, 4_200_000_000)
->>> replicas.difference.nodes, replicas.difference.parts
-(('n3',), ('key x',))
+>>> tuple(replicas.difference)
+(('n3',), ('n1', 'n2'), 'entry 7', 4.2, ('key x',), (), ())
 """
 
 from __future__ import annotations
