@@ -72,7 +72,7 @@ async def simulated(sim: splitbrain.Sim) -> None:
 
 def histories() -> None:
     events = [splitbrain.Op(0, 10, 0, "invoke", "write", value=1)]
-    assert_type(splitbrain.check(events).valid, Literal["valid", "invalid", "unknown"])
+    assert_type(splitbrain.check(events).valid, splitbrain.Validity | Literal["valid", "invalid", "unknown"])
     splitbrain.write_history("history.jsonl", events)
     splitbrain.check(splitbrain.read_history("history.jsonl"), MaxRegister())
     splitbrain.check(["a.jsonl", "b.jsonl"], budget=splitbrain.Budget(seconds=10))
