@@ -41,11 +41,9 @@ def find_suite(directory: Path) -> Suite | None:
         ConfigError: there are such settings, but they lack the suite or are invalid.
     """
     folder, name = directory.resolve().parent, corpus.read_record(directory).suite
-    files = list(_settings_files(folder))
-    for file in files:
-        if suite := settings.read(file, saved_names=[name]).suite_named(name):
-            return suite
-    if files:
+    if config := _read_suites(folder, [name]):
+        return config.suite_named(name)
+    if any(_settings_files(folder)):
         raise ConfigError(missing_suite(directory, name))
     return None
 
@@ -55,10 +53,8 @@ def settings_of(directories: Sequence[Path], file: Path | None, budget: str) -> 
     names = [
         corpus.read_record(directory).suite for directory in directories if (directory / FAILURE).exists()
     ]
-    candidates = _settings_files(directories[0].resolve().parent) if names and file is None else ()
-    for candidate in sorted(candidates, key=lambda path: path.resolve() != settings.DEFAULT_FILE.resolve()):
-        if (config := settings.read(candidate, budget=budget, saved_names=names)).suites:
-            return config
+    if names and file is None and (config := _read_suites(directories[0].resolve().parent, names, budget)):
+        return config
     return settings.read(file or settings.default_file(), budget=budget, saved_names=names)
 
 
@@ -86,6 +82,17 @@ def suite_in(config: Settings, directory: Path) -> Suite | None:
     """Return the suite of a saved failure; None if these settings lack it, or its record cannot be read."""
     with contextlib.suppress(ConfigError):
         return config.suite_named(corpus.read_record(directory).suite)
+    return None
+
+
+def _read_suites(failures: Path, names: Sequence[str], budget: str | None = None) -> Settings | None:
+    """Read these suites from the first settings file of this folder that has any; `splitbrain.toml` comes first."""
+    default = settings.DEFAULT_FILE
+    files = list(_settings_files(failures))
+    files.sort(key=lambda path: (path.resolve() != default.resolve(), path.name != default.name))
+    for file in files:
+        if (config := settings.read(file, budget=budget, saved_names=names)).suites:
+            return config
     return None
 
 

@@ -367,7 +367,9 @@ def test_a_saved_failure_follows_its_code_its_suite_and_its_settings(cli, night)
     Path("splitbrain.toml").write_text(f'{suite}{edit}\n[suites.other]\nsystem = "not_installed:Db"')
     assert cli("confirm", Path("..", found["directory"]), cwd=Path("tests").resolve()).returncode == 1
     Path("a.toml").write_text(suite.replace(":seldom", ":gone") + edit)
-    assert cli(*commands[1]).returncode == 1, "splitbrain.toml comes first"
+    for command in ("confirm", "replay"):
+        done = cli(command, Path("..", found["directory"]), cwd=Path("tests").resolve())
+        assert done.returncode == 1, "splitbrain.toml comes first"
     Path("a.toml").unlink()
     Path("splitbrain.toml").rename("tests/splitbrain.toml").write_text(suite)
     assert "move it to tests/failures" in cli("nightly", "tests/splitbrain.toml").stderr
