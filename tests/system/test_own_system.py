@@ -90,7 +90,12 @@ def test_each_kind_of_failure_is_replayed_and_shrunk(run, cli, tmp_path, defect)
     shrunk = json.loads(done.stdout.splitlines()[-1])
     run_dir = tmp_path / Path(shrunk["run_dir"])
     plan = splitbrain.read_plan(run_dir / "plan.json")
-    assert shrunk["signature"] == results["signature"]
+    # A stale read that has become a final read is also a lost write, which then names the run.
+    original, failures = (
+        results["failures"][0],
+        json.loads((run_dir / "results.json").read_text())["failures"],
+    )
+    assert (original["check"], original["anomaly"]) in [(one["check"], one["anomaly"]) for one in failures]
     assert len(plan.ops) + len(plan.final) <= 20
     assert "logs: recovered" in (run_dir / "story.txt").read_text()
 
