@@ -78,15 +78,16 @@ def test_twenty_seconds_of_faults_are_valid_and_proved(tmp_path, until_all_was_s
 
 @pytest.mark.long
 @pytest.mark.skipif(not CAN_TRACE, reason="the clock of a Go program is shifted only on x86-64")
-def test_etcd_itself_reports_a_skewed_clock(tmp_path, until_all_was_seen):
-    def seen(summary):
-        logs = "".join(log.read_text() for log in Path(summary["run_dir"]).glob("nodes/n?.log"))
-        return {"valid": summary["valid"] is True, "reported": "the clock difference against peer" in logs}
-
-    options = ("--cluster", "local", "--fault", "clock", "--fault", "kill", "--time-limit", "45")
-    until_all_was_seen(
-        lambda: run(tmp_path, *options)[1], seen, random="the seed, and when etcd compares clocks"
-    )
+def test_etcd_itself_reports_a_skewed_clock(tmp_path):
+    """Members compare their clocks only every 30 s, so the skew must last longer."""
+    skew = {"fault": "clock", "aim": "one", "nodes": ["n1"], "offset_ms": 60_000}
+    plan = tmp_path / "skew.json"
+    plan.write_text(json.dumps([{"id": "skew", "start_ms": 500, "stop_ms": 44_000, "fault": skew}]))
+    options = ("--cluster", "local", "--fault", "none", "--fault-plan", plan, "--time-limit", "45")
+    code, summary, said, _ = run(tmp_path, *options, "--rate", "10")
+    assert code == 0, said
+    logs = "".join(log.read_text() for log in Path(summary["run_dir"]).glob("nodes/n?.log"))
+    assert "the clock difference against peer" in logs
 
 
 DIVERGED = """
