@@ -14,10 +14,14 @@ from pathlib import Path
 
 import pytest
 
+from splitbrain.harness import plan as plans
 from splitbrain.harness.campaign.site_coverage import SiteCoverage
 from splitbrain.harness.nightly import recheck
 from splitbrain.harness.nightly import settings as nightly_settings
+from splitbrain.harness.record import files, node_events
+from splitbrain.harness.record.results import find_results
 from splitbrain.harness.reproduce import corpus
+from splitbrain.nemesis.plan.faults import Membership
 
 RELEASED = Path(__file__).parents[1] / "released"
 PROGRAMS = RELEASED / "5c7fc1b/programs"
@@ -37,7 +41,7 @@ def stored(tmp_path):
         with tarfile.open(RELEASED / f"{name}.tar.gz") as packed:
             packed.extraction_filter = getattr(tarfile, "data_filter", None)  # new in Python 3.11.4
             packed.extractall(tmp_path)
-        return tmp_path
+        return tmp_path / "project" if (tmp_path / "project").is_dir() else tmp_path
 
     return unpack
 
@@ -222,6 +226,8 @@ def test_runs_of_15cecb8b_keep_their_verdicts(cli, stored, pattern, code):
         ("c5868a3f", "store/*Small*", 1),
         ("3b43b6ff", "store/*raft*", 0),
         ("3b43b6ff", "store/*Small*", 1),
+        ("915b53f3", "store/*2835-Kv*", 0),
+        ("915b53f3", "store/*2933-Kv*", 1),
     ],
 )
 def test_stored_runs_keep_their_verdicts(cli, stored, release, pattern, code):
@@ -292,3 +298,52 @@ def test_the_exact_forms_of_5dadeafe_replay_identically(cli, projects_of_5dadeaf
         for folder in project.glob("failures/*")
     ]
     assert [(done.returncode, done.json["outcome"]) for done in replays] == [(1, "identical")] * 2
+
+
+def test_the_change_of_members_of_915b53f3_opens_whole(stored):
+    (run,) = stored("915b53f3/project").glob("store/*2835-Kv*")
+    (event,) = plans.read(run / files.PLAN, allow_code=True).faults
+    assert (type(event.fault), event.fault.change) == (Membership, "remove")
+    events = [one for one in node_events.read(run / files.EVENTS) if one.event.startswith("member-")]
+    assert [(one.event, one.node, one.fields["action"], one.fields["member"]) for one in events] == [
+        (name, "n2", action, "n1")
+        for action in ("remove", "add")
+        for name in ("member-request", "member-response")
+    ]
+    assert [one.fields["outcome"] for one in events[1::2]] == ["accepted"] * 2
+    results = find_results(run)
+    (fault,) = results.fault_events
+    assert (fault.proof, fault.caused) == (
+        "proved",
+        {"member-removing": 1, "member-removed": 1, "member-adding": 1},
+    )
+    situations = results.details["exercised"]["situations"]
+    assert (situations["removed-members"], situations["added-members"]) == (1, 1)
+
+
+def test_the_sweep_of_915b53f3_keeps_its_summary(cli, stored):
+    place = stored("915b53f3/project")
+    done = cli("sweep", "--resume", *place.glob("store/*sweep*"), "--until", 0, "--json", cwd=place)
+    passed = [check["name"] for check in done.json["basic_checks"] if check["status"] == "passed"]
+    exercised = done.json["exercised"]
+    assert (done.returncode, passed) == (0, ["no-faults", "restart"])
+    assert (exercised["leader_changes"], exercised["restarts"]) == (2, 4)
+    assert exercised["successes"] == {"cas": 19, "delete": 11, "read": 152, "scan": 42, "write": 56}
+
+
+def test_the_forms_of_915b53f3_open_whole(stored):
+    lost, stale = map(corpus.read, corpus.directories(stored("915b53f3/project") / "failures"))
+    for saved in lost, stale:
+        states = {form.name: form.state for form in saved.forms}
+        assert states == {"best": "shrunk", "original": "reproduced", "real": "untried"}
+        assert any(isinstance(event.fault, Membership) for event in saved.plan.faults)
+    assert lost.failure.of_kind("saved plan").reproduced == 3
+    assert stale.circumstances == {"after-fault", "leader"}
+
+
+@pytest.mark.integration
+@pytest.mark.usefixtures("host_tracer")
+def test_the_saved_changes_of_members_of_915b53f3_lose_a_write_again(cli, stored):
+    place = stored("915b53f3/project")
+    done = cli("replay", *place.glob("failures/*lost-write*"), "--json", cwd=place)
+    assert (done.returncode, done.json["reproduced"]) == (1, 1)

@@ -17,7 +17,7 @@ import splitbrain
 from splitbrain._compat.old_names import MOVED
 from splitbrain.nemesis.plan.impacts import Impact
 from splitbrain.nemesis.plan.kinds import FaultKind
-from tests.support.interface import flags, json_fields, python_api, snapshot
+from tests.support.interface import adapters, flags, json_fields, python_api, snapshot
 
 pytestmark = pytest.mark.filterwarnings("ignore:.*the old name keeps working:DeprecationWarning")
 
@@ -33,6 +33,13 @@ EXEMPT = {
         "since 0.2.0 a fault that the user names must have an effect, or the run tested nothing; "
         "the default became None so that False can switch that off"
     ),
+}
+#: The same for the members of built-in adapters, by the end of their names.
+EXEMPT_MEMBERS = {
+    (".key", "is gone"): "it was a variable of the run in OpenBao's `form`, and no setting",
+    (".environment", "was variable, is attribute"): "to be restored",
+    ("PySyncObj.inapplicable_faults", "was variable, is attribute"): "to be restored",
+    ("PySyncObj.unfelt", "was variable, is attribute"): "to be restored",
 }
 
 
@@ -54,6 +61,13 @@ def test_python_names_and_signatures():
     }
     assert sorted(one for one, key in found.items() if key not in EXEMPT) == []
     assert set(found.values()) == set(EXEMPT), "an exemption is no longer needed"
+
+
+@pytest.mark.integration
+def test_built_in_adapters_and_their_members():
+    found = {one for release in RELEASES.values() for one in adapters.breaks(release["adapters"])}
+    exempt = {one for one in found for end, why in EXEMPT_MEMBERS if one[0].endswith(end) and one[1] == why}
+    assert sorted(found - exempt) == []
 
 
 def test_commands_and_flags():
@@ -148,6 +162,31 @@ def test_a_config_in_the_old_order_is_serialized_and_rejects_surplus_arguments()
 )
 def test_a_break_of_python_is_found(name, old, problem):
     assert list(python_api.breaks(name, old)) == [problem]
+
+
+class Subclass(splitbrain.System):
+    @property
+    def environment(self):
+        return {}
+
+    def read(self, connection, name):
+        return None
+
+
+@pytest.mark.parametrize(
+    ("member", "old", "problems"),
+    [
+        (f"{adapters.SYSTEM}.environment", "variable", ["was variable, is attribute"]),
+        (f"{__name__}:Subclass.environment", "attribute", []),
+        (f"{__name__}:Subclass.keep", "attribute", []),
+        (f"{__name__}:Subclass.absent", "variable", ["is gone"]),
+        (f"{__name__}:Subclass.read", "def (_1, _2)", []),
+        (f"{__name__}:Subclass.read", "def (_1)", ["requires _2"]),
+    ],
+)
+def test_a_break_of_an_adapter_is_found(member, old, problems):
+    found = adapters.breaks({f"{__name__}:Subclass": "class ()", member: old})
+    assert [problem for _, problem in found] == problems
 
 
 @pytest.mark.parametrize(

@@ -2,7 +2,8 @@
 
     python -m tests.support.interface.snapshot SOURCE_TREE FILE
 
-The file has the sections `[python]`, `[flags]`, `[json]` and `[http]`, with sorted lines `NAME = DESCRIPTION`.
+The file has the sections `[python]`, `[flags]`, `[json]`, `[http]` and `[adapters]`, with sorted lines
+`NAME = DESCRIPTION`.
 """
 
 from __future__ import annotations
@@ -13,7 +14,7 @@ import sys
 import tempfile
 from pathlib import Path
 
-from tests.support.interface import flags, json_fields, python_api
+from tests.support.interface import adapters, flags, json_fields, python_api
 
 
 def read(file):
@@ -41,6 +42,7 @@ def write(tree, file):
             "flags": flags.snapshot(prefix),
             "json": json_fields.of_commands(run, Path(folder)),
             "http": json_fields.of_routes(prefix, Path(folder)),
+            "adapters": adapters.snapshot(tree),
         }
     blocks = (
         f"[{title}]\n" + "".join(f"{name} = {described[name]}\n" for name in sorted(described))
