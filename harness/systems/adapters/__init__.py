@@ -15,9 +15,10 @@ from splitbrain.harness.errors import ConfigError, SetupError, unknown_name
 from splitbrain.harness.systems.contract import System
 
 #: The modules of this package that are not adapters themselves, but mixins, clients and other code that adapters use.
-SHARED = frozenset(
-    "bao_node etcd_gateway guarded http leases polling pysyncobj_node sql sql_table transactions words znodes".split()  # noqa: SIM905
-)
+SHARED = frozenset({
+    "bao_node", "derived", "etcd_gateway", "guarded", "http", "leases", "polling", "pysyncobj_node", "sql", "sql_table",
+    "transactions", "words", "znodes",
+})  # fmt: skip
 
 
 def names() -> list[str]:

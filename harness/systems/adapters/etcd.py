@@ -7,6 +7,7 @@ import itertools
 from collections.abc import Mapping, Sequence
 from typing import Any
 
+from splitbrain.harness.systems.adapters.derived import derived
 from splitbrain.harness.systems.adapters.etcd_gateway import (
     Coordination,
     Gateway,
@@ -74,8 +75,8 @@ class Etcd(Coordination, Guarded, System):
     has_experimental_flags = True
     option_values: Mapping[str, Sequence[Any]] = {"snapshot_count": (0, 5, 5, 30)}
 
-    @property
-    def environment(self) -> Mapping[str, str]:  # type: ignore[override]
+    @derived
+    def environment(self) -> Mapping[str, str]:
         """Shorten the log that a leader keeps; by default, only a lag of 5,000 entries makes it send a snapshot.
 
         Older versions ignore an unknown variable, but would reject the flag.

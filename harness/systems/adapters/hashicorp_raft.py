@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from typing import Any
 
+from splitbrain.harness.systems.adapters.derived import derived
 from splitbrain.harness.systems.adapters.words import Registers, compiled_server
 from splitbrain.harness.systems.contract import Node, System
 
@@ -28,8 +29,8 @@ class HashiCorpRaft(Registers, System):
     snapshot_entries = 0
     option_values: Mapping[str, Sequence[Any]] = {"snapshot_entries": (0, 8)}
 
-    @property
-    def environment(self) -> Mapping[str, str]:  # type: ignore[override]
+    @derived
+    def environment(self) -> Mapping[str, str]:
         """A server that was compiled from an older release ignores the variable, but would reject a flag."""
         return {"RAFTKV_SNAPSHOT_ENTRIES": str(self.snapshot_entries)}
 

@@ -12,6 +12,7 @@ from nats.js import JetStreamContext
 from nats.js.errors import BucketNotFoundError, KeyNotFoundError, KeyWrongLastSequenceError, NotFoundError
 from nats.js.kv import KeyValue
 
+from splitbrain.harness.systems.adapters.derived import derived
 from splitbrain.harness.systems.adapters.http import Http
 from splitbrain.harness.systems.contract import Node, Refused, System, client_state
 from splitbrain.harness.systems.damaged_values import decode_value
@@ -63,8 +64,8 @@ class Nats(System):
     is_encrypted = False
     is_verbose = False
 
-    @property
-    def survives(self) -> Sequence[str]:  # type: ignore[override]
+    @derived
+    def survives(self) -> Sequence[str]:
         return ("power-loss",) if self.sync_interval == "always" else ()
 
     def files(self, _node: Node) -> dict[str, str]:

@@ -7,6 +7,7 @@ from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import Any
 
+from splitbrain.harness.systems.adapters.derived import derived
 from splitbrain.harness.systems.adapters.http import Http, NotConnected
 from splitbrain.harness.systems.contract import Node, Refused, System
 
@@ -33,8 +34,8 @@ class PySyncObj(System):
     changes_members = True
     option_values: Mapping[str, Sequence[Any]] = {"snapshot_entries": (0, 5, 30)}
 
-    @property
-    def inapplicable_faults(self) -> Mapping[str, str]:  # type: ignore[override]
+    @derived
+    def inapplicable_faults(self) -> Mapping[str, str]:
         return {} if self.changes_members else {"membership": "changes_members is false"}
 
     def files(self, _node: Node) -> dict[str, str]:
