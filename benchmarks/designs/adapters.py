@@ -51,6 +51,7 @@ class Base(splitbrain.System):
 
 class Abd(Base):
     server = "abd.py"
+    serves_with_majority = True
 
     def read(self, db, key):
         return request(db, "read", key=key)["value"]

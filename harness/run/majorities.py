@@ -7,7 +7,8 @@ A node that a fault has damaged or removed need not serve. One that a fault may 
 failure proves nothing.
 
 Without a leader, no failover has shown that a majority suffices. So a node is blamed only if some majority serves, and
-none of those with that node does.
+none of those with that node does. A fixed primary with a synchronous standby fits that too. So one of the failed
+majorities must also have served alone earlier in the run, unless the system is known to have no fixed primary.
 """
 
 from __future__ import annotations
@@ -23,6 +24,7 @@ from splitbrain.harness.record.facts import BARE_MAJORITY, FaultRecord, Recovery
 from splitbrain.harness.run import write_probe
 from splitbrain.harness.run.context import RunContext
 from splitbrain.harness.run.injector import Injector
+from splitbrain.harness.systems.options import sets_attribute
 from splitbrain.nemesis.plan.faults import Partition
 from splitbrain.nemesis.plan.grudges import majority
 from splitbrain.nemesis.plan.schedule import FaultEvent
@@ -67,9 +69,10 @@ async def _probe_without_leader(
     """Probe neighbours on a ring, since any two nodes are together in one such majority."""
     size, served = majority(len(run.plan.nodes)), recovery.served_in_majority
     majorities = [tuple((candidates * 2)[first : first + size]) for first in range(len(candidates))]
+    required = [members for members in majorities if _must_serve(run, members)]
     errors: dict[tuple[str, ...], str] = {}
-    for is_retry, share in ((False, FIRST_SHARE), (True, SECOND_SHARE)):
-        for members in itertools.filterfalse(served.issuperset, majorities):
+    for is_retry, share, probed in ((False, FIRST_SHARE, majorities), (True, SECOND_SHARE, required)):
+        for members in itertools.filterfalse(served.issuperset, probed):
             if is_retry:
                 await asyncio.sleep(PAUSE_SHARE * recovery.timeout_s)
             error = await _probe(run, injector, members, writes, share * recovery.timeout_s)
@@ -83,9 +86,25 @@ async def _probe_without_leader(
                 recovery.slow_majorities.append(members)
         if not served:
             return
-    if stuck := next(itertools.filterfalse(served.issuperset, majorities), None):
+    if stuck := next(itertools.filterfalse(served.issuperset, required), None):
         recovery.stuck_majority = tuple(sorted(stuck, key=lambda node: node not in served))
         recovery.write_error = errors[stuck]
+
+
+def _must_serve(run: RunContext, members: tuple[str, ...]) -> bool:
+    """Whether any majority was promised to serve, or this one has accepted a write without the other nodes."""
+    config, adapter = run.plan.config, run.components.system.adapter
+    if config.leaderless or config.failover_s or adapter is None:
+        return True
+    if sets_attribute(adapter, "serves_with_majority") and adapter.serves_with_majority:
+        return True
+    others = set(run.plan.nodes).difference(members)
+    periods = [
+        (fault.started_ns, fault.requested_ms[1] * 1_000_000)  # a heal takes effect before it is confirmed
+        for fault in run.record.faults
+        if fault.started_ns is not None and fault.requested_ms and others == set(fault.cut_off)
+    ]
+    return any(write_probe.has_accepted_write(run.recorder.ops, *period, members) for period in periods)
 
 
 async def _probe_with_leader(

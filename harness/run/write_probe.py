@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import asyncio
 import itertools
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Collection, Iterable, Sequence
 
 from splitbrain.checkers.history import History, Op, paired_places
 from splitbrain.harness.plan.operations import PlannedOp
@@ -42,6 +42,15 @@ def accepts_writes(ops: Sequence[Op], since_ns: int) -> bool:
     """Whether a write has succeeded since a time, or none ever did, so that its absence shows nothing."""
     latest = next((op for op in reversed(ops) if op.type == "ok" and _is_write(op)), None)
     return latest is None or latest.time_ns > since_ns
+
+
+def has_accepted_write(ops: Sequence[Op], from_ns: int, to_ns: int, nodes: Collection[str]) -> bool:
+    """Whether a write began in this period, and one of these nodes acknowledged it before the period ended."""
+    return any(
+        from_ns < ops[start].time_ns and ops[end].time_ns < to_ns and _is_write(ops[start])
+        for start, end in paired_places(History(ops))
+        if end is not None and ops[end].type == "ok" and ops[end].node in nodes
+    )
 
 
 def _is_write(op: Op) -> bool:

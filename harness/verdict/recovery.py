@@ -68,7 +68,8 @@ def _stuck_majority_lines(recovery: Recovery) -> list[str]:
     return [
         (
             f"{' or '.join(suspects)} did not recover: after all faults were healed, the majority "
-            f"{', '.join(sorted(nodes))} accepted no write without the other nodes (last error: {recovery.write_error})"
+            f"{', '.join(sorted(nodes))} accepted no write without the other nodes "
+            f"(last error: {recovery.write_error}); if the system needs more than a majority, set "
+            "serves_with_majority = False in its adapter"
         ),
-        "if the system needs more than a majority, set serves_with_majority = False in its adapter",
     ]

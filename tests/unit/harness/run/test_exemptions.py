@@ -6,10 +6,11 @@ from types import SimpleNamespace
 
 import pytest
 
+from splitbrain import Config, Op, System
 from splitbrain.harness.clusters.real.cluster import RealCluster
 from splitbrain.harness.clusters.real.node import RealNode
 from splitbrain.harness.plan.operations import PlannedOp
-from splitbrain.harness.record.facts import Recovery, RunRecord
+from splitbrain.harness.record.facts import FaultRecord, Recovery, RunRecord
 from splitbrain.harness.run import majorities
 from splitbrain.harness.sim.kernel import loop as sim_loop
 from splitbrain.harness.verdict.recovery import check_recovery
@@ -70,7 +71,7 @@ def probe(monkeypatch):
     async def leader():
         return "n1"
 
-    def run(stuck, nodes=NODES, *, has_leader=True, needed=(), **recovery):
+    def run(stuck, nodes=NODES, *, has_leader=True, needed=(), adapter=None, earlier=None, **recovery):
         attempts = collections.Counter()
 
         async def attempt(_run, _injector, members, _writes, _timeout_s):
@@ -81,12 +82,18 @@ def probe(monkeypatch):
 
         monkeypatch.setattr(majorities, "_probe", attempt)
         monkeypatch.setattr(majorities, "has_leader", lambda _config: has_leader)
+        faults, ops = [], []
+        if earlier:  # a node is cut off until 2 ms, and n3 acknowledges a write
+            cut_off, acknowledged_ns = earlier
+            faults = [FaultRecord(None, started_ns=0, requested_ms=(0, 2), cut_off=(cut_off,))]
+            ops = [Op(0, 1, 0, "invoke", "write"), Op(1, acknowledged_ns, 0, "ok", "write", node="n3")]
         context = SimpleNamespace(
-            record=RunRecord(nodes=nodes, recovery=Recovery(1, {}, **recovery)),
+            record=RunRecord(faults, nodes=nodes, recovery=Recovery(1, {}, **recovery)),
+            components=SimpleNamespace(system=SimpleNamespace(adapter=adapter)),
             plan=SimpleNamespace(
-                config=None, nodes=nodes, majority_writes=[PlannedOp(0, 0, "write", "k", 1)]
+                config=Config(), nodes=nodes, majority_writes=[PlannedOp(0, 0, "write", "k", 1)]
             ),
-            recorder=SimpleNamespace(outcomes={("write", "ok"): 1}),
+            recorder=SimpleNamespace(outcomes={("write", "ok"): 1}, ops=ops),
             cluster=SimpleNamespace(leader=leader),
         )
         sim_loop.run(majorities.probe_majorities(context, SimpleNamespace(problems=())), sim_loop.SimLoop())
@@ -125,3 +132,23 @@ def test_without_a_leader_a_node_is_blamed_only_if_the_others_serve(probe, nodes
         assert probe({node: 99}, nodes, has_leader=False).lines[0].startswith(f"{node} did not recover")
         assert probe({}, nodes, has_leader=False, needed=[node]).valid == "valid"
     assert probe({}, nodes, has_leader=False, needed=nodes).valid == "valid"
+
+
+class Promising(System):
+    serves_with_majority = True
+
+
+@pytest.mark.parametrize(
+    ("adapter", "earlier", "valid"),
+    [
+        (System(), None, "valid"),
+        (System(), ("n2", 1_000_000), "invalid"),
+        (System(), ("n2", 3_000_000), "valid"),
+        (System(), ("n3", 1_000_000), "valid"),
+        (Promising(), None, "invalid"),
+    ],
+)
+def test_a_primary_may_need_its_standby_unless_it_has_served_without(probe, adapter, earlier, valid):
+    check = probe({}, has_leader=False, needed=["n1", "n2"], adapter=adapter, earlier=earlier)
+    assert check.valid == valid
+    assert all("serves_with_majority" in line for line in check.lines[:1])
