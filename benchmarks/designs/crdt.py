@@ -49,6 +49,10 @@ def on_client(m):
     updates = by_key.get(m["key"], [])
     if m["op"] == "list":
         return {"value": [u[2] for u in sorted(updates)]}
+    if (
+        "first-write-stays" in BUGS and updates and m["value"] is not None
+    ):  # an overwrite is only acknowledged
+        return {}
     new = {f"{ME}/{have[ME] + 1}": [m["key"], max((u[0] for u in updates), default=0) + 1, ME, m["value"]]}
     save(new)
     index(new)
@@ -59,4 +63,6 @@ def on_client(m):
 
 
 index(disk)
+if "forget-deletes" in BUGS:  # a restart drops the updates without a value
+    by_key = {key: [u for u in updates if u[2] is not None] for key, updates in by_key.items()}
 serve(on_client, on_peer, anti_entropy())

@@ -5,7 +5,7 @@ Invariants
        one process, its invocation and its completion. A process has at most one operation pending at a time.
     2. A completion is ``ok`` (it took effect), ``fail`` (it did not and never will) or ``info`` (indeterminate: it may
        take effect at any later time, or never). An invocation without a completion counts as ``info``.
-    3. Events whose process is not an integer, such as those of the nemesis, are annotations that checkers skip.
+    3. Events whose process is not an integer, such as those of the nemesis, are annotations and no operations.
     4. Events with equal times are concurrent, except for operations of one process (`checkers.history.ties`). Without
        times, the listed order is the real-time order.
 

@@ -27,8 +27,12 @@ Other reads serve only as evidence of which elements existed.
     diverged    two final reads differ
     unexpected  a read returns a value whose write failed, or had not begun when the read ended
 
-    But a delete must win against a value that every node had returned before the delete began. If a final read returns
-    that value, *a deleted key came back*. This needs the nodes of the reads, and a value that was written only once.
+    But an acknowledged update must win against a value that every node had returned before the update began. If a final
+    read returns that value, a write is *lost*, or after a delete *a deleted key came back*. This needs the nodes of the
+    reads, and a value that was written only once. It does not hold after a clock fault, since timestamps may decide.
+
+    A write is also excused unless the old value's write was acknowledged before it, so that no retry can follow, and
+    no fault lies between those reads and its end: a node that restarts may forget a value that it had from a peer.
 
 Rules
     1. The verdict is ``unknown`` if a final read did not succeed, since its node's state is unknown; also if there are
@@ -42,10 +46,12 @@ completion, or None if it is indeterminate.
 
 from __future__ import annotations
 
+from bisect import bisect_left
+from collections import deque
 from collections.abc import Sequence
 from decimal import Decimal
 from itertools import islice
-from typing import Any
+from typing import Any, NamedTuple
 
 import msgspec
 
@@ -155,15 +161,32 @@ def check_eventual_register(history: History) -> Verdict:
     findings = Findings()
     groups = _by_key(calls_of(history))
     nodes = {_node_of(call) for calls in groups.values() for call in calls if call.status == "ok"} - {None}
+    faults = [op for op in history.lines if op.process == "nemesis"]
+    clock_fault = next((op.index for op in faults if "clock" in str(op.f)), _NEVER)
+    cluster = _Cluster(nodes, [op.index for op in faults], clock_fault)
     for key, calls in groups.items():
-        _check_register(key, calls, hashable(history.initial), nodes, findings)
+        _check_register(key, calls, hashable(history.initial), cluster, findings)
     has_write = any(call.f == "write" and call.status == "ok" for calls in groups.values() for call in calls)
     cause = _unknown_cause(groups, "" if has_write else "no write was acknowledged")
-    return findings.verdict(REGISTER, sum(map(len, groups.values())), len(groups), cause)
+    notes = [] if clock_fault == _NEVER else ["after the first clock fault, any update was allowed to win"]
+    return findings.verdict(REGISTER, sum(map(len, groups.values())), len(groups), cause, notes)
+
+
+class _Cluster(NamedTuple):
+    """The nodes that answered, and the indexes of all events of faults and of the first that concerns a clock."""
+
+    nodes: set[str | None]
+    fault_indexes: Sequence[int]
+    clock_fault_index: int
+
+    def last_fault_before(self, index: int) -> int:
+        """Return the index of the last event of a fault before this one, or -1."""
+        position = bisect_left(self.fault_indexes, index)
+        return self.fault_indexes[position - 1] if position else -1
 
 
 def _check_register(
-    key: Any, calls: Sequence[Call], initial: Any, nodes: set[str | None], findings: Findings
+    key: Any, calls: Sequence[Call], initial: Any, cluster: _Cluster, findings: Findings
 ) -> None:
     writes = [call for call in calls if call.f == "write" and call.status != "fail"]
     begun = {hashable(call.argument): call.call for call in sorted(writes, key=lambda call: -call.call)}
@@ -187,32 +210,43 @@ def _check_register(
             continue
         elif not is_written and first_write is not None and (first_write.ret or _NEVER) < call.call:
             report("lost", call, f"although the write {first_write.span} was acknowledged", first_write)
-        elif delete := _undone_delete(call, calls, nodes):
-            reason = f"although every node had returned that value before the delete {delete.span}"
-            report(RESURRECTED, call, reason, delete)
+        elif update := _undone_update(call, calls, cluster):
+            reason = f"although every node had returned that value before the {update.f} {update.span}"
+            report(RESURRECTED if update.f == "delete" else "lost", call, reason, update)
         elif first_final is not None and value != hashable(first_final.result):
             other = f"{_describe_read(first_final)} returned {format_values([first_final.result])}"
             report("diverged", call, f"but {other}", first_final)
 
 
-def _undone_delete(final: Call, calls: Sequence[Call], nodes: set[str | None]) -> Call | None:
-    """Return an acknowledged delete before which all nodes had the value of this final read."""
+def _undone_update(final: Call, calls: Sequence[Call], cluster: _Cluster) -> Call | None:
+    """Return an acknowledged delete, or else a write, that had to replace the value of this final read."""
     value = hashable(final.result)
-    earlier = [call for call in calls if call.status == "ok" and (call.ret or 0) < final.call]
-    delete = next((call for call in reversed(earlier) if call.f == "delete"), None)
-    if value is None or delete is None or not nodes:
-        return None
-    writes = [
+    sources = [
         call
         for call in calls
         if call.f == "write" and call.status != "fail" and hashable(call.argument) == value
     ]
-    agreeing = {
-        _node_of(call)
+    if value is None or len(sources) != 1 or not cluster.nodes:
+        return None
+    earlier = [call for call in calls if call.status == "ok" and (call.ret or 0) < final.call]
+    updates = [
+        call
         for call in earlier
-        if call.f == "read" and (call.ret or 0) < delete.call and hashable(call.result) == value
-    }
-    return delete if len(writes) == 1 and nodes <= agreeing else None
+        if call.f == "delete" or (call.f == "write" and (sources[0].ret or _NEVER) < call.call)
+    ]
+    reads = [call for call in earlier if call.f == "read" and hashable(call.result) == value]
+    unseen = deque(sorted(reads, key=lambda read: read.ret or 0))
+    last_read: dict[str | None, int] = {}  # on each node, the index at which its last read of the value began
+    undone: dict[str, Call] = {}
+    for update in updates:
+        while unseen and (unseen[0].ret or 0) < update.call:
+            read = unseen.popleft()
+            last_read[_node_of(read)] = read.invoke.index
+        since = cluster.last_fault_before(update.complete.index) if update.f == "write" else -1
+        is_agreed = all(last_read.get(node, -1) > since for node in cluster.nodes)
+        if is_agreed and update.complete.index < cluster.clock_fault_index:
+            undone[update.f] = update
+    return undone.get("delete") or undone.get("write")
 
 
 def _node_of(call: Call) -> str | None:

@@ -5,6 +5,8 @@ Rules
        rest, as far as they suit the kind of run.
     2. A sweep keeps its workload if the user named it, or gave a setting that belongs to it.
     3. A run deletes and scans if the system has these requests, and all its checks understand them.
+    4. Registers get early keys (`harness.workloads.early_keys`) in the basic checks that need them, and in every run
+       under eventual consistency. Such a check does without cas if that would keep it from deleting.
 """
 
 from __future__ import annotations
@@ -70,11 +72,21 @@ def _with_fewer_clients(config: Config) -> Config:
     return replace(config, concurrency=clients, rate_hz=clients * client_hz)
 
 
-def with_optional_operations(config: Config) -> Config:
-    """Apply rule 3, except for the options that the user or the adapter has set."""
-    options = {f: True for f in OPTIONAL_OPERATIONS.get(config.workload, ()) if not why_not_sent(config, f)}
-    if "delete" in options and config.workload == "register" and system_of(config).is_eventually_consistent:
-        options["read_before_delete"] = True
+def with_optional_operations(config: Config, *, needs_early_keys: bool = False) -> Config:
+    """Apply rules 3 and 4, except for the options that the user or the adapter has set."""
+    system = system_of(config)
+    if config.workload == "register" and system.is_eventually_consistent:
+        config = _with_defaults(config, early_keys=True, read_before_delete=True)
+    elif config.workload == "register" and needs_early_keys:
+        config = _with_defaults(config, early_keys=True)
+        without_cas = _with_defaults(config, cas=False)
+        if why_not_sent(config, "delete") and not why_not_sent(without_cas, "delete"):
+            config = without_cas
+    sent = (f for f in OPTIONAL_OPERATIONS.get(config.workload, ()) if not why_not_sent(config, f))
+    return _with_defaults(config, **dict.fromkeys(sent, True))
+
+
+def _with_defaults(config: Config, **options: bool) -> Config:
     return replace(config, workload_options=options | config.workload_options)
 
 

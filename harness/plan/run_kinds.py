@@ -101,8 +101,9 @@ def basic_checks_of(sweep: Sweep) -> list[RunKind]:
 
 def configure_check(sweep: Sweep, name: str, seed: int) -> Config:
     """Return the settings of a basic check."""
-    config = replication.for_basic_check(run_table.ROWS[name].focus, sweep.config, seed, sweep.explicit)
-    return requests.with_optional_operations(config)
+    row = run_table.ROWS[name]
+    config = replication.for_basic_check(row.focus, sweep.config, seed, sweep.explicit)
+    return requests.with_optional_operations(config, needs_early_keys=row.needs_early_keys)
 
 
 def configure_seed(sweep: Sweep, seed: int) -> Config:

@@ -46,6 +46,7 @@ class Row:
         rule: for a basic check, the rule that it tests.
         is_rule_of_recovery: whether that rule is about catching up, and not only about what clients are told.
         situations: for a basic check, what must arise in its run.
+        needs_early_keys: for a basic check, whether its situation includes values that were deleted or overwritten.
     """
 
     name: str
@@ -58,6 +59,7 @@ class Row:
     rule: str = ""
     is_rule_of_recovery: bool = False
     situations: tuple[Situation, ...] = ()
+    needs_early_keys: bool = False
 
     def why_skipped(self, sweep: Sweep) -> str:
         """Return the first reason to leave it out of a sweep; "" if it runs."""
@@ -142,6 +144,7 @@ BASIC_CHECKS = (
         title="a restart of all nodes",
         rule="A node must save what it acknowledges or promises before it responds, and load it when it starts.",
         situations=(Situation.FULL_RESTART,),
+        needs_early_keys=True,
         needs=(Sweep.why_no_total_outage,),
         families=("kill",),
         focus=ReplicationFocus(
@@ -161,6 +164,7 @@ BASIC_CHECKS = (
         rule="A leader must bring every follower up to date, with a snapshot if it has discarded the missing entries.",
         is_rule_of_recovery=True,
         situations=(Situation.LAGGING_FOLLOWER, Situation.FOLLOWER_NEEDED, Situation.SNAPSHOT_TRANSFER),
+        needs_early_keys=True,
         focus=ReplicationFocus(
             fault="basic-lagging-follower",
             failovers=10,
@@ -196,6 +200,7 @@ BASIC_CHECKS = (
         rule="A replica that has missed writes must get them, or must not answer without them.",
         is_rule_of_recovery=True,
         situations=(Situation.LAGGING_FOLLOWER, Situation.FOLLOWER_NEEDED),
+        needs_early_keys=True,
         concerns=Sweep.is_leaderless,
         needs=(Sweep.why_no_majority,),
         families=("partition",),
@@ -232,6 +237,7 @@ BASIC_CHECKS = (
         rule="A new member must get all data, and every node must find the current members on its disk.",
         is_rule_of_recovery=True,
         situations=(Situation.MEMBER_REMOVED, Situation.MEMBER_ADDED),
+        needs_early_keys=True,
         concerns=Sweep.changes_members,
         needs=(Sweep.why_no_failover, Sweep.why_no_new_members),
         families=("membership", "kill"),

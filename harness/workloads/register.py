@@ -12,13 +12,15 @@ value is new, so an equal value cannot mask a lost write or a stale read.
 Read-only clients (`readers`) never block on a write that their node cannot commit. Without them, all clients of a
 deposed leader may be blocked, and its stale reads go unobserved.
 
-The options `delete` and `scan` add the operations of `harness.workloads.deletes`.
+The options `delete` and `scan` add the operations of `harness.workloads.deletes`, and `early_keys` those of
+`harness.workloads.early_keys`.
 
 After the faults are healed, every key is read once more.
 """
 
 from __future__ import annotations
 
+import math
 import random
 from collections.abc import Mapping, Sequence
 
@@ -26,7 +28,7 @@ from splitbrain.checkers.history import SCAN
 from splitbrain.checkers.judge.catalogue import CheckerCall
 from splitbrain.harness.config import Config
 from splitbrain.harness.config.seeds import Streams, below, between, pick
-from splitbrain.harness.workloads import deletes
+from splitbrain.harness.workloads import deletes, early_keys
 from splitbrain.harness.workloads.base import Option, OpTuple, Settings
 from splitbrain.harness.workloads.planning import Keys, finals
 
@@ -53,7 +55,12 @@ class RegisterWorkload:
         ),
         "read_before_delete": Option(
             default=False,
-            help="read a key on each node before its delete, to learn whether the replicas agreed",
+            help="read a key on each node before its delete, or the update of an early key, to learn whether the "
+            "replicas agreed",
+        ),
+        "early_keys": Option(
+            default=False,
+            help="write a few more keys at the start, and later delete or overwrite each once; some basic checks do",
         ),
     }
 
@@ -87,14 +94,19 @@ class RegisterWorkload:
             else:
                 ops.append((int(at_us), worker, "cas", key, values.cas(key)))
             at_us += between(arrivals, 0, gap_max_us)
-        final = finals(keys.used, config)
+        used, first_unused_number = keys.used, len(ops) + config.keys + VALUES  # of keys, and of values
         if settings.get("delete"):  # a user's subclass may have other options
             rng = streams.stream("workload/deletes")
             ops = deletes.with_deletes(ops, config, rng, reads_first=settings["read_before_delete"])
+        if settings.get("early_keys"):
+            early = list(early_keys.planned(config, settings, math.ceil(first_reader), first_unused_number))
+            used = [*used, *dict.fromkeys(key for _, _, _, key, _ in early)]
+            ops = sorted([*early, *ops], key=lambda op: op[0])
+        final = finals(used, config)
         if settings.get(SCAN):
             rng = streams.stream("workload/scans")
             ops = list(deletes.with_scans(ops, rng))
-            final += finals(deletes.final_prefixes(keys.used, rng), config, SCAN)
+            final += finals(deletes.final_prefixes(used, rng), config, SCAN)
         return ops, final
 
 

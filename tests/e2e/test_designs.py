@@ -84,6 +84,19 @@ def test_gossip_may_lag_but_must_converge(cli, sweep_of, workload, checker):
     assert cli("check", Path(result.run_dir, "history.jsonl")).returncode == 1
 
 
+@pytest.mark.parametrize(
+    ("bugs", "signature"),
+    [
+        ("forget-deletes", "eventual-register: a deleted key came back"),
+        ("first-write-stays", "eventual-register: lost"),
+        pytest.param("none", "", marks=pytest.mark.long),
+    ],
+)
+def test_a_restart_shows_a_lost_delete_or_overwrite_at_any_rate(sweep_of, bugs, signature):
+    result = check(sweep_of("Deleting", bugs, restart_s=0.5, rate_hz=0.1, settle_s=1), "restart")
+    assert result.signature.partition(" (")[0] == signature
+
+
 def test_a_node_that_answers_no_final_read_is_no_pass(sweep_of):
     result = check(sweep_of("NoReadsOnOneNode", workload="set", restart_s=0.5, rate_hz=5), "no-faults")
     assert (result.valid, result.is_thin, "did not succeed" in result.reason) == ("unknown", False, True)

@@ -19,6 +19,11 @@ class Crdt(_ADAPTERS["Crdt"]):
     settle_s = 3
 
 
+class Deleting(Crdt):
+    def delete(self, db, key):
+        self.write(db, key, None)
+
+
 class Undeclared(Crdt):
     is_eventually_consistent = False
 

@@ -135,6 +135,54 @@ def test_an_eventual_delete_must_win_once_all_nodes_agreed(
     assert (set(verdict.anomalies), verdict.valid) == (anomalies, "invalid" if anomalies else "valid")
 
 
+def overwritten(*rows: str) -> History:
+    """Each row names a step, or else the event of a fault. A final read then returns the old value."""
+    steps: dict[str, tuple[str, Any, Any, Any]] = {
+        "old": ("write", 1, "a", "ok"),
+        "read-a": ("read", 1, "a", "ok"),
+        "read-b": ("read", 1, "b", "ok"),
+        "new": ("write", 2, "b", "ok"),
+        "delete": ("delete", None, "b", "ok"),
+        "timed-out-old": ("write", 1, "a", "info"),
+        "timed-out-new": ("write", 2, "b", "info"),
+        "failed-new": ("write", 2, "b", "fail"),
+        "final": ("final-read", 1, "a", "ok"),
+    }
+    ops: list[Op] = []
+    for process, row in enumerate((*rows, "final")):
+        at = len(ops)
+        if row not in steps:
+            ops.append(Op(at, at, "nemesis", "info", row))
+            continue
+        f, value, node, outcome = steps[row]
+        ops.append(Op(at, at, process, "invoke", f, "k", value if f == "write" else None))
+        ops.append(Op(at + 1, at + 1, process, outcome, f, "k", value, node=node))
+    return History.of(ops)
+
+
+@pytest.mark.parametrize(
+    ("rows", "anomalies"),
+    [
+        ("old read-a read-b new", {"lost"}),
+        ("old read-a read-b new start-kill start-clock", {"lost"}),
+        ("old start-kill stop-kill read-a read-b new", {"lost"}),
+        ("old read-a read-b start-kill delete", {RESURRECTED}),
+        ("old read-a new", set()),
+        ("old read-a new read-b", set()),
+        ("old read-a read-b timed-out-new", set()),
+        ("old read-a read-b failed-new", set()),
+        ("timed-out-old read-a read-b new", set()),
+        ("old read-a read-b new timed-out-old", set()),
+        ("old read-a read-b start-kill stop-kill new", set()),
+        ("start-clock old stop-clock read-a read-b new", set()),
+        ("start-clock-strobe old read-a read-b delete", set()),
+    ],
+)
+def test_an_eventual_write_must_win_once_all_nodes_agreed(rows: str, anomalies: set[str]) -> None:
+    verdict = run_checker(CheckerCall("eventual-register"), overwritten(*rows.split()))
+    assert (set(verdict.anomalies), verdict.valid) == (anomalies, "invalid" if anomalies else "valid")
+
+
 @pytest.mark.parametrize(
     ("deletes", "anomalies"),
     [([[2, "k", None]], set()), ([], {"gap"}), ([[2, "k", None], [3, "other", None]], {"unexpected"})],

@@ -133,6 +133,36 @@ def test_majorities_are_probed_with_new_writes_if_any_must_serve(sweep_of, line,
     assert not {op.value for op in plan.majority_writes} & {op.value for op in plan.ops}
 
 
+REGISTERS = tuple(
+    f"def {method}: ..."
+    for method in ("read(self, db, key)", "write(self, db, key, value)", "delete(self, db, key)")
+)
+
+
+@pytest.mark.parametrize(
+    ("lines", "options"),
+    [
+        ([LEADS], {}),
+        ([LEADS], {"rate_hz": 0.2, "nodes": 5}),
+        ([LEADS], {"cluster": "local", "rate_hz": 5, "nodes": 7, "concurrency": 1}),
+        ([LEADS, "def cas(self, db, key, old, new): ...", "reuses_versions = True"], {"failover_s": 20}),
+        (["is_eventually_consistent = True", "failover_s, restart_s = 0, 0.1"], {}),
+    ],
+)
+@pytest.mark.parametrize("name", ["restart", "lagging-follower"])
+def test_a_check_replaces_old_values_before_its_kill_or_during_its_partition(sweep_of, name, lines, options):
+    sweep = sweep_of(*REGISTERS, *lines, **options)
+    for seed in range(3):
+        plan = sweep.for_basic_check(name, seed).plan(seed)
+        start_us, stop_us = 1000 * plan.faults[0].start_ms, 1000 * plan.faults[0].stop_ms
+        window_us = range(start_us) if name == "restart" else range(start_us, stop_us)
+        written = {op.key: op for op in reversed(plan.ops) if op.f == "write" and op.at_us < start_us}
+        last = {op.key: op for op in plan.ops if not op.is_read and op.key in written}
+        replaced = [op for key, op in last.items() if op is not written[key] and op.at_us in window_us]
+        assert {op.f for op in replaced} >= {"delete", "write"}
+        assert {op.key for op in replaced} <= {op.key for op in plan.final}
+
+
 def test_a_run_scales_with_the_failover_and_most_leaders_can_commit(sweep_of):
     quick, slow = (sweep_of(LEADS, failover_s=seconds).plan(0) for seconds in (1, 4))
     assert (slow.config.time_limit_s, len(slow.ops)) == (4 * quick.config.time_limit_s, len(quick.ops))
