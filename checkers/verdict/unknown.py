@@ -50,6 +50,10 @@ REASONS = {
         "the system did not serve the final reads, or after a fault that measured its recovery",
         "read the nodes' logs; if it is only slow, raise `ready_timeout_s` in the adapter",
     ),
+    "member-not-added": Reason(
+        "a removed node could not be added back after the faults",
+        "correct the error in the message; `splitbrain verify` tests the adapter's methods for members",
+    ),
     "not-settled": Reason(
         "delayed effects were not over before the final reads",
         "raise `--settle`, or correct the adapter's `is_settled`",

@@ -7,6 +7,7 @@ unknown if
       the majority;
     - a basic check is unknown, and not thin;
     - no seed ran, or it was interrupted or given up (`Tally.give_up_if_futile`);
+    - a kind of client request never succeeded, although others did at the same times;
     - a required kind of fault took effect in no seed (`harness.config.requirements`);
     - faults hit the leader, and no seed had a failover (`harness.verdict.exercise`);
     - a `splitbrain.sometimes` assertion (a condition that must hold in at least one seed) never held.
@@ -237,6 +238,8 @@ class Tally:
         if not self.seeds:
             yield "no-seeds", "no seed ran"
             return
+        for message in self.exercise.broken_requests().values():
+            yield "no-success", message
         if self.why_given_up:  # the other gaps follow from this one
             yield (
                 "no-success",

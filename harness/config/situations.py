@@ -42,6 +42,6 @@ NOT_REACHED = {
     Situation.LOST_RESPONSE: "no response to a write was dropped before a change of leader",
     Situation.LONG_PARTITION: "no requests reached both sides late in a long partition",
     Situation.LEADER_CLOCK: "no leader was seen to read a stepped clock while it was cut off",
-    Situation.MEMBER_REMOVED: "no request to remove a node succeeded; `splitbrain verify` shows why",
+    Situation.MEMBER_REMOVED: "no removal of a node was accepted and showed in `voters`; `splitbrain verify` shows why",
     Situation.MEMBER_ADDED: "a node was removed, but it did not become a voter again; `splitbrain verify` shows why",
 }

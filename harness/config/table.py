@@ -307,8 +307,8 @@ GROUPS: Mapping[str, tuple[Setting, ...]] = {
         ),
         Setting(
             "leaderless", "--leaderless",
-            help="test the system as one without a leader. This is set when the recovery times are measured, if the "
-            "adapter's `leads` is true on every node",
+            help="test the system as one without a leader. This is set if the adapter's `leads` is true on every "
+            "node at the start of a sweep, or when the recovery times are measured",
         ),
         Setting(
             "restart_s", "--restart", "TIME", limits=(0, 3600),

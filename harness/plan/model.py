@@ -91,6 +91,8 @@ class Plan(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unknown_field
             follow the first leader, and its clock waits for a slower cluster (`harness.run.plan_clock`).
         has_gradual_disk_errors: on real servers, whether a full disk stores the part of a write that fits, and a node
             runs on for a while after a failed sync. Older plans lack it.
+        has_deadlines: on real servers, whether a fault whose event does not come is injected without its aim. Plans up
+            to release 0.8.0 lack it, and so do those with a user's fault plan.
     """
 
     version: int
@@ -118,6 +120,7 @@ class Plan(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unknown_field
     majority_writes: tuple[PlannedOp, ...] = ()
     is_recording: bool = False
     has_gradual_disk_errors: bool = False
+    has_deadlines: bool = False
 
 
 class _StoredSettings(msgspec.Struct):
@@ -193,6 +196,8 @@ def draw(config: Config, seed: int | None = None) -> Plan:
         follows_elections=_follows_elections(config),
         majority_writes=liveness.unused_writes(config, workload, root_seed) if config.bare_majorities else (),
         has_gradual_disk_errors=not config.cluster_kind.is_simulated,
+        has_deadlines=not config.cluster_kind.is_simulated
+        and any(event.when and not event.is_at_site for event in faults),
     )
 
 
@@ -349,7 +354,9 @@ def with_faults(plan: Plan, file: Path) -> Plan:
         ConfigError: the file cannot be read, or its faults do not fit this plan.
     """
     config = msgspec.structs.replace(plan.config, faults=())
-    plan = msgspec.structs.replace(plan, config=config, faults=documents.read_faults(file))
+    plan = msgspec.structs.replace(
+        plan, config=config, faults=documents.read_faults(file), has_deadlines=False
+    )
     try:
         check_plan(plan.faults, plan.nodes)
     except FaultError as error:

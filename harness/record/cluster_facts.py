@@ -21,6 +21,7 @@ class Facts(msgspec.Struct, frozen=True, kw_only=True):
 
     Attributes:
         first_leaders: the nodes that led before any load, each with its term.
+        restarts_by_node: how often each real node was started again, up to the last time that it was ready.
         services: the service of each node of a deployment.
         programs, environment: digests or versions of all that a virtual run depends on, by name.
         refused_calls: see `harness.record.refused_calls`.
@@ -40,6 +41,7 @@ class Facts(msgspec.Struct, frozen=True, kw_only=True):
     network_backend: dict[str, Any] | None = None
     disk_backend: str | None = None
     messages_sent: int = 0
+    restarts_by_node: dict[str, int] = {}
 
     client_nodes: tuple[str, ...] | None = None
     services: dict[str, str] = {}

@@ -50,7 +50,7 @@ class FaultRecord:
         leader: the last known leader at the time of the injection.
         hit_leader: it separated the leader from a running majority, so a failover should follow.
         killed: the nodes that it killed.
-        pinned: for a fault that was injected at a site, a planned event that would repeat only this injection.
+        pinned: for an injection at a site or at a deadline, a planned event that would repeat only this injection.
         reached: the nodes that it targeted, or whose traffic it affected.
         cut_off: the nodes that it separated from a running majority.
     """
@@ -76,6 +76,11 @@ class FaultRecord:
     def kind(self) -> str:
         """The kind of the fault, as `--fault` names it."""
         return kind_of(self.event)
+
+    @property
+    def is_unaimed(self) -> bool:
+        """Whether it is a reactive fault that was injected at its deadline, because its event had not come."""
+        return self.pinned is not None and self.pinned.when is None
 
 
 def triggered_ids(faults: Sequence[FaultRecord]) -> set[str]:
@@ -119,6 +124,8 @@ class Recovery:
         removed: the nodes that a fault has removed from the cluster, each with the name of that fault.
         maybe_removed: likewise, where the fault does not declare that, and the node was not seen to replicate since.
         voters: the leader's voters, if a fault may have changed them and the adapter lists them.
+        not_removed: the nodes that are still among them, although their removal was accepted.
+        not_added: the nodes that left at our request and could not be added back, each with the last error, if any.
     """
 
     timeout_s: float
@@ -135,6 +142,8 @@ class Recovery:
     removed: dict[str, str] = field(default_factory=dict)
     maybe_removed: dict[str, str] = field(default_factory=dict)
     voters: tuple[str, ...] = ()
+    not_removed: tuple[str, ...] = ()
+    not_added: dict[str, str] = field(default_factory=dict)
 
     @property
     def is_stuck(self) -> bool:

@@ -9,12 +9,13 @@ from splitbrain.harness.record.node_events import NodeEvent
 
 #: Both have an `action` and its `member`. A response also has an `outcome` and an `error`.
 REQUEST, RESPONSE = "member-request", "member-response"
-#: Events of the member itself. The second means that a leader was seen to list it as a voter again.
-WIPED, JOINED = "wiped", "joined"
+#: Events of the member itself. It has left if its removal was accepted and a leader's voters lack it, and has joined
+#: when they list it again.
+LEFT, WIPED, JOINED = "left", "wiped", "joined"
 
 _ACTIONS = {"add": "add", "remove": "remove", "transfer": "hand over to"}
 _OUTCOMES = {"accepted": "accepts the request to", "refused": "refuses to"}
-_STATES = {WIPED: "is wiped", JOINED: "is a voter again"}
+_STATES = {LEFT: "is no longer a voter", WIPED: "is wiped", JOINED: "is a voter again"}
 
 
 def timeline_events(events: Iterable[NodeEvent]) -> Iterator[Event]:

@@ -5,7 +5,7 @@
     still-leader               the next poll confirmed that the node leads
     digest                     a node reported a digest of its data at this `position` of the replicated log
     panic                      a line of the node's output matches the system's patterns for panics
-    restored                   a node logged that it has installed a snapshot
+    receiving, restored        a node logged that the transfer of a snapshot has begun, or that it is over
 
 A system that logs events adds its own, such as `candidate` and `snapshot`.
 """
@@ -22,7 +22,7 @@ import msgspec
 
 from splitbrain.nemesis.target import ClusterEvent
 
-RESTORED = "restored"
+RECEIVING, RESTORED = "receiving", "restored"
 EVENTS_MAX = 200_000  # of each source, and when a file is read
 #: Events that end a node's period as leader. A new `leader` event ends the old period and starts another.
 ENDS_LEADERSHIP = frozenset(

@@ -9,7 +9,8 @@ its plan, and late. A recording has the operations that were invoked, with their
 for as long as it was in effect, and one that caused a failover waits for it again. It ends soon after the violation.
 
 A failpoint injects a fault when a node passes a site, which is a point in its execution (`nemesis.sites`). Each such
-injection is stored as a "pinned" event that repeats just that injection, and the replay uses these events.
+injection is stored as a "pinned" event that repeats just that injection, and the replay uses these events. So is a
+fault that was injected at its deadline; a replay has no deadlines.
 """
 
 from __future__ import annotations
@@ -70,6 +71,7 @@ def performed(plan: Plan, run_dir: Path, history: Sequence[Op] | None = None) ->
         results = read_results(run_dir)
     except ConfigError:  # the run was killed
         return replace(plan, is_replay=True)
+    plan = replace(plan, has_deadlines=False)
     records = {record.id: record for record in results.fault_events}
     has_leader = not results.facts.is_leaderless
     performance = read_performance(run_dir)
@@ -148,6 +150,9 @@ def _injected(
     plan: Plan, records: Sequence[StoredFault], leaderships: Sequence[node_events.Leadership]
 ) -> Iterator[FaultEvent]:
     """Yield the faults that took effect."""
+    unaimed = [event for event in _pinned_faults(records, None, has_leader=False) if event.when is None]
+    yield from unaimed
+    records = [record for record in records if all(record.id != event.id for event in unaimed)]
     planned = {event.id: event for event in plan.faults}
     triggered = {reactive_id(record.id) for record in records if record.start_s is not None}
     for record in records:
@@ -187,7 +192,7 @@ def _failover_ms(fault: StoredFault, leaderships: Sequence[node_events.Leadershi
 def _pinned_faults(
     records: Iterable[StoredFault], stopped_ms: int | None, *, has_leader: bool
 ) -> list[FaultEvent]:
-    """Return an event for each fault that was injected at a site."""
+    """Return an event for each fault that was injected at a site, or at its deadline."""
     try:
         events = msgspec.convert(
             [record.pinned for record in records if record.pinned is not msgspec.UNSET], list[FaultEvent]

@@ -90,7 +90,9 @@ class StoredFault(FaultResult, frozen=True, kw_only=True):
     leader: str | None = None
     trigger: str | None = None
     set_off: int | UnsetType = UNSET  # how often the trigger fired; unset for a fault without a trigger
-    pinned: dict[str, Any] | UnsetType = UNSET  # for a failpoint: the event that repeats just this injection
+    pinned: dict[str, Any] | UnsetType = (
+        UNSET  # at a site or a deadline: an event that repeats this injection
+    )
     hit_leader: bool = False
 
     @property

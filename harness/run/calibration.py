@@ -93,7 +93,12 @@ def measure(
     # If the first cluster does not survive the restart, the failover is measured on a second one.
     for _ in range(2):
         calibration = _Calibration(plan, components, adapter, log)
-        failover_s, restart_s = calibration.run()
+        try:
+            failover_s, restart_s = calibration.run()
+        except (SetupError, RefusedCall):
+            if calibration.has_times:  # the caller goes on, and its runs will keep their own logs
+                store.discard(calibration.run_dir)
+            raise
         if calibration.failure:
             present(calibration.seal())  # `seal` writes the results and the report of the stored run
             message = f"{calibration.failure}; the run is stored in {calibration.run_dir}"
@@ -121,6 +126,7 @@ class _Calibration:
     Attributes:
         failure: what the cluster failed to do; empty if it did everything.
         lacks_failover: whether that failure is a missing failover, rather than a failed restart.
+        has_times: whether both times are given, so that only `all_lead` is wanted.
     """
 
     def __init__(self, plan: Plan, components: Components, adapter: System, log: Log) -> None:
@@ -132,6 +138,7 @@ class _Calibration:
         self._log = None if plan.config.cluster_kind.has_virtual_time else log
         cluster.announce_waits(log)
         self._plan = plan
+        self.has_times = None not in (plan.config.failover_s, plan.config.restart_s)
         self._components = components
         self._adapter = adapter
         self._cluster = cluster
@@ -200,7 +207,7 @@ class _Calibration:
             await cluster.open()
         try:
             # If clients get no answer even without a fault, fall back to asking only whether there is a leader.
-            self._uses_clients = (
+            self._uses_clients = not self.has_times and (
                 await self._served_within(cluster.client_nodes, self._first_answer_s) is not None
             )
             # The restart comes first: a node that is still rejoining after a failover restarts more slowly.

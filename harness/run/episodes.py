@@ -4,7 +4,8 @@ Rules
     1. An episode begins when the cluster has recovered. Its faults could cause an election, which cures many a stuck
        node. So a cluster that stays stuck gets no further episode, and the checks at the end of the run find it so.
     2. After a request to remove a node, the episode's clock stops until the node has left, for at most `PATIENCE_MS`.
-    3. A reactive fault stays armed until the cluster has recovered, since its trigger may be a part of that.
+    3. A reactive fault stays armed until the cluster has recovered, since its trigger may be a part of that. That is
+       also its deadline: an earlier injection could cure a stuck node.
     4. An episode that no longer fits into the run is skipped.
 """
 
@@ -32,6 +33,7 @@ class Episodes:
     Attributes:
         start, stop: inject or arm a fault, and heal or disarm it.
         is_triggered: whether a reactive fault has an injection that is not healed yet.
+        give_up_waiting: injects those of some reactive faults whose event has not come; returns whether it did.
         wait_for_members: returns when the members are those that the active faults ask for.
         wait_for_recovery: returns when the cluster serves, and all its voters keep up.
         end_ms: when the time for faults is over.
@@ -44,6 +46,7 @@ class Episodes:
     wait_for_recovery: Callable[[], Awaitable[None]]
     now_ms: Callable[[], float]
     end_ms: float
+    give_up_waiting: Callable[[Sequence[FaultRecord]], bool] = lambda _records: False
 
     async def perform(self, records: Sequence[FaultRecord]) -> None:
         """Perform one episode after another, in the order of their first faults."""
@@ -79,7 +82,7 @@ class Episodes:
                 await asyncio.sleep(POLL_S)
             await self.wait_for_members()
             await self.wait_for_recovery()
-            if not any(map(self.is_triggered, armed)):
+            if not (any(map(self.is_triggered, armed)) or self.give_up_waiting(armed)):
                 return
 
     async def _wait(self, condition: Awaitable[None], until_ms: float) -> None:

@@ -29,7 +29,11 @@ async def wait(run: RunContext) -> None:
 
 def are_over(faults: Sequence[FaultRecord]) -> bool:
     """Whether there are faults, all were healed, and each armed one has fired as often as it may."""
-    fired = Counter(reactive_id(fault.event.id) for fault in faults if fault.started_ns is not None)
+    fired = Counter(
+        reactive_id(fault.event.id)
+        for fault in faults
+        if fault.started_ns is not None and not fault.is_unaimed
+    )
 
     def is_over(fault: FaultRecord) -> bool:
         if fault.started_ns is None and fault.event.when is not None:

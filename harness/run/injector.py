@@ -2,8 +2,8 @@
 
 A *planned* fault is injected at its time. A *reactive* fault is only armed then, and is injected whenever the cluster
 triggers it, by an event such as an election or by reaching a *site*: a system call in a node's program at which its
-thread can be suspended (`nemesis.sites`). Each injection and heal is recorded in the history, like a client's
-operation, and in a `FaultRecord`.
+thread can be suspended (`nemesis.sites`). With deadlines, it is injected unaimed if its event does not come. Each
+injection and heal is recorded in the history, like a client's operation, and in a `FaultRecord`.
 
 A *probe* checks that a fault is really active. Its evidence *proves* the fault, *refutes* it, or leaves it unproved.
 Probes run concurrently, so they do not delay the plan. An `Impact` is the nemesis's account of what a fault changed.
@@ -18,9 +18,11 @@ Errors of the nemesis, faults that a probe refutes, and faults that a replay has
 from __future__ import annotations
 
 import asyncio
+import contextlib
+import math
 import re
 from collections import Counter
-from collections.abc import Awaitable, Callable, Collection, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Collection, Iterator, Mapping, Sequence
 from functools import partial
 from typing import Any, Literal, Protocol, TypeVar
 
@@ -36,6 +38,7 @@ from splitbrain.nemesis.live.nemesis import Nemesis, NemesisError
 from splitbrain.nemesis.live.proof import Evidence, PendingProof, Prover, Verdict, merge
 from splitbrain.nemesis.live.reactive import Reactor, SiteHit
 from splitbrain.nemesis.plan.descriptions import describe
+from splitbrain.nemesis.plan.failovers import FAILOVER_MS_MIN
 from splitbrain.nemesis.plan.faults import Hold, name_of
 from splitbrain.nemesis.plan.impacts import Impact
 from splitbrain.nemesis.plan.schedule import FaultEvent
@@ -103,6 +106,7 @@ class Injector:
         roles: the role of each node, such as "api" or "db", if the system is an application with several roles.
         covered_sites: see `Config.covered_sites`.
         follows_elections: see `Plan`. Faults are then armed with the last known leader, without a poll for each.
+        has_deadlines: see `Plan`.
 
     Attributes:
         nemesis: applies the faults to the cluster.
@@ -127,8 +131,9 @@ class Injector:
         roles: Mapping[str, str] | None = None,
         covered_sites: str = "",
         follows_elections: bool = False,
+        has_deadlines: bool = False,
     ) -> None:
-        self._is_paced = is_paced
+        self._is_paced, self._has_deadlines = is_paced, has_deadlines
         self._node_roles = roles or {}  # of an application; unrelated to `Roles`, which is about who leads
         self.kills: list[NodeEvent] = []
         self._timing = timing
@@ -216,6 +221,15 @@ class Injector:
             else:
                 await self.stop(record)
 
+    @contextlib.contextmanager
+    def keeping_deadlines(self) -> Iterator[None]:
+        """Meanwhile, inject the armed faults whose events are overdue, if there are deadlines."""
+        with contextlib.ExitStack() as stack:
+            if self._has_deadlines:
+                failover_ms = max(FAILOVER_MS_MIN, self._timing.failover_ms) if self._timing else math.inf
+                stack.callback(asyncio.create_task(self._reactor.keep_deadlines(failover_ms)).cancel)
+            yield
+
     async def _perform_with_episodes(
         self, pace: Pace, until_ms: float, wait_for_recovery: Callable[[], Awaitable[None]]
     ) -> None:
@@ -223,6 +237,9 @@ class Injector:
             start=self.start,
             stop=self.stop,
             is_triggered=lambda record: self._reactor.is_triggered(record.event),
+            give_up_waiting=lambda records: (
+                self._has_deadlines and self._reactor.give_up_waiting(record.event for record in records)
+            ),
             wait_for_members=self.nemesis.wait_for_members,
             wait_for_recovery=wait_for_recovery,
             now_ms=self._now_ms,
@@ -413,14 +430,18 @@ class Injector:
 
         return re.sub(r"\bn\d+\b", with_role, text)
 
-    async def _inject_triggered(self, event: FaultEvent, node: str) -> None:
-        record = FaultRecord(event, leader=self._leader)
+    async def _inject_triggered(self, event: FaultEvent, node: str | None) -> None:
+        record = FaultRecord(event, leader=self._leader, pinned=event if node is None else None)
         self.faults.append(record)
         await self._inject(record, node)
 
     async def _heal_triggered(self, event: FaultEvent) -> None:
         record = next((record for record in self.faults if record.event.id == event.id), None)
         if record is not None:
+            if record.is_unaimed:
+                record.pinned = msgspec.structs.replace(
+                    event, stop_ms=max(event.start_ms + 1, round(self._now_ms()))
+                )
             await self._heal(record)
 
     def _note_kills(self, nodes: Sequence[str]) -> None:

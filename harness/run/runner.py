@@ -103,6 +103,7 @@ def run(
         roles=layout_of(plan.config, plan.nodes).roles if plan.is_application else None,
         covered_sites=plan.config.covered_sites,
         follows_elections=plan.follows_elections,
+        has_deadlines=plan.has_deadlines,
     )
     load = load_source(live)
     record = RunRecord(
@@ -256,14 +257,15 @@ class _Runner:
 
     async def _inject_faults(self) -> None:
         limit_ms = self._run.limit_ns / 1e6
-        if self._plan.is_replay:
-            await self._injector.replay(self._run.clock, limit_ms, is_recording=self._plan.is_recording)
-        else:
-            await self._injector.perform(
-                self._run.sleep_until,
-                limit_ms - quiet_at_end_ms(limit_ms),
-                lambda: wait_under_load(self._run),
-            )
+        with self._injector.keeping_deadlines():
+            if self._plan.is_replay:
+                await self._injector.replay(self._run.clock, limit_ms, is_recording=self._plan.is_recording)
+            else:
+                await self._injector.perform(
+                    self._run.sleep_until,
+                    limit_ms - quiet_at_end_ms(limit_ms),
+                    lambda: wait_under_load(self._run),
+                )
         if self._liveness is not None:
             await self._break_minority(self._liveness)
 

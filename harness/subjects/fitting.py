@@ -14,9 +14,10 @@ each other, as opposed to one replicated database. `explicit` names the settings
 
 from __future__ import annotations
 
+import contextlib
 import math
 from collections.abc import Callable, Collection
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from msgspec.structs import replace
 
@@ -26,14 +27,17 @@ from splitbrain.harness.config import DEFAULT_FAULTS, OPERATIONS_MAX, Config
 from splitbrain.harness.config.flags import FITTED
 from splitbrain.harness.config.requirements import fault_kinds, waives_failover
 from splitbrain.harness.config.table import SETTINGS
-from splitbrain.harness.errors import ConfigError
+from splitbrain.harness.errors import ConfigError, RefusedCall, SetupError
 from splitbrain.harness.plan.components import resolve
-from splitbrain.harness.plan.model import layout_of, profile_of
+from splitbrain.harness.plan.model import has_leader, layout_of, profile_of
 from splitbrain.harness.subjects.code_version import code_version
 from splitbrain.harness.systems.tuning import system_of
 from splitbrain.harness.verdict.exercise import FIXED_PRIMARY_NOTE
 from splitbrain.nemesis.plan.kinds import UPGRADES, kind
 from splitbrain.nemesis.plan.timing import Timing, is_disruptive
+
+if TYPE_CHECKING:
+    from splitbrain.harness.run.calibration import Measurement
 
 Log = Callable[[str], object]
 
@@ -171,10 +175,40 @@ def with_declared_times(config: Config, *, will_measure: bool) -> Config:
 
 def with_measured_times(config: Config, explicit: Collection[str], log: Log) -> Config:
     """Measure the times that the faults need and the configuration lacks, which may start a cluster."""
+    if not _can_measure(config) or None not in (config.failover_s, config.restart_s):
+        return config
+    measured = _measure(config, log)
+    timing = Timing(*map(_rounded_up_ms, measured.timing))
+    if measured.all_lead and "leaderless" not in explicit:
+        config = replace(config, leaderless=True)
+    elif config.failover_s is None and not timing.failover_ms:  # no failover was measured
+        log(f"warning: {FIXED_PRIMARY_NOTE}")
+        config = replace(config, assume_fixed_primary=True)
+    return replace(
+        config,
+        failover_s=_given_or(config.failover_s, timing.failover_ms / 1000),
+        restart_s=_given_or(config.restart_s, timing.restart_ms / 1000),
+    )
+
+
+def with_leader_observed(config: Config, explicit: Collection[str], log: Log) -> Config:
+    """If no time needs to be measured, start a cluster only to see whether all its nodes claim to lead."""
+    if not _can_measure(config) or None in (config.failover_s, config.restart_s):
+        return config
+    if config.nodes > 1 and has_leader(config) and "leaderless" not in explicit:
+        with contextlib.suppress(ConfigError, SetupError, RefusedCall):  # the runs will report these
+            return replace(config, leaderless=_measure(config, log).all_lead)
+    return config
+
+
+def _can_measure(config: Config) -> bool:
+    return system_of(config).adapter is not None and bool(_all_kinds(config))
+
+
+def _measure(config: Config, log: Log) -> Measurement:
     system = system_of(config)
     adapter = system.adapter
-    if adapter is None or not _all_kinds(config) or None not in (config.failover_s, config.restart_s):
-        return config
+    assert adapter is not None, "see `_can_measure`"
     from splitbrain.harness.clusters.real.host import measurement_cache  # noqa: PLC0415 - loaded only for real nodes
     from splitbrain.harness.report.artifacts import present  # noqa: PLC0415
     from splitbrain.harness.run import calibration  # noqa: PLC0415
@@ -189,25 +223,15 @@ def with_measured_times(config: Config, explicit: Collection[str], log: Log) -> 
     )
     plan = plans.draw(replace(load, faults=(), liveness=False), 0)
 
-    def measure() -> calibration.Measurement:
-        what = "restart; --restart skips this"
+    def measure() -> Measurement:
+        measuring = f"measuring how long {system.name} takes to"
         if config.failover_s is None:
-            what = "fail over and to restart; --failover and --restart skip this"
-        log(f"measuring how long {system.name} takes to {what}")
+            log(f"{measuring} fail over and to restart; --failover and --restart skip this")
+        elif config.restart_s is None:
+            log(f"{measuring} restart; --restart skips this")
         return calibration.measure(plan, resolve(plan.config), adapter, log, present)
 
-    measured = measurement_cache.get_or_measure(_cache_key(plan), measure, calibration.Measurement)
-    timing = Timing(*map(_rounded_up_ms, measured.timing))
-    if measured.all_lead and "leaderless" not in explicit:
-        config = replace(config, leaderless=True)
-    elif config.failover_s is None and not timing.failover_ms:  # no failover was measured
-        log(f"warning: {FIXED_PRIMARY_NOTE}")
-        config = replace(config, assume_fixed_primary=True)
-    return replace(
-        config,
-        failover_s=_given_or(config.failover_s, timing.failover_ms / 1000),
-        restart_s=_given_or(config.restart_s, timing.restart_ms / 1000),
-    )
+    return measurement_cache.get_or_measure(_cache_key(plan), measure, calibration.Measurement)
 
 
 def _given_or(given: float | None, otherwise: float | None) -> float | None:

@@ -238,6 +238,8 @@ def _steps(request: Prepared, times: Times, log: Callable[[str], object]) -> Ite
                     (config := fitting.with_declared_times(config, will_measure=times == "measured")),
                 )
                 if times == "measured":
+                    if request.purpose == "campaign":  # it chooses its kinds of run by the result
+                        yield "measured", (config := fitting.with_leader_observed(config, explicit, log))
                     yield "measured", (config := fitting.with_measured_times(config, explicit, log))
                 yield "scaled", (config := fitting.scale_to_times(config, explicit))
     if request.purpose == "run":

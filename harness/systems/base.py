@@ -171,7 +171,7 @@ class Service(OldAttributeNames, ABC):
         member_traits: for an adapter, how it changes the membership instead.
         faults: the faults that the system defines, by name.
         log_patterns: regular expressions for panics and failed assertions.
-        snapshot_patterns: as in `System`.
+        snapshot_patterns, snapshot_end_patterns: as in `System`.
         assertions_file: the file to which an Antithesis SDK in the node writes, if the adapter sets that path.
         clock_exit_message: what a node logs when it exits because clocks disagree.
         ready_timeout_s, status_timeout_s: the time limits for a new cluster, and for a node to report its status.
@@ -203,6 +203,7 @@ class Service(OldAttributeNames, ABC):
     faults: Mapping[str, FaultMethod] = {}
     log_patterns: tuple[str, ...] = ()
     snapshot_patterns: tuple[str, ...] = ()
+    snapshot_end_patterns: tuple[str, ...] = ()
     clock_exit_message = assertions_file = ""
     ready_timeout_s, status_timeout_s = 30.0, 0.25
     roles: tuple[str, ...] = ()

@@ -78,6 +78,11 @@ SNAPSHOT_INSTALLS = (
     ),
 )
 """How a follower commonly reports that it installs a snapshot, in a line that reports no failure."""
+SNAPSHOT_ENDS = (
+    r"(?i)\b(install(s|ed|ing)?|restor\w*|received|appl\w+|copied|load\w*)\b.{0,32}snapshot",
+    r"(?i)snapshot.{0,32}\b(installed|restored|received|applied|loaded)\b",
+)
+"""How a follower commonly reports that a snapshot has arrived. One that it installs has arrived too."""
 
 
 class Refused(Exception):
@@ -233,6 +238,8 @@ class System(OldAttributeNames):
         snapshot_patterns: regular expressions for the line that a follower logs when it installs a snapshot. Without a
             match, the basic check of a lagging follower is reported as not reached. Sweeps interrupt a transfer at its
             first match.
+        snapshot_end_patterns: likewise, for the line that shows that the transfer is over. A snapshot counts as
+            interrupted only if a fault came between the two lines.
         removed_node_needs_wipe: whether a node that `remove_member` has removed may exit, and can return only with an
             empty disk; see docs/membership.md.
         is_eventually_consistent: whether reads may be stale. Registers, sets and counters must then only agree on all
@@ -286,6 +293,7 @@ class System(OldAttributeNames):
     persists_data: bool = True
     serves_with_majority: bool = True
     snapshot_patterns: Sequence[str] = SNAPSHOT_INSTALLS
+    snapshot_end_patterns: Sequence[str] = SNAPSHOT_ENDS
     removed_node_needs_wipe: bool = False
     is_eventually_consistent: bool = False
     total_outage_needs_operator: bool = False

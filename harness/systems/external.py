@@ -111,6 +111,7 @@ class ExternalService(Service):
         self.member_traits = member_methods.traits_of(system, has_leader=self.has_leader)
         self.log_patterns = _checked_patterns(system, "log_patterns")
         self.snapshot_patterns = _checked_patterns(system, "snapshot_patterns")
+        self.snapshot_end_patterns = _checked_patterns(system, "snapshot_end_patterns")
 
     def program_digests(self) -> str:
         """Return the names of the system's programs with digests of their contents, as a stand-in for a version."""

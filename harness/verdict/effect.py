@@ -2,7 +2,8 @@
 
 An operation overlaps a fault if it was in flight at some time while the fault was active. A fault is "proved" if a
 probe observed that it was active. A kind of fault had an effect if one of its faults overlapped an operation and was
-proved. The report names each kind without an effect; with `require_effect`, the verdict is then ``unknown``.
+proved; one that came without its aim, at its deadline, does not count. The report names each kind without an effect;
+with `require_effect`, the verdict is then ``unknown``.
 """
 
 from __future__ import annotations
@@ -118,7 +119,7 @@ def without_effect(
     """
     missing: dict[str, FaultWithoutEffect] = {}
     for kind in kinds:
-        of_kind = [fault for fault in faults if fault.kind == kind]
+        of_kind = [fault for fault in faults if fault.kind == kind and not fault.is_unaimed]
         of_kind = [
             replace(fault, stopped_ns=None) if is_test_driven or fault.killed else fault for fault in of_kind
         ]

@@ -13,7 +13,8 @@ nightly run is judged as a whole.
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections import Counter
+from collections.abc import Mapping, Sequence
 from itertools import islice
 
 import msgspec
@@ -26,6 +27,9 @@ CHECK = "exercised"
 #: If the failover time is unknown, a few faults may all happen to be too short for one. So a missing failover is
 #: reported only after this many faults on the leader.
 LEADER_HITS_MIN = 10
+#: So many isolated errors without a success are no accident, even in one run of many, or if they are mismatches.
+MANY_ERRORS = 20
+ERRORS_KEPT = 20  # for each kind of operation
 NODES_SHOWN = 9
 FIXED_PRIMARY_NOTE = (
     "FAILOVER WAS NOT TESTED: no node took over from a paused leader, so the primary is assumed to be fixed. If it "
@@ -40,7 +44,7 @@ class Exercise(msgspec.Struct, frozen=True, omit_defaults=True):
         failover_s: the failover time on which the faults' durations are based; 0 without failover, None if unknown.
         leader_changes: how often another node became the leader; None if the system has no single leader.
         leader_hits: how many faults separated the leader from a running majority.
-        restarts: how often a fault killed a node.
+        restarts: how often a node came back after a fault had killed it.
         answers: how many operations each node answered.
         concurrent_pairs: the pairs of operations that were in flight together under load.
         contending_pairs: those of them that shared a key.
@@ -55,6 +59,7 @@ class Exercise(msgspec.Struct, frozen=True, omit_defaults=True):
         gaps: what no run on real servers has tried, each with its remedy; see `harness.verdict.reach`.
         situations: for a replicated system, how often each `harness.config.situations.Situation` arose.
         armed, fired: by description, how many faults waited for an event, and how many of those were injected.
+        unaimed: likewise, how many were injected at their deadline, because the event had not come.
         service_faults: the kinds of fault that affected each service or role.
         refused_calls: the calls that a virtual cluster refused, other than harmless probes.
         disk_limits: what the crash model leaves out (`harness.verdict.disk.model_limits`).
@@ -64,6 +69,8 @@ class Exercise(msgspec.Struct, frozen=True, omit_defaults=True):
         hints: declarations that would explain a failure (`harness.verdict.hints`).
         workloads: on real servers, the number of runs of each workload that the system supports.
         successes: on real servers, the number of `ok` operations of each kind.
+        isolated_errors: see the function of that name in `harness.verdict.request_gaps`.
+        switches: for each of those kinds of operation, the setting that turns it off, if there is one.
     """
 
     failover_s: float | None = None
@@ -95,6 +102,9 @@ class Exercise(msgspec.Struct, frozen=True, omit_defaults=True):
     hints: tuple[str, ...] = ()
     workloads: dict[str, int] = {}
     successes: dict[str, int] = {}
+    unaimed: dict[str, int] = {}
+    isolated_errors: dict[str, dict[str, int]] = {}
+    switches: dict[str, str] = {}
 
     def __add__(self, other: Exercise) -> Exercise:
         changes = [count for count in (self.leader_changes, other.leader_changes) if count is not None]
@@ -106,6 +116,11 @@ class Exercise(msgspec.Struct, frozen=True, omit_defaults=True):
             kinds=kinds,
             workloads=_summed(self.workloads, other.workloads),
             successes=_summed(self.successes, other.successes),
+            isolated_errors={
+                f: commonest(_summed(self.isolated_errors.get(f, {}), other.isolated_errors.get(f, {})))
+                for f in self.isolated_errors | other.isolated_errors
+            },
+            switches=self.switches | other.switches,
             hints=tuple(dict.fromkeys((*self.hints, *other.hints))),
             left_out={
                 name: why for name, why in (self.left_out | other.left_out).items() if name not in kinds
@@ -129,6 +144,7 @@ class Exercise(msgspec.Struct, frozen=True, omit_defaults=True):
             situations=_summed(self.situations, other.situations),
             armed=_summed(self.armed, other.armed),
             fired=_summed(self.fired, other.fired),
+            unaimed=_summed(self.unaimed, other.unaimed),
             restarts=self.restarts + other.restarts,
             answers=_summed(self.answers, other.answers),
             concurrent_pairs=self.concurrent_pairs + other.concurrent_pairs,
@@ -161,6 +177,18 @@ class Exercise(msgspec.Struct, frozen=True, omit_defaults=True):
             "has no failover, pass --failover 0"
         )
 
+    def broken_requests(self) -> dict[str, str]:
+        """Return a message for each kind of operation that never succeeded, although other kinds did meanwhile."""
+        messages = {}
+        for f, errors in self.isolated_errors.items():
+            error = next(iter(errors))
+            if f not in self.successes and (error != "mismatch" or sum(errors.values()) >= MANY_ERRORS):
+                messages[f] = (
+                    f"no {f} succeeded, although other requests did at the same times. Its commonest error: {error}. "
+                    f"Fix that{self.switches.get(f, '') and f', or turn it off with {self.switches[f]}'}"
+                )
+        return messages
+
     def summary(self) -> str:
         """Return the figures as one line; without load, only the excused exits."""
         excused = f"{counted(self.excused_exits, 'exit')} excused by a fault"
@@ -191,6 +219,11 @@ class Exercise(msgspec.Struct, frozen=True, omit_defaults=True):
         if unreached := [name for name, count in self.services.items() if not count]:
             parts.append(f"no fault reached {', '.join(unreached)}")
         return f"run statistics: {'; '.join(parts)}"
+
+
+def commonest(counts: Mapping[str, int]) -> dict[str, int]:
+    """Return the highest counts, in descending order."""
+    return dict(Counter(counts).most_common(ERRORS_KEPT))
 
 
 def _summed(one: dict[str, int], other: dict[str, int]) -> dict[str, int]:

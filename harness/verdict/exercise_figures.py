@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Collection, Iterator, Mapping, Sequence
 
 from splitbrain.checkers import Op
 from splitbrain.harness.config import Config
@@ -21,7 +21,7 @@ from splitbrain.harness.verdict import reach
 from splitbrain.harness.verdict.availability import Availability
 from splitbrain.harness.verdict.disk import limits_of_run
 from splitbrain.harness.verdict.exercise import FIXED_PRIMARY_NOTE, Exercise
-from splitbrain.harness.verdict.request_gaps import operation_gaps
+from splitbrain.harness.verdict.request_gaps import isolated_errors, operation_gaps, switches
 from splitbrain.harness.verdict.situations import count_situations
 from splitbrain.nemesis.node_exits import count_excused
 from splitbrain.nemesis.plan import faults
@@ -51,19 +51,21 @@ def exercise_of(ops: Sequence[Op], config: Config, record: RunRecord, availabili
         {},
         _untried_faults(config, record) | _other_gaps(config, record) if record.profile else {},
     )
-    workloads = {}
+    workloads, errors = {}, {}
     if record.profile and not record.is_test_driven:
         gaps |= operation_gaps(ops, config)
+        errors = isolated_errors(ops, config)
         workloads = {name: int(name == config.workload) for name in system_of(config).contracts}
     if record.profile and replication.is_replicated(config):
         situations = count_situations(ops, record, config.op_timeout_ms)
         gaps |= _replication_gaps(config, record, situations)
-    armed, fired = _armed_faults(record) if record.profile else ({}, {})
+    armed = _armed_faults(record) if record.profile else {}
     return Exercise(
         # A user's test may end during any fault, so even a fault that is long enough need not cause a failover.
         failover_s=None if record.is_test_driven and config.failover_s else config.failover_s,
         leader_changes=None if record.facts.is_leaderless else record.leader_changes,
-        leader_hits=sum(fault.hit_leader for fault in record.faults),
+        # A fault that was meant for another node may be too short for a failover.
+        leader_hits=sum(fault.hit_leader and not fault.is_unaimed for fault in record.faults),
         excused_exits=count_excused(record.exits).total(),
         has_unexpected_election=config.assume_fixed_primary
         and config.failover_s == 0
@@ -74,15 +76,18 @@ def exercise_of(ops: Sequence[Op], config: Config, record: RunRecord, availabili
         gaps=gaps,
         workloads=workloads,
         successes=dict(Counter(op.f for op in ops if op.type == "ok")) if record.profile else {},
+        isolated_errors=errors,
+        switches=switches(config, errors),
         refused_calls=without_probes(record.facts.refused_calls),
         disk_limits=limits_of_run(config, record),
         name_words=record.name_words,
         situations=situations,
-        armed=armed,
-        fired=fired,
+        armed=dict(Counter(armed.values())),
+        fired=_count_among(armed, triggered_ids(record.faults)),
+        unaimed=_count_among(armed, triggered_ids([fault for fault in record.faults if fault.is_unaimed])),
         service_faults=_fault_kinds_by_service(record),
         services=_faults_by_service(record),
-        restarts=sum(len(fault.killed) for fault in record.faults),
+        restarts=_restarts(record),
         answers=dict.fromkeys(record.facts.client_nodes or record.nodes, 0) | answers,
         concurrent_pairs=concurrent,
         contending_pairs=contending,
@@ -90,6 +95,15 @@ def exercise_of(ops: Sequence[Op], config: Config, record: RunRecord, availabili
         outage_s=round(availability.share_out_in_all * load_ns / 1e9, 3),
         longest_outage_s=round(availability.longest_outage_s, 3),
     )
+
+
+def _restarts(record: RunRecord) -> int:
+    """Count the kills. Of a real node, no more count than it has come back from: it may have been down already."""
+    kills, observed = (
+        Counter(node for fault in record.faults for node in fault.killed),
+        record.facts.restarts_by_node,
+    )
+    return sum(min(count, observed.get(node, count)) for node, count in kills.items())
 
 
 def _untried_faults(config: Config, record: RunRecord) -> dict[str, str]:
@@ -177,7 +191,8 @@ def _member_gaps(traits: MemberTraits, situations: Mapping[str, int]) -> dict[st
         Situation.MEMBER_REMOVED.value: traits.why_no_changes or remedy.format("membership"),
         Situation.LEADER_TRANSFER.value: traits.why_no_transfers or remedy.format("transfer"),
         Situation.SNAPSHOT_INTERRUPTED.value: (
-            "--fault snapshot-interrupted needs a low threshold, and a log line that matches `snapshot_patterns`"
+            "--fault snapshot-interrupted needs a low threshold, a log line at the start of a transfer that matches "
+            "`snapshot_patterns`, and a later one that matches `snapshot_end_patterns`"
         ),
     }
     if not traits.why_no_changes:
@@ -188,17 +203,17 @@ def _member_gaps(traits: MemberTraits, situations: Mapping[str, int]) -> dict[st
     return {name: text for name, text in remedies.items() if text and not situations.get(name)}
 
 
-def _armed_faults(record: RunRecord) -> tuple[dict[str, int], dict[str, int]]:
-    """Count the reactive faults that were armed, and those that were injected, by description."""
-    injected = triggered_ids(record.faults)
-    armed = {
+def _armed_faults(record: RunRecord) -> dict[str, str]:
+    """Describe the reactive faults that were armed, by their ids."""
+    return {
         fault.event.id: _describe_armed(fault.event.fault, fault.event.when)
         for fault in record.faults
         if fault.event.when is not None and fault.requested_ms is not None
     }
-    return dict(Counter(armed.values())), dict(
-        Counter(text for name, text in armed.items() if name in injected)
-    )
+
+
+def _count_among(descriptions: Mapping[str, str], ids: Collection[str]) -> dict[str, int]:
+    return dict(Counter(text for name, text in descriptions.items() if name in ids))
 
 
 def _describe_armed(fault: faults.Fault, when: Trigger) -> str:

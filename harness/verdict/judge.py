@@ -8,6 +8,7 @@
     replicas       nodes at the same log position held the same data, and none stayed behind, if they report digests
     logs           no line of a node's output matches the system's patterns for panics and failed assertions
     recovery       after the last heal, real nodes were ready again, and reads and a write succeeded
+    members        each accepted removal showed in the voters, and each removed node was added back
     stopped        the violation at which the load was stopped is confirmed by another check
     stats          every kind of operation succeeded at least once
     availability   the system answered for enough of the run (`verdict.availability`)
@@ -68,6 +69,7 @@ from splitbrain.harness.verdict.findings import (
 )
 from splitbrain.harness.verdict.hints import hints_for
 from splitbrain.harness.verdict.linearizable import check_model, checker_failure, crashed, details, judge_run
+from splitbrain.harness.verdict.members import check_members
 from splitbrain.harness.verdict.proofs import find_proof
 from splitbrain.harness.verdict.recovery import REMEDY, check_recovery
 from splitbrain.harness.verdict.request_gaps import excused_operations
@@ -110,6 +112,7 @@ def check_run(
         *check_replicas(record),
         *check_node_logs(record),
         *check_recovery(record, stats.details.get("never_succeeded", ())),
+        *check_members(record),
         stats,
         check_harness(record),
         *check_online(recorder, config),

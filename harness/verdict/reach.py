@@ -75,6 +75,7 @@ def to_json(figures: Exercise | None) -> dict[str, Any] | None:
         "workloads": figures.workloads,
         "situations": figures.situations,
         "never_fired": {name: count for name, count in figures.armed.items() if not figures.fired.get(name)},
+        "unaimed": figures.unaimed,
         "service_faults": figures.service_faults,
         "refused_calls": figures.refused_calls,
     }
@@ -93,8 +94,12 @@ def lines(figures: Exercise | None) -> list[str]:
         text.append(_replication_line(figures.situations, has_leader=figures.leader_changes is not None))
     if changes := _changes(figures):
         text.append(f"members and snapshots: {', '.join(changes)}")
-    if unfired := [f"{name} ({counted(count, 'time')})" for name, count in reach["never_fired"].items()]:
-        text.append(f"armed, but never fired: {', '.join(unfired)}")
+    for label, counts in (
+        ("armed, but never fired", reach["never_fired"]),
+        ("injected without its aim, because the event had not come", reach["unaimed"]),
+    ):
+        if named := [f"{name} ({counted(count, 'time')})" for name, count in counts.items()]:
+            text.append(f"{label}: {', '.join(named)}")
     if services := [
         f"{name} ({', '.join(kinds) or 'none'})" for name, kinds in reach["service_faults"].items()
     ]:

@@ -1,16 +1,20 @@
-"""Finds the deletes, scans and workloads that a run on real servers has not tested."""
+"""Finds the kinds of request that a run on real servers has not tested, because none was sent or none succeeded."""
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections import Counter, defaultdict
+from collections.abc import Iterable, Sequence
+from itertools import groupby
 
 from splitbrain.checkers import Op
 from splitbrain.checkers.history import SCAN
+from splitbrain.harness import workloads
 from splitbrain.harness.config import Config
 from splitbrain.harness.plan.requests import OPTIONAL_OPERATIONS, why_not_sent
 from splitbrain.harness.systems.contract import UNSUPPORTED
 from splitbrain.harness.systems.tuning import system_of
 from splitbrain.harness.verdict import reach
+from splitbrain.harness.verdict.exercise import MANY_ERRORS, commonest
 from splitbrain.harness.verdict.signature import normalize
 
 _GAPS = {"delete": reach.DELETES, SCAN: reach.SCANS}
@@ -35,14 +39,46 @@ def _remedy(ops: Sequence[Op], config: Config, f: str) -> str:
     return why_not_sent(config, f) or f"sweep, or give --option {f}=true"
 
 
+def isolated_errors(ops: Sequence[Op], config: Config) -> dict[str, dict[str, int]]:
+    """Count the errors of each kind of operation that never succeeded, as far as no outage explains them.
+
+    That is so if the same client's nearest operations of other kinds, before and after, got their results.
+    """
+    succeeded = {op.f for op in ops if op.type == "ok"}
+    by_client: dict[int, list[Op]] = defaultdict(list)
+    for op in ops:
+        if isinstance(op.process, int) and op.type != "invoke" and op.error != UNSUPPORTED:
+            by_client[op.process % config.concurrency].append(op)
+    errors: dict[str, Counter[str]] = defaultdict(Counter)
+    for completions in by_client.values():
+        runs = [[*run] for _, run in groupby(completions, key=lambda op: op.f in succeeded)]
+        for before, run, after in zip([[], *runs], runs, [*runs[1:], []], strict=False):
+            neighbours = (*before[-1:], *after[:1])
+            is_served = neighbours and all(op.type == "ok" or op.error == "mismatch" for op in neighbours)
+            for op in run if is_served and run[0].f not in succeeded else ():
+                errors[op.f][str(op.error or "no response")] += 1
+    return {f: commonest(counts) for f, counts in errors.items()}
+
+
+def switches(config: Config, kinds: Iterable[str]) -> dict[str, str]:
+    """Return the setting that turns off each of these kinds of operation, if it has one."""
+    options = workloads.settings_of(config)
+    is_drawn = config.workload in system_of(config).sweep_workloads[1:]
+    other_workloads = f"`sweep_workloads` without {config.workload}" if is_drawn else ""
+    return {f: f"--option {f}=false" if options.get(f) is True else other_workloads for f in kinds}
+
+
 def excused_operations(ops: Sequence[Op], config: Config) -> set[str]:
     """Return the optional operations that may lack a success; the reach then names them.
 
-    A run has few of them, so faults may make all fail. An error that no other operation had is no such excuse.
+    A run has few of them, so faults may make all fail. An error that no other operation had is no such excuse,
+    and nor are many errors between the successes of other operations.
     """
     optional = {f for f in OPTIONAL_OPERATIONS.get(config.workload, ()) if config.workload_options.get(f)}
     if not optional:
         return set()
     errors = {(op.f, normalize(op.error)) for op in ops if op.error}
     expected = {UNSUPPORTED, "mismatch"} | {error for f, error in errors if f not in optional}
-    return optional - {f for f, error in errors if error not in expected}
+    isolated = isolated_errors(ops, config)
+    broken = {f for f in optional if sum(isolated.get(f, {}).values()) >= MANY_ERRORS}
+    return optional - broken - {f for f, error in errors if error not in expected}

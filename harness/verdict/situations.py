@@ -12,8 +12,8 @@ from splitbrain.checkers import History, Op
 from splitbrain.checkers.history import paired_places
 from splitbrain.harness.config.situations import Situation
 from splitbrain.harness.record.facts import FaultRecord, RunRecord
-from splitbrain.harness.record.member_requests import JOINED, RESPONSE
-from splitbrain.harness.record.node_events import RESTORED, leaderships
+from splitbrain.harness.record.member_requests import JOINED, LEFT, REQUEST, RESPONSE
+from splitbrain.harness.record.node_events import RECEIVING, RESTORED, NodeEvent, leaderships
 from splitbrain.harness.verdict.availability import is_read
 from splitbrain.harness.verdict.effect import NEVER_NS
 from splitbrain.nemesis.plan.faults import ClockSkew, Loss, Membership, Partition
@@ -22,6 +22,7 @@ from splitbrain.nemesis.target import CLIENTS
 LAG_MIN = 20  # a follower lags if it has missed this many acknowledged writes
 LONG_PARTITION_NS = 10 * 10**9
 _ENDS_PROCESS = ("killed", "exited", "crashed", "started")
+_CHANGES = {LEFT: Situation.MEMBER_REMOVED, JOINED: Situation.MEMBER_ADDED}
 
 
 class _Request(NamedTuple):
@@ -61,7 +62,8 @@ class _Run:
         self._requests = sorted(requests, key=lambda request: request.start_ns)
         self._faults = [fault for fault in record.faults if fault.started_ns is not None]
         self._leaders = [] if record.facts.is_leaderless else leaderships(record.events)
-        self._process_events = [event for event in record.events if event.event in (*_ENDS_PROCESS, RESTORED)]
+        self._process_events = [event for event in record.events if event.event in _ENDS_PROCESS]
+        self._snapshot_events = [event for event in record.events if event.event in (RECEIVING, RESTORED)]
 
     def situations(self) -> Iterator[Situation]:
         nodes, recovery = set(self._record.nodes), self._record.recovery
@@ -81,32 +83,59 @@ class _Run:
             yield from self._of_clock_step(fault)
         if recovery is not None and recovery.served_in_majority == set(recovery.voters or nodes):
             yield Situation.BARE_MAJORITIES
-        yield from self._of_members()
-        for fault in self._record.faults:
-            if fault.event.when is not None and fault.event.when.on == "snapshot-receiving":
-                yield from [Situation.SNAPSHOT_INTERRUPTED] * fault.set_off
+        yield from (_CHANGES[event.event] for event in self._record.events if event.event in _CHANGES)
+        yield from [Situation.LEADER_TRANSFER] * self._count_transfers()
+        for node in self._record.nodes:
+            yield from self._of_snapshots([event for event in self._snapshot_events if event.node == node])
 
-    def _of_members(self) -> Iterator[Situation]:
-        """Count the changes that an adapter's requests have made. A repeated request changes nothing."""
-        removed, successors = set(), set()
-        for _, node, event, fields in self._record.events:
-            if event == JOINED:
-                removed.discard(node)
-                yield Situation.MEMBER_ADDED
-            elif event == RESPONSE and fields["outcome"] == "accepted":
-                if fields["action"] == "transfer":
-                    successors.add(fields["member"])
-                elif fields["action"] == "remove" and fields["member"] not in removed:
-                    removed.add(fields["member"])
-                    yield Situation.MEMBER_REMOVED
-        for fault in self._faults:
-            is_transfer = isinstance(fault.event.fault, Membership) and fault.event.fault.change == "transfer"
-            start_ns, stop_ns = _period(fault)
-            if is_transfer and any(
-                period.node in successors and start_ns <= period.start_s * 1e9 <= stop_ns
-                for period in self._leaders
-            ):
-                yield Situation.LEADER_TRANSFER
+    def _count_transfers(self) -> int:
+        """Count the leaders that the previous leader had agreed to hand over to, and that no other fault explains."""
+        requested_s, handovers = {}, set()
+        for at_s, via, event, fields in self._record.events:
+            if event == REQUEST and fields["action"] == "transfer":
+                requested_s[via, fields["member"]] = at_s
+            elif event == RESPONSE and (fields["action"], fields["outcome"]) == ("transfer", "accepted"):
+                handovers.add((via, fields["member"], requested_s[via, fields["member"]]))
+        return sum(
+            any(
+                (via, member) == (old.node, new.node) and self._is_handover(old.node, at_s, new.start_s)
+                for via, member, at_s in handovers
+            )
+            for old, new in pairwise(self._leaders)
+        )
+
+    def _is_handover(self, leader: str, requested_s: float, elected_s: float) -> bool:
+        """Whether an election followed a request within its fault, while the leader could reach all other nodes."""
+        requested_ns, elected_ns, is_prompt = requested_s * 1e9, elected_s * 1e9, False
+        for record in self._faults:
+            fault, (start_ns, stop_ns) = record.event.fault, _period(record)
+            if start_ns > elected_ns or stop_ns < requested_ns:
+                continue
+            if isinstance(fault, Partition) or leader in (*record.killed, *record.cut_off):
+                return False
+            is_prompt |= (
+                isinstance(fault, Membership) and fault.change == "transfer" and elected_ns <= stop_ns
+            )
+        return is_prompt and requested_s <= elected_s
+
+    def _of_snapshots(self, events: Sequence[NodeEvent]) -> Iterator[Situation]:
+        """Look for a fault that hit the receiver or the leader in a transfer, and was healed before the transfer ended.
+
+        An end that is logged during the fault means that the data had arrived. Without any end, nothing is known.
+        """
+        for position, (start, following) in enumerate(pairwise(events), 1):
+            end = next((event for event in events[position:] if event.event == RESTORED), None)
+            if start.event == RECEIVING and end is not None:
+                start_ns, following_ns, end_ns = (
+                    round(event.at_s * 1e9) for event in (start, following, end)
+                )
+                if any(
+                    {start.node, fault.leader} & {*fault.killed, *fault.cut_off}
+                    and start_ns <= _period(fault)[0] < following_ns
+                    and _period(fault)[1] <= end_ns
+                    for fault in self._faults
+                ):
+                    yield Situation.SNAPSHOT_INTERRUPTED
 
     def _is_first_shard_leader(self, node: str) -> bool:
         """With shards, the first leaders are recorded one after another, although none has replaced another."""
@@ -115,8 +144,7 @@ class _Run:
 
     def _has_died(self, node: str, from_s: float, to_s: float) -> bool:
         return any(
-            event.node == node and event.event != RESTORED and from_s < event.at_s <= to_s
-            for event in self._process_events
+            event.node == node and from_s < event.at_s <= to_s for event in self._process_events
         ) or any(node in fault.killed and from_s < _period(fault)[0] / 1e9 <= to_s for fault in self._faults)
 
     def _between(self, from_ns: int, to_ns: int) -> list[_Request]:
@@ -208,11 +236,10 @@ class _Run:
                 yield Situation.FOLLOWER_NEEDED
             # After a restart, a node restores its own snapshot. In some systems, only the leader logs a transfer.
             if any(
-                event.event == RESTORED
-                and event.node in (node, self._sender_at(event.at_s, stop_ns))
+                event.node in (node, self._sender_at(event.at_s, stop_ns))
                 and event.at_s > start_ns / 1e9
                 and not self._has_died(event.node, start_ns / 1e9, event.at_s)
-                for event in self._process_events
+                for event in self._snapshot_events
             ):
                 yield Situation.SNAPSHOT_TRANSFER
 

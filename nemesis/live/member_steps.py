@@ -2,6 +2,7 @@
 
 Rules
     1. Only an accepted request shows that a removal is committed. The leader's voters may be uncommitted or stale.
+       A node returns only once they lack it too, or a removal that had no effect would go unnoticed.
     2. A request of unknown outcome may take effect at any later time. So a node that was ever asked to leave is brought
        back whenever it is missing. No other node is touched.
     3. A wiped node has forgotten its votes and entries, so no node may count on it. It is wiped only when it is down,
@@ -124,6 +125,8 @@ class MemberSteps:
             return True
         if not returning:
             await self._overlap("remove", node, view, is_hasty=is_hasty)
+        elif self._states[node] is _State.REMOVED and node in view.voters:
+            self._send("remove", node, view.leader)
         elif not self._needs_wipe(node, to_wipe):
             await self._add(node, view, is_hasty=is_hasty)
         elif self._states[node] is not _State.STOPPED:

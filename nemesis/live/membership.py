@@ -11,7 +11,7 @@ ends when the view matches it.
 5. If the leader is unreachable or rejects a step, the driver retries, since a partition may be active. It is an error
    if the membership has not settled `SETTLE_S_MAX` after all other faults were healed.
 6. An adapter changes one node at a time, so `nemesis.live.member_steps` chooses its steps. Its system may refuse them
-   for good. That is no error: the checks of recovery judge the members that remain.
+   for good. That is no error of the nemesis: the cluster judges its members after the faults.
 """
 
 from __future__ import annotations

@@ -15,12 +15,15 @@ Two kinds of event appear here. A `ClusterEvent` is something that happened in t
    That thread is held (suspended) until the fault is injected, or for a `Hold` fault until it heals.
 5. A guided trigger takes a site that has not had its kind of fault (`site_guide`). Only late in its period does it
    repeat a site.
+6. A broken system may never send the event. So with deadlines, a fault is also injected once *unaimed*, at the nodes
+   that were drawn for it, if no fault has reacted to its kind of event for a while. Of several faults, those go first
+   that wait for the earliest event. They stay armed.
 """
 
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Iterable, Sequence
 from dataclasses import dataclass, field
 from fnmatch import fnmatchcase
 from random import Random
@@ -31,13 +34,16 @@ import msgspec
 from splitbrain.nemesis.live.census import Census
 from splitbrain.nemesis.live.site_guide import SiteGuide, kind_at_site
 from splitbrain.nemesis.plan.faults import Hold, Partition
-from splitbrain.nemesis.plan.schedule import FaultEvent
+from splitbrain.nemesis.plan.schedule import UNAIMED, FaultEvent
 from splitbrain.nemesis.plan.trigger import Trigger
 from splitbrain.nemesis.sites import HOLD, KILL, Visit, can_inject
 from splitbrain.nemesis.target import ClusterEvent
 
 #: The fraction of its period for which a guided trigger that fires once waits for a new site.
 PATIENCE = 0.3
+#: The fraction of its period for which a fault waits for its event, and the most failovers if that is an election.
+DEADLINE_SHARE, DEADLINE_FAILOVERS = 0.5, 2.0
+DEADLINE_POLL_S = 0.1
 #: Lowers the chance to repeat a crash before a sync or send. On disk, that equals one before the next file change.
 REPEAT_WEIGHT = 0.3
 
@@ -55,7 +61,7 @@ class SiteHit(NamedTuple):
     release: asyncio.Future[None]
 
 
-Inject = Callable[[FaultEvent, str], Awaitable[None]]
+Inject = Callable[[FaultEvent, str | None], Awaitable[None]]
 Heal = Callable[[FaultEvent], Awaitable[None]]
 Leader = Callable[[], Awaitable[str | None]]
 
@@ -71,14 +77,25 @@ class _Armed:
     injection_count: int = 0  # times triggered
     next_event: asyncio.Future[None] | None = None  # with `until_next`, completed by the next matching event
     tasks: list[asyncio.Task[None]] = field(default_factory=list)
-    injecting: set[int] = field(default_factory=set)  # the numbers of the injections that are in flight
+    injecting: set[object] = field(default_factory=set)  # the tasks whose injections are in flight
+    waits_since_ms: float = 0.0  # when it was armed, or a fault last reacted to its kind of event
+
+    @property
+    def is_reacting(self) -> bool:
+        """Whether it has an injection that is due or active."""
+        return not all(task.done() for task in self.tasks)
+
+    @property
+    def events_needed(self) -> int:
+        """How many more events its first injection needs; 0 if it has no deadline any longer."""
+        return 0 if self.tasks or self.when.on == "site" else self.when.skip + 1 - self.match_count
 
 
 class Reactor:
     """The set of armed faults, which it triggers on cluster events and visits of sites.
 
     Args:
-        inject: injects a fault, given the node that triggered it.
+        inject: injects a fault, given the node that triggered it; None if it is unaimed.
         heal: heals a fault.
         leader: returns the current leader.
         now_ms: returns the time since the start of the run.
@@ -110,7 +127,7 @@ class Reactor:
     async def arm(self, event: FaultEvent) -> None:
         """Let the fault be triggered from now on. An existing leader counts as a `leader` event."""
         assert event.when is not None, "only reactive faults are armed"
-        armed = self._armed[event.id] = _Armed(event, event.when)
+        armed = self._armed[event.id] = _Armed(event, event.when, waits_since_ms=self._now_ms())
         if event.when.rate_hz:
             armed.random = Random(f"{event.when.seed}/{event.id}")
         if event.when.guided:  # a brief hold must not take the only visit of a site from a kill
@@ -128,15 +145,46 @@ class Reactor:
         if armed is None:
             return 0
         # An injection must complete: half a power loss, for example, would leave a node's syncs blocked for good.
-        for number, task in enumerate(armed.tasks, 1):
-            if number not in armed.injecting:
+        for task in armed.tasks:
+            if task not in armed.injecting:
                 task.cancel()
         await asyncio.gather(*armed.tasks, return_exceptions=True)
         return armed.injection_count
 
     def is_triggered(self, event: FaultEvent) -> bool:
         """Whether an armed fault has an injection that is due or active."""
-        return event.id in self._armed and not all(task.done() for task in self._armed[event.id].tasks)
+        return event.id in self._armed and self._armed[event.id].is_reacting
+
+    async def keep_deadlines(self, failover_ms: float) -> None:
+        """Apply rule 6 until cancelled. The faults of an episode get their deadline from `give_up_waiting`."""
+        while True:
+            await asyncio.sleep(DEADLINE_POLL_S)
+            now_ms, overdue = self._now_ms(), []
+            answered = {armed.when.on for armed in self._armed.values() if armed.is_reacting}
+            for armed in self._armed.values():
+                event = armed.event
+                wait_ms = DEADLINE_SHARE * (event.stop_ms - event.start_ms)
+                if armed.when.on == "leader":
+                    wait_ms = min(wait_ms, DEADLINE_FAILOVERS * failover_ms)
+                if armed.when.on in answered:
+                    armed.waits_since_ms = now_ms
+                elif armed.events_needed and not event.episode and now_ms >= armed.waits_since_ms + wait_ms:
+                    overdue.append(armed)
+            earliest = min((armed.events_needed for armed in overdue), default=0)
+            self._inject_unaimed([armed for armed in overdue if armed.events_needed == earliest])
+
+    def give_up_waiting(self, events: Iterable[FaultEvent]) -> bool:
+        """Inject those of these faults unaimed that wait for their first event; return whether there are any."""
+        overdue = [self._armed[event.id] for event in events if event.id in self._armed]
+        overdue = [armed for armed in overdue if armed.events_needed and not armed.when.skip]
+        self._inject_unaimed(overdue)
+        return bool(overdue)
+
+    def _inject_unaimed(self, overdue: Sequence[_Armed]) -> None:
+        """Inject the first of these faults now, and the others at their distance from it."""
+        first_ms = min((armed.when.delay_ms for armed in overdue), default=0.0)
+        for armed in overdue:
+            self._start(armed, UNAIMED, None, armed.when.delay_ms - first_ms)
 
     async def disarm_all(self) -> None:
         for armed in tuple(self._armed.values()):
@@ -221,18 +269,26 @@ class Reactor:
         armed.match_count += 1
         if armed.match_count > armed.when.skip and armed.injection_count < armed.when.times:
             armed.injection_count += 1
-            loop = asyncio.get_running_loop()
-            armed.next_event = loop.create_future() if armed.when.until_next else None
-            armed.tasks.append(
-                loop.create_task(self._inject_and_heal(armed, armed.injection_count, node, armed.next_event))
-            )
+            self._start(armed, armed.injection_count, node, armed.when.delay_ms)
+
+    def _start(self, armed: _Armed, number: int, node: str | None, delay_ms: float) -> None:
+        loop = asyncio.get_running_loop()
+        armed.next_event = loop.create_future() if armed.when.until_next else None
+        armed.tasks.append(
+            loop.create_task(self._inject_and_heal(armed, number, node, delay_ms, armed.next_event))
+        )
 
     async def _inject_and_heal(
-        self, armed: _Armed, number: int, node: str, next_event: asyncio.Future[None] | None
+        self,
+        armed: _Armed,
+        number: int,
+        node: str | None,
+        delay_ms: float,
+        next_event: asyncio.Future[None] | None,
     ) -> None:
-        """Wait for the trigger's delay, inject the fault, keep it active for its time, and heal it."""
+        """Wait for the delay, inject the fault, keep it active for its time, and heal it."""
         when = armed.when
-        await asyncio.sleep(when.delay_ms / 1000)
+        await asyncio.sleep(delay_ms / 1000)
         if next_event is not None and next_event.done():
             return
         start_ms = int(self._now_ms())
@@ -244,9 +300,9 @@ class Reactor:
             when=None,
         )
         try:
-            armed.injecting.add(number)
+            armed.injecting.add(asyncio.current_task())
             await self._inject(event, node)
-            armed.injecting.remove(number)
+            armed.injecting.remove(asyncio.current_task())
             if armed.event.id not in self._armed:
                 return
             if event.id in self.hits and not isinstance(event.fault, Hold):

@@ -160,6 +160,10 @@ def kind_of(event: FaultEvent) -> str:
     )
 
 
+#: The number in the id of an injection that came at its deadline, and not after its event.
+UNAIMED = 0
+
+
 def reactive_id(injection_id: str) -> str:
     """Return the id of the reactive fault that made an injection, whose own id adds a dot and a number."""
     return injection_id.rpartition(".")[0]

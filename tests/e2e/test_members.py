@@ -5,6 +5,7 @@ from pathlib import Path
 import pytest
 
 from splitbrain.harness.config import Config, Resolved
+from splitbrain.harness.config.situations import Situation
 from splitbrain.harness.record import files, member_requests, node_events
 from splitbrain.harness.subjects import run_task
 from splitbrain.harness.subjects.base import Task
@@ -30,6 +31,34 @@ class RefusesToAdd(Good):
 class NeverAdds(Good):
     def add_member(self, node, via): ...
 
+class NeverRemoves(Good):
+    start_empty = splitbrain.System.start_empty
+    def remove_member(self, node, via): ...
+
+class NeverRemovesToWipe(Good):
+    removed_node_needs_wipe = True
+    remove_member = NeverRemoves.remove_member
+
+class JoinerExits(Good):
+    removed_node_needs_wipe = True
+    def start_empty(self, node):
+        return ["sh", "-c", "echo no identity; exit 1"]
+    def add_member(self, node, via):
+        self.leads(node)
+
+class JoinerHangs(JoinerExits):
+    def start_empty(self, node):
+        return ["sleep", "1000"]
+
+class NeverTransfers(Good):
+    def transfer_leadership(self, node, via): ...
+
+class LogsAfterSnapshot(Good):
+    snapshot_patterns = ("installs a snapshot",)
+
+class LogsNoEnd(Good):
+    snapshot_end_patterns = ()
+
 class FollowersForget(Good):
     def voters(self, node):
         return super().voters(node) if self.leads(node) else list(node.nodes)
@@ -43,6 +72,7 @@ class WipesMembers(Good):
     @splitbrain.fault(wipes=True)
     def replace(self, node): ...
 """
+LONG = pytest.mark.long
 KINDS = {"changes-overlap": "member-changes", "lease-kept": "transfers", "chunks-not-resent": "joins"}
 
 
@@ -62,16 +92,19 @@ def replace_node(sweep, *, keep=False):
     return run_task(Task(sweep.for_basic_check("replaced-node", 0), 0, keep=keep))
 
 
-def verdicts(sweep, name):
+def results(sweep, name):
     kind = next(kind for kind in sweep.kinds() if kind.name == name)
-    return (run_task(Task(sweep, kind.seed_near(0, turn), keep=False)).valid for turn in range(6))
+    return (run_task(Task(sweep, kind.seed_near(0, turn), keep=False)) for turn in range(6))
+
+
+def verdicts(sweep, name):
+    return (result.valid for result in results(sweep, name))
 
 
 @pytest.mark.parametrize(
     ("name", "line"),
     [
         ("Good", "1 removed member, 1 added member"),
-        ("RefusesToAdd", "no removed node became a voter again"),
         pytest.param("RefusesToRemove", "no change of members succeeded", marks=pytest.mark.long),
     ],
 )
@@ -85,15 +118,42 @@ def test_a_system_may_refuse_changes_and_the_reach_says_so(adapters, name, line)
 
 
 @pytest.mark.parametrize(
-    ("name", "text"),
+    ("name", "verdict", "signature", "removed"),
     [
-        ("NeverAdds", "is no voter"),
-        pytest.param("FollowersForget", "lists the voters", marks=pytest.mark.long),
+        ("NeverAdds", "invalid", "recovery: node not ready", 1),
+        ("NeverRemoves", "invalid", "members: removal without effect", 0),
+        ("JoinerExits", "invalid", "harness: crash: no identity", 1),
+        ("RefusesToAdd", "unknown", "members: member-not-added", 1),
+        pytest.param("JoinerHangs", "unknown", "members: member-not-added", 1, marks=LONG),
+        pytest.param("NeverRemovesToWipe", "invalid", "members: removal without effect", 0, marks=LONG),
+        pytest.param("FollowersForget", "invalid", "recovery: node not ready", 1, marks=LONG),
     ],
 )
-def test_members_that_do_not_recover_are_a_failure(adapters, name, text):
+def test_a_change_without_its_effect_is_no_pass_and_is_not_counted(
+    adapters, name, verdict, signature, removed
+):
     result = replace_node(sweep_of(adapters, name))
-    assert (result.valid, text in result.evidence[0]) == ("invalid", True)
+    assert (result.valid, result.signature) == (verdict, f"{signature} ({name})")
+    situations = result.exercise.situations
+    assert (situations[Situation.MEMBER_REMOVED], situations[Situation.MEMBER_ADDED]) == (removed, 0)
+
+
+@pytest.mark.long
+@pytest.mark.parametrize(
+    ("name", "kind", "situation"),
+    [
+        ("Good", "transfers", Situation.LEADER_TRANSFER),
+        ("NeverTransfers", "transfers", Situation.LEADER_TRANSFER),
+        ("Good", "interrupted-snapshots", Situation.SNAPSHOT_INTERRUPTED),
+        ("LogsAfterSnapshot", "interrupted-snapshots", Situation.SNAPSHOT_INTERRUPTED),
+        ("LogsNoEnd", "interrupted-snapshots", Situation.SNAPSHOT_INTERRUPTED),
+    ],
+)
+def test_only_observed_transfers_and_interruptions_are_counted(adapters, name, kind, situation):
+    result = next(results(sweep_of(adapters, name), kind))
+    assert result.valid == "valid", result.evidence
+    assert result.exercise.leader_changes if kind == "transfers" else result.exercise.fired
+    assert bool(result.exercise.situations[situation]) == (name == "Good")
 
 
 @pytest.mark.long
@@ -143,10 +203,11 @@ def test_the_refusal_of_a_fault_names_the_missing_method(cli, tmp_path, fault, m
 
 
 @pytest.mark.long
-def test_snapshots_are_interrupted_although_the_leader_pipelines_its_entries(tmp_path):
+def test_snapshots_trigger_faults_although_the_leader_pipelines_its_entries(tmp_path):
     config = Config(cluster="virtual", store=str(tmp_path))
     sweep = prepare(Resolved(config, ("cluster",)), "campaign", variation="search")
     kind = next(kind for kind in sweep.kinds() if kind.name == "interrupted-snapshots")
     result = run_task(Task(sweep, kind.offsets[0], keep=False))
     assert result.valid == "valid"
-    assert result.exercise.situations["interrupted-snapshots"] > 0
+    kill = "kill on the event `snapshot-receiving`"
+    assert result.exercise.fired[kill] > result.exercise.unaimed.get(kill, 0)

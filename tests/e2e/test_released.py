@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import re
 import shutil
 import subprocess
 import sys
@@ -323,7 +324,10 @@ def test_the_change_of_members_of_915b53f3_opens_whole(stored):
 
 def test_the_sweep_of_915b53f3_keeps_its_summary(cli, stored):
     place = stored("915b53f3/project")
-    done = cli("sweep", "--resume", *place.glob("store/*sweep*"), "--until", 0, "--json", cwd=place)
+    (file,) = place.glob("store/*sweep*")
+    # The digest covers the compiled server and the adapter's base class; with another one, the seeds would run again.
+    file.write_text(re.sub(r'"code_version":"\w+"', '"code_version":null', file.read_text()))
+    done = cli("sweep", "--resume", file, "--until", 0, "--json", cwd=place)
     passed = [check["name"] for check in done.json["basic_checks"] if check["status"] == "passed"]
     exercised = done.json["exercised"]
     assert (done.returncode, passed) == (0, ["no-faults", "restart"])

@@ -344,6 +344,7 @@ class RealCluster(RealTarget, OptionalFeatures):
                 f"{src}->{dst}": n for (src, dst), n in sorted(self._packets_met.items())
             },
             "processes_started": sum(len(node.incarnations) for node in machines.nodes.values()),
+            "restarts_by_node": {name: node.restarts for name, node in machines.nodes.items()},
             "nodes_stopped_by_their_disk": excused["disk-error"],
             "nodes_stopped_by_other_faults": excused.total() - excused["disk-error"],
             **(self._application_facts() if machines.plan.is_application else {}),

@@ -24,7 +24,14 @@ from typing import Any, NamedTuple
 from splitbrain.harness.clusters.node_events import NodeEvents
 from splitbrain.harness.clusters.real.node import RealNode
 from splitbrain.harness.clusters.real.run_loop import RunLoop
-from splitbrain.harness.record.node_events import ENDS_LEADERSHIP, EVENTS_MAX, RESTORED, NodeEvent, merge
+from splitbrain.harness.record.node_events import (
+    ENDS_LEADERSHIP,
+    EVENTS_MAX,
+    RECEIVING,
+    RESTORED,
+    NodeEvent,
+    merge,
+)
 from splitbrain.harness.record.node_logs import LogTimes
 from splitbrain.harness.systems.base import (
     Service,
@@ -60,9 +67,13 @@ class EventStream:
         self.listeners: list[Listener] = []
         self.role_changes: deque[NodeEvent] = deque(maxlen=ROLE_CHANGES_MAX)
         self.has_output = {name: asyncio.Event() for name in nodes}
-        self._snapshot_patterns = [
-            re.compile(text, re.MULTILINE) for text in service.snapshot_patterns if len(nodes) > 1
-        ]
+        self._snapshot_patterns, self._snapshot_end_patterns = (
+            [re.compile(text, re.MULTILINE) for text in texts if len(nodes) > 1]
+            for texts in (service.snapshot_patterns, service.snapshot_end_patterns)
+        )
+        self._receivers: set[str] = (
+            set()
+        )  # the nodes that have logged the start of a transfer, but not its end
         self._service, self._nodes, self._loop = service, nodes, loop
         # These turn the events that a node logs into the `ClusterEvent`s that listeners get.
         self._translators = {name: NodeEvents(name, loop.now_ns) for name in nodes}
@@ -127,11 +138,23 @@ class EventStream:
             return False
         growth.append(_LogSample(size + len(data), self._loop.now_ns(), line_count + data.count(b"\n")))
         self.has_output[node].set()
-        if any(pattern.search(data.decode(errors="replace")) for pattern in self._snapshot_patterns):
-            self.record(node, RESTORED)
-            if not self._nodes[node].may_be_loading:
-                self.trigger(node, "snapshot-receiving")
+        if self._snapshot_patterns:
+            self._note_snapshot(node, data.decode(errors="replace"))
         return len(data) == READ_BYTES_MAX
+
+    def _note_snapshot(self, node: str, text: str) -> None:
+        """Record the start or the end of a transfer. The end of a node's own snapshot does not count."""
+        is_match = any(pattern.search(text) for pattern in self._snapshot_patterns)
+        may_be_loading = self._nodes[node].may_be_loading
+        may_end = is_match or (node in self._receivers and not may_be_loading)
+        if may_end and any(pattern.search(text) for pattern in self._snapshot_end_patterns):
+            self._receivers.discard(node)
+            self.record(node, RESTORED)
+        elif is_match:
+            self._receivers.add(node)
+            self.record(node, RECEIVING)
+        if is_match and not may_be_loading:
+            self.trigger(node, "snapshot-receiving")
 
     def time_of(self, node: str, offset: int) -> float:
         """Return when this byte offset of a node's log was first seen, in seconds of the run."""

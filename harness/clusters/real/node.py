@@ -82,6 +82,12 @@ class RealNode:
         )
 
     @property
+    def restarts(self) -> int:
+        """How often it was started again between the first and the last time that it was ready."""
+        ready = [number for number, process in enumerate(self.incarnations) if process.was_ready]
+        return ready[-1] - ready[0] if ready else 0
+
+    @property
     def can_respond(self) -> bool:
         """Whether a request to it may get a response."""
         return self.is_up and not self.is_paused

@@ -3,14 +3,16 @@
 Rules
     1. A request triggers reactive faults unless it is refused at once, or only repeats an accepted one.
     2. If removed nodes may exit, a node may do so from any request to remove it that is not refused, until it is
-       added again. If it turns out to be a voter still, that exit was wrong.
+       wiped or added again. If it turns out to be a voter still, that exit was wrong.
     3. After the faults, only the leader's voters must serve. They must agree on who the voters are.
-    4. A system may refuse to add a node. But if it keeps accepting that request, the node must become a voter.
+    4. A system may refuse any request. But a change that it accepts must show in the leader's voters.
+    5. If a node stays out for the whole wait after the faults, the run has not tested that it recovers.
 """
 
 from __future__ import annotations
 
 import asyncio
+import math
 from collections.abc import Mapping, Sequence
 
 from splitbrain.harness.clusters.real.access import NodeAccess
@@ -19,12 +21,13 @@ from splitbrain.harness.clusters.real.machines import Machines
 from splitbrain.harness.clusters.real.monitor import Monitor
 from splitbrain.harness.clusters.real.replicas import growing_pauses_s
 from splitbrain.harness.record.facts import Recovery
-from splitbrain.harness.record.member_requests import JOINED, REQUEST, RESPONSE
+from splitbrain.harness.record.member_requests import JOINED, LEFT, REQUEST, RESPONSE
+from splitbrain.harness.systems.member_methods import METHODS
 from splitbrain.nemesis.target import EventKind, MemberAction, Members, RequestOutcome
 
 PROMPT_REFUSAL_S = 0.008  # less than the delay of the links in `nemesis.plan.interruptions`
 REMOVAL_TIMEOUT_S = 3.0  # for the other nodes to learn of a removal by a user-defined fault
-JOIN_SHARE = 0.5  # of the recovery timeout, for which requests must have been accepted under rule 4
+WAIT_SHARE = 0.5  # of the adapter's timeout, for which a change must have been due under rules 4 and 5
 _TRIGGERS: Mapping[MemberAction, EventKind] = {
     "remove": "member-removing",
     "add": "member-adding",
@@ -45,7 +48,12 @@ class Roster:
         self._nodes, self._traits = machines.nodes, machines.service.member_traits
         self._access, self._monitor, self._events = access, monitor, events
         self._removed: set[str] = set()  # for certain, and no request to add them may have taken effect since
+        self._leaving: set[str] = set()  # those of them that the leader's voters were not yet seen to lack
         self._joining: set[str] = set()
+        self._out_since_s: dict[
+            str, float
+        ] = {}  # of each node that may have left at our request; infinite if it is in
+        self._errors: dict[str, str] = {}  # the latest of the requests about each node
         self._add_times_s: dict[str, tuple[float, float]] = {}  # of the first and the latest accepted request
 
     @property
@@ -80,6 +88,8 @@ class Roster:
         finally:
             call.cancel()
         self._events.record(via, RESPONSE, action=action, member=node, outcome=outcome, error=error)
+        if error and action != "transfer":
+            self._errors[node] = f"`{METHODS[action]}`: {error}"
         if outcome == "refused":
             self._possible_changes -= action != "transfer"
             self._nodes[node].possible_removals = max(0, self._nodes[node].possible_removals - may_exit)
@@ -92,12 +102,15 @@ class Roster:
     def _note_removal(self, node: str, outcome: RequestOutcome) -> None:
         self._add_times_s.pop(node, None)
         self._joining.discard(node)
+        self._out_since_s.setdefault(node, math.inf)
         if outcome == "accepted" and node not in self._removed:
             self._removed.add(node)
+            self._leaving.add(node)
             self._events.trigger(node, "member-removed")
 
     def _note_addition(self, node: str, outcome: RequestOutcome) -> None:
         self._removed.discard(node)
+        self._leaving.discard(node)
         self._joining.add(node)
         if outcome == "accepted":
             self._nodes[node].possible_removals = 0
@@ -120,12 +133,23 @@ class Roster:
         leader = await self._monitor.leader()
         if leader is None or (voters := await self.voters(leader)) is None:
             return None
+        self._note_voters(voters)
+        return Members(voters, leader=leader)
+
+    def _note_voters(self, voters: Sequence[str]) -> None:
+        """Record the changes that the leader's voters show."""
+        now_s = asyncio.get_running_loop().time()
+        for node, since_s in self._out_since_s.items():
+            is_in = node in voters and node not in self._removed
+            self._out_since_s[node] = math.inf if is_in else min(since_s, now_s)
+        for node in sorted(self._leaving.difference(voters)):
+            self._leaving.remove(node)
+            self._events.record(node, LEFT)
         for node in sorted(self._joining.intersection(voters)):
             self._joining.remove(node)
             self._nodes[node].possible_removals = 0
             self._add_times_s.pop(node, None)
             self._events.record(node, JOINED)
-        return Members(voters, leader=leader)
 
     async def dissenters(self, view: Members) -> dict[str, Sequence[str]]:
         """Return the voters that list other voters than the leader does, each with its list."""
@@ -146,7 +170,7 @@ class Roster:
         return False
 
     async def judge(self, recovery: Recovery) -> bool:
-        """Apply rules 3 and 4, and return whether a leader has listed the voters."""
+        """Apply rules 3 to 5, and return whether a leader has listed the voters."""
         view, dissenters = None, {}
         for pause_s in growing_pauses_s(recovery.timeout_s):
             await asyncio.sleep(pause_s)
@@ -156,9 +180,11 @@ class Roster:
         if view is None:
             return False
         recovery.voters, recovery.maybe_removed = view.voters, {}
+        if not recovery.damaged:
+            self._judge_changes(recovery)
         for name, node in self._nodes.items():
             first_s, latest_s = self._add_times_s.get(name, (0.0, 0.0))
-            if latest_s - first_s > JOIN_SHARE * recovery.timeout_s and not recovery.damaged:
+            if latest_s - first_s > WAIT_SHARE * recovery.timeout_s and not recovery.damaged:
                 recovery.unready[name] = f"{name} is no voter, although the requests to add it are accepted"
             elif name not in view.voters or (name in self._removed and not node.is_up):
                 recovery.removed.setdefault(name, "membership")
@@ -170,3 +196,16 @@ class Roster:
             elif node.has_exited_as_removed:
                 recovery.unready[name] = f"{name} has exited like a removed node, but it is a voter"
         return True
+
+    def _judge_changes(self, recovery: Recovery) -> None:
+        """Find the removals that had no effect, and the nodes that were not added back."""
+        assert self._traits is not None, "the adapter lists the voters"
+        due_s = asyncio.get_running_loop().time() - WAIT_SHARE * self._traits.timeout_s
+        overdue = [node for node in self._nodes if self._out_since_s.get(node, math.inf) < due_s]
+        recovery.not_removed = tuple(node for node in overdue if node in self._leaving)
+        if not recovery.removed:  # the nodes that user-defined faults have removed may block further changes
+            recovery.not_added = {
+                node: self._errors.get(node, "")
+                for node in overdue
+                if node not in recovery.voters or not (self._nodes[node].is_up or node in self._leaving)
+            }

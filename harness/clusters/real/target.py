@@ -197,6 +197,7 @@ class RealTarget:
             await self.machines.wipe(node)
         wiped = self.machines.nodes[node]
         wiped.is_wiped, wiped.wiped_after = True, len(wiped.incarnations)
+        wiped.possible_removals = 0  # a removal excuses no exit of the new node
         self.events.record(node, WIPED)
 
     async def probe_troubles(self, node: str) -> Mapping[str, int]:

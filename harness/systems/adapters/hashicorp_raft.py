@@ -24,7 +24,8 @@ class HashiCorpRaft(Registers, System):
     has_unique_terms = True
     bypasses_libc = True
     removed_node_needs_wipe = False
-    snapshot_patterns = (r"(?i)copied .*to local snapshot",)
+    # A server that was compiled from an older release logs only the second line, which ends the transfer.
+    snapshot_patterns = ("receiving snapshot", r"(?i)copied .*to local snapshot")
     reads = "log"
     snapshot_entries = 0
     option_values: Mapping[str, Sequence[Any]] = {"snapshot_entries": (0, 8)}

@@ -60,6 +60,7 @@ class MongoDB(System):
     }
     removed_node_needs_wipe = True
     snapshot_patterns: Sequence[str] = (r"Starting initial sync",)
+    snapshot_end_patterns: Sequence[str] = (r"(?i)initial sync done",)
     reads = "linearizable"
     writes = "majority"
     election_timeout_ms = 1000

@@ -58,7 +58,7 @@ class Nats(System):
     workload_defaults = {"log": {"txn_length": 0}}  # noqa: RUF012 - JetStream has no transactions
     # A snapshot of a stream holds no messages; a follower that gets one fetches them in a "catchup", whose end the
     # leader logs. A server takes a snapshot every two to three minutes, and when it stops.
-    snapshot_patterns = (r"Catchup for stream .* complete",)
+    snapshot_patterns = snapshot_end_patterns = (r"Catchup for stream .* complete",)
     direct = True
     sync_interval = ""
     is_encrypted = False

@@ -176,6 +176,22 @@ func fatal(err error) {
 	}
 }
 
+// loggingTransport reports when the transfer of a snapshot begins. The library logs only its end.
+type loggingTransport struct{ *raft.NetworkTransport }
+
+func (t loggingTransport) Consumer() <-chan raft.RPC {
+	requests := make(chan raft.RPC)
+	go func() {
+		for request := range t.NetworkTransport.Consumer() {
+			if _, ok := request.Command.(*raft.InstallSnapshotRequest); ok {
+				log.Print("receiving snapshot")
+			}
+			requests <- request
+		}
+	}()
+	return requests
+}
+
 func main() {
 	name := flag.String("name", "", "this node")
 	data := flag.String("data", "raft", "its directory")
@@ -216,7 +232,7 @@ func main() {
 		settings.SnapshotInterval = 250 * time.Millisecond
 	}
 	state := &registers{values: map[string]string{}}
-	node, err := raft.NewRaft(settings, state, store, store, snapshots, transport)
+	node, err := raft.NewRaft(settings, state, store, store, snapshots, loggingTransport{transport})
 	fatal(err)
 	if !*joins {
 		if err := node.BootstrapCluster(raft.Configuration{Servers: members}).Error(); err != raft.ErrCantBootstrap {

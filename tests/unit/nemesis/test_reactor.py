@@ -50,3 +50,43 @@ def test_a_fault_lingers_only_after_the_next_election(election_s, healed_s):
 def test_lingering_needs_an_event_to_follow():
     with pytest.raises(FaultError, match="until_next is not set"):
         Trigger(on="leader", hold_ms=1, linger_ms=1)
+
+
+@pytest.mark.parametrize(
+    ("leader", "election_s", "injections"),
+    [
+        (None, 0, [("turn-0.0", None, 2), ("turn-1.0", None, 5), ("turn-2.0", None, 8)]),
+        ("n1", 0, [("turn-0.1", "n1", 1), ("turn-1.0", None, 4), ("turn-2.0", None, 7)]),
+        ("n1", 3, [("turn-0.1", "n1", 1), ("turn-1.1", "n2", 4), ("turn-2.0", None, 7)]),
+        (
+            "n1",
+            6,
+            [("turn-0.1", "n1", 1), ("turn-1.0", None, 4), ("turn-1.1", "n2", 7), ("turn-2.0", None, 10)],
+        ),
+    ],
+)
+def test_the_next_turn_is_injected_unaimed_if_no_election_comes(leader, election_s, injections):
+    loop, injected = sim_loop.SimLoop(), []
+
+    async def inject(event, node):
+        injected.append((event.id, node, round(loop.now_us / 1e6)))
+
+    async def main():
+        reactor = Reactor(
+            inject, lambda _: asyncio.sleep(0), lambda: asyncio.sleep(0, leader), lambda: loop.now_us / 1000
+        )
+        for turn in range(3):
+            when, kill = (
+                Trigger(on="leader", skip=turn, delay_ms=1000, hold_ms=1000),
+                Kill(aim="trigger", nodes=("n3",)),
+            )
+            await reactor.arm(
+                FaultEvent(id=f"turn-{turn}", start_ms=0, stop_ms=20_000, fault=kill, when=when)
+            )
+        if election_s:
+            loop.call_later(election_s, reactor.on_event, ClusterEvent("leader", "n2", 0.0, {}))
+        with pytest.raises(TimeoutError):
+            await asyncio.wait_for(reactor.keep_deadlines(failover_ms=1000), 20)
+
+    sim_loop.run(main(), loop)
+    assert injected == injections

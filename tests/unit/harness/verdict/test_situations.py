@@ -7,14 +7,17 @@ from splitbrain.harness.campaign.tally import Tally
 from splitbrain.harness.config import Config
 from splitbrain.harness.config.situations import Situation
 from splitbrain.harness.record.facts import FaultRecord, Recovery, RunRecord
-from splitbrain.harness.record.node_events import NodeEvent
+from splitbrain.harness.record.member_requests import REQUEST, RESPONSE
+from splitbrain.harness.record.node_events import NodeEvent, merge
 from splitbrain.harness.subjects.base import Result
+from splitbrain.harness.systems.contract import UNSUPPORTED
 from splitbrain.harness.verdict import availability, effect, reach
 from splitbrain.harness.verdict.exercise import Exercise
-from splitbrain.harness.verdict.exercise_figures import untested
+from splitbrain.harness.verdict.exercise_figures import exercise_of, untested
+from splitbrain.harness.verdict.request_gaps import isolated_errors
 from splitbrain.harness.verdict.situations import count_situations
 from splitbrain.nemesis.live.proof import Evidence
-from splitbrain.nemesis.plan.faults import Kill, Partition
+from splitbrain.nemesis.plan.faults import Kill, Membership, Partition
 from splitbrain.nemesis.plan.schedule import FaultEvent
 
 NODES = ("n1", "n2", "n3")
@@ -141,3 +144,70 @@ def test_a_kill_between_two_operations_has_an_effect():
 def test_a_run_says_how_many_faults_it_skipped():
     record = RunRecord([cut_off("n1"), FaultRecord(cut_off("n2").event, is_late=True)])
     assert [line[:13] for line in untested(Exercise(), Config(), record)] == ["1 of 2 faults"]
+
+
+@pytest.mark.parametrize(
+    ("node", "start_s", "end_s", "counts"),
+    [
+        ("n3", 0.5, 6, True),
+        ("n3", 0.5, 0.9, False),  # it was over before the fault
+        ("n3", 0.5, 1.1, False),  # its data had arrived
+        ("n3", 0.5, None, False),  # the system logs no end
+        ("n3", 5.5, 6, False),
+        ("n2", 0.5, 6, False),  # the fault hit neither party
+    ],
+)
+def test_a_snapshot_is_interrupted_only_by_a_fault_in_its_transfer(node, start_s, end_s, counts):
+    events = [NodeEvent(start_s, node, "receiving"), *([NodeEvent(end_s, node, "restored")] if end_s else [])]
+    assert (Situation.SNAPSHOT_INTERRUPTED in arisen(cut_off("n3"), [], events)) == counts
+
+
+@pytest.mark.parametrize(
+    ("member", "outcome", "at_s", "other_faults", "count"),
+    [
+        ("n2", "accepted", 1.5, [], 1),
+        ("n2", "unknown", 1.5, [], 0),
+        ("n3", "accepted", 1.5, [], 0),
+        ("n2", "accepted", 2.5, [], 0),
+        ("n2", "accepted", 1.5, [cut_off("n1")], 0),
+    ],
+)
+def test_a_transfer_counts_only_if_its_request_explains_the_election(
+    member, outcome, at_s, other_faults, count
+):
+    fields = {"action": "transfer", "member": member, "outcome": outcome}
+    events = merge(ELECTIONS, [NodeEvent(at_s, "n1", event, fields) for event in (REQUEST, RESPONSE)])
+    transfer = from_1_to_5_s(Membership(aim="follower", nodes=(member,), change="transfer"))
+    record = RunRecord([transfer, *other_faults], nodes=NODES, events=events)
+    assert count_situations([], record, 1000)[Situation.LEADER_TRANSFER] == count
+
+
+@pytest.mark.parametrize(
+    ("outcomes", "is_broken"),
+    [
+        ("read:ok delete:fail read:ok", True),
+        ("delete:info delete:info read:ok", True),
+        ("read:ok delete:fail read:fail", False),  # an outage may have begun
+        ("delete:fail", False),
+        ("read:ok delete:fail read:ok delete:ok", False),
+        ("read:ok delete:fail:unsupported read:ok", False),
+        ("read:ok cas:fail:mismatch read:ok", False),
+        ("read:ok cas:fail:mismatch " * 20, True),
+    ],
+)
+def test_a_kind_of_request_is_broken_if_it_only_fails_between_successes(outcomes, is_broken):
+    steps = (f"{step}:".replace("unsupported", UNSUPPORTED).split(":") for step in outcomes.split())
+    ops = [Op(n, n, 0, type_, f, error=error or None) for n, (f, type_, error, *_) in enumerate(steps)]
+    figures = Exercise(
+        successes={op.f: 1 for op in ops if op.type == "ok"}, isolated_errors=isolated_errors(ops, Config())
+    )
+    assert bool((Exercise() + figures).broken_requests()) == is_broken
+    assert not (figures + Exercise(successes={"delete": 1, "cas": 1})).broken_requests()
+
+
+@pytest.mark.parametrize(("is_unaimed", "hits"), [(False, 1), (True, 0)])
+def test_an_unaimed_fault_that_hits_the_leader_requires_no_failover(is_unaimed, hits):
+    fault = cut_off("n1")
+    fault.pinned = fault.event if is_unaimed else None
+    figures = exercise_of([], Config(), RunRecord([fault], nodes=NODES), availability.measure([], [], 1))
+    assert figures.leader_hits == hits
