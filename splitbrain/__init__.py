@@ -11,7 +11,7 @@ This module is the public API, which docs/api.md documents. These modules belong
 
     splitbrain.faults       faults, for plans that are written in Python
     splitbrain.generators   generators of operations, for workloads
-    splitbrain.adapters     mixins for the adapter of a database
+    splitbrain.adapters     mixins and protocols for the adapter of a database
     splitbrain.services     a Redis, a NATS and an HTTP service, for programs in the simulator
     splitbrain.strategies   Hypothesis strategies (needs the extra `hypothesis`)
 

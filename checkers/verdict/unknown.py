@@ -54,6 +54,10 @@ REASONS = {
         "a removed node could not be added back after the faults",
         "correct the error in the message; `splitbrain verify` tests the adapter's methods for members",
     ),
+    "adapter-error": Reason(
+        "a programming error in the adapter, such as an `AttributeError`, kept something from being checked",
+        "fix the line that the message names; for an error response of the server, raise an exception of your own",
+    ),
     "not-settled": Reason(
         "delayed effects were not over before the final reads",
         "raise `--settle`, or correct the adapter's `is_settled`",

@@ -24,8 +24,8 @@ from typing import Any, Literal, NamedTuple
 from splitbrain.harness.clusters.real.clients import Clients
 from splitbrain.harness.clusters.real.cluster import RealCluster
 from splitbrain.harness.plan.model import profile_in
+from splitbrain.harness.systems.capabilities import capability
 from splitbrain.harness.systems.contract import UNSUPPORTED, System, serves
-from splitbrain.harness.systems.declarations import why_not_offered
 from splitbrain.harness.verdict.hints import EVENTUAL_HINT
 from splitbrain.nemesis.target import HEALTHY, LinkRule, Ruleset
 
@@ -213,10 +213,7 @@ class Verifier:
 
     def _sends(self, f: str) -> bool:
         """Whether sweeps send this optional operation of registers."""
-        system = self._system
-        is_off = system.workload_defaults.get("register", {}).get(f) is False
-        is_stale = f == "scan" and system.is_eventually_consistent
-        return "register" in self._served and not (is_off or is_stale or why_not_offered(system, f, f))
+        return "register" in self._served and capability(self._system, f).is_on
 
     def _new_key(self) -> str:
         return f"verify{next(self._numbers)}"

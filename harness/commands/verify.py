@@ -1,7 +1,7 @@
 """`splitbrain verify`: start a database, and test that its adapter reports outcomes correctly.
 
 An adapter is the user's class that connects splitbrain to a database. The checks are in `adapter_checks`. The exit code
-is 0 if all pass, 1 if one fails, and 2 if one could not be made.
+is 0 if all pass, 1 if one fails, and 2 if one could not be made. It also prints the adapter's capabilities.
 """
 
 from __future__ import annotations
@@ -34,6 +34,8 @@ from splitbrain.harness.process.interrupts import interruptible
 from splitbrain.harness.record import store
 from splitbrain.harness.run.settling import declared_settle_s
 from splitbrain.harness.subjects.prepare import prepare
+from splitbrain.harness.systems import adapter_errors
+from splitbrain.harness.systems.capabilities import Capability, capabilities_of
 from splitbrain.harness.systems.tuning import system_of
 
 DEFAULTS = {"cluster": "local", "nodes": 3, "faults": (), "time_limit_s": 1.0, "rate_hz": 1.0}
@@ -97,8 +99,9 @@ def main(args: argparse.Namespace) -> int:
                 )
                 for checks in (verifier.all(), check_members(cluster)):
                     async for finding in checks:
-                        findings.append(finding)
-                        _print_finding(finding, console)
+                        may_be_server = finding.may_be_server and not adapter_errors.find(finding.why)
+                        findings.append(finding._replace(may_be_server=may_be_server))
+                        _print_finding(findings[-1], console)
                     if any(finding.result == "wrong" for finding in findings):
                         break  # the same mistake would also fail the changes of members
             finally:
@@ -110,6 +113,8 @@ def main(args: argparse.Namespace) -> int:
     results = {finding.result for finding in findings}
     exit_code = EXIT_INVALID if "wrong" in results else EXIT_UNKNOWN if "unknown" in results else EXIT_VALID
     logs = str(directory / "nodes") if exit_code == EXIT_INVALID else None
+    capabilities = capabilities_of(adapter)
+    _print_capabilities(capabilities, console)
     if node_errors:
         console.print_plain(f"note: the nodes logged exceptions: {node_errors}")
     if logs:
@@ -118,6 +123,7 @@ def main(args: argparse.Namespace) -> int:
         summary = {
             "system": system.name,
             "findings": [item._asdict() for item in findings],
+            "capabilities": [item._asdict() | {"is_on": item.is_on} for item in capabilities],
             "code": "step-not-tested" if exit_code == EXIT_UNKNOWN else "",
             "node_errors": node_errors,
             "logs": logs,
@@ -147,6 +153,15 @@ def _log_directory(parent: Path, findings: list[Finding]) -> Iterator[Path]:
         if is_new_store:
             with contextlib.suppress(OSError):
                 parent.rmdir()
+
+
+def _print_capabilities(capabilities: list[Capability], console: Console) -> None:
+    console.print_plain("\nwhat the adapter allows a sweep to test:")
+    if titles := [item.title for item in capabilities if item.is_on]:
+        console.print_plain(f"on       {', '.join(titles)}")
+    for item in capabilities:
+        if not item.is_on:
+            console.print_plain(f"off      {item.title}: {item.why_off}")
 
 
 def _print_finding(finding: Finding, console: Console) -> None:

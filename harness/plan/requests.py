@@ -96,10 +96,6 @@ def why_not_sent(config: Config, f: str) -> str:
     why_not_offered = system.why_not_offered(config.workload, f)
     obstacles = (
         (config.workload_options.get(f) is False, f"the workload's option `{f}` is false"),
-        (
-            f == SCAN and system.is_eventually_consistent,
-            "under eventual consistency they need not be current",
-        ),
         (why_not_offered, why_not_offered),
         (config.checkers, f"if your checkers understand them, give --option {f}=true"),
         (config.online or config.with_log, "remove --online and --with-log"),

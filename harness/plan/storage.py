@@ -212,7 +212,7 @@ def why_no_disk_fault(name: str, sweep: Sweep) -> str:
     """Return why no seed injects `POWER_LOSS` or `DISK_ERROR`; "" if some do."""
     config = sweep.config
     if name not in sweep.system.survives:
-        return "the adapter's `survives` does not list the fault"
+        return sweep.system.why_no(name)
     if config.cluster_kind.is_traced:
         return sweep.why_no_failpoints()
     if why := _why_faults_are_fixed(sweep):

@@ -15,6 +15,7 @@ from splitbrain.harness.config.table import SETTINGS
 from splitbrain.harness.plan import replication
 from splitbrain.harness.plan.model import has_leader, has_several_roles, member_traits_of, profile_of
 from splitbrain.harness.systems.base import Driver
+from splitbrain.harness.systems.capabilities import KILLS, TOTAL_OUTAGES
 from splitbrain.harness.systems.tuning import system_of
 from splitbrain.nemesis.plan.families import family_of
 
@@ -93,7 +94,7 @@ class Sweep:
         if "faults" not in self.explicit:
             families.add("membership")
         if family == "kill" and not self.system.persists_data:
-            return "the adapter sets persists_data = False"
+            return self.system.why_no(KILLS)
         if family in families:
             return ""
         if "faults" in self.explicit:
@@ -104,11 +105,7 @@ class Sweep:
         return replication.why_no_failover(self.config)
 
     def why_no_total_outage(self) -> str:
-        return (
-            ""
-            if self.system.survives_total_outage
-            else "the adapter says that a total outage needs an operator"
-        )
+        return "" if self.system.survives_total_outage else self.system.why_no(TOTAL_OUTAGES)
 
     def why_no_majority(self) -> str:
         return "there are fewer than 3 nodes" if self.config.nodes < 3 else ""

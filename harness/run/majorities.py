@@ -24,7 +24,7 @@ from splitbrain.harness.record.facts import BARE_MAJORITY, FaultRecord, Recovery
 from splitbrain.harness.run import write_probe
 from splitbrain.harness.run.context import RunContext
 from splitbrain.harness.run.injector import Injector
-from splitbrain.harness.systems.options import sets_attribute
+from splitbrain.harness.systems.capabilities import QUORUMS, capability
 from splitbrain.nemesis.plan.faults import Partition
 from splitbrain.nemesis.plan.grudges import majority
 from splitbrain.nemesis.plan.schedule import FaultEvent
@@ -94,9 +94,7 @@ async def _probe_without_leader(
 def _must_serve(run: RunContext, members: tuple[str, ...]) -> bool:
     """Whether any majority was promised to serve, or this one has accepted a write without the other nodes."""
     config, adapter = run.plan.config, run.components.system.adapter
-    if config.leaderless or config.failover_s or adapter is None:
-        return True
-    if sets_attribute(adapter, "serves_with_majority") and adapter.serves_with_majority:
+    if config.failover_s or adapter is None or capability(adapter, QUORUMS).is_on:
         return True
     others = set(run.plan.nodes).difference(members)
     periods = [

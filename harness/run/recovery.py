@@ -26,6 +26,7 @@ from splitbrain.harness.run.load import by_worker
 from splitbrain.harness.run.progress import waiting
 from splitbrain.harness.run.settling import Settling
 from splitbrain.harness.run.worker import Worker
+from splitbrain.harness.systems import adapter_errors
 from splitbrain.harness.systems.contract import UNSUPPORTED
 from splitbrain.nemesis.node_exits import unexcused
 from splitbrain.nemesis.plan.faults import Disk
@@ -44,6 +45,7 @@ FAILED_RUN_READS_S = 10.0  # for all final reads of a run that has already faile
 NODE_READS_MAX = 500  # if there are more final reads, an evenly spaced sample is repeated
 NODE_READS_S_MAX = 10.0
 NODE_FAILURES_MAX = 3  # in a row; a follower may reject all reads
+NODE_RETRIES_MAX = 3  # of a read that ends in a programming error, which a node that still recovers may cause
 
 UNANSWERED_MIN = 3  # so many operations of one kind in a row without a response mean that the kind is stuck
 NO_RESPONSE = ("refused", "timeout")  # the errors of operations that no node accepted
@@ -81,17 +83,28 @@ async def check_liveness(run: RunContext, workers: Sequence[Worker], record: Liv
 async def _count_responses(
     run: RunContext, worker: Worker, ops: list[PlannedOp], liveness: LivenessPlan, deadline_ns: int
 ) -> tuple[int, str]:
-    """Return the number of responses, and a kind of operation that was stuck at the deadline, or ""."""
+    """Return the number of responses, and a kind of operation that was stuck at the deadline, or "".
+
+    A client that programming errors of the adapter hold up is not stuck; the run gets a problem instead.
+    """
     responses = 0
     unanswered: Counter[str] = Counter()  # for each kind of operation, how many in a row had no response
+    last_errors: dict[str, str | None] = {}  # for each kind
     for op in ops:
         # Retry the operation while it is rejected. After a response or an indeterminate outcome, go to the next.
         while True:
             is_late = run.cluster.now_ns() >= deadline_ns
             if is_late or (responses >= liveness.needed and not unanswered):
                 stuck = [f for f, count in unanswered.items() if count >= UNANSWERED_MIN] if is_late else []
+                errors = [last_errors[f] for f in stuck] or [
+                    worker.error if responses < liveness.needed else None
+                ]
+                if all(mistakes := [*map(adapter_errors.find, errors)]):
+                    _record_mistake(run, "liveness", mistakes[0])
+                    return liveness.needed, ""
                 return responses, stuck[0] if stuck else ""
             outcome = await worker.perform(op)
+            last_errors[op.f] = worker.error
             has_response = outcome in ("ok", "mismatch")
             if liveness.by_kind:  # every kind of operation must get responses, and a definite failure is one
                 has_response = has_response or (outcome == "fail" and worker.error not in NO_RESPONSE)
@@ -104,6 +117,12 @@ async def _count_responses(
             await asyncio.sleep(RETRY_PAUSE_S)
         responses += has_response
     return responses, ""
+
+
+def _record_mistake(run: RunContext, subject: str, error: str) -> None:
+    """Keep the run from being valid. One such message is enough, since the same error usually hits every client."""
+    if not any(map(adapter_errors.find, run.record.problems)):
+        run.record.add_problems(adapter_errors.explanation(subject, error), code=adapter_errors.CODE)
 
 
 class FinalPhase:
@@ -221,7 +240,9 @@ class FinalPhase:
             problem = await settling.wait(
                 self._final_ops(), lambda: self._run.unrecorded_client("trial", next(attempts))
             )
-        if problem:
+        if mistake := adapter_errors.find(problem):
+            _record_mistake(self._run, "the final state", mistake)
+        elif problem:
             record.add_problems(problem, code="not-settled")
         else:
             record.settled_index = len(self._run.recorder.ops)
@@ -277,14 +298,16 @@ class FinalPhase:
     def _record_failure(self, op: PlannedOp, timeout_s: float, error: str | None) -> None:
         """Record a final read that never succeeded.
 
-        It counts against the system if such reads worked earlier and no fault destroyed data. Otherwise it is a problem
-        of the run, which only keeps the run from being valid.
+        It counts against the system if such reads worked earlier, no fault destroyed data, and the adapter made no
+        mistake. Otherwise it is a problem of the run, which only keeps the run from being valid.
         """
         record = self._run.record
         target = f" of key {op.key}" if op.key is not None else f" of {op.value}" if op.value else ""
         failure = f"final {op.f}{target} did not succeed in {timeout_s:g} s (last error: {error})"
         recovery = record.recovery
-        if recovery is not None and not recovery.damaged and self._run.recorder.outcomes[op.f, "ok"]:
+        if mistake := adapter_errors.find(error):
+            _record_mistake(self._run, f"the final {op.f}{target}", mistake)
+        elif recovery is not None and not recovery.damaged and self._run.recorder.outcomes[op.f, "ok"]:
             recovery.read_error = recovery.read_error or failure
         elif record.early_stop is None:
             context = (
@@ -310,10 +333,20 @@ class FinalPhase:
         await worker.pin(node)
         now_ns = self._run.cluster.now_ns
         failures, deadline_ns = 0, now_ns() + NODE_READS_S_MAX * 1e9
+        has_answered, mistake = False, ""
         for op in reads:
-            failures = 0 if await worker.perform(op) == "ok" else failures + 1
+            is_ok = await worker.perform(op) == "ok"
+            for _ in range(NODE_RETRIES_MAX):
+                if not mistake and adapter_errors.find(worker.error):
+                    await asyncio.sleep(FINAL_PAUSE_MAX_S)
+                    deadline_ns += FINAL_PAUSE_MAX_S * 1e9
+                    is_ok = await worker.perform(op) == "ok"
+            has_answered, mistake = has_answered or is_ok, mistake or adapter_errors.find(worker.error)
+            failures = 0 if is_ok else failures + 1
             if failures >= NODE_FAILURES_MAX or now_ns() > deadline_ns:
-                return
+                break
+        if mistake and (has_answered or adapter_errors.is_certain(mistake)):  # or else it rejects all reads
+            _record_mistake(self._run, f"the data of {node}", mistake)
 
     async def _repeat_write(self) -> None:
         writes = write_probe.writes_to_repeat(self._run.recorder.ops, self._run.cluster.now_ns())

@@ -31,6 +31,7 @@ from splitbrain.harness.errors import ConfigError, RefusedCall, SetupError
 from splitbrain.harness.plan.components import resolve
 from splitbrain.harness.plan.model import has_leader, layout_of, profile_of
 from splitbrain.harness.subjects.code_version import code_version
+from splitbrain.harness.systems.capabilities import KILLS
 from splitbrain.harness.systems.tuning import system_of
 from splitbrain.harness.verdict.exercise import FIXED_PRIMARY_NOTE
 from splitbrain.nemesis.plan.kinds import UPGRADES, kind
@@ -142,7 +143,7 @@ def _with_applicable_faults(config: Config, explicit: Collection[str], log: Log)
     system = system_of(config)
     why_inapplicable = dict(system.inapplicable_faults)
     if not system.persists_data:
-        why_inapplicable.setdefault("kill", "the adapter sets persists_data = False")
+        why_inapplicable.setdefault("kill", system.why_no(KILLS))
     # Leave out the faults whose names the adapter defines itself, and "stop" where "kill" cannot apply.
     omitted = {*(system.service.faults if system.service is not None else ())}
     if "kill" in why_inapplicable:

@@ -411,6 +411,10 @@ class Driver(OldAttributeNames, ABC):
         """Return why sweeps must not add this optional operation to a workload; "" if they may."""
         return "" if f in self.contracts.get(workload, ()) else f"the system has no {f}"
 
+    def why_no(self, name: str) -> str:
+        """Return why the system lacks one of `harness.systems.capabilities`, which its attributes show to be off."""
+        return f"only an adapter can declare {name}"
+
     def why_not(self, workload: str, operations: Iterable[str]) -> str:
         """Return why the system cannot serve a workload with these operations; "" if no reason is known."""
         del workload, operations

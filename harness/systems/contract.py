@@ -31,6 +31,8 @@ The way in which an operation's method ends determines the outcome in the histor
     `connect` raises                               fail    nothing was sent; the next node is tried
     it raises anything else, or times out          info    indeterminate; for an operation that only reads, fail
 
+A programming error in the adapter, such as an `AttributeError`, is never held against the server (`adapter_errors`).
+
 Rules for an adapter
     1. A timeout or a broken connection is never a refusal: the operation may have happened, or may still happen.
     2. Turn off the driver's own retries: a second attempt may see the effect of the first.

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import inspect
 from collections.abc import Collection, Mapping, Sequence
 from typing import Any
 
@@ -17,14 +16,10 @@ from splitbrain.harness.config.system_profiles import (
     SystemProfile,
 )
 from splitbrain.harness.errors import ConfigError
-from splitbrain.harness.systems import adapters, payloads
-from splitbrain.harness.systems.contract import System, has_operation
+from splitbrain.harness.systems import payloads
+from splitbrain.harness.systems.capabilities import declared
+from splitbrain.harness.systems.contract import System
 from splitbrain.harness.systems.options import options_of, with_options
-
-#: The methods that decide how a built-in adapter stores its keys.
-_STORAGE_METHODS = (
-    "read", "write", "cas", "find", "put_at", "look", "put_if", "write_watched", "changes", "create_table",
-)  # fmt: skip
 
 
 def declared_profile(system: System) -> SystemProfile | None:
@@ -53,12 +48,12 @@ def payload_bytes_max(system: System) -> int:
     """Return the most payload data under one key; 0 if the adapter takes no payloads."""
     if type(system.payload_bytes_max) is not int or system.payload_bytes_max < payloads.BYTES_MIN:
         raise _bad(system, "payload_bytes_max", f"give a whole number of at least {payloads.BYTES_MIN}")
-    return system.payload_bytes_max if _declared(system, "takes_payloads") else 0
+    return system.payload_bytes_max if declared(system, "takes_payloads") else 0
 
 
 def survives(system: System) -> tuple[str, ...]:
     """Return the faults of disks and clocks under which the system must stay correct."""
-    names = _declared(system, "survives")
+    names = declared(system, "survives")
     if not isinstance(names, list | tuple) or any(
         name not in (POWER_LOSS, DISK_ERROR, CLOCK) for name in names
     ):
@@ -69,7 +64,7 @@ def survives(system: System) -> tuple[str, ...]:
 
 
 def guarantee(system: System, name: str) -> bool:
-    """Return a declaration that can waive a guarantee. A built-in adapter does so for its subclasses too."""
+    """Return a declaration that can waive a guarantee."""
     is_given = getattr(system, name)
     if not isinstance(is_given, bool):
         raise _bad(system, name, "give True or False")
@@ -78,7 +73,7 @@ def guarantee(system: System, name: str) -> bool:
 
 def option_values(system: System) -> Mapping[str, Sequence[Any]]:
     """Return the values from which seeds draw the adapter's options."""
-    table = _declared(system, "option_values")
+    table = declared(system, "option_values")
     if not isinstance(table, Mapping) or not all(
         isinstance(values, list | tuple) and values for values in table.values()
     ):
@@ -98,7 +93,7 @@ def option_values(system: System) -> Mapping[str, Sequence[Any]]:
 
 def sweep_workloads(system: System, supported: Collection[str]) -> tuple[str, ...]:
     """Return the workloads that a sweep draws."""
-    names = _declared(system, "sweep_workloads")
+    names = declared(system, "sweep_workloads")
     if not isinstance(names, list | tuple) or any(name not in tuple(supported) for name in names):
         raise _bad(
             system,
@@ -106,65 +101,6 @@ def sweep_workloads(system: System, supported: Collection[str]) -> tuple[str, ..
             f"give a list of workloads that it supports: {', '.join(supported) or 'none'}",
         )
     return tuple(names)
-
-
-def why_not_offered(system: System, f: str, method: str) -> str:
-    """Return why sweeps must not call the method of the optional operation `f`; "" if they may.
-
-    Adapters are older than these operations, so a method of that name may have another purpose. Its parameters decide.
-    """
-    parameter = "prefix" if f == "scan" else "key"
-    if system.client_command:
-        return (
-            ""
-            if has_operation(system, method)
-            else f"implement `{method}`, and list it in `client_operations`"
-        )
-    if not has_operation(system, method):
-        return f"define `{method}(db, {parameter})` in the adapter"
-    # An adapter may have its own name for a key, which `read` then shows.
-    names = (
-        {parameter} if f == "scan" else {parameter, _second_parameter(getattr(system, "read", None))} - {""}
-    )
-    if _second_parameter(getattr(system, method)) not in names:
-        return f"the adapter's `{method}` does not take `(db, {parameter})`; rename them, or give --option {f}=true"
-    if _is_built_in(_owner(system, method)):
-        for name in _STORAGE_METHODS:
-            if hasattr(system, name) and not _is_built_in(_owner(system, name)):
-                return f"the adapter overrides `{name}`, so it needs its own `{method}`"
-    return ""
-
-
-def _second_parameter(method: Any) -> str:
-    """Return its name, or "" if the method cannot be called with two arguments."""
-    try:
-        return list(inspect.signature(method).bind("db", "key").arguments)[-1].lstrip("_")
-    except (TypeError, ValueError):
-        return ""
-
-
-def _owner(system: System, name: str) -> type:
-    return next((klass for klass in type(system).__mro__ if name in vars(klass)), type(system))
-
-
-def _declared(system: System, name: str) -> Any:
-    """Return an attribute, unless a user's class only inherits it from a built-in adapter.
-
-    Such a class may have replaced the operations, or have switched off the syncs, on which the declaration rests.
-    """
-    is_inherited = (
-        _is_built_in(_owner(system, name)) and not _is_built_in(type(system)) and name not in vars(system)
-    )
-    return getattr(System if is_inherited else system, name)
-
-
-def replaces_built_in_start(system: System, declaration: str) -> bool:
-    """Whether a user's class starts the nodes in its own way, but inherits a declaration from a built-in adapter."""
-    return _is_built_in(_owner(system, declaration)) and not _is_built_in(_owner(system, "start"))
-
-
-def _is_built_in(klass: type) -> bool:
-    return klass.__module__.startswith(f"{adapters.__name__}.")
 
 
 def _bad(system: System, name: str, remedy: str) -> ConfigError:

@@ -34,6 +34,7 @@ from splitbrain.harness.errors import ConfigError, SetupError
 from splitbrain.harness.sim.properties import SDK_OUTPUT_VARIABLE
 from splitbrain.harness.systems import declarations, member_methods
 from splitbrain.harness.systems.base import ClientOptions, Driver, Outcome, Service
+from splitbrain.harness.systems.capabilities import TOTAL_OUTAGES, capability
 from splitbrain.harness.systems.client_paths import client_command_of, locate
 from splitbrain.harness.systems.contract import (
     OPERATIONS,
@@ -76,7 +77,7 @@ class ExternalService(Service):
         self.programs = tuple(_located(Path(program), binaries) for program in system.programs if not image)
         self.status_timeout_s = system.status_timeout_s
         self.volatile_files = tuple(system.volatile_files)
-        self.tells_digests = type(system).digests is not System.digests  # whether the adapter overrides it
+        self.tells_digests = capability(system, "digests").is_on
         self.has_operator_step = (
             type(system).recover_from_total_outage is not System.recover_from_total_outage
         )
@@ -91,10 +92,7 @@ class ExternalService(Service):
 
         self.client_roles = _role_names(system, "client_roles")
         self.supervised_roles = _role_names(system, "supervised_roles")
-        # A client program answers `leads` in place of the adapter, unless the adapter has `client_roles`.
-        self.has_leader = type(system).leads is not System.leads or bool(
-            system.client_command and not self.client_roles
-        )
+        self.has_leader = capability(system, "leads").is_on
         declared = declarations.declared_profile(system)
         self.declares_profile = declared is not None
         self.profile = declared or declarations.profile_with_roles(system, has_leader=self.has_leader)
@@ -108,7 +106,7 @@ class ExternalService(Service):
         self.clock_exit_message = system.clock_exit_message
         self.assertions_file = system.environment.get(SDK_OUTPUT_VARIABLE, "")
         self.faults = faults_of(system)
-        self.member_traits = member_methods.traits_of(system, has_leader=self.has_leader)
+        self.member_traits = member_methods.traits_of(system)
         self.log_patterns = _checked_patterns(system, "log_patterns")
         self.snapshot_patterns = _checked_patterns(system, "snapshot_patterns")
         self.snapshot_end_patterns = _checked_patterns(system, "snapshot_end_patterns")
@@ -153,8 +151,9 @@ class ExternalService(Service):
         path = [directory for directory in (first_path, self.binaries) if directory]
         path += [str(program.parent) for program in self.programs]
         path.append(str(Path(node.data).parent / PROGRAMS))
+        method = "start_empty" if is_wiped else "start"
         try:
-            start = system.start_empty if is_wiped else system.start
+            start = getattr(system, method)
             if isinstance(system, Embedded):
                 start = functools.partial(host_commands, system, self.place)
             # Without `start`, a node runs its image's entry point. A command line of only flags is appended to that.
@@ -162,7 +161,9 @@ class ExternalService(Service):
             commands = [[ENTRY_POINT]] if uses_entry_point else _command_lines(start(node), "start")
             if self.image and commands[0][0].startswith("-"):
                 commands[0].insert(0, ENTRY_POINT)
+            method = "prepare"
             prepare = _command_lines(system.prepare(node))
+            method = "files"
             files, environment = dict(system.files(node)), dict(system.environment)
             return Order(
                 node.data, commands, prepare, files, environment, system.user, list(dict.fromkeys(path)),
@@ -173,7 +174,8 @@ class ExternalService(Service):
             frame = traceback.extract_tb(error.__traceback__)[-1]
             raise ConfigError(
                 f"the system {self.name} does not say how a node is started: {type(error).__name__}: "
-                f"{mask(str(error))} ({Path(frame.filename).name}, line {frame.lineno}); see docs/own-system.md"
+                f"{mask(str(error))} ({Path(frame.filename).name}, line {frame.lineno}); fix its `{method}`, see "
+                "docs/own-system.md"
             ) from error
 
     def serving_argv(self) -> list[str]:
@@ -296,8 +298,8 @@ class ExternalDriver(Driver):
         self.survives = declarations.survives(system)
         self.persists_data = declarations.guarantee(system, "persists_data")
         self.serves_with_majority = declarations.guarantee(system, "serves_with_majority")
-        needs_operator = declarations.guarantee(system, "total_outage_needs_operator")
-        self.survives_total_outage = self.service.has_operator_step or not needs_operator
+        declarations.guarantee(system, "total_outage_needs_operator")
+        self.survives_total_outage = capability(system, TOTAL_OUTAGES).is_on
 
     def with_options(self, options: Mapping[str, Any]) -> ExternalDriver:
         """Return a driver whose adapter has these options, also in the clients' process."""
@@ -318,7 +320,11 @@ class ExternalDriver(Driver):
 
     def why_not_offered(self, workload: str, f: str) -> str:
         """Return why sweeps must not add this optional operation to a workload; "" if they may."""
-        return declarations.why_not_offered(self.system, f, operation_of(workload, f).method)
+        return self.why_no(operation_of(workload, f).method)
+
+    def why_no(self, name: str) -> str:
+        """Return why the adapter lacks one of `harness.systems.capabilities`; "" if it has it."""
+        return capability(self.system, name).why_off
 
     def why_not(self, workload: str, operations: Iterable[str]) -> str:
         """Say why the system cannot serve a workload with these operations; return "" if it can."""

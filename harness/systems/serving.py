@@ -25,6 +25,8 @@ standard output, `[number, response]`, in any order.
     ran NUMBER OUTPUT FAILURE        no response; the result of a `Node.run`, which this process has requested with the
                                      line `[null, [NUMBER, NODE, ARGV, SECONDS]]`
 
+The message of a programming error in the adapter has the form of `adapter_errors`.
+
 For `splitbrain verify`:
 
     tap ADDRESS PORT                 open a proxy to that node (`wiretap`), and return the proxy's address
@@ -64,6 +66,7 @@ from typing import TYPE_CHECKING, Any, NoReturn, TextIO
 
 from splitbrain.harness.config.credentials.masking import mask
 from splitbrain.harness.errors import SplitbrainError
+from splitbrain.harness.systems import adapter_errors
 from splitbrain.harness.systems.client_paths import client_command_of
 from splitbrain.harness.systems.client_program import ClientProgramError, Mismatch, ProgramAdapter
 from splitbrain.harness.systems.contract import (
@@ -120,6 +123,17 @@ class Errors:
             sys.stderr.write(mask("".join(traceback.format_exception(error, limit=-6))))
             sys.stderr.flush()
         return text[:ERROR_CHARS]
+
+    def of_call(self, error: BaseException, system: System, method: str) -> str:
+        """Like `short`, for an exception of the adapter's method. A programming error gets its place."""
+        if adapter_errors.is_mistake(error, system):
+            return self.of_mistake(error, system, method)
+        return adapter_errors.find(mask(str(error))) or self.short(error)  # the former from an embedded node
+
+    def of_mistake(self, error: BaseException, system: System, method: str) -> str:
+        """Describe a programming error, and log it like any other."""
+        self.short(error)
+        return adapter_errors.describe(error, system, method)
 
 
 class _ThreadState(threading.local):
@@ -210,7 +224,7 @@ class Client:
         operation = operation_of(self._workload, f, self._settings)
         deadline = self._context.deadline_s = time.monotonic() + self._timeout_s
         current_client.set(self._context)
-        error = "no time was left"
+        error, mistake = "no time was left", ""
         await self._return_home()
         for _ in self._nodes:
             if time.monotonic() >= deadline:
@@ -219,7 +233,10 @@ class Client:
             try:
                 await self._open(node)
             except Exception as refusal:  # noqa: BLE001 - nothing was sent
-                error = errors.short(refusal)
+                error = errors.of_call(refusal, self._system, "connect")
+                mistake = (
+                    error if _is_broken(error) else mistake
+                )  # it may have been the only node that serves
             else:
                 if time.monotonic() >= deadline:  # the harness has timed out; do not start the operation now
                     break
@@ -233,7 +250,11 @@ class Client:
             if node == self._home_first[0]:
                 self._left_home_s = time.monotonic()
             self._nodes = [*self._nodes[1:], node]
-        return {"type": "fail", "error": error, "node": self._nodes[0].name}
+        return {"type": "fail", "error": mistake or error, "node": self._nodes[0].name}
+
+    def method_of(self, f: str) -> str:
+        """Return the name of the adapter's method for an operation."""
+        return operation_of(self._workload, f, self._settings).method
 
     async def _return_home(self) -> None:
         is_away = self._nodes[0] != self._home_first[0]
@@ -264,7 +285,9 @@ class Client:
         except Mismatch:
             return {"type": "fail", "error": "mismatch"}
         except Exception as error:  # noqa: BLE001 - classified by the table in `contract`
-            return await self._outcome_of(error, operation, errors.short(error))
+            return await self._outcome_of(
+                error, operation, errors.of_call(error, self._system, operation.method)
+            )
         if operation is SCAN:
             return self._outcome_of_scan(returned)
         # Many drivers return whether the deleted key existed.
@@ -283,9 +306,9 @@ class Client:
     async def _outcome_of(self, error: Exception, operation: Operation, summary: str) -> dict[str, Any]:
         if isinstance(error, NotImplementedError) and operation in ADDED_BY_SWEEPS:
             return {"type": "fail", "error": UNSUPPORTED}
-        if isinstance(error, (Aborted, *self._system.aborts)):
+        if not _is_broken(summary) and isinstance(error, (Aborted, *self._system.aborts)):
             return {"type": "fail", "error": COMPACTED if error.args == (COMPACTED,) else summary}
-        if self._system.is_refusal(error):
+        if not _is_broken(summary) and self._system.is_refusal(error):
             return {"type": "refused", "error": summary}
         await self.close()
         return {"type": "fail" if operation.reads else "info", "error": summary}
@@ -346,6 +369,11 @@ class Client:
                 await call(self.threads, self._system.close, connection)
             except Exception as error:  # noqa: BLE001 - it may well be broken
                 del error
+
+
+def _is_broken(summary: str) -> bool:
+    """Whether a method has certainly failed by itself. It may have had its effect, however broad the `refusals` are."""
+    return adapter_errors.is_certain(adapter_errors.find(summary))
 
 
 def _accepts_arguments(method: Callable[..., Any], connection: Any, key: Any, *arguments: Any) -> bool:
@@ -434,9 +462,15 @@ class Server:
             client.is_closed = True
             self._run_on_loop(self._close(client))
         elif kind in ("tap", "arm", "stall", "untap", "seen", "fault", "recover", "member", "voters"):
-            self._run_on_loop(self._answer(number, getattr(self, f"_{kind}")(*fields)))
+            self._run_on_loop(
+                self._answer(
+                    number, getattr(self, f"_{kind}")(*fields), "is_refusal" if kind == "member" else ""
+                )
+            )
         elif kind in ("look", "digests", "version"):
-            work = self._answer(number, getattr(self, f"_{kind}")(Node(*fields[0])))
+            work = self._answer(
+                number, getattr(self, f"_{kind}")(Node(*fields[0])), "leads" if kind == "look" else ""
+            )
             if self._is_formed and not self._has_async_polls:
                 self._run_on_thread(self._poll_threads, work)
             else:
@@ -444,7 +478,7 @@ class Server:
         else:  # "do"
             name, *operation = fields
             client = self._clients[name]
-            work = self._answer(number, self._do(client, *operation))
+            work = self._answer(number, self._do(client, *operation), client.method_of(operation[0]))
             if client.is_async:
                 self._run_on_loop(work)
             else:
@@ -461,13 +495,20 @@ class Server:
         self._tasks.add(task)
         task.add_done_callback(self._tasks.discard)
 
-    async def _answer(self, number: int, work: Any) -> None:
+    async def _answer(self, number: int, work: Any, method: str) -> None:
+        """Write the response of `work`. If it cannot be made, that is due to this method of the adapter, if any."""
         try:
             response = await work
             line = json.dumps([number, response])
         except Exception as error:  # noqa: BLE001 - for example, a result that cannot be encoded as JSON
-            line = json.dumps([number, {"type": "info", "error": self._errors.short(error)}])
+            text = (
+                self._errors.of_mistake(error, self._system, method) if method else self._errors.short(error)
+            )
+            line = json.dumps([number, {"type": "info", "error": text}])
         self._write(line)
+
+    def _failure(self, error: BaseException, method: str) -> dict[str, Any]:
+        return {"error": self._errors.of_call(error, self._system, method)}
 
     def _write(self, line: str) -> None:
         with self._writing:
@@ -518,7 +559,7 @@ class Server:
                 await self._form(node)
             leads = await call(self._poll_threads, self._leads, node)
         except Exception as error:  # noqa: BLE001 - it is not ready
-            return {"error": self._errors.short(error)}
+            return self._failure(error, "leads" if self._is_formed else "form")
         if leads is False or leads is None:
             return {"term": None}
         return {"term": True if leads is True else int(leads)}  # True: a leader that reports no term
@@ -543,15 +584,16 @@ class Server:
         if self._wiretap.is_open:  # see `_look`
             return {}
         try:
-            return {"digests": _by_position(await call(self._poll_threads, self._system.digests, node))}
+            states = await call(self._poll_threads, self._system.digests, node)
         except (Exception, SystemExit) as error:  # noqa: BLE001 - it is not ready, or moved on meanwhile
-            return {"error": self._errors.short(error)}
+            return self._failure(error, "digests")
+        return {"digests": _by_position(states)}
 
     async def _version(self, node: Node) -> dict[str, Any]:
         try:
             return {"version": mask(str(await call(self._poll_threads, self._system.server_version, node)))}
         except (Exception, SystemExit) as error:  # noqa: BLE001 - a run needs no version
-            return {"error": self._errors.short(error)}
+            return self._failure(error, "server_version")
 
     async def _fault(
         self, name: str, step: CustomStep, node: list[Any], arguments: dict[str, Any]
@@ -571,7 +613,7 @@ class Server:
             method = functools.partial(faults_of(self._system)[name].bound(self._system, step), **arguments)
             return {"result": bool(await call(self._fault_threads, method, Node(*node)))}
         except (Exception, SystemExit) as error:  # noqa: BLE001 - the nemesis decides what that means
-            return {"error": self._errors.short(error)}
+            return self._failure(error, name if step == "inject" else f"{name}.{step}")
         finally:
             self._fault_calls_in_flight.discard(fault_and_node)
 
@@ -579,15 +621,16 @@ class Server:
         try:
             await call(self._fault_threads, self._system.recover_from_total_outage, Node(*node))
         except (Exception, SystemExit) as error:  # noqa: BLE001 - the harness tries again
-            return {"error": self._errors.short(error)}
+            return self._failure(error, "recover_from_total_outage")
         return {}
 
     async def _member(self, method: str, node: list[Any], via: list[Any]) -> dict[str, Any]:
         try:
             result = await call(self._fault_threads, getattr(self._system, method), Node(*node), Node(*via))
         except (Exception, SystemExit) as error:  # noqa: BLE001 - as for an operation
-            is_refused = self._system.is_refusal(error)
-            return {"outcome": "refused" if is_refused else "unknown", "error": self._errors.short(error)}
+            summary = self._errors.of_call(error, self._system, method)
+            is_refused = not _is_broken(summary) and self._system.is_refusal(error)
+            return {"outcome": "refused" if is_refused else "unknown", "error": summary}
         return (
             {"outcome": "unknown", "error": "it returned False"}
             if result is False
@@ -599,7 +642,7 @@ class Server:
         try:
             voters = list(await call(self._poll_threads, self._system.voters, node))  # type: ignore[attr-defined]
         except (Exception, SystemExit) as error:  # noqa: BLE001 - it is not ready
-            return {"error": self._errors.short(error)}
+            return self._failure(error, "voters")
         if not all(isinstance(name, str) and name in node.nodes for name in voters):
             return {
                 "error": f"it returned {mask(repr(voters)):.60}; return names of nodes, such as {node.name!r}"

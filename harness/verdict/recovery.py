@@ -2,10 +2,11 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterator
+from collections.abc import Collection, Iterator, Sequence
 
 from splitbrain.harness.record.facts import REMOVES_REMEDY, Recovery, RunRecord
 from splitbrain.harness.record.refused_calls import possible_refusals, quoted_in
+from splitbrain.harness.systems import adapter_errors
 from splitbrain.harness.verdict.checks import Check
 from splitbrain.harness.verdict.run_checks import refusal_check
 
@@ -18,7 +19,7 @@ def check_recovery(record: RunRecord, never_succeeded: Collection[str] = ()) -> 
     recovery = record.recovery
     if recovery is None:
         return ()
-    unready = recovery.unready_members if recovery.has_intact_majority(record.nodes) else {}
+    unready = _unready(recovery, record.nodes)
     deadline_text = f"{recovery.timeout_s:g} s after all faults were healed"
     if unready:
         anomaly, lines = "node not ready", [f"{deadline_text}: {why}" for why in unready.values()]
@@ -39,14 +40,31 @@ def check_recovery(record: RunRecord, never_succeeded: Collection[str] = ()) -> 
         doubt = f"the fault {recovery.maybe_removed[node]} may have removed {node}; {REMOVES_REMEDY}"
         return (Check(CHECK, "unknown", (lines[0], doubt), code="not-recovered"),)
     errors = [*unready.values()] or [recovery.read_error or recovery.write_error or ""]
-    calls_by_error = [quoted_in(error, possible_refusals(record.facts)) for error in errors]
-    if all(calls_by_error):
-        return (refusal_check(CHECK, calls_by_error[0], lines, nodes=[*unready]),)
+    if (excused := _excused(errors, record, lines, [*unready])) is not None:
+        return (excused,)
     return (
         Check(
             CHECK, "invalid", (*lines, *recovery.stacks, REMEDY), {"anomaly": anomaly, "nodes": [*unready]}
         ),
     )
+
+
+def _unready(recovery: Recovery, nodes: Sequence[str]) -> dict[str, str]:
+    """Return the nodes that had to be ready, and were not. An error in the adapter hides no failure of the server."""
+    unready = recovery.unready_members if recovery.has_intact_majority(nodes) else {}
+    of_server = {node: why for node, why in unready.items() if not adapter_errors.find(why)}
+    return of_server if of_server or recovery.read_error else unready
+
+
+def _excused(
+    errors: Sequence[str], record: RunRecord, lines: Sequence[str], nodes: list[str]
+) -> Check | None:
+    """Return the result if the adapter or the harness has caused all these errors."""
+    if all(mistakes := [*map(adapter_errors.find, errors)]):
+        line = adapter_errors.explanation("the recovery", mistakes[0])
+        return Check(CHECK, "unknown", (line,), code=adapter_errors.CODE)
+    calls_by_error = [quoted_in(error, possible_refusals(record.facts)) for error in errors]
+    return refusal_check(CHECK, calls_by_error[0], lines, nodes=nodes) if all(calls_by_error) else None
 
 
 def _notes(recovery: Recovery, never_succeeded: Collection[str]) -> Iterator[str]:

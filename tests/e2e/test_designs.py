@@ -115,7 +115,10 @@ def test_idle_nodes_that_differ_are_named_without_the_declaration(sweep_of):
 @pytest.mark.parametrize(("bugs", "result"), [("none", "ok"), ("push-only", "wrong")])
 def test_verify_tests_convergence_in_place_of_stale_reads(cli, tmp_path, bugs, result):
     options = ("--cluster", "virtual", "--system-option", f"bugs={bugs}", "--json")
-    *others, last = cli("verify", f"{designs.__file__}:Crdt", *options, cwd=tmp_path).json["findings"]
+    summary = cli("verify", f"{designs.__file__}:Crdt", *options, cwd=tmp_path).json
+    *others, last = summary["findings"]
+    capabilities = {item["name"]: (item["is_on"], item["line"]) for item in summary["capabilities"]}
+    assert (capabilities["kills"], capabilities["payloads"]) == ((True, ""), (False, "takes_payloads = True"))
     assert (last["result"], [other for other in others if other["result"] == "wrong"]) == (result, [])
 
 

@@ -17,6 +17,7 @@ import time
 from pathlib import Path
 from typing import Any, NoReturn
 
+from splitbrain.harness.systems import adapter_errors
 from splitbrain.harness.systems.contract import Aborted, ClientContext, Refused, current_client
 from splitbrain.harness.systems.damaged_values import damaged_result, undecodable_text
 from splitbrain.harness.systems.embedded.adapter import CANNOT_OPEN, FATAL_ERROR, Embedded
@@ -30,10 +31,13 @@ _UNOPENED = object()
 
 
 class _Session:
-    """Serves one connection. Its first request starts the session, so that a readiness probe starts none."""
+    """Serves one connection. Its first request starts the session, so that a readiness probe starts none.
 
-    def __init__(self, system: Embedded, store: Any) -> None:
-        self._system, self._store = system, store
+    If the adapter's own mistake has kept the store from being opened, `mistake` is the response to every request.
+    """
+
+    def __init__(self, system: Embedded, store: Any, mistake: str = "") -> None:
+        self._system, self._store, self._mistake = system, store, mistake
         self._db: Any = _UNOPENED
         self._client = ClientContext()
         self._sent_state = NO_STATE
@@ -63,6 +67,8 @@ class _Session:
         return response + self._sent_state.encode() + b"\n"
 
     def _respond(self, method: str, *arguments: Any) -> bytes:
+        if self._mistake:
+            return encode([StoreError.__name__, self._mistake])
         try:
             if self._db is _UNOPENED:
                 self._db = self._system.session(self._store)
@@ -72,6 +78,9 @@ class _Session:
             text = undecodable_text(error) if self._db is not _UNOPENED else None
             if text is not None and (result := damaged_result(method, text)) is not None:
                 return encode(["ok", result])
+            if mistake := _mistake_in(error, self._system, "session" if self._db is _UNOPENED else method):
+                kind = StoreError if adapter_errors.is_certain(mistake) else self._kind_of(error)
+                return encode([kind.__name__, mistake])
             if not isinstance(error, Exception) or self._is_fatal(error):
                 _exit_with(FATAL_ERROR, error)
             kind = self._kind_of(error)
@@ -85,10 +94,18 @@ class _Session:
         declared = (*system.fatal_errors, Aborted, Refused, *system.aborts, *system.refusals)
         return next((kind for kind in type(error).__mro__ if kind in declared), None) in system.fatal_errors
 
-    def _kind_of(self, error: Exception) -> type[Exception]:
+    def _kind_of(self, error: BaseException) -> type[Exception]:
         if isinstance(error, (Aborted, *self._system.aborts)):
             return Aborted
         return Refused if self._db is _UNOPENED or self._system.is_refusal(error) else StoreError
+
+
+def _mistake_in(error: BaseException, system: Embedded, method: str) -> str:
+    """Describe a programming error of the adapter; return "" for any other exception, such as one of the library."""
+    is_mistake = adapter_errors.is_mistake(
+        error, system, system.fatal_errors
+    ) and adapter_errors.is_raised_by(error, system)
+    return adapter_errors.describe(error, system, method) if is_mistake else ""
 
 
 def _is_literal(value: Any, depth: int = 0) -> bool:
@@ -136,15 +153,21 @@ def main(place: str, address: str, index: int) -> None:
     assert isinstance(system, Embedded), "only such an adapter starts this program"
     if index + 1 < system.processes:
         _wait_for_port(address, system.port + index + 1, system.ready_timeout_s)
+    is_restart, mistake = Path(DIRECTORY).exists(), ""
     os.chdir(_create_durably(Path(DIRECTORY).absolute()))
     try:
         store = system.open(Path.cwd())
     except BaseException as error:  # noqa: BLE001 - reported as the node's failure
-        _exit_with(CANNOT_OPEN, error)
+        # At the first start, an exit is an error of the setup. After a fault, it would be the store's failure.
+        store, mistake = None, _mistake_in(error, system, "open") if is_restart else ""
+        if not mistake:
+            _exit_with(CANNOT_OPEN, error)
     with socket.create_server((address, system.port + index)) as server:
         while True:
             connection, _ = server.accept()
-            threading.Thread(target=_Session(system, store).serve, args=[connection], daemon=True).start()
+            threading.Thread(
+                target=_Session(system, store, mistake).serve, args=[connection], daemon=True
+            ).start()
 
 
 if __name__ == "__main__":

@@ -110,26 +110,6 @@ def test_maintenance_interrupts_each_task_and_repeats_it_before_a_restart() -> N
 
 
 @pytest.mark.parametrize(
-    ("system", "offered"),
-    [
-        (
-            adapter(delete=lambda _self, _db, _key: None, scan=lambda _self, _db, _prefix: {}),
-            {"delete", "scan"},
-        ),
-        (adapter(delete=lambda _self, _db, _name: None, read=lambda _self, _db, _name: None), {"delete"}),
-        (adapter(delete=lambda _self, _db, _path: None, scan=lambda _self, _db, _key: []), set()),
-        (adapter(delete=lambda _self, _db, _key, _element: None, scan=True), set()),
-        (adapter(client_command=["client"], client_operations=["read", "delete"]), {"delete"}),
-        (adapter(Etcd, start=lambda _self, _node: []), {"delete", "scan"}),
-        (adapter(Etcd, write=lambda _self, _db, _key, _value: None), set()),
-        (adapter(Etcd, write=lambda _self, _db, _key, _value: None, delete=Etcd.delete), {"delete"}),
-    ],
-)
-def test_methods_with_another_purpose_or_storage_are_not_used(system: System, offered: set[str]) -> None:
-    assert {f for f in BOTH if not declarations.why_not_offered(system, f, f)} == offered
-
-
-@pytest.mark.parametrize(
     ("f", "settings", "returned", "outcome"),
     [
         ("delete", BOTH, False, {"type": "ok", "value": None}),

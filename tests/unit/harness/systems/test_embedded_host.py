@@ -23,7 +23,9 @@ from splitbrain.harness.systems.embedded.connection import HostConnection
     [
         ({}, KeyError, "StoreError"),
         ({}, BaseException, "exit"),
-        ({"fatal_errors": (Exception,)}, KeyError, "exit"),
+        ({"fatal_errors": (Exception,)}, OSError, "exit"),
+        ({"fatal_errors": (Exception,)}, KeyError, "StoreError"),
+        ({"refusals": (Exception,)}, NameError, "StoreError"),
         ({"fatal_errors": (Exception,)}, Aborted, "Aborted"),
         ({"fatal_errors": (Exception,)}, splitbrain.Refused, "Refused"),
         ({"fatal_errors": (Exception,), "aborts": (LookupError,)}, KeyError, "Aborted"),
@@ -42,6 +44,42 @@ def test_the_most_specific_declaration_decides(monkeypatch, declared, error, out
     except SystemExit:
         seen = "exit"
     assert seen == outcome
+
+
+def look_up(key):
+    return {}[key]
+
+
+class Mistaken(splitbrain.Embedded):
+    fatal_errors = (Exception,)
+
+    def open(self, directory):
+        return directory.nmae
+
+    def read(self, _db, key):
+        return look_up(key)
+
+
+def test_an_error_inside_the_library_is_no_mistake_of_the_adapter(monkeypatch):
+    monkeypatch.setattr(os, "_exit", sys.exit)
+    with pytest.raises(SystemExit):
+        host._Session(Mistaken(), None)._respond("read", "x")
+
+
+def test_a_mistake_in_open_ends_the_first_start_but_no_restart(monkeypatch, tmp_path):
+    class Started(Exception):
+        pass
+
+    def create_server(_address):
+        raise Started
+
+    monkeypatch.setattr(os, "_exit", sys.exit)
+    monkeypatch.setattr(host, "load_adapter", lambda _place: Mistaken())
+    monkeypatch.setattr(socket, "create_server", create_server)
+    for ending in (SystemExit, Started):
+        monkeypatch.chdir(tmp_path)
+        with pytest.raises(ending):
+            host.main("", "127.0.0.1", 0)
 
 
 class Counting(splitbrain.Embedded):

@@ -29,6 +29,25 @@ def test_only_destroyed_data_excuses_a_node(recovery, valid):
     assert check.valid == valid
 
 
+MISTAKE = "n2 is not ready (KeyError: 'term' (from the adapter's `leads`, at db.py:7))"
+
+
+@pytest.mark.parametrize(
+    ("recovery", "code"),
+    [
+        (Recovery(1, {"n2": MISTAKE}), "adapter-error"),
+        (Recovery(1, {}, write_error=MISTAKE), "adapter-error"),
+        (Recovery(1, {}, write_error=MISTAKE, stuck_majority=("n1", "n2")), "adapter-error"),
+        (Recovery(1, {"n2": MISTAKE, "n3": "no answer"}), ""),
+        (Recovery(1, {"n2": MISTAKE}, read_error="final read failed"), ""),
+    ],
+)
+def test_an_error_in_the_adapter_neither_blames_nor_excuses_the_server(recovery, code):
+    (check,) = check_recovery(RunRecord(nodes=("n1", "n2", "n3"), recovery=recovery))
+    assert (check.valid, check.code) == ("unknown" if code else "invalid", code)
+    assert "n2" not in check.details.get("nodes", ())
+
+
 @pytest.mark.parametrize(("healed_ns", "values"), [(0, []), (1, [[["append", 1, 2]]])])
 def test_writes_are_repeated_unless_one_succeeded_after_the_heal(healed_ns, values):
     recorder = MemoryRecorder(lambda: len(recorder.ops))

@@ -1,0 +1,97 @@
+"""Programming errors in an adapter, which say nothing about the server.
+
+Their text ends with the method and the place. It travels like that of any other error, also through stored histories,
+and `find` recognizes it in every message that quotes it.
+
+An error is *certain* unless a response could have caused it: an adapter that takes `response["value"]` gets a
+`KeyError` from a node without a leader. No error of either sort is held against the server, but only a certain one
+shows that a method is broken.
+
+>>> error = find("n1 is not ready (KeyError: 'term' (from the adapter's `leads`, at mydb.py:31))")
+>>> error, is_certain(error)
+("KeyError: 'term' (from the adapter's `leads`, at mydb.py:31)", False)
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterable, Iterator
+from pathlib import Path
+from types import CodeType, TracebackType
+
+from splitbrain.harness.config.credentials.masking import mask
+from splitbrain.harness.systems.contract import System
+
+CODE = "adapter-error"  # of the verdict `unknown`
+MESSAGE_CHARS = 120
+#: Drivers raise subclasses of these on purpose. Adapters report a bad response with `assert`, or as a `ValueError`.
+_TYPES = (
+    AttributeError, ImportError, IndexError, KeyError, ModuleNotFoundError, NameError, NotImplementedError,
+    RecursionError, SyntaxError, TypeError, UnboundLocalError, ZeroDivisionError,
+)  # fmt: skip
+_TEXT = re.compile(r"\b[A-Z]\w*Error\b.{0,200}? \(from the adapter's `[^`]+`, at [^:]+(?::\d+)?\)")
+_FROM_RESPONSE = re.compile(r"(?:Key|Index|Value)Error|.*NoneType")
+
+
+def is_mistake(error: BaseException, system: System, fatal: Iterable[type[BaseException]] = ()) -> bool:
+    """Whether an exception is a programming error, and no outcome that the adapter has declared by its type."""
+    declared = tuple({*system.refusals, *system.aborts, *fatal} - {Exception, BaseException})
+    is_bad_unpacking = type(error) is ValueError and "values to unpack" in str(error)
+    return (type(error) in _TYPES or is_bad_unpacking) and not isinstance(error, declared)
+
+
+def is_raised_by(error: BaseException, system: System) -> bool:
+    """Whether an exception comes from the adapter's class or from its caller, and not from other Python code."""
+    *_, last = _frames(error)
+    code = last.tb_frame.f_code
+    return Path(code.co_filename).is_relative_to(Path(__file__).parent) or any(
+        code.co_filename == own.co_filename and f"{code.co_qualname}.".startswith(f"{own.co_qualname}.")
+        for own in _methods(system)
+    )
+
+
+def describe(error: BaseException, system: System, method: str) -> str:
+    """Return the text of an error, with its method and the last line of the adapter's files that was reached.
+
+    A long message is left out. If it were cut short, a part of a secret could escape the masking in the harness.
+    """
+    message = " ".join(mask(str(error)).split())
+    summary = type(error).__name__ + (f": {message}" if 0 < len(message) <= MESSAGE_CHARS else "")
+    files = {code.co_filename for code in _methods(system)}
+    places = [(frame.tb_frame.f_code.co_filename, frame.tb_lineno) for frame in _frames(error)]
+    places = [(file, line) for file, line in places if file in files]
+    # Without such a line, the parameters or the result were wrong.
+    if not places and (code := getattr(getattr(system, method, None), "__code__", None)):
+        places = [(code.co_filename, code.co_firstlineno)]
+    place = f"{Path(places[-1][0]).name}:{places[-1][1]}" if places else type(system).__name__
+    return f"{summary} (from the adapter's `{method}`, at {place})"
+
+
+def find(message: str | None) -> str:
+    """Return the first error of `describe` that a message quotes; "" if there is none."""
+    match = _TEXT.search(message or "")
+    return match[0] if match else ""
+
+
+def is_certain(error: str) -> bool:
+    """Whether the result of `find` is an error that no response of the server explains."""
+    return bool(error) and not _FROM_RESPONSE.match(error)
+
+
+def explanation(subject: str, error: str) -> str:
+    """Return the message for something that such an error has kept from being checked."""
+    return f"an error in the adapter kept {subject} from being checked: {error}; fix the adapter"
+
+
+def _methods(system: System) -> Iterator[CodeType]:
+    for klass in type(system).__mro__:
+        for member in vars(klass).values():
+            if isinstance(code := getattr(member, "__code__", None), CodeType):
+                yield code
+
+
+def _frames(error: BaseException) -> Iterator[TracebackType]:
+    frame = error.__traceback__
+    while frame is not None:
+        yield frame
+        frame = frame.tb_next

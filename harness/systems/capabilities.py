@@ -1,0 +1,317 @@
+"""The table of what an adapter allows a sweep to do. Each capability is on, or off with a reason and a line to add.
+
+A capability is off if the adapter lacks its members, or if a user's class inherits them from a built-in adapter and may
+have changed what they rest on. Such a class keeps a member by naming it again, as in `survives = Etcd.survives`.
+
+Adapters are older than the optional methods, so one of their names may belong to an operation, a fault or a helper.
+A method counts only if it has the documented parameters.
+
+>>> class Db(System):
+...     survives = ["power-loss"]
+>>> capability(Db(), POWER_LOSS).is_on, capability(Db(), DISK_ERROR).line
+(True, "survives = ['power-loss', 'disk-error']")
+"""
+
+from __future__ import annotations
+
+import inspect
+from collections.abc import Callable, Mapping
+from functools import partial
+from typing import Any, NamedTuple
+
+from splitbrain.harness.config.system_profiles import CLOCK, DISK_ERROR, POWER_LOSS
+from splitbrain.harness.systems import adapters
+from splitbrain.harness.systems.contract import System, has_operation
+from splitbrain.harness.systems.options import sets_attribute
+
+# The other capabilities have the names of their methods, or of their entries in `survives`.
+PAYLOADS, OPTIONS, WORKLOADS = "payloads", "options", "workloads"
+KILLS, TOTAL_OUTAGES, MAJORITIES, QUORUMS = "kills", "total-outages", "bare-majorities", "quorums"
+MEMBER_CHANGES, WIPES, TRANSFERS = "member-changes", "wipes", "transfers"
+
+#: The methods that decide how a built-in adapter stores its keys.
+_STORAGE_METHODS = (
+    "read", "write", "cas", "find", "put_at", "look", "put_if", "write_watched", "changes", "create_table",
+)  # fmt: skip
+
+
+class Capability(NamedTuple):
+    """A row of the table, for one adapter.
+
+    Attributes:
+        title: what sweeps test with it.
+        reason: why it is off; "" if it is on.
+        line: what to add to the adapter's class against that reason; "" if the adapter has turned it off itself.
+        is_lost: whether the reason is that it was not inherited.
+    """
+
+    name: str
+    title: str
+    reason: str = ""
+    line: str = ""
+    is_lost: bool = False
+
+    @property
+    def is_on(self) -> bool:
+        return not self.reason
+
+    @property
+    def why_off(self) -> str:
+        """The reason with its remedy; "" if it is on."""
+        return f"{self.reason} (add `{self.line}`)" if self.line else self.reason
+
+
+class _Lack(NamedTuple):
+    reason: str
+    line: str = ""
+
+
+class _Row(NamedTuple):
+    """How a capability is decided.
+
+    Attributes:
+        lack: returns what is missing, by the members that the adapter has or inherits.
+        member, loss: if a user's class inherits this member, `loss` completes the reason why it does not count, or
+            returns "" if it does. Without a member, the capability is always inherited.
+        concerns: whether it means anything for the adapter.
+    """
+
+    title: str
+    lack: Callable[[System], _Lack | None]
+    member: str = ""
+    loss: Callable[[System], str] = lambda _system: "since a subclass may have changed what it rests on"
+    concerns: Callable[[System], bool] = lambda _system: True
+
+
+def capability(system: System, name: str) -> Capability:
+    """Decide one capability."""
+    row = _TABLE[name]
+    if lack := row.lack(system):
+        return Capability(name, row.title, *lack)
+    if loss := _loss(system, row):
+        base = next(base for base in type(system).__mro__ if _is_built_in(base) and hasattr(base, row.member))
+        reason = f"`{row.member}` is not inherited from {base.__name__}, {loss}"
+        return Capability(
+            name, row.title, reason, f"{row.member} = {base.__name__}.{row.member}", is_lost=True
+        )
+    return Capability(name, row.title)
+
+
+def capabilities_of(system: System) -> list[Capability]:
+    """Decide all capabilities that concern an adapter."""
+    return [capability(system, name) for name, row in _TABLE.items() if row.concerns(system)]
+
+
+def declared(system: System, member: str) -> Any:
+    """Return an attribute of the adapter; if it was not inherited, the default."""
+    is_lost = any(_loss(system, row) for row in _TABLE.values() if row.member == member)
+    return getattr(System if is_lost else system, member)
+
+
+# -- inheritance
+
+
+def _loss(system: System, row: _Row) -> str:
+    is_inherited = _is_built_in(_owner(system, row.member)) and not _is_built_in(type(system))
+    return row.loss(system) if is_inherited and row.member not in vars(system) else ""
+
+
+def _loss_of_request(system: System) -> str:
+    """A mixin such as `SqlTable` expects the user's `connect`, so that counts only if it replaces a built-in one."""
+    has_connect = any(_is_built_in(base) and "connect" in vars(base) for base in type(system).__mro__)
+    return _loss_by((*_STORAGE_METHODS, "connect") if has_connect else _STORAGE_METHODS, system)
+
+
+def _loss_by(methods: tuple[str, ...], system: System) -> str:
+    own = (name for name in methods if hasattr(system, name) and not _is_built_in(_owner(system, name)))
+    return next((f"since the adapter has its own `{name}`" for name in own), "")
+
+
+def _owner(system: System, name: str) -> type:
+    return next((klass for klass in type(system).__mro__ if name in vars(klass)), type(system))
+
+
+def _is_built_in(klass: type) -> bool:
+    return klass.__module__.startswith(f"{adapters.__name__}.")
+
+
+# -- declarations
+
+
+def _lack_of_value(member: str, example: str, system: System) -> _Lack | None:
+    return (
+        None if getattr(system, member) else _Lack(f"the adapter sets no `{member}`", f"{member} = {example}")
+    )
+
+
+def _lack_of_survival(fault: str, system: System) -> _Lack | None:
+    if fault in system.survives:
+        return None
+    listed = [*declared(system, "survives"), fault]
+    return _Lack("the adapter's `survives` does not list the fault", f"survives = {listed!r}")
+
+
+def _lack_of_guarantee(member: str, system: System) -> _Lack | None:
+    return None if getattr(system, member) else _Lack(f"the adapter sets {member} = False")
+
+
+def _lack_of_quorums(system: System) -> _Lack | None:
+    if sets_attribute(system, "serves_with_majority"):
+        return _lack_of_guarantee("serves_with_majority", system)
+    reason = "without a failover, the system may have a fixed primary that needs its standby"
+    return None if system.failover_s else _Lack(reason, "serves_with_majority = True")
+
+
+def _lack_of_fault(fault: str, system: System) -> _Lack | None:
+    return _Lack(why) if (why := system.inapplicable_faults.get(fault)) else None
+
+
+def _lack_of_operator(system: System) -> _Lack | None:
+    if system.total_outage_needs_operator and not _overrides(system, "recover_from_total_outage"):
+        reason = "the adapter says that a total outage needs an operator"
+        return _Lack(reason, "def recover_from_total_outage(self, node)")
+    return None
+
+
+# -- methods
+
+
+def _overrides(system: System, method: str) -> bool:
+    return getattr(type(system), method) is not getattr(System, method)
+
+
+def _lack_of_override(method: str, system: System) -> _Lack | None:
+    return (
+        None
+        if _overrides(system, method)
+        else _Lack(f"the adapter has no `{method}`", f"def {method}(self, node)")
+    )
+
+
+def _lack_of_leader(system: System) -> _Lack | None:
+    """A client program answers `leads` in place of the adapter, unless the adapter has `client_roles`."""
+    return None if system.client_command and not system.client_roles else _lack_of_override("leads", system)
+
+
+def _lack_of_request(workload: str, f: str, method: str, system: System) -> _Lack | None:
+    """`f` is the operation, and the workload's option that turns it on."""
+    parameter = "prefix" if f == "scan" else "key"
+    line = f"def {method}(self, db, {parameter})"
+    if system.workload_defaults.get(workload, {}).get(f) is False:
+        return _Lack(f"the adapter's `workload_defaults` turn the option `{f}` off")
+    if f == "scan" and system.is_eventually_consistent:
+        return _Lack("under eventual consistency, scans need not be current")
+    if not has_operation(system, method):
+        if system.client_command:
+            line = f"client_operations = {[*system.client_operations, method]!r}"
+        return _Lack(
+            f"the {'client program' if system.client_command else 'adapter'} has no `{method}`", line
+        )
+    # An adapter may have its own name for a key, which `read` then shows.
+    names = [parameter] if f == "scan" else [parameter, *_parameters(system, "read", 2)[-1:]]
+    if system.client_command or set(names).intersection(_parameters(system, method, 2)[-1:]):
+        return None
+    return _Lack(f"the adapter's `{method}` has other parameters, so it needs --option {f}=true", line)
+
+
+def _lack_of_member_methods(fault: str, methods: tuple[str, ...], system: System) -> _Lack | None:
+    if lack := _lack_of_fault(fault, system):
+        return lack
+    wanted = {method: ["node"] if method == "voters" else ["node", "via"] for method in methods}
+    missing = [
+        f"{method}({', '.join(names)})"
+        for method, names in wanted.items()
+        if not _takes(system, method, names)
+    ]
+    if missing:
+        reason = f"the adapter has no {' and no '.join(f'`{signature}`' for signature in missing)}"
+        return _Lack(reason, f"def {missing[0].replace('(', '(self, ')}")
+    return _lack_of_leader(system)
+
+
+def _takes(system: System, method: str, names: list[str]) -> bool:
+    """Whether a plain method takes these parameters. The first may have any name."""
+    is_plain = inspect.isfunction(getattr(type(system), method, None))
+    parameters = _parameters(system, method, len(names)) if is_plain else []
+    return bool(parameters) and parameters[1:] == names[1:]
+
+
+def _lack_of_wipes(system: System) -> _Lack | None:
+    return None if system.removed_node_needs_wipe else _lack_of_override("start_empty", system)
+
+
+def _parameters(system: System, method: str, count: int) -> list[str]:
+    """Return the names of a method's first parameters; none unless it can be called with so many arguments."""
+    try:
+        bound = inspect.signature(getattr(system, method)).bind(*range(count))
+    except (AttributeError, TypeError, ValueError):
+        return []
+    return [name.lstrip("_") for name in bound.arguments]
+
+
+# -- the table
+
+
+def _request(title: str, workload: str, f: str, method: str, writer: str) -> _Row:
+    lack = partial(_lack_of_request, workload, f, method)
+    return _Row(title, lack, method, _loss_of_request, lambda system: has_operation(system, writer))
+
+
+def _declaration(title: str, member: str, example: str) -> _Row:
+    return _Row(title, partial(_lack_of_value, member, example), member)
+
+
+def _survival(title: str, fault: str) -> _Row:
+    return _Row(title, partial(_lack_of_survival, fault), "survives")
+
+
+def _member_request(title: str, fault: str, *methods: str) -> _Row:
+    lack = partial(_lack_of_member_methods, fault, methods)
+    return _Row(title, lack, "removed_node_needs_wipe", partial(_loss_by, ("start",)), _is_cluster)
+
+
+def _is_cluster(system: System) -> bool:
+    return (len(system.roles) or system.node_count) != 1
+
+
+def _has_equal_nodes(system: System) -> bool:
+    has_fixed_leader = system.failover_s == 0 and not _lack_of_leader(system)
+    return _is_cluster(system) and len(set(system.roles)) < 2 and not has_fixed_leader
+
+
+_of_cluster = partial(_Row, concerns=_is_cluster)
+
+_TABLE: Mapping[str, _Row] = {
+    "delete": _request("deletes", "register", "delete", "delete", "write"),
+    "scan": _request("scans", "register", "scan", "scan", "write"),
+    "delete_watched": _request("deletes in watches", "watch", "delete", "delete_watched", "write_watched"),
+    PAYLOADS: _declaration("large values", "takes_payloads", "True"),
+    OPTIONS: _declaration("several values of options", "option_values", '{"OPTION": [DEFAULT, LOW]}'),
+    WORKLOADS: _declaration("several workloads", "sweep_workloads", '["WORKLOAD", "WORKLOAD"]'),
+    POWER_LOSS: _survival("power losses", POWER_LOSS),
+    DISK_ERROR: _survival("disk errors", DISK_ERROR),
+    CLOCK: _survival("steps of a leader's clock", CLOCK)._replace(concerns=_is_cluster),
+    KILLS: _Row(
+        "kills", lambda system: _lack_of_guarantee("persists_data", system) or _lack_of_fault("kill", system)
+    ),
+    TOTAL_OUTAGES: _of_cluster("total outages", _lack_of_operator),
+    MAJORITIES: _Row(
+        "bare majorities", partial(_lack_of_guarantee, "serves_with_majority"), concerns=_has_equal_nodes
+    ),
+    QUORUMS: _Row(
+        "bare majorities that have not served before",
+        _lack_of_quorums,
+        concerns=lambda system: _has_equal_nodes(system) and bool(_lack_of_leader(system)),
+    ),
+    "leads": _of_cluster("faults of a leader", _lack_of_leader),
+    "digests": _of_cluster("equal replicas", partial(_lack_of_override, "digests")),
+    MEMBER_CHANGES: _member_request(
+        "changes of members", "membership", "add_member", "remove_member", "voters"
+    ),
+    WIPES: _Row(
+        "members that join with an empty disk",
+        _lack_of_wipes,
+        concerns=lambda system: capability(system, MEMBER_CHANGES).is_on,
+    ),
+    TRANSFERS: _member_request("transfers of leadership", "transfer", "transfer_leadership"),
+}
