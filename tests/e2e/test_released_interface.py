@@ -37,9 +37,6 @@ EXEMPT = {
 #: The same for the members of built-in adapters, by the end of their names.
 EXEMPT_MEMBERS = {
     (".key", "is gone"): "it was a variable of the run in OpenBao's `form`, and no setting",
-    (".environment", "was variable, is attribute"): "to be restored",
-    ("PySyncObj.inapplicable_faults", "was variable, is attribute"): "to be restored",
-    ("PySyncObj.unfelt", "was variable, is attribute"): "to be restored",
 }
 
 
@@ -68,6 +65,7 @@ def test_built_in_adapters_and_their_members():
     found = {one for release in RELEASES.values() for one in adapters.breaks(release["adapters"])}
     exempt = {one for one in found for end, why in EXEMPT_MEMBERS if one[0].endswith(end) and one[1] == why}
     assert sorted(found - exempt) == []
+    assert exempt, "the exemption is no longer needed"
 
 
 def test_commands_and_flags():
