@@ -23,6 +23,7 @@ from splitbrain.harness.errors import EXIT_CODES, ConfigError
 from splitbrain.harness.plan import Plan
 from splitbrain.harness.record import files, links, store
 from splitbrain.harness.report.artifacts import present
+from splitbrain.harness.reproduce import corpus
 from splitbrain.harness.run.execute import Execution, execute
 from splitbrain.harness.run.progress import QuietProgress
 from splitbrain.harness.shrink.driver import Step
@@ -62,7 +63,11 @@ def main(args: argparse.Namespace) -> int:
     display = _Display(Console(stderr=args.json))
     display.print(f"seed {plan.seed}: shrinking {one_line(str(args.run_dir))}")
     subject = subject_of(plan.config)
-    reduction = subject.shrink(plan, args.budget_s, StoredRun(run_dir, directory, args.tries, display.step))
+    stored = StoredRun(run_dir, directory, args.tries, display.step)
+    signature = ""
+    with contextlib.suppress(ConfigError):  # without a saved failure's record, the first failure is kept
+        signature = corpus.read_record(run_dir).signature if is_saved_failure else ""
+    reduction = subject.shrink(plan, args.budget_s, stored, signature)
     if reduction is None:
         raise ConfigError(
             f"run {args.run_dir}: the run does not fail when it is repeated, so there is nothing to "

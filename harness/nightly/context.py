@@ -83,9 +83,11 @@ class NightContext:
         """Note the further bugs in a run of saved failures; return whether one of them is the first of its kind."""
         suite, is_first = rechecks[0].finding.suite, False
         for bug, recheck in itertools.product(self.unaccepted_bugs(suite, result), rechecks):
-            if bug.signature not in recheck.other_failures and recheck not in self.triage.failures_of(
-                suite, bug
-            ):
+            earlier = recheck.other_failures.get(bug.signature)
+            is_noted = earlier and not self.triage.rules(suite).entry_for(
+                earlier[1]
+            )  # it may be excused by now
+            if not is_noted and recheck not in self.triage.failures_of(suite, bug):
                 recheck.other_failures[bug.signature], is_first = (task, bug), True
         return is_first
 

@@ -19,6 +19,7 @@ from splitbrain.harness.nightly.findings import FAILING
 from splitbrain.harness.nightly.recheck import Recheck
 from splitbrain.harness.plan import Plan
 from splitbrain.harness.record import files
+from splitbrain.harness.record.circumstance import Circumstance
 from splitbrain.harness.record.failure import Failure
 from splitbrain.harness.record.results import find_results
 from splitbrain.harness.report.timeline import excerpt
@@ -60,6 +61,25 @@ class Examiner:
                 elif seconds > 0:
                     self._shrink(recheck, _SHRUNK_BY[step], seconds)
                     least_s = 0.0  # one timeline is enough for the report
+        for position, recheck in enumerate(rechecks):
+            if position < SHRUNK_LATE_MAX or time.monotonic() < self._context.time_at(1.0):
+                self.try_without_faults(recheck)
+
+    def try_without_faults(self, recheck: Recheck) -> None:
+        """Find out whether a failure needs its plans' faults; only once, since a later run may show a new bug."""
+        if recheck.failure.is_tried_without_faults or Circumstance.NO_FAULT in recheck.saved.circumstances:
+            return
+        # Without a completed search, nothing says that it needed its faults on the system as it was.
+        is_unshrunk = recheck.saved.form(FormName.BEST).state is not FormState.SHRUNK
+        is_tried = False
+        for plan in trials.without_faults(recheck.saved):
+            if result := self._run(recheck, plan):
+                is_tried |= result.valid != "unknown" or result.answered > 0
+                if recheck.is_same_system(result) or (is_unshrunk and not recheck.has_new_options):
+                    self._context.triage.add_run_without_faults(recheck, result)
+            if Circumstance.NO_FAULT in recheck.saved.circumstances:
+                break
+        recheck.update_record(is_tried_without_faults=is_tried)
 
     def _allowance(self, failures_left: int, least_s: float) -> float:
         """Return the seconds for one step of an examination."""
@@ -94,12 +114,13 @@ class Examiner:
                     recheck.record_move(
                         FormName.EXACT, Move(FormState.UNSHRUNK, f"replays exactly on {config.cluster}")
                     )
+                    self._context.triage.list_signatures(recheck, result)
                     recheck.record_original(result)
         if not is_found:
             recheck.record_move(FormName.EXACT, exact_form.conclusion(saved, config.cluster, misses))
 
     def _shrink(self, recheck: Recheck, name: FormName, seconds: float) -> None:
-        """Shrink a form. It counts as shrunk if more time in a later nightly run would not help."""
+        """Shrink a form. It counts as shrunk if the search kept the failure, and more time would not help."""
         finding, plan = recheck.finding, recheck.saved.plan_of(name)
         assert plan is not None, "`next_step` shrinks only forms with a plan"
         self._context.display.show(
@@ -108,19 +129,23 @@ class Examiner:
         try:
             with scratch.temporary("shrink") as directory:
                 start, stored = self._start_of_shrinking(recheck, plan, Path(directory))
-                reduction = subject_of(plan.config).shrink(start, seconds, stored)
+                reduction = subject_of(plan.config).shrink(start, seconds, stored, finding.signature)
         except (ConfigError, SetupError) as error:  # the other suites must still run
             self._context.night.add_problem(f"failure {finding.name} was not shrunk: {error}")
             return
         is_interrupted = reduction is not None and reduction.is_interrupted
-        is_final = seconds >= SHRINK_S_MAX
+        is_final, is_kept = seconds >= SHRINK_S_MAX, False
         if reduction is not None and (reduction.search.cases or not (stored or is_interrupted)):
             is_kept = self._keep_reduction(recheck, name, plan, reduction)
-            is_final |= not is_kept or reduction.search.is_complete or not trials.is_parallel(plan.config)
+            is_final |= is_kept and (reduction.search.is_complete or not trials.is_parallel(plan.config))
         if is_interrupted:
             raise KeyboardInterrupt
+        if not is_kept:
+            finding.notes.append(
+                f"not shrunk on {plan.config.cluster}: the search found no smaller plan with this failure"
+            )
         if is_final:
-            recheck.set_state(name, FormState.SHRUNK)
+            recheck.set_state(name, FormState.SHRUNK if is_kept else FormState.REPRODUCED)
         self._context.checkpoint(at_once=True)
 
     def _keep_reduction(self, recheck: Recheck, name: FormName, plan: Plan, reduction: Reduction) -> bool:
@@ -131,6 +156,8 @@ class Examiner:
         # Replays are compared with a run of the new plan.
         can_run = trials.is_parallel(plan.config) and not reduction.is_interrupted
         result = self._run(recheck, reduction.plan) if can_run else None
+        if result and recheck.is_same_system(result):  # the search may have removed the faults
+            self._context.triage.add_run_without_faults(recheck, result)
         if result and result.is_failure and not self._context.triage.signature_in(result, recheck):
             return False
         self._context.save_form(recheck, name, reduction.plan, reduction.story, FormState.UNSHRUNK)
@@ -138,6 +165,7 @@ class Examiner:
             f"shrunk from {_size_text(plan)} to {_size_text(reduction.plan)} on {plan.config.cluster}"
         )
         if result is not None:
+            self._context.triage.list_signatures(recheck, result)
             recheck.record_original(result)
         if name is FormName.BEST:
             finding.story = reduction.story
@@ -197,7 +225,7 @@ class Examiner:
             elif result.run_dir is None:
                 self._context.night.add_problem(f"failure {finding.name}: {result.evidence[-1]}")
             elif not finding.story:
-                finding.story = subject_of(task.config).timeline(recheck.saved.plan)
+                finding.story = subject_of(task.config).timeline(recheck.saved.plan, finding.signature)
                 if not recheck.saved.story:
                     state = recheck.saved.form(FormName.BEST).state
                     self._context.save_form(recheck, FormName.BEST, recheck.saved.plan, finding.story, state)

@@ -95,6 +95,11 @@ class Finding:
         return self.entry == self.name
 
     @property
+    def other_signatures(self) -> list[str]:
+        """The further signatures that its plans showed when it was saved."""
+        return list(self.saved.failure.other_signatures or ()) if self.saved is not None else []
+
+    @property
     def valid(self) -> Valid:
         """The verdict that this finding contributes to the nightly run."""
         if self.accepted is not None or self.state in ("fixed", "passes"):
@@ -147,9 +152,11 @@ class Finding:
 
     @property
     def coverage(self) -> list[str]:
-        """The notes, and for a failure that did not show, what its passing trials have covered and what not."""
+        """The notes, with its other signatures, or else with what its passing trials have covered and what not."""
         if self.state not in ("not-reproduced", "fixed"):
-            return self.notes
+            listed = ", ".join(f'"{signature}"' for signature in self.other_signatures)
+            also = f"its plan also shows {listed}, which an entry for its folder in [accept] covers too"
+            return [*self.notes, also] if listed else self.notes
         counts: dict[str, list[str]] = {}
         for kind in self.kinds:
             title = (

@@ -33,8 +33,10 @@ from msgspec.structs import replace
 
 import splitbrain
 from splitbrain.harness.config import Resolved
+from splitbrain.harness.config.credentials.settings import concealed
 from splitbrain.harness.errors import ConfigError, RefusedCall, SplitbrainError
 from splitbrain.harness.nightly import relocation, schedule, suite_trials, tested_code
+from splitbrain.harness.nightly.acceptance import difference
 from splitbrain.harness.nightly.backlog import Backlog
 from splitbrain.harness.nightly.context import Display, NightContext, Save, exact_suite
 from splitbrain.harness.nightly.examination import Examiner, story_of
@@ -42,7 +44,6 @@ from splitbrain.harness.nightly.findings import FAILING, Finding, Night, SuiteCa
 from splitbrain.harness.nightly.recheck import Recheck
 from splitbrain.harness.nightly.reports import NIGHTS, sites_file
 from splitbrain.harness.nightly.settings import Settings, Suite
-from splitbrain.harness.nightly.triage import difference
 from splitbrain.harness.plan import Plan
 from splitbrain.harness.record import files, store
 from splitbrain.harness.record.version import checkout_commit
@@ -141,6 +142,7 @@ class _NightRunner:
                 )
         self._run_trials(failing, self._context.time_at(1.0))
         self._examiner.try_on_real_cluster()
+        self._triage.accept_lost_values()
         self._add_other_failures()
         self._conclude()
 
@@ -229,10 +231,15 @@ class _NightRunner:
             code = tested_code.digest(self._settings, suite, finding.saved.plan)
             self._suite_trials[suite.name] = suite_trials.kinds_of(suite), code
         self._rechecks.append(recheck := Recheck(finding, *self._suite_trials[suite.name]))
+        old, new = concealed(saved.plan.config), concealed(finding.saved.plan.config)
+        recheck.has_new_options = (old.bug, old.system_options) != (new.bug, new.system_options)
         self._triage.apply_entries(recheck)
         return recheck
 
     def _recheck_saved(self, rechecks: Sequence[Recheck], until_s: float) -> None:
+        for recheck in self._rechecks:  # what a folder covers must be known before any bug is judged
+            if recheck.finding.is_accepted_by_folder:
+                self._examiner.try_without_faults(recheck)
         self._run_saved_plans(rechecks)
         self._run_trials(rechecks, until_s)
         self._add_other_failures()
@@ -244,8 +251,9 @@ class _NightRunner:
             if finding.state in FAILING and finding.accepted is None:
                 continue
             for task, bug in recheck.other_failures.values():
-                if not any(
-                    other.finding.state in FAILING for other in self._triage.failures_of(finding.suite, bug)
+                rules = self._triage.rules(finding.suite)  # later runs may have changed its answers
+                if not (
+                    rules.entry_for(bug) or any(other.state in FAILING for other in rules.failures_of(bug))
                 ):
                     self._add_bug(finding.suite, task, bug)
 
@@ -333,9 +341,7 @@ class _NightRunner:
     def _is_only_accepted(self, suite: str, result: Result) -> bool:
         """Whether a run has tested its whole plan, and failed only in ways that are accepted."""
         bugs = result.by_bug()
-        return (
-            bool(bugs) and not result.is_cut_short and all(self._triage.entry_for(suite, bug) for bug in bugs)
-        )
+        return bool(bugs) and not result.is_cut_short and all(map(self._triage.rules(suite).entry_for, bugs))
 
     def _on_reproduction(self, recheck: Recheck, task: Task, result: Result) -> None:
         """Handle a saved failure's first sighting in this nightly run, and save its plan if it is new."""
@@ -350,6 +356,7 @@ class _NightRunner:
         if name := recheck.form_to_replace(task):
             state = FormState.REPRODUCED if name is FormName.RECURRENCE else FormState.UNSHRUNK
             self._context.save_form(recheck, name, _reproduction(task, result), finding.story, state)
+        self._triage.list_signatures(recheck, result)
         recheck.record_original(result)
         self._unexamined.append(recheck)
         self._context.checkpoint(at_once=True)
@@ -446,6 +453,8 @@ class _NightRunner:
             recheck.record_sighting(bug, bug.signature)
             if not was_failing:
                 self._on_reproduction(recheck, task, bug)
+        elif self._triage.rules(suite).entry_for(bug) not in (None, self._settings.entry_for(bug.signature)):
+            return None  # another failure's entry covers it, so it needs no folder
         elif (suite, bug.signature) in unsaved:
             finding = unsaved[suite, bug.signature]
             finding.count += 1
@@ -471,15 +480,16 @@ class _NightRunner:
         )  # fmt: skip
         finding.story = story_of(result)
         finding.notes += (
-            f"the accepted failure {other.saved.name} has this signature too, but does not cover it: "
+            f"the accepted failure {other.name} has this signature too, but does not cover it: "
             f"{difference(other, result)}"
-            for other in self._triage.with_signature(suite, result)
+            for other in self._triage.rules(suite).with_signature(result)
         )
         with self._context.writing():
             plan = self._suites[suite].applied_to(_reproduction(task, result))
             finding.saved = corpus.save(self._settings.failures, failure, plan, finding.story)
             finding.name = finding.saved.name
             self._unexamined.append(self._track(finding))
+            self._triage.list_signatures(self._unexamined[-1], result)
             self._unexamined[-1].record_original(result)
         night.findings.append(finding)
         self._log(f"new failure, saved as {finding.name}")

@@ -58,6 +58,7 @@ class Recheck:
         misses: how often `plan.json` has passed in this nightly run.
         seeds_failed: how many of the suite's fresh seeds have shown it.
         postponed: the steps that have had their time in this nightly run.
+        has_new_options: the suite configures its system differently than the saved plan did.
     """
 
     def __init__(self, finding: Finding, suite_kinds: Sequence[Kind], code: str) -> None:
@@ -66,6 +67,8 @@ class Recheck:
         self.written = self.failure
         self.misses = self.seeds_failed = 0
         self.postponed: set[Step] = set()
+        self.has_new_options = False
+        self._system = self.failure.programs, self.failure.server_version
         self._suite_kinds, self._code = suite_kinds, code
         self._in_flight: Counter[str] = Counter()  # by kind: trials whose results have not arrived
         self._turns = Counter(
@@ -82,6 +85,9 @@ class Recheck:
                     f"the code has changed, so its earlier passing trials ({clean}) no longer count"
                 )
             finding.saved = self.saved._replace(failure=replace(self.failure.reopened(), code=code))
+        # Up to release 0.8.0, a form was also marked as shrunk if the search had followed another bug.
+        if self.failure.other_signatures is None and self.saved.plan == self.saved.plan_of(FormName.ORIGINAL):
+            self.set_state(FormName.BEST, FormState.UNSHRUNK)
         self._plan_trials()
 
     @property
@@ -213,6 +219,12 @@ class Recheck:
                 environment=environment,
                 sites_digest=failpoints.sites_digest(result),
             )
+
+    def is_same_system(self, result: Result) -> bool:
+        """Whether nothing suggests that a failing run has another system than the accepted failure had."""
+        return not self.finding.is_accepted_by_folder or (
+            not self.has_new_options and (result.programs, result.server_version) == self._system
+        )
 
     def record_seeds(self, seeds: int, seconds: float) -> None:
         """Record how many fresh seeds its suite has run, in a nightly run that saw the failure."""

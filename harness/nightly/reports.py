@@ -494,6 +494,7 @@ def to_json(night: Night) -> dict[str, Any]:
                 "evidence": msgspec.to_builtins(finding.evidence) | {"needed": finding.needed},
                 "command": finding.command,
                 "signature": finding.signature,
+                "other_signatures": finding.other_signatures,
                 "since": finding.since,
                 "runs": finding.count,
                 "why": [_truncated(line) for line in finding.why[:WHY_LINES]],

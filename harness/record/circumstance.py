@@ -11,3 +11,4 @@ class Circumstance(enum.StrEnum):
     LEADER = "leader"  # the wrong answer came from a node that claimed to lead
     FOLLOWER = "follower"  # it came from another node, and no election was near
     WITHOUT_PANIC = "without-panic"  # a node crashed, and had not just logged a panic
+    LOST_VALUE = "lost-value"  # the values that its stale reads missed were lost

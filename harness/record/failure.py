@@ -18,6 +18,8 @@ CRASH, LIVENESS, INVARIANT = "a node died", "liveness", "invariant "
 UNCLASSIFIED = "not linearizable"
 #: The anomalies that a fatal signal had in earlier releases: without output, or after the last frame of a backtrace.
 _UNNAMED_CRASH = re.compile(r"crash: (nothing$|## +# +in |@ +# |\S*\(\S*\) ?\[#\]$)")
+#: The anomaly of replicas that differ. Its wording depends on how many nodes are on each side.
+DIFFERENT_REPLICAS = re.compile(" (holds another state|hold other states) than ")
 #: The checks of real nodes that fail without any wrong operation, each with its rule.
 NODE_CHECKS = {
     "invariants": "A term must have at most one leader.",
@@ -97,7 +99,11 @@ def is_same_anomaly(first: str, second: str) -> bool:
 def names_anomaly(saved: str, anomaly: str) -> bool:
     """Whether `saved` is this anomaly, or its name up to release 0.6.0, which lacked a message on the next line.
 
+    >>> names_anomaly("n# holds another state than n#, n#", "n#, n# hold other states than n#")
+    True
     >>> names_anomaly("panicked at log.rs:#:#:", "panicked at log.rs:#:#: gap")
     True
     """
+    if DIFFERENT_REPLICAS.search(saved) and DIFFERENT_REPLICAS.search(anomaly):
+        return True
     return saved == anomaly or (saved.endswith(":") and anomaly.startswith(f"{saved} "))

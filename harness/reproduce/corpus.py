@@ -103,6 +103,9 @@ class FailureRecord(msgspec.Struct, frozen=True, kw_only=True):
         forms: the state of each form. Releases up to 0.7.0 kept none; see `state_of`.
         circumstances: those in which it showed before it was accepted. Releases up to 0.7.0 kept none.
         ended_acceptance: the reason of its entry in `[accept]` at the time when it returned after a fix.
+        other_signatures: the further signatures of its own plans when it was saved, each with its circumstances. None
+            in releases up to 0.8.0.
+        is_tried_without_faults: its plans have run without their faults; `circumstances` has the result.
     """
 
     suite: str
@@ -133,6 +136,8 @@ class FailureRecord(msgspec.Struct, frozen=True, kw_only=True):
     forms: dict[FormName, FormState] = {}
     circumstances: tuple[Circumstance, ...] = ()
     ended_acceptance: str | None = None
+    other_signatures: dict[str, tuple[Circumstance, ...]] | None = None
+    is_tried_without_faults: bool = False
 
     def state_of(self, name: FormName, *, has_plan: bool) -> FormState:
         """Return the state of a form.
@@ -143,8 +148,9 @@ class FailureRecord(msgspec.Struct, frozen=True, kw_only=True):
         if name in (FormName.ORIGINAL, FormName.RECURRENCE):
             return FormState.REPRODUCED
         if has_plan:
-            is_shrunk = stored is FormState.SHRUNK or (stored is None and not self.needs_shrinking)
-            return FormState.SHRUNK if is_shrunk else FormState.UNSHRUNK
+            if stored in (FormState.SHRUNK, FormState.REPRODUCED):
+                return stored
+            return FormState.UNSHRUNK if stored or self.needs_shrinking else FormState.SHRUNK
         if stored is not None:
             return stored
         if description := self.exact_form if name is FormName.EXACT else self.real_cluster:
@@ -229,10 +235,18 @@ class FailureRecord(msgspec.Struct, frozen=True, kw_only=True):
             if self.version < VERSION:  # an old signature identifies only the check
                 is_same = signature.partition(": ")[0] == self.check
             else:
-                is_same = is_same_failure(Signature.parse(self.signature)[:2], Signature.parse(signature)[:2])
+                is_same = _is_same_signature(self.signature, signature)
             if is_same:
                 return signature
         return None
+
+    def listed_as(self, signature: str) -> str:
+        """Return the key of `other_signatures` that matches a signature; "" if there is none."""
+        return next((key for key in self.other_signatures or () if _is_same_signature(key, signature)), "")
+
+
+def _is_same_signature(first: str, second: str) -> bool:
+    return is_same_failure(Signature.parse(first)[:2], Signature.parse(second)[:2])
 
 
 class Saved(NamedTuple):
@@ -289,6 +303,12 @@ class Saved(NamedTuple):
         """The circumstances in which it is known to show."""
         of_plan = Circumstance.AFTER_FAULT if self.plan.faults else Circumstance.NO_FAULT
         return frozenset({of_plan, *(self.failure.circumstances or legacy.circumstances_in(self.story))})
+
+    def circumstances_of(self, listed: str) -> frozenset[Circumstance]:
+        """Return those of a key of `other_signatures`, which needs faults only if the failure does; "" for its own."""
+        if (stored := (self.failure.other_signatures or {}).get(listed)) is None:
+            return self.circumstances
+        return frozenset(stored) | (self.circumstances & {Circumstance.NO_FAULT})
 
     def with_plan(self, name: FormName, plan: Plan) -> Saved:
         if name is FormName.BEST:

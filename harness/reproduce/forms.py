@@ -3,10 +3,12 @@
 Rules
     1. The next step depends only on the forms' states. So an interrupted nightly run loses at most its current step.
     2. A real cluster's failure is first moved to virtual time, where every later step is cheaper.
-    3. The rate is measured after shrinking, which changes it.
+    3. Shrinking may show that it needs no faults. Otherwise it is then tried without them. The rate is measured after
+       shrinking, which changes it.
     4. A virtual cluster's failure is moved to a real cluster last, since the result decides nothing.
 
     UNTRIED --move--> UNSHRUNK --shrink--> SHRUNK        a new plan makes a form UNSHRUNK again
+                               --shrink--> REPRODUCED    if a full search never showed the failure
             --move--> REPRODUCED | NOT_REPRODUCED
 """
 

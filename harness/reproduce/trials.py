@@ -43,6 +43,7 @@ from splitbrain.nemesis.plan.faults import Hold
 from splitbrain.nemesis.plan.schedule import FaultEvent
 
 SEED_MAX = 1_000_000_000
+SEEDS_WITHOUT_FAULTS = 2  # the variants of each simulated plan in `without_faults`
 TRIAL_S_MAX = 60.0  # a longer original plan of a virtual application is rerun once, but is no trial
 STRETCH_MAX = 0.1  # `nearby` scales all times of a plan by up to this fraction, up or down
 SHIFT_SHARE = 0.1  # and moves the start and the end of a fault by up to this fraction of its length
@@ -176,6 +177,14 @@ def varied(
         )
     plan = nearby(plan, seed, rng)
     return task_of(plan if load is None else _with_full_load(plan, load))
+
+
+def without_faults(saved: Saved) -> list[Plan]:
+    """Return a failure's plans without their faults, and variants of those that run in the simulator."""
+    plans = [replace(kind.plan, faults=()) for kind in kinds_of(saved) if kind.plan and kind.weight]
+    simulated = [plan for plan in plans if plan.config.repeatability == "exact"] * SEEDS_WITHOUT_FAULTS
+    rng = Streams(0).stream(f"without-faults/{saved.name}")
+    return [*plans, *(nearby(plan, int(rng.random() * SEED_MAX), rng) for plan in simulated)]
 
 
 def _with_seed(template: Task, seed: int, _turn: int, _rng: Random) -> Task:

@@ -120,19 +120,22 @@ def attempt(plan: Plan, *, wanted: str = "", prepare: Callable[[Cluster], None] 
 
 
 def try_candidate(
-    plan: Plan, *, wanted: str = "", prepare: Callable[[Cluster], None] | None = None
+    plan: Plan, *, wanted: str = "", prepare: Callable[[Cluster], None] | None = None, anomaly: str = ""
 ) -> Attempt:
     """Like `attempt`, but for the shrinker's candidates: an exception becomes `Attempt.error`.
 
     The linearizability search also gets a lower limit, so a candidate that takes long to check counts as passing.
+    For `anomaly`, see `violations_of`.
     """
     try:
-        return _run(plan, wanted, prepare, CONFIGURATIONS_MAX)
+        return _run(plan, wanted, prepare, CONFIGURATIONS_MAX, anomaly)
     except Exception as error:  # noqa: BLE001 - see `Attempt.record`
         return Attempt(error=f"{type(error).__name__}: {error}")
 
 
-def _run(plan: Plan, wanted: str, prepare: Callable[[Cluster], None] | None, configurations: int) -> Attempt:
+def _run(
+    plan: Plan, wanted: str, prepare: Callable[[Cluster], None] | None, configurations: int, anomaly: str = ""
+) -> Attempt:
     """Run and check a plan; `configurations` limits the states that the linearizability search may visit."""
 
     def attach(cluster: Cluster) -> None:
@@ -147,7 +150,9 @@ def _run(plan: Plan, wanted: str, prepare: Callable[[Cluster], None] | None, con
     run = run_in_memory(plan, prepare=attach)
     ops = run.recorder.ops
     history_violations = (
-        () if run.record.interrupted else violations_of(ops, plan.config, configurations=configurations)
+        ()
+        if run.record.interrupted
+        else violations_of(ops, plan.config, configurations=configurations, anomaly=anomaly)
     )
     violations = (
         *history_violations,

@@ -47,6 +47,7 @@ from splitbrain.harness.shrink.fault_window import fault_window
 from splitbrain.harness.shrink.leader_churn import fewer_turns, turns_of
 from splitbrain.harness.shrink.mutations import mutate
 from splitbrain.harness.verdict.failures import STORED_CONFIGURATIONS_MAX, violations_of
+from splitbrain.harness.verdict.signature import Signature
 from splitbrain.nemesis.draws import shuffled
 
 ROUNDS_MAX = 100
@@ -88,16 +89,19 @@ def shrink(
     report: Callable[[Step[Plan]], None] | None = None,
     *,
     history: Sequence[Op] = (),
+    wanted: Signature | None = None,
 ) -> Shrunk[Plan, Attempt] | None:
     """Shrink a plan, or return None if it does not fail.
 
     With the `history` of an earlier run, the part of the plan after its violation is not run even once.
+    If the plan has several violations, the search keeps the `wanted` one, or else the first.
     """
     known = violations_of(history, plan.config, configurations=STORED_CONFIGURATIONS_MAX) if history else ()
+    known = tuple(filter(wanted.names, known)) if wanted else known
     # First try the plan cut off at the known violation; if that passes, the whole plan with any violation.
     starts = [(edits.cut_off_end(plan, history, known[0]), known[0])] if known else []
     for start, target in (*starts, (plan, None)):
-        shrunk = PlanShrinker(start, budget, report, origin=plan, target=target).shrink()
+        shrunk = PlanShrinker(start, budget, report, origin=plan, target=target, wanted=wanted).shrink()
         if shrunk.cases:
             return shrunk
         if shrunk.is_interrupted:
@@ -111,6 +115,7 @@ class PlanShrinker(Shrinker[Plan, Attempt]):
     Args:
         origin: the whole plan, from which the random passes take operations and faults.
         target: the kind of violation to keep; by default the first one of the plan's run.
+        wanted: without a target, selects it among those of that run.
     """
 
     def __init__(
@@ -121,10 +126,11 @@ class PlanShrinker(Shrinker[Plan, Attempt]):
         *,
         origin: Plan,
         target: Failure | None = None,
+        wanted: Signature | None = None,
     ) -> None:
         super().__init__(plan, budget, report)
         self._origin = origin
-        self._target = target
+        self._target, self._wanted = target, wanted
         self._role: Role | None = None  # of the node that answered
         self._original_violations: tuple[Failure, ...] = ()
         self._misses = 0
@@ -135,7 +141,8 @@ class PlanShrinker(Shrinker[Plan, Attempt]):
         misses_max = STALL_MIN + STALL_OPS // (1 + len(self.best.ops))  # small plans are cheap, and get more
         if self._misses > misses_max and _is_large(self.best):
             raise _Stalled
-        return try_candidate(candidate, wanted=self._target.what).with_only(self._target, self._role)
+        run = try_candidate(candidate, wanted=self._target.what, anomaly=self._target.anomaly)
+        return run.with_only(self._target, self._role)
 
     def consider(self, candidate: Plan) -> bool:
         """Run a candidate, with the recovery time that even a correct system needs."""
@@ -187,11 +194,12 @@ class PlanShrinker(Shrinker[Plan, Attempt]):
 
     def _run_original(self) -> bool:
         """Run the initial plan, and return whether it fails. Drop its liveness check unless that is what fails."""
-        first = try_candidate(self.best)
+        first = try_candidate(self.best, anomaly=self._wanted.anomaly if self._wanted else "")
         if first.error is not None:
             raise SetupError(f"the run cannot be repeated: {first.error}")
         if self._target is None and first.violations:
-            self._target = first.violations[0]
+            named = filter(self._wanted.names, first.violations) if self._wanted else iter(())
+            self._target = next(named, first.violations[0])
         run = first.with_only(self._target) if self._target is not None else None
         if run is None:
             return False

@@ -122,6 +122,7 @@ class Result(msgspec.Struct, frozen=True):
         never_succeeded: the number of attempts of each kind of operation that never succeeded.
         circumstances: for a failure of a cluster, those of each signature.
         remainder: for a failure, the result of the checks that show no bug, unless that is valid.
+        other_evidence: for a failure of a cluster, the `evidence` of each of the other signatures.
     """
 
     seed: int
@@ -155,6 +156,7 @@ class Result(msgspec.Struct, frozen=True):
     never_succeeded: dict[str, int] = {}
     circumstances: dict[str, tuple[Circumstance, ...]] = {}
     remainder: Result | None = None
+    other_evidence: dict[str, tuple[str, ...]] = {}
 
     def labelled(self, task: Task) -> Result:
         """Return the result with the suite and the basic check of its task."""
@@ -179,7 +181,11 @@ class Result(msgspec.Struct, frozen=True):
     def as_bug(self, signature: str) -> Result:
         """Return the result with this one of its signatures first."""
         others = tuple(other for other in self.signatures if other != signature)
-        return msgspec.structs.replace(self, signature=signature, other_signatures=others)
+        evidence = self.other_evidence | {self.signature: self.evidence}
+        own = evidence.pop(signature, self.evidence)
+        return msgspec.structs.replace(
+            self, signature=signature, other_signatures=others, evidence=own, other_evidence=evidence
+        )
 
     def circumstances_of(self, signature: str) -> frozenset[Circumstance]:
         of_run = Circumstance.AFTER_FAULT if self.faults else Circumstance.NO_FAULT
@@ -303,11 +309,16 @@ class Subject(Protocol):
     def rerun(self, plan: Plan) -> Rerun:
         """Run and check a plan, and store nothing."""
 
-    def timeline(self, plan: Plan) -> str:
-        """Run a deterministic plan that fails, and describe what happens."""
+    def timeline(self, plan: Plan, signature: str = "") -> str:
+        """Run a deterministic plan that fails, and describe what happens. `signature` selects one of several bugs."""
 
-    def shrink(self, plan: Plan, seconds: float | None, stored: StoredRun | None = None) -> Reduction | None:
-        """Search for a smaller plan with the same signature; None if the plan does not fail, or cannot be shrunk."""
+    def shrink(
+        self, plan: Plan, seconds: float | None, stored: StoredRun | None = None, signature: str = ""
+    ) -> Reduction | None:
+        """Search for a smaller plan with the same signature; None if the plan does not fail, or cannot be shrunk.
+
+        `signature` selects one of several bugs; by default the search keeps the first.
+        """
 
 
 def result_of(seed: int, checks: Sequence[Check], system: str) -> Result:

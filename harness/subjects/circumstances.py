@@ -8,13 +8,17 @@ from collections.abc import Iterator, Sequence
 from msgspec.structs import replace
 
 from splitbrain.checkers import Op
+from splitbrain.checkers.linear.anomalies import STALE_READ
 from splitbrain.harness.clusters.real.log_patterns import MATCHES_MAX
+from splitbrain.harness.config.own_code import short
 from splitbrain.harness.record.circumstance import Circumstance
 from splitbrain.harness.record.failure import Failure
 from splitbrain.harness.record.node_events import NodeEvent, leaderships
 from splitbrain.harness.report.timeline.roles import STARTUP_S, NodeRoles, Role
-from splitbrain.harness.subjects.base import CRASH_SIGNATURE, Result
+from splitbrain.harness.subjects.base import CRASH_SIGNATURE, EVIDENCE_LINES, Result
+from splitbrain.harness.subjects.lost_values import are_values_lost
 from splitbrain.harness.verdict.checks import Check
+from splitbrain.harness.verdict.failures import evidence_of
 from splitbrain.harness.verdict.linearizable import ModelCheck
 from splitbrain.harness.verdict.signature import Signature
 
@@ -28,7 +32,7 @@ def with_circumstances(
     ops: Sequence[Op],
     events: Sequence[NodeEvent],
 ) -> Result:
-    """Add the circumstances of each signature. They cover the first violation of every key."""
+    """Add the circumstances and the evidence of each signature. They cover the first violation of every key."""
     symptoms = [
         *failures,
         *(symptom for check in checks if isinstance(check, ModelCheck) for symptom in check.symptoms),
@@ -48,13 +52,30 @@ def with_circumstances(
             yield Circumstance.NO_FAULT
         if signature.startswith(CRASH_SIGNATURE) and _has_crash_without_panic(events):
             yield Circumstance.WITHOUT_PANIC
+        if Signature.parse(signature).anomaly == STALE_READ and are_values_lost(checks, ops, events):
+            yield Circumstance.LOST_VALUE
         for symptom in symptoms:
             if Signature.parse(signature).names(symptom):
                 yield from of_symptom(symptom)
 
     return replace(
-        result, circumstances={text: tuple(sorted(set(of_signature(text)))) for text in result.signatures}
+        result,
+        circumstances={text: tuple(sorted(set(of_signature(text)))) for text in result.signatures},
+        other_evidence={
+            text: lines
+            for text in result.other_signatures
+            if (lines := _evidence(Signature.parse(text), checks))
+        },
     )
+
+
+def _evidence(signature: Signature, checks: Sequence[Check]) -> tuple[str, ...]:
+    """Return the lines that prove one of a run's further signatures."""
+    for check in (check for check in checks if short(check.name) == signature.check):
+        others = check.other_failures if isinstance(check, ModelCheck) else ()
+        other = next((failure for failure in others if failure.anomaly == signature.anomaly), None)
+        return evidence_of(other) if other else check.lines[: EVIDENCE_LINES["invalid"]]
+    return ()
 
 
 def _role_of(symptom: Failure, roles: NodeRoles) -> Iterator[Circumstance]:

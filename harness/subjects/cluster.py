@@ -54,6 +54,7 @@ from splitbrain.harness.subjects.stored_failures import note_stored
 from splitbrain.harness.verdict import exercise, reach
 from splitbrain.harness.verdict.checks import Check
 from splitbrain.harness.verdict.failures import failures_of
+from splitbrain.harness.verdict.signature import Signature
 
 
 class ClusterSubject:
@@ -93,17 +94,19 @@ class ClusterSubject:
             return dataclasses.replace(execution, results=replace(execution.results, interrupted=True))
         return execution
 
-    def timeline(self, plan: Plan) -> str:
+    def timeline(self, plan: Plan, signature: str = "") -> str:
         """Run a deterministic plan that fails, and describe what happens."""
         from splitbrain.harness.subjects import shrinking  # noqa: PLC0415 - only for a failure
 
-        return shrinking.timeline(plan)
+        return shrinking.timeline(plan, Signature.parse(signature) if signature else None)
 
-    def shrink(self, plan: Plan, seconds: float | None, stored: StoredRun | None = None) -> Reduction | None:
+    def shrink(
+        self, plan: Plan, seconds: float | None, stored: StoredRun | None = None, signature: str = ""
+    ) -> Reduction | None:
         """Shrink a plan in the simulator, or a stored run of any cluster."""
         from splitbrain.harness.subjects import shrinking  # noqa: PLC0415 - only for a failure
 
-        return shrinking.shrink(plan, seconds, stored)
+        return shrinking.shrink(plan, seconds, stored, Signature.parse(signature) if signature else None)
 
     def rerun(self, plan: Plan) -> Rerun:
         """Run a plan, and store nothing."""

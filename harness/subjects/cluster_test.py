@@ -149,14 +149,18 @@ class ClusterTestSubject(ClusterSubject):
         """Import the decorated test `FILE.py:NAME` or `MODULE:NAME`."""
         return cls(load_test(test).function)
 
-    def shrink(self, plan: Plan, seconds: float | None, stored: StoredRun | None = None) -> Reduction | None:
+    def shrink(
+        self, plan: Plan, seconds: float | None, stored: StoredRun | None = None, signature: str = ""
+    ) -> Reduction | None:
         """Shrink the operations that the test made; if the test itself failed, rerun it with fewer faults."""
         if stored is None:
             return None
         results = find_results(stored.run_dir)
         # If the test itself did not fail, a checker did: drop the test (`scenario`), and shrink as for a workload.
         if results is not None and results.details.get(TEST_CHECK, {}).get("valid") is not False:
-            return super().shrink(replace(plan, config=replace(plan.config, scenario=None)), seconds, stored)
+            return super().shrink(
+                replace(plan, config=replace(plan.config, scenario=None)), seconds, stored, signature
+            )
         from splitbrain.harness.shrink.faults_only import FaultShrinker  # noqa: PLC0415 - only for a failure
         from splitbrain.harness.subjects.shrinking import stored_timeline  # noqa: PLC0415 - likewise
 

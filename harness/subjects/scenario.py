@@ -143,11 +143,17 @@ class ScenarioSubject:
         outcome = runner.run(plan.seed, _planned_faults(plan), ScenarioObserver(), reseed=plan.reseed)
         return Rerun.of(outcome.checks, outcome.ops, outcome.record)
 
-    def timeline(self, plan: Plan) -> str:
+    def timeline(self, plan: Plan, signature: str = "") -> str:  # noqa: ARG002 - it shows all failures
         """Run a plan, and describe what happens."""
         return self.explain(plan.config, self.simulate(plan.config, plan.seed, _planned_faults(plan))).text()
 
-    def shrink(self, plan: Plan, seconds: float | None, stored: StoredRun | None = None) -> Reduction | None:  # noqa: ARG002 - too quick to report
+    def shrink(
+        self,
+        plan: Plan,
+        seconds: float | None,
+        stored: StoredRun | None = None,  # noqa: ARG002 - too quick to report
+        signature: str = "",  # noqa: ARG002 - the search keeps the first failure
+    ) -> Reduction | None:
         """Find the fewest and shortest faults with which the seed fails in the same way."""
         from splitbrain.harness.subjects.scenario_store import plan_of  # noqa: PLC0415 - see the module
 

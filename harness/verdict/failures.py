@@ -20,6 +20,7 @@ from splitbrain.harness.verdict.linearizable import (
     ModelCheck,
     actual_load_end_ns,
     checker_failure,
+    failure_at,
     judge_run,
     model_failures,
 )
@@ -86,16 +87,29 @@ def _with_cause(failure: Failure, faults: Sequence[FaultRecord]) -> Failure:
     return replace(failure, cause_ns=max(start_ns for start_ns, _ in earlier))
 
 
+def evidence_of(failure: Failure) -> tuple[str, ...]:
+    """Describe one of a model's `other_failures`; the lines of its check prove only the first."""
+    cited = ", ".join(f"[{index}]" for index in failure.operations)
+    return (
+        f"invalid: not linearizable ({failure.anomaly}) with model {failure.what}",
+        f"  {failure.reason}",
+        f"  the operations invoked at the history indexes {cited} have no valid order",
+    )
+
+
 def violations_of(
-    ops: Sequence[Op], config: Config, *, configurations: int = CONFIGURATIONS_MAX
+    ops: Sequence[Op], config: Config, *, configurations: int = CONFIGURATIONS_MAX, anomaly: str = ""
 ) -> tuple[Failure, ...]:
-    """Return the failures of the model, then those of each checker. The first one gives the run's signature."""
+    """Return the failures of the model, then those of each checker. The first one gives the run's signature.
+
+    With `anomaly`, the model's failures are those of that kind, if it has any.
+    """
     components = resolve(config)
     failures: list[Failure] = []
     if components.model is not None:
         load_end_ns = actual_load_end_ns(ops, int(config.time_limit_s * 1e9), config.recovery_s)
         failures += find_violations(
-            ops, components.model, configurations=configurations, load_end_ns=load_end_ns
+            ops, components.model, configurations=configurations, load_end_ns=load_end_ns, anomaly=anomaly
         )
     for call in components.checkers:
         verdict, _ = judge_run(ops, call, detail="verdict")
@@ -115,10 +129,11 @@ def find_violations(
     *,
     configurations: int = CONFIGURATIONS_MAX,
     load_end_ns: int | None = None,
+    anomaly: str = "",
 ) -> tuple[Failure, ...]:
-    """Return the first violation of each key that shows the anomaly of the run's signature, in order of time."""
+    """Return the first violation of each key that shows this anomaly, or else that of the run's signature."""
     verdict, history = judge_run(ops, model, budget=Budget(configurations=configurations), detail="verdict")
     if history is None:
         return ()
-    failures, _ = model_failures(ops, history, model, verdict, configurations, load_end_ns)
-    return failures
+    failures, anomalies = model_failures(ops, history, model, verdict, configurations, load_end_ns)
+    return tuple(failure_at(found, ops, model) for found in anomalies if found.name == anomaly) or failures

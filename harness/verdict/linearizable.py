@@ -198,7 +198,7 @@ def check_model(
         failure=failure,
         hints=cause_hints,
         other_failures=tuple(others),
-        symptoms=tuple(_failure_at(anomaly, ops, model) for anomaly in anomalies),
+        symptoms=tuple(failure_at(anomaly, ops, model) for anomaly in anomalies),
     )
 
 
@@ -222,7 +222,7 @@ def _proved_failures(
                 cited = sorted({*proved.operations, anomaly.undone_delete})
                 proved = replace(proved, operations=tuple(cited), cause_ns=ops[cited[0]].time_ns)
             by_name[anomaly.name] = replace(
-                _failure_at(anomaly, ops, model),
+                failure_at(anomaly, ops, model),
                 operations=proved.operations,
                 cause_ns=proved.cause_ns,
                 reason=proved.reason,
@@ -255,12 +255,12 @@ def model_failures(
             verdict, _ = judge_run(ops, model, budget=Budget(configurations=configurations))
         anomalies = classify_counterexample(verdict, history, model, load_end_ns)
     failures = tuple(
-        _failure_at(anomaly, ops, model) for anomaly in anomalies if anomaly.name == anomalies[0].name
+        failure_at(anomaly, ops, model) for anomaly in anomalies if anomaly.name == anomalies[0].name
     )
     return failures, anomalies
 
 
-def _failure_at(anomaly: Anomaly, ops: Sequence[Op], model: Model) -> Failure:
+def failure_at(anomaly: Anomaly, ops: Sequence[Op], model: Model) -> Failure:
     symptom = ops[anomaly.index]
     key = anomaly.key if anomaly.key is None or symptom.f == SCAN else symptom.key
     return Failure(key, anomaly.index, symptom.time_ns, model.name, anomaly.name, "linearizable")

@@ -20,7 +20,7 @@ from typing import NamedTuple
 from splitbrain.checkers.verdict.words import meaning
 from splitbrain.harness.config.own_code import short
 from splitbrain.harness.errors import RefusedCall
-from splitbrain.harness.record.failure import UNCLASSIFIED, Failure, is_same_failure
+from splitbrain.harness.record.failure import DIFFERENT_REPLICAS, UNCLASSIFIED, Failure, is_same_failure
 from splitbrain.harness.systems.invariants import INVARIANTS
 from splitbrain.harness.verdict.checks import Check
 
@@ -51,6 +51,11 @@ class Signature(NamedTuple):
     def names(self, failure: Failure) -> bool:
         """Whether a failure has this check and anomaly."""
         return is_same_failure((failure.check, failure.anomaly), (self.check, self.anomaly))
+
+    @classmethod
+    def of(cls, failure: Failure, system: str = "") -> Signature:
+        """Return the signature of a failure in a system."""
+        return cls(short(failure.check), failure.anomaly, system)
 
     @classmethod
     def parse(cls, text: str) -> Signature:
@@ -104,7 +109,7 @@ def describe(text: str) -> str:
         return f'Raft invariant "{anomaly}" violated (the rule: {INVARIANTS[anomaly].rule})'
     if check == "liveness" and anomaly.startswith("no progress"):
         anomaly = "a healthy majority made no progress"
-    if check == "replicas" and re.search(" (holds another state|hold other states) than ", anomaly):
+    if check == "replicas" and DIFFERENT_REPLICAS.search(anomaly):
         anomaly = "nodes hold different data at the same position"
     if check == "harness" and anomaly.startswith("crash: "):
         return f"a node crashed ({anomaly.removeprefix('crash: ')})"

@@ -28,6 +28,7 @@ from splitbrain.harness.nightly import (
 from splitbrain.harness.record.circumstance import Circumstance
 from splitbrain.harness.reproduce import corpus
 from splitbrain.harness.reproduce.evidence import Evidence
+from splitbrain.harness.reproduce.forms import FormName
 from splitbrain.harness.subjects.base import Reduction, result_of
 from splitbrain.harness.subjects.cluster import ClusterSubject
 from splitbrain.harness.verdict.checks import Check, anomaly_details
@@ -40,6 +41,7 @@ import splitbrain
 
 class {}(splitbrain.System):
     port, failover_s, restart_s = 7000, 0.2, 0.2
+    mode = "a"
     def start(self, node): return ["true"]
     def leads(self, node): ...
     def connect(self, node, timeout_s): ...
@@ -63,6 +65,7 @@ class Project:
         self.moves, self.nights, self.now_s = 0, 0, 0.0
         self.cluster, self.has_basic_checks = "virtual", False
         self.other_checks, self.shows = [], lambda _bug, _task: True
+        self.timing, self.options = lambda _task: Circumstance.AFTER_FAULT, ""
         patch.setattr(context, "run_tasks", lambda tasks, *_, **__: (self._run(task) for task in tasks))
         patch.setattr(ClusterSubject, "shrink", self._shrink)
         patch.setattr(ClusterSubject, "validate", lambda *_: None)
@@ -90,11 +93,11 @@ class Project:
             anomalies = [BUGS[bug][1] for bug in bugs if BUGS[bug][0] == name]
             checks.append(Check(name, "invalid" if anomalies else "valid", (), anomaly_details(anomalies)))
         result = result_of(task.seed, checks, task.config.system)
-        roles = (Circumstance.AFTER_FAULT, *filter(None, (BUGS[bug][2] for bug in bugs)))
+        roles = (self.timing(task), *filter(None, (BUGS[bug][2] for bug in bugs)))
         circumstances = {text: roles for text in result.signatures if text.startswith("linearizable")}
         return replace(result, faults=1, effects={"kill": ""}, circumstances=circumstances).labelled(task)
 
-    def _shrink(self, plan, seconds, _stored):
+    def _shrink(self, plan, seconds, _stored, _signature):
         self._spend(seconds)
         search = SimpleNamespace(cases=[plan], is_complete=True, is_interrupted=False)
         return Reduction(replace(plan, ops=plan.ops[:1]), "a timeline", search)
@@ -113,6 +116,7 @@ class Project:
             f"cluster = '{self.cluster}'",
             "nodes = 3\nrate_hz = 1\ntime_limit_s = 6",
             "" if self.has_basic_checks else "basic_checks = false\nfaults = ['kill']",
+            self.options,
             "[accept]",
             *(f"{json.dumps(key)} = '{reason}'" for key, reason in self.accepted.items()),
         ]
@@ -146,9 +150,14 @@ def project(tmp_path, monkeypatch):
 
 def bugs_of(record):
     """Return the bugs that a user accepts with a saved failure. If any node serves stale reads, so do leaders."""
-    anomaly = Signature.parse(record.signature).anomaly
-    bugs = {bug for bug in BUGS if BUGS[bug][1] == anomaly}
-    return bugs if Circumstance.FOLLOWER in record.circumstances else bugs - {"any-read"}
+    listed = {record.signature: record.circumstances} | record.other_signatures
+    return {
+        bug
+        for signature, circumstances in listed.items()
+        for bug in BUGS
+        if BUGS[bug][1] == Signature.parse(signature).anomaly
+        and (bug != "any-read" or Circumstance.FOLLOWER in circumstances)
+    }
 
 
 class Team(RuleBasedStateMachine):
@@ -304,14 +313,100 @@ def test_a_fixed_failure_that_returns_is_red_until_it_gets_a_new_reason(project,
     assert project.night().valid == "valid"
 
 
-@pytest.mark.integration
-def test_a_lost_write_covers_only_the_stale_reads_of_its_own_runs(project, accepted, monkeypatch):
+@pytest.fixture
+def losses(monkeypatch):
     monkeypatch.setitem(BUGS, "a-loss", ("linearizable", "lost write", None))
+    monkeypatch.setitem(BUGS, "lost-value", ("linearizable", "stale read", Circumstance.LOST_VALUE))
+
+
+@pytest.mark.integration
+@pytest.mark.usefixtures("losses")
+@pytest.mark.parametrize("is_by_signature", [False, True])
+def test_a_lost_write_covers_only_the_stale_reads_of_lost_values(project, accepted, is_by_signature):
     accepted("a-loss")
-    project.bugs.add("leader-read")
-    assert project.night().valid == "valid"
+    if is_by_signature:
+        project.accepted = {"linearizable: lost write (Db0)": "known"}
+    project.bugs.add("lost-value")
     project.shows = lambda bug, task: bug != "a-loss" or task.plan is not None
-    assert project.night().valid == "invalid"
+    assert (project.night().valid, len(project.records())) == ("valid", 1)
+    project.bugs, project.shows = {"a-loss", "leader-read"}, lambda _bug, _task: True
+    assert (project.night().valid, len(project.records())) == ("invalid", 2)
+    project.bugs = {"a-loss", "lost-value"}  # these stale reads must not count as the other bug's
+    assert "known" not in [one.state for one in project.night().findings if "stale" in one.name]
+
+
+@pytest.mark.integration
+@pytest.mark.usefixtures("losses")
+@pytest.mark.parametrize(("other", "valid"), [("lost-value", "valid"), ("leader-read", "invalid")])
+def test_a_saved_stale_read_is_accepted_with_its_lost_write(project, other, valid):
+    project.bugs = {"lost-value"}
+    project.night()
+    project.accepted = {"linearizable: lost write (Db0)": "known"}
+    assert project.night().valid == "invalid"  # no run has proved the loss
+    project.bugs = {"a-loss", "lost-value", other}
+    project.shows = lambda bug, task: bug == "a-loss" or bug == (other if task.plan is None else "lost-value")
+    assert project.night().valid == valid
+
+
+@pytest.mark.integration
+def test_a_folder_covers_the_signatures_of_its_plan_while_its_failure_lasts(project):
+    project.bugs = {"leader-read", "panic"}
+    (finding,) = reports.to_json(project.night())["findings"]
+    assert finding["other_signatures"] == ["logs: panic (Db0)"]
+    project.accept_all()
+    project.shows = lambda bug, task: bug != "leader-read" or task.plan is not None
+    assert (project.night().valid, len(project.records())) == ("valid", 1)
+    project.bugs = {"panic"}
+    assert (project.night().valid, len(project.records())) == ("invalid", 2)
+
+
+def as_release_0_8(project):
+    """Remove from the only saved failure what release 0.8.0 did not record."""
+    (file,) = project.folder.glob("failures/*/failure.json")
+    record = json.loads(file.read_text())
+    del record["other_signatures"], record["is_tried_without_faults"]
+    file.write_text(json.dumps(record))
+
+
+@pytest.mark.integration
+@pytest.mark.parametrize(
+    ("is_old", "bug", "options", "valid"),
+    [
+        (True, "leader-read", "", "valid"),
+        (True, "any-read", "", "invalid"),
+        (True, "leader-read", "system_options.mode = 'b'", "invalid"),
+        (False, "leader-read", "", "invalid"),  # it has passed without faults, so this is a new bug
+    ],
+)
+def test_an_accepted_failure_is_tried_without_faults_once(project, is_old, bug, options, valid):
+    project.bugs, project.shows = {"leader-read"}, lambda _bug, task: bool(task.draw().faults)
+    project.night()
+    project.accept_all()
+    if is_old:
+        as_release_0_8(project)
+    project.bugs, project.options, project.shows = {bug}, options, lambda _bug, _task: True
+    project.timing = lambda _task: Circumstance.NO_FAULT
+    assert project.night().valid == valid
+
+
+@pytest.mark.integration
+def test_a_new_failure_is_tried_without_faults(project):
+    project.bugs = {"leader-read"}
+    project.timing = lambda task: Circumstance.AFTER_FAULT if task.draw().faults else Circumstance.NO_FAULT
+    project.night()
+    project.accept_all()
+    project.timing = lambda _task: Circumstance.NO_FAULT
+    assert project.night().valid == "valid"
+
+
+@pytest.mark.integration
+@pytest.mark.parametrize(("budget", "state"), [("20s", "unshrunk"), ("10m", "reproduced")])
+def test_a_search_that_follows_another_bug_has_not_shrunk_the_failure(project, budget, state):
+    project.bugs = {"panic", "other-panic"}
+    project.shows = lambda bug, task: (bug == "panic") is (len(task.draw().ops) > 1)
+    project.night(budget=budget)
+    (saved,) = map(corpus.read, corpus.directories(project.folder / "failures"))
+    assert (saved.form(FormName.BEST).state, saved.plan) == (state, saved.first_plan)
 
 
 def test_a_signature_covers_every_such_bug_and_counts_its_runs(project):

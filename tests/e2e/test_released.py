@@ -23,6 +23,7 @@ from splitbrain.harness.record import files, node_events
 from splitbrain.harness.record.results import find_results
 from splitbrain.harness.reproduce import corpus
 from splitbrain.nemesis.plan.faults import Membership
+from tests.tiers import cases
 
 RELEASED = Path(__file__).parents[1] / "released"
 PROGRAMS = RELEASED / "5c7fc1b/programs"
@@ -270,9 +271,13 @@ def test_the_recorded_histories_sites_and_accepted_failure_of_3b43b6ff_open_whol
 
 
 @pytest.fixture
-def projects_of_5dadeafe(stored, monkeypatch):
+def secrets_of_5dadeafe(monkeypatch):
     monkeypatch.setenv("DB_PASSWORD", "any-password")
     monkeypatch.setenv("SPLITBRAIN_SECRET_API_TOKEN", "any-token")
+
+
+@pytest.fixture
+def projects_of_5dadeafe(stored, secrets_of_5dadeafe):
     return stored("5dadeafe/projects")
 
 
@@ -351,3 +356,42 @@ def test_the_saved_changes_of_members_of_915b53f3_lose_a_write_again(cli, stored
     place = stored("915b53f3/project")
     done = cli("replay", *place.glob("failures/*lost-write*"), "--json", cwd=place)
     assert (done.returncode, done.json["reproduced"]) == (1, 1)
+
+
+#: The settings of each stored project that has `[accept]`.
+ACCEPTING = [
+    ("3b43b6ff/project", "splitbrain.toml"),
+    ("5dadeafe/projects", "tiny/tiny.toml"),
+    ("915b53f3/project", "splitbrain.toml"),
+]
+#: No entry names this failure, so it is excused only in a night whose stale reads are all of lost values.
+NEVER_ACCEPTED = {"members-linearizable-stale-read-kv-seed873192844"}
+
+
+def test_all_stored_projects_with_accepted_failures_are_listed():
+    found = []
+    for archive in sorted(RELEASED.glob("*/project*.tar.gz")):
+        with tarfile.open(archive) as packed:
+            settings = (member for member in packed if member.name.endswith(".toml"))
+            found += [
+                archive.parent.name for one in settings if b"[accept]" in packed.extractfile(one).read()
+            ]
+    assert found == [archive.partition("/")[0] for archive, _ in ACCEPTING]
+
+
+@pytest.mark.integration
+@pytest.mark.usefixtures("host_tracer", "inline_workers", "secrets_of_5dadeafe")
+@pytest.mark.parametrize(("archive", "file"), cases(ACCEPTING, default=ACCEPTING[:1]))
+def test_a_night_on_a_stored_project_keeps_its_failures_accepted(cli, stored, limit_shrinking, archive, file):
+    limit_shrinking(attempts=1)
+    settings = stored(archive) / file
+    saved = sorted(folder.name for folder in settings.parent.glob("failures/*"))
+    night = cli(
+        "nightly", settings.name, "--budget", "1ms", "--seed", 1, "--jobs", 1, "--json", cwd=settings.parent
+    )
+    findings = night.json["findings"]
+    assert sorted(finding["name"] for finding in findings) == saved
+    red = [finding["name"] for finding in findings if finding["accepted"] is None and finding["runs"]]
+    assert set(red) <= NEVER_ACCEPTED
+    assert night.json["accepted_runs"]
+    assert night.returncode == (1 if red else 0), night.stdout

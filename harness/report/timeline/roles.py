@@ -34,14 +34,14 @@ class NodeRoles:
 
     def describe(self, completion: Op) -> str:
         """Return a clause such as "was cut off and still claimed to lead"; "" if nothing is known."""
-        role = self._role(completion)
+        role = self.role_at(completion)
         return " and ".join(filter(None, ("was cut off" * self._is_cut_off(completion), role and role.value)))
 
     def of_failure(self, failure: Failure) -> Role | None:
         """Return the role of the node that gave the wrong answer. Data that is lost is so on every node."""
         if failure.inside or "lost" in failure.anomaly or not 0 <= failure.index < len(self._ops):
             return None
-        return self._role(self._ops[failure.index])
+        return self.role_at(self._ops[failure.index])
 
     def with_role(self, failures: Iterable[Failure], role: Role | None) -> list[Failure]:
         """Leave out the failures whose node is known to have had another role."""
@@ -52,7 +52,8 @@ class NodeRoles:
         changes_s = (time_s for period in self._leaderships for time_s in (period.start_s, _end_s(period)))
         return any(time_s > STARTUP_S and abs(time_s - at_s) < POLL_LAG_S for time_s in changes_s)
 
-    def _role(self, completion: Op) -> Role | None:
+    def role_at(self, completion: Op) -> Role | None:
+        """Return the role of the node that completed an operation; None if that is not known."""
         if completion.node not in self._nodes or completion.type != "ok":
             return None
         # A leader may step down between its answer and the client's receipt of it.

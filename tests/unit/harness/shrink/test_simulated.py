@@ -78,7 +78,7 @@ class Pretended:
     def __init__(self):
         self.wanted = []
 
-    def __call__(self, plan, *, wanted="", prepare=None):
+    def __call__(self, plan, *, wanted="", prepare=None, anomaly=""):
         self.wanted.append(wanted)
         kills = any(isinstance(event.fault, Kill) for event in plan.faults)
         swaps = any(op.f == "cas" for op in plan.ops)
