@@ -29,6 +29,7 @@ from splitbrain.harness.record.circumstance import Circumstance
 from splitbrain.harness.reproduce import corpus
 from splitbrain.harness.reproduce.evidence import Evidence
 from splitbrain.harness.reproduce.forms import FormName
+from splitbrain.harness.subjects import fitting
 from splitbrain.harness.subjects.base import Reduction, result_of
 from splitbrain.harness.subjects.cluster import ClusterSubject
 from splitbrain.harness.verdict.checks import Check, anomaly_details
@@ -69,6 +70,7 @@ class Project:
         patch.setattr(context, "run_tasks", lambda tasks, *_, **__: (self._run(task) for task in tasks))
         patch.setattr(ClusterSubject, "shrink", self._shrink)
         patch.setattr(ClusterSubject, "validate", lambda *_: None)
+        patch.setattr(fitting, "with_leader_observed", lambda config, *_, **__: config)
         patch.setattr(Evidence, "needed", lambda *_, **__: 2)
         patch.setattr(suite_trials, "kinds_of", lambda _: [])
         patch.setattr(tested_code, "digest", lambda *_: repr(sorted(self.bugs)))
