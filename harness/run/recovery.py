@@ -70,7 +70,7 @@ async def check_liveness(run: RunContext, workers: Sequence[Worker], record: Liv
         ops_by_worker.setdefault(op.worker, []).append(op)
     results = await asyncio.gather(
         *(
-            _count_responses(run, workers[index], worker_ops, liveness, deadline_ns)
+            _progress_of(run, workers[index], worker_ops, liveness, deadline_ns)
             for index, worker_ops in ops_by_worker.items()
         )
     )
@@ -80,31 +80,42 @@ async def check_liveness(run: RunContext, workers: Sequence[Worker], record: Liv
         record.recovered_ns = max(0, run.cluster.now_ns() - run.load_end_ns)
 
 
-async def _count_responses(
+async def _progress_of(
     run: RunContext, worker: Worker, ops: list[PlannedOp], liveness: LivenessPlan, deadline_ns: int
+) -> tuple[int, str]:
+    """Like `_count_responses`, but a client that errors of the adapter have held up is not stuck."""
+    mistakes: dict[str, str] = {}
+    responses, stuck = await _count_responses(run, worker, ops, liveness, deadline_ns, mistakes)
+    mistake = mistakes[stuck] if stuck else max(mistakes.values(), default="")
+    if mistake and (stuck or responses < liveness.needed):
+        _record_mistake(run, "liveness", mistake)
+        return liveness.needed, ""
+    return responses, stuck
+
+
+async def _count_responses(
+    run: RunContext,
+    worker: Worker,
+    ops: list[PlannedOp],
+    liveness: LivenessPlan,
+    deadline_ns: int,
+    mistakes: dict[str, str],
 ) -> tuple[int, str]:
     """Return the number of responses, and a kind of operation that was stuck at the deadline, or "".
 
-    A client that programming errors of the adapter hold up is not stuck; the run gets a problem instead.
+    `mistakes` receives, for each kind, the adapter's programming error in its last operation, or "".
     """
     responses = 0
     unanswered: Counter[str] = Counter()  # for each kind of operation, how many in a row had no response
-    last_errors: dict[str, str | None] = {}  # for each kind
     for op in ops:
         # Retry the operation while it is rejected. After a response or an indeterminate outcome, go to the next.
         while True:
             is_late = run.cluster.now_ns() >= deadline_ns
             if is_late or (responses >= liveness.needed and not unanswered):
                 stuck = [f for f, count in unanswered.items() if count >= UNANSWERED_MIN] if is_late else []
-                errors = [last_errors[f] for f in stuck] or [
-                    worker.error if responses < liveness.needed else None
-                ]
-                if all(mistakes := [*map(adapter_errors.find, errors)]):
-                    _record_mistake(run, "liveness", mistakes[0])
-                    return liveness.needed, ""
                 return responses, stuck[0] if stuck else ""
             outcome = await worker.perform(op)
-            last_errors[op.f] = worker.error
+            mistakes[op.f] = adapter_errors.find(worker.error)
             has_response = outcome in ("ok", "mismatch")
             if liveness.by_kind:  # every kind of operation must get responses, and a definite failure is one
                 has_response = has_response or (outcome == "fail" and worker.error not in NO_RESPONSE)

@@ -30,13 +30,16 @@ def run(store, mistake, adapter="Mistaken", **settings):
         ("leads", "leads", '["trem"]', {}),
         ("result", "read", "def read", {}),
         pytest.param("connect", "connect", "connect(node)", {}, marks=pytest.mark.long),
-        ("read", "read", "key.decode()", {"liveness": True, "liveness_bound_s": 1}),
+        ("write", "write", "self.log(key)", {"liveness": True, "liveness_bound_s": 1}),
     ],
 )
 def test_a_mistake_is_unknown_and_has_its_place(tmp_path, mistake, method, source, settings):
     result = run(tmp_path, mistake, **settings)
-    (line, *_) = (check.lines[0] for check in result.checks if check.code == adapter_errors.CODE)
-    place = adapter_errors.find(line).rpartition("(from the adapter's ")[2].removesuffix(")")
+    name = "recovery" if mistake in ("leads", "write") and "liveness" not in settings else "harness"
+    (check,) = (check for check in result.checks if check.name == name)
+    assert check.code == adapter_errors.CODE
+    assert method != "read" or all(check for check in result.checks if check.name == "recovery")
+    place = adapter_errors.find(check.lines[0]).rpartition("(from the adapter's ")[2].removesuffix(")")
     assert (result.valid, place.rpartition(":")[0]) == ("unknown", f"`{method}`, at mistaken.py")
     assert source in Path(mistaken.__file__).read_text().splitlines()[int(place.rpartition(":")[2]) - 1]
 
