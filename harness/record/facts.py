@@ -126,6 +126,7 @@ class Recovery:
         voters: the leader's voters, if a fault may have changed them and the adapter lists them.
         not_removed: the nodes that are still among them, although their removal was accepted.
         not_added: the nodes that left at our request and could not be added back, each with the last error, if any.
+        operator_error: the error of the adapter's last `recover_from_total_outage`, if that failed.
     """
 
     timeout_s: float
@@ -144,6 +145,7 @@ class Recovery:
     voters: tuple[str, ...] = ()
     not_removed: tuple[str, ...] = ()
     not_added: dict[str, str] = field(default_factory=dict)
+    operator_error: str = ""
 
     @property
     def is_stuck(self) -> bool:

@@ -16,6 +16,7 @@ from splitbrain.harness.record.facts import RunRecord, triggered_ids
 from splitbrain.harness.record.node_events import has_election
 from splitbrain.harness.record.refused_calls import without_probes
 from splitbrain.harness.systems import payloads
+from splitbrain.harness.systems.capabilities import PAYLOADS
 from splitbrain.harness.systems.tuning import system_of
 from splitbrain.harness.verdict import reach
 from splitbrain.harness.verdict.availability import Availability
@@ -134,7 +135,7 @@ def _other_gaps(config: Config, record: RunRecord) -> dict[str, str]:
         gaps[reach.PAYLOADS] = (
             "sweep more seeds, or give --payload-bytes"
             if takes_payloads
-            else "set `takes_payloads` in the adapter"
+            else system_of(config).why_no(PAYLOADS)
         )
     if not record.has_rewritten_files:
         gaps[reach.REWRITES] = (

@@ -8,6 +8,7 @@
     replicas       nodes at the same log position held the same data, and none stayed behind, if they report digests
     logs           no line of a node's output matches the system's patterns for panics and failed assertions
     recovery       after the last heal, real nodes were ready again, and reads and a write succeeded
+    adapter        no programming error in the adapter kept an operation, a fault or a replica from being checked
     members        each accepted removal showed in the voters, and each removed node was added back
     stopped        the violation at which the load was stopped is confirmed by another check
     stats          every kind of operation succeeded at least once
@@ -55,6 +56,7 @@ from splitbrain.harness.record.facts import BARE_MAJORITY, EarlyStop, RunRecord
 from splitbrain.harness.record.recorder import Recorder
 from splitbrain.harness.record.refused_calls import possible_refusals, quoted_in
 from splitbrain.harness.verdict import availability, effect, exercise
+from splitbrain.harness.verdict.adapter import check_adapter
 from splitbrain.harness.verdict.agreement import check_agreement
 from splitbrain.harness.verdict.checks import Check, anomaly_details, merged
 from splitbrain.harness.verdict.disk import check_disk, limits_of_run
@@ -112,6 +114,7 @@ def check_run(
         *check_replicas(record),
         *check_node_logs(record),
         *check_recovery(record, stats.details.get("never_succeeded", ())),
+        *check_adapter(ops, record),
         *check_members(record),
         stats,
         check_harness(record),

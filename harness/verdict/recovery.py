@@ -40,6 +40,8 @@ def check_recovery(record: RunRecord, never_succeeded: Collection[str] = ()) -> 
         doubt = f"the fault {recovery.maybe_removed[node]} may have removed {node}; {REMOVES_REMEDY}"
         return (Check(CHECK, "unknown", (lines[0], doubt), code="not-recovered"),)
     errors = [*unready.values()] or [recovery.read_error or recovery.write_error or ""]
+    if adapter_errors.find(recovery.operator_error):  # the cluster may only be waiting for that step
+        errors = [recovery.operator_error]
     if (excused := _excused(errors, record, lines, [*unready])) is not None:
         return (excused,)
     return (

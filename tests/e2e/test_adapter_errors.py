@@ -44,6 +44,13 @@ def test_a_mistake_is_unknown_and_has_its_place(tmp_path, mistake, method, sourc
     assert source in Path(mistaken.__file__).read_text().splitlines()[int(place.rpartition(":")[2]) - 1]
 
 
+def test_a_mistake_without_a_fault_is_no_pass_even_if_the_final_reads_work(tmp_path):
+    result = run(tmp_path, "once", time_limit_s=1)
+    assert [(check.name, check.code) for check in result.checks if not check] == [
+        ("adapter", "adapter-error")
+    ]
+
+
 def test_reads_that_never_succeed_again_are_still_invalid(tmp_path):
     result = run(tmp_path, "timeout")
     assert [check.name for check in result.checks if check.valid == "invalid"] == ["recovery"]

@@ -123,7 +123,12 @@ def test_verify_tests_convergence_in_place_of_stale_reads(cli, tmp_path, bugs, r
 
 
 @pytest.mark.parametrize(
-    ("adapter", "valid", "hints"), [("Lease", "invalid", (OPERATOR_HINT,)), ("HasOperator", "valid", ())]
+    ("adapter", "valid", "hints"),
+    [
+        ("Lease", "invalid", (OPERATOR_HINT,)),
+        ("HasOperator", "valid", ()),
+        pytest.param("MistakenOperator", "unknown", (), marks=pytest.mark.long),
+    ],
 )
 def test_a_total_outage_ends_only_with_the_operator(sweep_of, adapter, valid, hints):
     options = {"bugs": "operator", "ready_timeout_s": 5}

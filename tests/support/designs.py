@@ -43,6 +43,11 @@ class NeedsOperator(Lease):
     total_outage_needs_operator = True
 
 
+class MistakenOperator(NeedsOperator):
+    def recover_from_total_outage(self, node):
+        self.bootstrap(node)
+
+
 class HasOperator(NeedsOperator):
     def recover_from_total_outage(self, node):
         with self.connect(node, self.status_timeout_s) as db:

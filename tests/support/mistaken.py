@@ -32,6 +32,9 @@ class Mistaken(Abd):
     def read(self, db, key):
         if self.makes("read") or (self.makes("one-node") and db.getpeername()[0] == self.last_address):
             return key.decode()
+        if self.makes("once"):
+            self.mistake = "none"
+            return key.decode()
         if self.makes("timeout"):  # this is no mistake: it is how a stuck server looks
             raise TimeoutError
         return {key} if self.makes("result") else super().read(db, key)

@@ -43,6 +43,8 @@ class MemberResponse(NamedTuple):
 class NodeAccess(ABC):
     """The requests that the harness makes of nodes. Optional ones are made only if the `Service` declares them."""
 
+    operator_error = ""  # of the last call of `recover_from_total_outage`
+
     def __init__(self, machines: Machines) -> None:
         self._machines, self._service = machines, machines.service
 
@@ -161,7 +163,6 @@ class AdapterAccess(NodeAccess):
     def __init__(self, machines: Machines) -> None:
         super().__init__(machines)
         self.clients = Clients(machines)
-        self._operator_error = ""
 
     def transport(self) -> ClientsTransport:
         return ClientsTransport(self.clients)
@@ -175,8 +176,8 @@ class AdapterAccess(NodeAccess):
             self.clients.errors.get(nodes[0], "it was not asked")
             or f"TCP port {self._service.client_port} is closed"
         )
-        if self._operator_error:
-            why += f"; `recover_from_total_outage` failed: {self._operator_error}"
+        if self.operator_error:
+            why += f"; `recover_from_total_outage` failed: {self.operator_error}"
         return f"{nodes[0]} is not ready ({why})"
 
     async def digests(self, node: str) -> Digests | str:
@@ -205,8 +206,8 @@ class AdapterAccess(NodeAccess):
 
     async def recover_from_total_outage(self) -> bool:
         response = await self.clients.ask("recover", self.clients.node(next(iter(self._machines.nodes))))
-        self._operator_error = response.get("error", "")
-        return not self._operator_error
+        self.operator_error = response.get("error", "")
+        return not self.operator_error
 
     async def close(self) -> None:
         await self.clients.close()

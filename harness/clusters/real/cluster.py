@@ -168,6 +168,7 @@ class RealCluster(RealTarget, OptionalFeatures):
         has_policies = any(spec.restart.condition != "never" for spec in self.machines.specs.values())
         timeout_s = self.monitor.readiness.timeout_s
         self._recovery = Recovery(timeout_s, unready, tuple(damaged), has_restart_policies=has_policies)
+        self._recovery.operator_error = self.access.operator_error
         self._recovery.removed = dict(self._removed)
         self._recovery.maybe_removed = {
             node: fault

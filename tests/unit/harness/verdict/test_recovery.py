@@ -38,6 +38,8 @@ MISTAKE = "n2 is not ready (KeyError: 'term' (from the adapter's `leads`, at db.
         (Recovery(1, {"n2": MISTAKE}), "adapter-error"),
         (Recovery(1, {}, write_error=MISTAKE), "adapter-error"),
         (Recovery(1, {}, write_error=MISTAKE, stuck_majority=("n1", "n2")), "adapter-error"),
+        (Recovery(1, {}, read_error="timeout", operator_error=MISTAKE), "adapter-error"),
+        (Recovery(1, {}, read_error="timeout", operator_error="timeout"), ""),
         (Recovery(1, {"n2": MISTAKE, "n3": "no answer"}), ""),
         (Recovery(1, {"n2": MISTAKE}, read_error="final read failed"), ""),
     ],
