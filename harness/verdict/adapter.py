@@ -1,8 +1,8 @@
 """Whether programming errors of the adapter (`harness.systems.adapter_errors`) have kept something from being checked.
 
-An error hides a check if it is certain, and its kind of operation or fault never succeeded, or it came before the first
-fault. Other errors get a note: under a fault, the call might have failed anyway. Errors in the recovery have their own
-checks.
+An error hides a check if it is certain, and its kind of operation, fault or change of members never succeeded, or it
+came before the first fault. Other errors get a note: under a fault, the call might have failed anyway. Errors in the
+recovery have their own checks.
 """
 
 from __future__ import annotations
@@ -12,6 +12,7 @@ from collections.abc import Iterator, Sequence
 from splitbrain.checkers import Op
 from splitbrain.checkers.verdict.error_counts import ErrorCounts
 from splitbrain.harness.record.facts import RunRecord
+from splitbrain.harness.record.member_requests import RESPONSE
 from splitbrain.harness.systems.adapter_errors import CODE, explanation, find, is_certain
 from splitbrain.harness.verdict.checks import Check
 from splitbrain.harness.verdict.effect import NEVER_NS
@@ -47,5 +48,9 @@ def _errors(ops: Sequence[Op], record: RunRecord) -> Iterator[tuple[str, str]]:
     proved = {name for name, seen in evidence if seen.verdict == "proved"}
     for name, seen in evidence:
         yield from ((line, "" if name in proved else f"the fault {name}") for line in seen.lines)
+    responses = [event.fields for event in record.events if event.event == RESPONSE]
+    accepted = {fields["action"] for fields in responses if fields["outcome"] == "accepted"}
+    for fields in responses:
+        yield fields["error"], "" if fields["action"] in accepted else f"a request to {fields['action']}"
     if record.replicas is not None and record.replicas.last_error:
         yield record.replicas.last_error, "the data of a replica"

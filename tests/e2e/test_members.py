@@ -50,6 +50,13 @@ class JoinerHangs(JoinerExits):
     def start_empty(self, node):
         return ["sleep", "1000"]
 
+class MistakeInAdd(JoinerExits):
+    def add_member(self, node, via):
+        node.adress
+
+class MistakeInRemove(Good):
+    remove_member = MistakeInAdd.add_member
+
 class NeverTransfers(Good):
     def transfer_leadership(self, node, via): ...
 
@@ -124,6 +131,8 @@ def test_a_system_may_refuse_changes_and_the_reach_says_so(adapters, name, line)
         ("NeverRemoves", "invalid", "members: removal without effect", 0),
         ("JoinerExits", "invalid", "harness: crash: no identity", 1),
         ("RefusesToAdd", "unknown", "members: member-not-added", 1),
+        pytest.param("MistakeInAdd", "unknown", "adapter: adapter-error", 1, marks=LONG),
+        pytest.param("MistakeInRemove", "unknown", "adapter: adapter-error", 0, marks=LONG),
         pytest.param("JoinerHangs", "unknown", "members: member-not-added", 1, marks=LONG),
         pytest.param("NeverRemovesToWipe", "invalid", "members: removal without effect", 0, marks=LONG),
         pytest.param("FollowersForget", "invalid", "recovery: node not ready", 1, marks=LONG),

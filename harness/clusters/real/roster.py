@@ -22,6 +22,7 @@ from splitbrain.harness.clusters.real.monitor import Monitor
 from splitbrain.harness.clusters.real.replicas import growing_pauses_s
 from splitbrain.harness.record.facts import Recovery
 from splitbrain.harness.record.member_requests import JOINED, LEFT, REQUEST, RESPONSE
+from splitbrain.harness.systems import adapter_errors
 from splitbrain.harness.systems.member_methods import METHODS
 from splitbrain.nemesis.target import EventKind, MemberAction, Members, RequestOutcome
 
@@ -97,6 +98,9 @@ class Roster:
             self._note_removal(node, outcome)
         elif action == "add":
             self._note_addition(node, outcome)
+            self._nodes[node].possible_removals += bool(
+                adapter_errors.find(error)
+            )  # it may rightly find itself unknown
         return outcome
 
     def _note_removal(self, node: str, outcome: RequestOutcome) -> None:
