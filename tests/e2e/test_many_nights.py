@@ -347,7 +347,9 @@ def test_a_saved_stale_read_is_accepted_with_its_lost_write(project, other, vali
     assert project.night().valid == "invalid"  # no run has proved the loss
     project.bugs = {"a-loss", "lost-value", other}
     project.shows = lambda bug, task: bug == "a-loss" or bug == (other if task.plan is None else "lost-value")
-    assert project.night().valid == valid
+    result = project.night()
+    (stale,) = (finding for finding in result.findings if "stale" in finding.name)
+    assert (result.valid, stale.valid) == (valid, valid)
 
 
 @pytest.mark.integration
