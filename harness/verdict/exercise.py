@@ -181,11 +181,15 @@ class Exercise(msgspec.Struct, frozen=True, omit_defaults=True):
         """Return a message for each kind of operation that never succeeded, although other kinds did meanwhile."""
         messages = {}
         for f, errors in self.isolated_errors.items():
-            error = next(iter(errors))
+            error, switch = next(iter(errors)), self.switches.get(f)
             if f not in self.successes and (error != "mismatch" or sum(errors.values()) >= MANY_ERRORS):
                 messages[f] = (
                     f"no {f} succeeded, although other requests did at the same times. Its commonest error: {error}. "
-                    f"Fix that{self.switches.get(f, '') and f', or turn it off with {self.switches[f]}'}"
+                    + (
+                        f"Fix that, or turn it off with {switch}"
+                        if switch
+                        else "Fix that in the adapter or the system"
+                    )
                 )
         return messages
 

@@ -51,9 +51,8 @@ class Roster:
         self._removed: set[str] = set()  # for certain, and no request to add them may have taken effect since
         self._leaving: set[str] = set()  # those of them that the leader's voters were not yet seen to lack
         self._joining: set[str] = set()
-        self._out_since_s: dict[
-            str, float
-        ] = {}  # of each node that may have left at our request; infinite if it is in
+        # For each node that was asked to leave, since when it is out; infinite while it is in.
+        self._out_since_s: dict[str, float] = {}
         self._errors: dict[str, str] = {}  # the latest of the requests about each node
         self._add_times_s: dict[str, tuple[float, float]] = {}  # of the first and the latest accepted request
 
@@ -98,9 +97,8 @@ class Roster:
             self._note_removal(node, outcome)
         elif action == "add":
             self._note_addition(node, outcome)
-            self._nodes[node].possible_removals += bool(
-                adapter_errors.find(error)
-            )  # it may rightly find itself unknown
+            if adapter_errors.find(error):  # the node will start without having been added, and may exit
+                self._nodes[node].possible_removals += 1
         return outcome
 
     def _note_removal(self, node: str, outcome: RequestOutcome) -> None:
