@@ -29,6 +29,7 @@ STORED_MAX = 100  # run directories of one campaign; later failures are listed w
 REPEATED_MAX = 2  # failures of each signature that run a second time, to check that they replay exactly
 
 Work = Callable[[Task], Result]
+OnStored = Callable[[Result], None]
 
 
 class Workers(Protocol):
@@ -87,13 +88,14 @@ class Campaign:
         work: Work = run_task,
         idle: Callable[[], None] = lambda: None,
         only_check: str = "",
+        on_stored: OnStored = lambda _result: None,
     ) -> Generator[Result, None, None]:
         """Run the remaining basic checks, or only one, and then seeds. Count the results and yield them."""
         checks = [
             task for task in self.tally.checklist.open(self.task) if only_check in ("", task.basic_check)
         ]
         with contextlib.closing(
-            run_tasks(self._tasks(checks, seeds), workers, work=work, idle=idle)
+            run_tasks(self._tasks(checks, seeds), workers, work=work, idle=idle, on_stored=on_stored)
         ) as results:
             for result in results:
                 yield self.tally.add(result)
@@ -129,6 +131,7 @@ def run_tasks(
     *,
     work: Work = run_task,
     idle: Callable[[], None] = lambda: None,
+    on_stored: OnStored = lambda _result: None,
 ) -> Generator[Result, None, None]:
     """Yield results as they arrive. A disagreement of the checkers ends the loop: no verdict can be trusted.
 
@@ -137,6 +140,7 @@ def run_tasks(
         workers: None runs the tasks in this process.
         work: runs one task.
         idle: called about twice a second while the workers are busy.
+        on_stored: called then with each failure that a local worker has stored, while its task runs it again.
     """
     stored: Counter[str] = Counter()  # failures, by signature
     tasks = (
@@ -146,7 +150,7 @@ def run_tasks(
     if workers is None:
         results = (work(task) for task in tasks)
     elif workers.is_local:
-        results = _with_stored_failures(tasks, workers, work, idle)
+        results = _with_stored_failures(tasks, workers, work, idle, on_stored)
     else:
         results = workers.results(tasks, work=work, failed=error_result, idle=idle)
     with contextlib.closing(results):
@@ -159,15 +163,21 @@ def run_tasks(
 
 
 def _with_stored_failures(
-    tasks: Iterable[Task], workers: Workers, work: Work, idle: Callable[[], None]
+    tasks: Iterable[Task], workers: Workers, work: Work, idle: Callable[[], None], on_stored: OnStored
 ) -> Generator[Result, None, None]:
     """Yield the workers' results. On Ctrl-C, yield the failures that unfinished tasks have stored, and then raise it.
 
     Ctrl-C is postponed while the caller handles a result, so that it is always raised here.
     """
     with contextlib.closing(StoredFailures()) as stored:
+
+        def report_and_idle() -> None:
+            for result in stored.peek_all():
+                on_stored(result)
+            idle()
+
         results = workers.results(
-            tasks, work=functools.partial(stored.run, work), failed=error_result, idle=idle
+            tasks, work=functools.partial(stored.run, work), failed=error_result, idle=report_and_idle
         )
         try:
             with contextlib.closing(results):

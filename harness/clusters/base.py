@@ -93,6 +93,10 @@ class OptionalFeatures(Protocol):
         """Describe a violation that is already certain during the run: a panic, or replicas that differ; else ""."""
         return ""
 
+    def work(self) -> int:
+        """On virtual time, return a count that grows with the CPU time of the run, and repeats exactly; else 0."""
+        return 0
+
     def role_changes(self) -> Sequence[NodeEvent]:
         """Return the latest events that begin, confirm or end a leadership."""
         return ()

@@ -328,7 +328,11 @@ class _Sweep:
     ) -> None:
         display = self.display
         results = self._campaign.run(
-            seeds, self._workers, idle=idle or display.refresh, only_check=only_check
+            seeds,
+            self._workers,
+            idle=idle or display.refresh,
+            only_check=only_check,
+            on_stored=display.announce,
         )
         with display.progress, contextlib.closing(results):
             for result in results:

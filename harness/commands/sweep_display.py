@@ -26,6 +26,7 @@ from splitbrain.harness.verdict.signature import describe
 
 SEEDS_SHOWN = 6
 GROUPS_SHOWN = 12
+ANNOUNCED_MAX = 10_000
 TIMELINES_SHOWN, TIMELINE_ROWS = 3, 8
 
 
@@ -45,13 +46,15 @@ class SweepDisplay:
         self._total = total
         self._is_verbose = is_verbose
         self._resumed_seeds = tally.seeds
+        self._announced = set(tally.groups)  # signatures; with `is_verbose`, also runs
         self._started_s = time.monotonic()
 
     def announce(self, result: Result) -> None:
         """Say where the first failure of each kind is stored, so that the user need not wait for the summary."""
-        group = self.tally.groups.get(result.signature)
-        if result.is_failure and (self._is_verbose or (group and group.count == 1)):
-            run = f"basic check {result.basic_check}" if result.basic_check else f"seed {result.seed}"
+        run = f"basic check {result.basic_check}" if result.basic_check else f"seed {result.seed}"
+        subject = run if self._is_verbose else result.signature
+        if result.is_failure and subject not in self._announced and len(self._announced) < ANNOUNCED_MAX:
+            self._announced.add(subject)
             where = f"; stored in {result.run_dir}" if result.run_dir else ""
             self.progress.announce(f"{run}: {result.valid}{where}")
         self.refresh()

@@ -179,10 +179,14 @@ class DiskLoss:
 
 
 class EarlyStop(NamedTuple):
-    """The load ended at this time of the run, because a check found this violation."""
+    """The load ended at this time of the run, because a check found this violation.
+
+    With `is_abandoned`, the whole run ended there, because the nodes had become too busy.
+    """
 
     at_ms: int
     violation: str
+    is_abandoned: bool = False
 
 
 @dataclass(slots=True)

@@ -12,6 +12,7 @@ The same coroutines run on the simulator's virtual time and on a real event loop
 Real servers are polled for violations during the load, and on real time so is the history.
 The load ends `AFTERMATH_S` after the first violation. The final reads are then brief, and the recovery is not judged.
 A replay is never stopped early, because the failure that it should reproduce may come after a different one.
+On virtual time, any run is abandoned if its nodes become too busy after a violation (`work_limit`).
 
 Invariants
     1. The cluster is healed and closed, however the run ends.
@@ -38,7 +39,7 @@ from splitbrain.harness.record import node_events
 from splitbrain.harness.record.facts import EarlyStop, FaultRecord, RunRecord
 from splitbrain.harness.record.node_events import NodeEvent
 from splitbrain.harness.record.recorder import Recorder
-from splitbrain.harness.run import fault_aftermath
+from splitbrain.harness.run import fault_aftermath, work_limit
 from splitbrain.harness.run.conducted_load import ConductedLoad, Conductor
 from splitbrain.harness.run.context import RunContext
 from splitbrain.harness.run.generated_load import GeneratedLoad
@@ -46,7 +47,7 @@ from splitbrain.harness.run.injector import Injector
 from splitbrain.harness.run.load import LoadSource, PlannedLoad
 from splitbrain.harness.run.majorities import probe_majorities
 from splitbrain.harness.run.progress import Announcer, Progress, waiting
-from splitbrain.harness.run.recovery import FinalPhase, check_liveness, wait_under_load
+from splitbrain.harness.run.recovery import FAILED_RUN_READS_S, FinalPhase, check_liveness, wait_under_load
 from splitbrain.harness.run.worker import Worker
 from splitbrain.harness.systems.base import Driver
 from splitbrain.harness.verdict import election_safety
@@ -151,7 +152,7 @@ class _Runner:
         try:
             cluster.run(self._main)
         except Interrupted:
-            record.interrupted = True
+            record.interrupted = not (record.early_stop and record.early_stop.is_abandoned)
         except NodeCrash as crash:
             record.exits.append(
                 NodeExit(crash.node, crash.incarnation, "status", str(crash), at_ns=cluster.now_ns())
@@ -188,6 +189,7 @@ class _Runner:
         if jobs := cluster.finished_jobs():  # nodes that ran once and exited, such as a schema migration
             self._injector.leave_out(jobs)
         display = asyncio.ensure_future(self._show_progress())
+        limiter = asyncio.ensure_future(self._abandon_if_too_busy())
         workers = [Worker(run, index) for index in range(self._plan.config.concurrency)]
         try:
             await self._load_phase(workers)
@@ -199,6 +201,7 @@ class _Runner:
                 self._record.log = await cluster.committed(await cluster.leader())
         finally:
             display.cancel()
+            limiter.cancel()
             try:
                 await self._injector.heal_all()
             finally:  # a fault that cannot be healed must not keep the nodes alive
@@ -286,9 +289,8 @@ class _Runner:
         """Announce the first violation, and then end the load and the faults, unless the run must go on."""
         while not self._violation:
             await asyncio.sleep(PROGRESS_INTERVAL_S)
-            in_history = self._poll_history() if self._poll_history else ""
-            self._violation = self._run.fatal_crash() or in_history or await self._poll_nodes()
-        continues = self._plan.config.keep_going or self._plan.is_replay or not self._load.is_planned
+            await self._look_for_violation()
+        continues = self._continues_after_violation
         if self._announce is not None:
             consequence = "the run continues" if continues else "stopping the run (--keep-going continues it)"
             now_s = self._cluster.now_ns() / 1e9
@@ -300,6 +302,29 @@ class _Runner:
         if not self._run.time_is_up():
             self._record.early_stop = EarlyStop(self._cluster.now_ns() // 1_000_000, self._violation)
             faults.cancel()
+
+    async def _look_for_violation(self) -> None:
+        in_history = self._poll_history() if self._poll_history else ""
+        self._violation = self._violation or self._run.fatal_crash() or in_history or await self._poll_nodes()
+
+    @property
+    def _continues_after_violation(self) -> bool:
+        return self._plan.config.keep_going or self._plan.is_replay or not self._load.is_planned
+
+    async def _abandon_if_too_busy(self) -> None:
+        cluster, record = self._cluster, self._record
+
+        def end_s() -> float:
+            load_end_ns = self._run.limit_ns if self._continues_after_violation else 0
+            return max(load_end_ns, cluster.now_ns()) / 1e9 + AFTERMATH_S + FAILED_RUN_READS_S
+
+        if self._plan.config.cluster_kind.is_traced and self._plan.profile:
+            await work_limit.wait_until_exceeded(
+                cluster, lambda: bool(self._violation), self._look_for_violation, end_s
+            )
+            stop = record.early_stop or EarlyStop(cluster.now_ns() // 1_000_000, self._violation)
+            record.early_stop = stop._replace(is_abandoned=True)
+            cluster.interrupt()
 
     def _may_stop_after_faults(self) -> bool:
         """A recording is already cut to its length, and the liveness check begins at the time limit."""

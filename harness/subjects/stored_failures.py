@@ -50,6 +50,10 @@ class StoredFailures:
         copy = _take(self._directory / _file_name(result))
         return result if copy is None or result.is_failure or result.signature == DISAGREEMENT else copy
 
+    def peek_all(self) -> list[Result]:
+        """Return the failures of the unfinished tasks, and leave them in place."""
+        return list(filter(None, map(_read, self._directory.glob("*"))))
+
     def take_all(self) -> list[Result]:
         """Return the failures of the unfinished tasks, once the workers have stopped."""
         return sorted(filter(None, map(_take, self._directory.glob("*"))), key=lambda result: result.seed)
@@ -63,9 +67,14 @@ def _file_name(result: Result) -> str:
     return f"{result.suite.encode().hex()}-{result.seed}{result.basic_check}.json"
 
 
-def _take(file: Path) -> Result | None:
-    with contextlib.suppress(OSError, msgspec.DecodeError):
-        content = file.read_bytes()
-        file.unlink()
-        return msgspec.json.decode(content, type=Result)
+def _read(file: Path) -> Result | None:
+    with contextlib.suppress(OSError, msgspec.DecodeError):  # a worker may be writing it
+        return msgspec.json.decode(file.read_bytes(), type=Result)
     return None
+
+
+def _take(file: Path) -> Result | None:
+    result = _read(file)
+    with contextlib.suppress(OSError):
+        file.unlink()
+    return result

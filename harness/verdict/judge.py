@@ -156,6 +156,11 @@ def _adjust_for_early_stop(checks: Sequence[Check], stop: EarlyStop) -> tuple[Ch
     if merged(checks) != "invalid":
         line = f"{stopped} ({stop.violation}), but the final checks did not confirm that; rerun with --keep-going"
         return (Check("stopped", "unknown", (line,), code="unconfirmed-violation"), *checks)
+    sequel = (
+        "the nodes were so busy after it that the run ended without its final reads"
+        if stop.is_abandoned
+        else "--keep-going runs the whole plan"
+    )
     coverage_checks = ("availability", "faults", exercise.CHECK)
     return (
         *(
@@ -164,7 +169,7 @@ def _adjust_for_early_stop(checks: Sequence[Check], stop: EarlyStop) -> tuple[Ch
             else check
             for check in checks
         ),
-        Check("stopped", "valid", (f"{stopped} because of a violation; --keep-going runs the whole plan",)),
+        Check("stopped", "valid", (f"{stopped} because of a violation; {sequel}",)),
     )
 
 

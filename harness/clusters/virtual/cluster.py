@@ -136,6 +136,9 @@ class VirtualCluster(RealCluster):
             # One microsecond later, so that everything that is due at `until_s` still happens.
             loop.post(self._until_us + 1 - loop.now_us, self._stop)
 
+    def work(self) -> int:
+        return sum(host.work for host in self.machines.hosts.values())
+
     def _note_output(self, node: str) -> None:
         while self.events.note_output(node):
             pass

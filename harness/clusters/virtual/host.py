@@ -83,6 +83,7 @@ class Host:
         cpu_model: see `Plan.cpu_model`.
         crash: if a process crashed shortly before that exit, its signal and stack.
         preemptions: how often a thread was interrupted at a point that the seed does not determine.
+        work: the number of messages from the tracers of all incarnations.
         refused_calls: the unavailable calls of all incarnations, by name.
         root: the path at which the harness sees the host's file system, while a program runs.
         after_step: called after each step, to exchange data through the program's pipes.
@@ -110,6 +111,7 @@ class Host:
         self.is_paused = False
         self.exit_code: int | None = None
         self.preemptions = 0
+        self.work = 0
         self.crash: CrashStack | None = None
         self.cpu_model = self._program = ""
         self._crashed_us = 0
@@ -309,8 +311,10 @@ class Host:
         # A step carries one request: for a numbered command, or else (as command 0) the signal for all processes.
         command, signal = requests.popleft() if requests else (0, self._pending_signal)
         self._pending_signal = self._pending_signal if command else 0  # cleared if this step sends it
+        earlier_messages = tracee.control.messages
         # A step also releases one held thread; the thread ID 0 means none.
         reply = tracee.step(self._check_wait, signal, to_release.pop(0) if to_release else 0, command)
+        self.work += tracee.control.messages - earlier_messages
         if reply is None:
             raise CutShort(f"the tracer of {self.name} failed: {self._last_line()}")
         if reply.unsupported[0]:  # a C string, which is empty if its first byte is 0

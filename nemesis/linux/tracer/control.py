@@ -267,6 +267,7 @@ class Control:
         self.on_disk_call: DiskHandler | None = None
         #: Gets the stack of a crashing thread with its signal, and with -1 those of `Action.REPORT_STACKS`.
         self.on_stack: Callable[[Stack, int], None] = lambda _stack, _signal: None
+        self.messages = 0  # from the tracer, so far
         self._sockets = sockets
         self._buffer = memoryview(bytearray(MESSAGE_BYTES_MAX))
 
@@ -316,7 +317,7 @@ class Control:
 
         If that item ends the step, return it. Otherwise send its result to the tracer, and return None.
         """
-        at = 0
+        at, self.messages = 0, self.messages + 1
         while (kind := message[at]) == _IS_DEFERRED_CALL:
             _, at = self._perform(message, at)
         if kind == _IS_REPLY:

@@ -43,3 +43,19 @@ def test_an_interrupted_campaign_counts_each_stored_failure_once(tmp_path):
 def test_a_stored_failure_outlasts_its_worker():
     (result,) = Campaign(Task(Prepared(Config()), 0)).run([7], pool.local_workers(1), work=fail_and_die)
     assert (result.seed, result.valid) == (7, "invalid")
+
+
+@pytest.mark.integration
+def test_a_failure_is_reported_while_its_task_still_runs(tmp_path):
+    def report(result):
+        reported.append((result.seed, result.run_dir, campaign.tally.seeds))
+        signal.raise_signal(signal.SIGINT)
+
+    campaign, reported = Campaign(Task(Prepared(Config()), 0)), []
+    with pytest.raises(KeyboardInterrupt):
+        list(
+            campaign.run(
+                [1], pool.local_workers(1), work=functools.partial(fail_and_hang, tmp_path), on_stored=report
+            )
+        )
+    assert reported == [(1, "run", 0)]
