@@ -69,6 +69,7 @@ VIRTUAL_LOADS: Sequence[Mapping[str, Any]] = (
 INSERT_LOAD, INSERT_OPTIONS = {"keys": 1, "ops_per_key": 5}, {"reads": 70, "cas": False}
 #: A compaction needs overwritten and deleted data to work on.
 MAINTENANCE_OPTIONS = {"reads": 30, "cas": False}
+NEW_SITES = "failpoint-new"
 REPLICAS = 3  # in a run with failpoints, if the sweep may choose
 VIRTUAL_RATE_HZ_MIN = 10.0
 SINGLE_NODE_OPERATIONS_MIN = 300  # without replication, operations are cheap beside restarts
@@ -283,6 +284,8 @@ def _with_failpoints(config: Config, focus: StorageFocus) -> Config:
         config.nodes == 1 and "kill" in others
     ):  # no node could fall behind, so a long outage only wastes the run
         others.remove("kill")
+    if catalogue_of(config)[NEW_SITES] is kind(NEW_SITES) and not focus.disk_fault:
+        others.append(NEW_SITES)
     return replace(config, faults=(failpoint, *others))
 
 

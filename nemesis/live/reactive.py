@@ -211,6 +211,8 @@ class Reactor:
                 armed.event.may_hit(visit.node) and _matches(armed, visit)
             ):
                 continue
+            if armed.when.new_sites and not self._is_new_site(armed, visit):
+                continue
             # A trigger with a rate takes only a random sample of the matching visits.
             if armed.random is not None and armed.random.random() >= self._chance(armed, visit, now_ms):
                 continue
@@ -224,6 +226,11 @@ class Reactor:
                 armed.tasks[-1].add_done_callback(lambda _, release=release: release.cancel())  # type: ignore[misc]
                 return release
         return None
+
+    def _is_new_site(self, armed: _Armed, visit: Visit) -> bool:
+        kind = kind_at_site(armed.event)
+        is_wanted = armed.when.new_sites == "all" or self.guide.is_structural(visit)
+        return is_wanted and can_inject(kind, visit.site) and self.guide.is_new(kind, visit)
 
     def _chance(self, armed: _Armed, visit: Visit, now_ms: float) -> float:
         """Return the probability that a trigger with a rate takes a matching visit."""

@@ -12,6 +12,8 @@ from splitbrain.nemesis.plan.schedule import FaultEvent
 from splitbrain.nemesis.site_filter import SiteFilter
 from splitbrain.nemesis.sites import LONG_HOLD, SITES_MAX, SiteFaults, Visit
 
+_STRUCTURAL_CALLS = ("truncate(", "rename(", "remove(")
+
 
 def kind_at_site(event: FaultEvent) -> str:
     """Return the kind under which a failpoint is counted."""
@@ -32,6 +34,7 @@ class SiteGuide:
         self.names = SiteNames(self._covered.random_places)
         self._first_visits: dict[str, Visit] = {}
         self._faults: dict[str, Counter[str]] = {}
+        self._disk_calls: dict[str, tuple[str, str]] = {}  # the latest two of each node
 
     def name_of(self, visit: Visit) -> str:
         """Return the name of a visit's site, without random file names."""
@@ -42,7 +45,9 @@ class SiteGuide:
         """Note a visit."""
         if (key := _key(visit.site, visit.callers)) not in self._faults and len(self._faults) < SITES_MAX:
             self._first_visits[key], self._faults[key] = visit, Counter()
-        if not visit.is_recovering and visit.call.startswith(("truncate(", "rename(", "remove(")):
+        if visit.effect in ("file", "sync"):
+            self._disk_calls[visit.node] = self._disk_calls.get(visit.node, ("", ""))[1], visit.call
+        if not visit.is_recovering and visit.call.startswith(_STRUCTURAL_CALLS):
             last_file = self.names.of(visit.call).rpartition(", ")[2]
             self.has_rewritten_files |= "*" not in last_file and "tmp" not in last_file
 
@@ -50,6 +55,15 @@ class SiteGuide:
         """Return whether the site still lacks this kind of fault."""
         key = _key(visit.site, visit.callers)
         return key in self._faults and not self._faults[key][kind] and (kind, key) not in self._covered
+
+    def is_structural(self, visit: Visit) -> bool:
+        """Return whether a node's latest visit is at a structural site; see `Trigger.new_sites`."""
+        if visit.effect not in ("file", "sync"):
+            return False
+        previous, _ = self._disk_calls[visit.node]
+        return visit.call.startswith((*_STRUCTURAL_CALLS, "sync(")) or previous.startswith(
+            (*_STRUCTURAL_CALLS, "create(")
+        )
 
     def count(self, kind: str, visit: Visit) -> None:
         """Note a fault at a visit."""

@@ -12,6 +12,7 @@ are held briefly at random sites, and one visit triggers a kill or a pause.
 
 from __future__ import annotations
 
+import itertools
 from collections.abc import Iterator, Sequence
 from functools import partial
 from random import Random
@@ -102,6 +103,21 @@ def draw_windows(
                 outage_trigger, seed=integer(random, 0, 1 << 30), effects=CRASH_EFFECTS, recovering=True
             )
             window.append((kill, in_recovery(hold_ms=draw_ms(DOWN_MS))))
+        yield window
+
+
+def draw_new_site_windows(nodes: Sequence[str], random: Random, _length_ms: float) -> Iterator[Window]:
+    """Kill a node at the first visit of each site that has had no kill, and structural sites first.
+
+    A checkpoint may come once in a run, and all replicas make it at about the same time. So a window has two kills if
+    there are replicas. They can spare a node for the other sites too, in every second window.
+    """
+    kill, has_replicas = Kill(aim="trigger", nodes=(nodes[0],)), len(nodes) > 2
+    for number in itertools.count():
+        at_site = partial(Trigger, on="site", guided=True, hold_ms=round(log_uniform(random, *DOWN_MS)))
+        window: Window = [(kill, at_site(new_sites="structural", recovering=False, times=1 + has_replicas))]
+        if has_replicas and number % 2:
+            window.append((kill, at_site(new_sites="all")))
         yield window
 
 

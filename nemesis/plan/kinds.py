@@ -649,6 +649,10 @@ RARE_FAILPOINT = FaultKind(
     "failpoint-rare", "threads are held, and nodes are killed only at rare file changes, such as those of a snapshot",
     failpoints.draw_holds, category="process", draw_windows=partial(failpoints.draw_windows, rare=True),
 )  # fmt: skip
+_NEW_SITE_FAILPOINT = FaultKind(
+    "failpoint-new", "a node is killed at each site that has had no kill, first around syncs, renames and truncations",
+    kill_trigger, category="process", draw_windows=failpoints.draw_new_site_windows,
+)  # fmt: skip
 _DISK_FAILPOINT = FaultKind(
     "failpoint-disk", "just before a file change or sync, the power fails, or the disk returns an error",
     draw_power_losses(("all",), torn=False), category="disk", draw_windows=failpoints.draw_disk_windows,
@@ -766,6 +770,7 @@ KINDS: Mapping[str, FaultKind] = {
         (
             FAILPOINT,
             RARE_FAILPOINT,
+            _NEW_SITE_FAILPOINT,
             _DISK_FAILPOINT,
             _POWER_LOSS_FAILPOINT,
             _DISK_ERROR_FAILPOINT,

@@ -6,6 +6,8 @@ whenever a matching cluster event, such as an election, occurs in that period.
 
 from __future__ import annotations
 
+from typing import Literal
+
 import msgspec
 
 from splitbrain.nemesis.plan.fault_base import FaultError, require_above_zero, require_not_negative
@@ -37,6 +39,8 @@ class Trigger(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=T
         rare: with `rate_hz`, whether only those calls match that are rare among the calls with the same effect.
         seed: the seed of that random sample.
         guided: with `rate_hz`, whether the sample prefers the sites that have not had this kind of fault yet.
+        new_sites: with `guided`, only such sites match: `all` of them, or the `structural` ones. Those truncate,
+            rename, remove or sync a file, or follow the creation, truncation, renaming or removal of one.
     """
 
     on: EventKind
@@ -53,6 +57,7 @@ class Trigger(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=T
     seed: int = 0
     guided: bool = False
     linger_ms: float = 0.0
+    new_sites: Literal["", "all", "structural"] = ""
 
     def __post_init__(self) -> None:
         require_above_zero("trigger", "hold_ms", self.hold_ms)
@@ -70,6 +75,8 @@ class Trigger(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=T
             )
         if self.on == "site" and self.until_next:
             raise FaultError("trigger: until_next is set, but on is 'site'; remove until_next")
+        if self.new_sites and not (self.on == "site" and self.guided):
+            raise FaultError(f"trigger: new_sites is {self.new_sites!r}, which needs on = 'site' and guided")
         if self.times < 1:
             raise FaultError(f"trigger: times is {self.times}; it must be 1 or more")
         if self.skip < 0:

@@ -1,6 +1,7 @@
 """Failpoints reach every site before they repeat one, also across runs."""
 
 import asyncio
+import itertools
 import random
 import string
 import uuid
@@ -119,3 +120,35 @@ def test_later_runs_know_random_names_from_their_start(tmp_path, runs, names):
         "create(state.*)",
         "create(state.current)",
     ]
+
+
+@pytest.mark.parametrize(
+    ("new_sites", "expected"), [("structural", [1, 2, 3, 5]), ("all", [0, 1, 2, 3, 4, 5, 6])]
+)
+def test_a_kill_takes_the_first_visit_of_each_new_site_and_never_a_second(new_sites, expected):
+    calls = [
+        "write(log)",
+        "truncate(state)",
+        "write(state)",
+        "sync(state)",
+        "send(client)",
+        "rename(a, b)",
+        "send(peer)",
+    ]
+    calls += ["log()", "remove(covered)"]
+
+    async def main():
+        async def nothing(*_):
+            pass
+
+        covered = SiteFilter.encode([("kill", "remove(covered)")], 1)
+        reactor = Reactor(nothing, nothing, nothing, lambda: 0, covered, is_guided=True)
+        when = Trigger(on="site", hold_ms=5, guided=True, new_sites=new_sites, times=99)
+        kill = Kill(aim="trigger", nodes=("n1",))
+        await reactor.arm(FaultEvent(id="f", start_ms=0, stop_ms=1000, fault=kill, when=when))
+        for node, call in itertools.product(("n1", "n2"), calls):
+            name = call.partition("(")[0]
+            reactor.on_visit(Visit(node, name if name in ("sync", "send", "log") else "file", call, call))
+        return [hit.visit.call for hit in reactor.hits.values()]
+
+    assert asyncio.run(main()) == [calls[index] for index in expected]
