@@ -197,6 +197,7 @@ def _run_command(argv: Sequence[str] | None) -> int:
                 # The words are the program, the command, and so on. Load the command only once its name is complete.
                 completion.complete(parser(typed[1:2] if len(typed) > 2 else ()))
             args = _parser_of_command(arguments[:1], owns_process=argv is None).parse_args(arguments)
+            args.arguments = arguments  # for a command that proposes a variant of itself
             if getattr(args, "run_dir", None) == LATEST and not LATEST.exists():
                 args.run_dir = Path("store") / LATEST
             # Control characters cannot reach the terminal. A check ends with its verdict, even if its pipe is closed.

@@ -63,6 +63,7 @@ class Campaign:
         is_single_run: the user asked for one particular seed, so the rules for many seeds do not apply.
         stops_at_failure: start no run after one has failed. Seeds start in order, so the lowest failing one is found.
         until_s: start no seed after this many seconds. Unless it is 0, the basic checks leave time for at least one.
+        counted: returns a result as the tally is to count it, such as without its accepted bugs.
         tally: the results so far, and their verdict.
     """
 
@@ -70,6 +71,7 @@ class Campaign:
     is_single_run: bool = False
     stops_at_failure: bool = False
     until_s: float | None = None
+    counted: Callable[[Result], Result] = lambda result: result
     tally: Tally = field(init=False)
 
     def __post_init__(self) -> None:
@@ -98,7 +100,12 @@ class Campaign:
             run_tasks(self._tasks(checks, seeds), workers, work=work, idle=idle, on_stored=on_stored)
         ) as results:
             for result in results:
-                yield self.tally.add(result)
+                yield self.add(result)
+
+    def add(self, result: Result) -> Result:
+        """Count a result, and return it with only those features that no earlier seed reached."""
+        added = self.tally.add(self.counted(result))
+        return replace(result, features=added.features, new_features=added.new_features)
 
     @property
     def _is_stopped(self) -> bool:

@@ -45,6 +45,7 @@ class Header(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
         explicit: the names of the settings that the user set, also if `stated` is None; empty up to version 0.6.0.
         needs_calibration: the recovery times are yet to be measured, after the first basic check.
         basic_checks: the results of the basic checks that have no line.
+        accept: the signatures and the settings files of `--accept`. The results are stored as they were before it.
     """
 
     config: Config
@@ -60,6 +61,7 @@ class Header(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     explicit: tuple[str, ...] = ()
     needs_calibration: bool = False
     basic_checks: tuple[Result, ...] = ()
+    accept: tuple[str, ...] = ()
 
     @classmethod
     def of(cls, prepared: Prepared, first: int, last: int, until_s: float | None) -> Self:

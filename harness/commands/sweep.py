@@ -12,8 +12,9 @@ import argparse
 import contextlib
 import functools
 import json
+import os
 import sys
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Collection, Iterable
 from concurrent.futures import Future
 from pathlib import Path
 
@@ -25,14 +26,16 @@ from splitbrain.harness.campaign.loop import Campaign, Workers
 from splitbrain.harness.campaign.results_file import Header, ResultsFile
 from splitbrain.harness.commands.console import Console
 from splitbrain.harness.commands.sweep_display import SweepDisplay
-from splitbrain.harness.config import Resolved, flags, overlay, seconds
+from splitbrain.harness.config import Config, Resolved, flags, overlay, read_toml, seconds
+from splitbrain.harness.config.credentials.masking import mask
 from splitbrain.harness.config.credentials.settings import concealed
 from splitbrain.harness.config.seeds import seed_range
 from splitbrain.harness.config.situations import NO_FAULTS_CHECK
 from splitbrain.harness.errors import ConfigError, CutShort, Interrupted, RefusedCall, SplitbrainError
-from splitbrain.harness.record import files
+from splitbrain.harness.nightly.accepted_bugs import AcceptedBugs
+from splitbrain.harness.record import files, store
 from splitbrain.harness.subjects import settings, subject_of
-from splitbrain.harness.subjects.base import Task, result_of
+from splitbrain.harness.subjects.base import Result, Task, result_of
 from splitbrain.harness.subjects.code_version import code_version
 from splitbrain.harness.subjects.prepare import Prepared, Variation, prepare
 from splitbrain.harness.verdict.checks import Check
@@ -44,6 +47,7 @@ UNTIL_UNKNOWN_NOTE = (
     f"the results file does not say how long the sweep was to run; it continues for {UNTIL_UNKNOWN_S:g} "
     "seconds, or for the time given by --until"
 )
+ACCEPTED_RUNS_KEPT = 2  # for each entry; more would use up the limit on stored runs
 GUIDED_NOTE = "--guided is ignored; the default search finds bugs as quickly"
 replace = msgspec.structs.replace
 
@@ -62,6 +66,14 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
         "the remedy for each gap",
     )
     add("--fail-fast", action="store_true", help="start no run after the first failure")
+    add(
+        "--accept",
+        action="append",
+        default=[],
+        metavar="SIGNATURE|FILE",
+        help="continue past a known bug, given by its signature or by the [accept] of a settings file, as a nightly "
+        "run does; can be repeated. The [accept] of --config applies too",
+    )
     add(
         "--seeds",
         metavar="A:B",
@@ -120,7 +132,14 @@ def main(args: argparse.Namespace) -> int:
         console.print_plain(GUIDED_NOTE)
     with contextlib.ExitStack() as stack:
         resolved = settings.load(args.config, flags.options_of(args))
+        sources = _accept_sources(args)
+        accepted = AcceptedBugs(sources)  # reject a bad one before the results file is created
+        if sources and args.resume is None:
+            resolved = resolved._replace(config=_continuing(resolved.config, resolved.explicit))
         file = stack.enter_context(_open_results_file(args, resolved, until_s, console))
+        if sources := tuple(dict.fromkeys((*file.header.accept, *sources))):
+            accepted = AcceptedBugs(sources)
+            file.update_header(accept=sources, config=_continuing(file.header.config, file.header.explicit))
         if until_s is None:
             until_s = _stored_until_s(file.header, console)
         # Real clusters run one at a time by default. Otherwise timeouts would reflect the machine's load.
@@ -135,15 +154,36 @@ def main(args: argparse.Namespace) -> int:
         if args.resume is not None:
             resolved = Resolved(file.header.config, file.header.explicit)
         calibrate = functools.partial(_calibrate, resolved, "search", console, is_verbose=args.verbose)
-        sweep = _Sweep(file, workers, until_s, console, args)
+        sweep = _Sweep(file, workers, until_s, console, args, accepted)
         sweep.run(calibrate, has_spare_core=jobs > 1 and file.header.config.cluster_kind.is_parallel)
         display = sweep.display
         console.print_plain(*display.closing_lines(), one_line(f"results in {file.path}"))
+        if command := _command_past((bug for bug in display.bugs() if not accepted.entry_for(bug)), args):
+            console.print_plain(f"to look for other bugs: {command}")
         console.print_verdict(display.tally.valid, display.totals())
         console.print_plain(_next_step(display, file, args, until_s))
         if args.json:
             sys.stdout.write(json.dumps(display.to_json() | {"results_file": str(file.path)}) + "\n")
     return display.tally.exit_code
+
+
+def _accept_sources(args: argparse.Namespace) -> tuple[str, ...]:
+    """Return the values of `--accept`, with absolute paths, and the settings file if it accepts failures."""
+    has_entries = args.config is not None and read_toml(args.config).get("accept")
+    values = [*args.accept, *([str(args.config)] if has_entries else [])]
+    return tuple(str(Path(value).resolve()) if os.path.isfile(value) else value for value in values)  # noqa: PTH113 - no error for a long name
+
+
+def _continuing(config: Config, explicit: Collection[str]) -> Config:
+    """A run that stopped at an accepted failure would hide all later ones."""
+    return config if "keep_going" in explicit or config.is_scenario else replace(config, keep_going=True)
+
+
+def _command_past(bugs: Iterable[Result], args: argparse.Namespace) -> str:
+    """Return this command with `--accept` for these bugs; "" if there are none."""
+    signatures = dict.fromkeys(bug.signature for bug in bugs)
+    options = [word for signature in signatures for word in ("--accept", signature)]
+    return mask(shell_command("splitbrain", *args.arguments, *options)) if options else ""
 
 
 def _next_step(
@@ -273,14 +313,33 @@ class _Sweep:
         until_s: float | None,
         console: Console,
         args: argparse.Namespace,
+        accepted: AcceptedBugs,
     ) -> None:
         header = file.header
         self._file, self._workers, self._fails_fast = file, workers, args.fail_fast
-        self._campaign = Campaign(Task(header.prepared, header.first), until_s=until_s)
+        self._accepted = accepted
+        self._campaign = Campaign(
+            Task(header.prepared, header.first), until_s=until_s, counted=accepted.counted
+        )
         for result in file.done:
-            self._campaign.tally.add(result)
+            self._campaign.add(result)
         total = header.last - header.first if until_s is None else None
         self.display = SweepDisplay(self._campaign.tally, total, console, is_verbose=args.verbose)
+        self.display.accepted_runs = dict.fromkeys(accepted.entries, 0)
+        for result in file.done:
+            self._count_accepted(result)
+
+    def _count_accepted(self, result: Result) -> Result:
+        """Count a run for the entries that excuse its bugs. Discard it if it shows nothing new."""
+        entries, runs = [*map(self._accepted.entry_for, result.by_bug())], self.display.accepted_runs
+        for entry in filter(None, dict.fromkeys(entries)):
+            runs[entry] += 1
+        self.display.cut_short += bool(entries) and all(entries) and result.is_cut_short
+        is_repeated = entries and all(entry and runs[entry] > ACCEPTED_RUNS_KEPT for entry in entries)
+        if not (is_repeated and result.run_dir and result.excused().valid == "valid"):
+            return result
+        self._campaign.tally.stored -= 1
+        return replace(result, run_dir=None)
 
     def run(self, calibrate: Callable[[], Prepared], *, has_spare_core: bool) -> None:
         """Run the first basic check, the calibration, and then the other checks and the seeds."""
@@ -332,10 +391,13 @@ class _Sweep:
             self._workers,
             idle=idle or display.refresh,
             only_check=only_check,
-            on_stored=display.announce,
+            on_stored=lambda result: display.announce(self._accepted.counted(result)),
         )
         with display.progress, contextlib.closing(results):
             for result in results:
-                self._file.append(result)
-                display.announce(result)
-                self._campaign.stops_at_failure |= self._fails_fast and result.is_failure
+                kept, counted = self._count_accepted(result), self._accepted.counted(result)
+                self._file.append(kept)
+                if result.run_dir and not kept.run_dir:
+                    store.discard(Path(result.run_dir))
+                display.announce(counted)
+                self._campaign.stops_at_failure |= self._fails_fast and counted.is_failure

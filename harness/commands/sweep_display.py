@@ -22,7 +22,7 @@ from splitbrain.harness.record.results import find_results
 from splitbrain.harness.report.timeline import excerpt
 from splitbrain.harness.report.timeline.text import truncate
 from splitbrain.harness.subjects.base import Result
-from splitbrain.harness.verdict.signature import describe
+from splitbrain.harness.verdict.signature import Signature, describe
 
 SEEDS_SHOWN = 6
 GROUPS_SHOWN = 12
@@ -36,12 +36,18 @@ class SweepDisplay:
     Args:
         tally: the results so far, which may include those of a resumed sweep.
         total: the total number of seeds; None for a sweep with a time limit.
+
+    Attributes:
+        accepted_runs: for each entry of `--accept`, the number of runs in which it excused a bug.
+        cut_short: how many runs an accepted failure kept from testing all of their plan.
     """
 
     def __init__(
         self, tally: Tally, total: int | None, console: Console, *, is_verbose: bool = False
     ) -> None:
         self.tally = tally
+        self.accepted_runs: dict[str, int] = {}
+        self.cut_short = 0
         self.progress = ProgressLine(console)
         self._total = total
         self._is_verbose = is_verbose
@@ -78,6 +84,12 @@ class SweepDisplay:
             lines.append(
                 f"and {len(groups) - GROUPS_SHOWN} more kinds of failure, which the results file lists"
             )
+        lines += (
+            one_line(f"accepted in {counted(runs, 'run')}: {entry}")
+            for entry, runs in self.accepted_runs.items()
+        )
+        if self.cut_short:
+            lines.append(f"an accepted failure cut {counted(self.cut_short, 'run')} short")
         lines += map(one_line, self.tally.summary().lines(is_verbose=self._is_verbose))
         return [*lines, *self._statistics()] if self._is_verbose else lines
 
@@ -96,12 +108,16 @@ class SweepDisplay:
         if has_rule and (rule := self.tally.checklist.entry(group.basic_checks[0]).rule):
             yield f"    the rule under test: {rule}"
         if has_timeline and group.run_dir is not None:
-            yield from _timeline(Path(group.run_dir))
+            yield from _timeline(Path(group.run_dir), Signature.parse(first.signature))
         # With a stored run, the long command of a seed is rarely needed.
         if first.command and (self._is_verbose or group.run_dir is None):
             yield f"    to rerun this {'check' if first.basic_check else 'seed'}: {first.command}"
         if group.run_dir is not None:
             yield f"    to replay the stored run: {files.command('replay', group.run_dir)}"
+
+    def bugs(self) -> list[Result]:
+        """Return the bugs of the groups in the summary; see `Result.by_bug`."""
+        return [bug for group in self._groups()[:GROUPS_SHOWN] for bug in group.first.by_bug()]
 
     def first_stored_failure(self) -> str | None:
         """Return the run directory of the first failure in the summary that has one."""
@@ -155,6 +171,7 @@ class SweepDisplay:
                 }
                 for group in self._groups()
             ],
+            "accepted_runs": self.accepted_runs,
             "resumed": self._resumed_seeds,
             "interrupted": tally.is_interrupted,
             "seeds_per_minute": round(self._per_minute(), 1),
@@ -193,13 +210,16 @@ class SweepDisplay:
         return f"; about {minutes} minutes left" if minutes > 1 else ""
 
 
-def _timeline(run_dir: Path) -> list[str]:
+def _timeline(run_dir: Path, signature: Signature) -> list[str]:
     """Return the events from the cause of a stored failure to its symptom."""
     results = find_results(run_dir)
     if results is None or results.failure is None:
         return []
-    table = excerpt.read(run_dir, results.failure, TIMELINE_ROWS)
-    lines = [f"    {results.failure.reason}", *([] if table.is_trivial else table.lines())]
+    failure = next(
+        filter(signature.names, results.failures or ()), results.failure
+    )  # the first may be accepted
+    table = excerpt.read(run_dir, failure, TIMELINE_ROWS)
+    lines = [f"    {failure.reason}", *([] if table.is_trivial else table.lines())]
     return [truncate(one_line(line)) for line in lines if line.strip()]
 
 

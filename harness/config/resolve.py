@@ -34,7 +34,8 @@ FAULTS_OF_A_KIND = 5  # the approximate number of faults of each kind in such a 
 #: Other runs derive these settings from the system's failover time. A test on a cluster decides its own length, and its
 #: faults must come before it ends, so there they count as explicit.
 FIXED_BY_TEST = ("faults", "time_limit_s", "fault_interval_s")
-NIGHTLY_KEYS = ("suites", "budget", "runs", "failures", "artifacts", "artifacts_size", "accept")
+ACCEPT_KEYS = ("accept", "failures")  # a sweep reads these too
+NIGHTLY_KEYS = ("suites", "budget", "runs", "artifacts", "artifacts_size", *ACCEPT_KEYS)
 
 
 class Resolved(NamedTuple):
@@ -66,8 +67,10 @@ def resolve(
     """
     given = canonical(_without_none(options))
     in_file = read_toml(file) if file is not None else {}
-    if "system" in in_file:  # the file of a run may also have suites
-        in_file = {key: value for key, value in in_file.items() if key not in NIGHTLY_KEYS}
+    other_keys = (
+        NIGHTLY_KEYS if "system" in in_file else ACCEPT_KEYS
+    )  # the file of a run may also have suites
+    in_file = {key: value for key, value in in_file.items() if key not in other_keys}
     # `anchored` resolves each relative path against these folders, in order: the file's, then the current one.
     folders = (file.parent if file is not None else beside or Path(), Path())
     cluster = given.get("cluster", in_file.get("cluster"))

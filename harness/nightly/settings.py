@@ -42,7 +42,7 @@ from splitbrain.harness.archive.prune import bytes_of
 from splitbrain.harness.config import Config, Resolved, paths
 from splitbrain.harness.config.credentials.masking import mask_value
 from splitbrain.harness.config.credentials.settings import with_secrets_of
-from splitbrain.harness.config.resolve import NIGHTLY_KEYS
+from splitbrain.harness.config.resolve import ACCEPT_KEYS, NIGHTLY_KEYS
 from splitbrain.harness.config.spellings import canonical
 from splitbrain.harness.config.table import SETTINGS
 from splitbrain.harness.config.toml_files import line_of
@@ -180,6 +180,31 @@ class _File(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     accept: dict[str, str] = {}
 
 
+NO_SUITES = Settings(suites=(), budget_s=0, failures=Path(FAILURES), artifacts=Path(), artifacts_size=0)
+
+
+def load_accepted(file: Path) -> Settings:
+    """Read only `[accept]` and the folder of the saved failures, or raise `ConfigError`."""
+    table = {key: value for key, value in configs.read_toml(file).items() if key in ACCEPT_KEYS}
+    parsed = _parse(file, table | {"suites": {}})
+    return replace(NO_SUITES, failures=file.resolve().parent / parsed.failures, accepted=parsed.accept)
+
+
+def _parse(file: Path, table: Mapping[str, Any] | None = None) -> _File:
+    try:
+        parsed = msgspec.convert(table or _with_shared_settings(file), _File, strict=False)
+    except msgspec.ValidationError as error:
+        raise ConfigError(
+            f"{file}: {error}; the valid keys are budget, runs, failures, artifacts, artifacts_size, [accept] "
+            f"and [suites.NAME]{line_of(file, configs.setting_in(str(error)))}"
+        ) from None
+    if unexplained := next((name for name, reason in parsed.accept.items() if not reason.strip()), None):
+        raise ConfigError(
+            f"{file}: [accept] gives no reason for {unexplained!r}; say why this failure is acceptable"
+        )
+    return parsed
+
+
 def default_file() -> Path:
     """Return `splitbrain.toml`, or else the only TOML file with suites in the current folder, as `init` writes it.
 
@@ -227,13 +252,7 @@ def read(
     Raises:
         ConfigError: the file cannot be read, or a setting is invalid.
     """
-    try:
-        parsed = msgspec.convert(_with_shared_settings(file), _File, strict=False)
-    except msgspec.ValidationError as error:
-        raise ConfigError(
-            f"{file}: {error}; the valid keys are budget, runs, failures, artifacts, artifacts_size, [accept] "
-            f"and [suites.NAME]{line_of(file, configs.setting_in(str(error)))}"
-        ) from None
+    parsed = _parse(file)
     if not parsed.suites:
         raise ConfigError(
             f'{file}: there is no suite; add one, as [suites.registers] with workload = "register"'
@@ -252,10 +271,6 @@ def read(
     suites = _expand_versions(file, parsed.suites)
     if unknown := next((name for name in only if name not in parsed.suites and name not in suites), None):
         raise ConfigError(f"{file}: there is no suite {unknown!r}; it has {', '.join(suites)}")
-    if unexplained := next((name for name, reason in parsed.accept.items() if not reason.strip()), None):
-        raise ConfigError(
-            f"{file}: [accept] gives no reason for {unexplained!r}; say why this failure is acceptable"
-        )
     # `only` may name a suite, or the table that it comes from, which selects all versions.
     selected = [name for name, (table, _) in suites.items() if not only or name in only or table in only]
     if saved_names:
