@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING, Self
 
@@ -48,6 +48,14 @@ class Origin:
     def read_for_model(self, terms: ModelTerms) -> History:
         """Read the input again for a user-defined model. This needs `depends_on_model`."""
         raise NotImplementedError
+
+    def with_conditions_as_cas(self, history: History, /) -> History:
+        """Return the history, with each conditional write of its input as a ``cas``."""
+        return history
+
+    def read_renamed(self, _names: Mapping[str, str], /) -> tuple[str, History] | None:
+        """Return the value of ``--field`` that renames these operations, and its history; None if none is found."""
+        return None
 
     def recorded_events(self) -> Sequence[Op] | None:
         """Return the events exactly as a run recorded them; None if the input is not the history of a run."""

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field, replace
 from functools import partial
@@ -17,7 +17,8 @@ from splitbrain.checkers.history.events import Events
 from splitbrain.checkers.history.origin import Locator, Origin
 from splitbrain.checkers.history.summaries import distinct_values
 from splitbrain.checkers.interpret.clients import number_clients
-from splitbrain.checkers.interpret.fields import NO_MAPPING, RESERVED, FieldMapping, mapping_of
+from splitbrain.checkers.interpret.conditional_writes import as_cas, may_have_conditions
+from splitbrain.checkers.interpret.fields import NO_MAPPING, RESERVED, FieldMapping, mapping_of, word
 from splitbrain.checkers.interpret.fields.errors import (
     assumptions_on_errors,
     assumptions_on_sentinels,
@@ -27,6 +28,7 @@ from splitbrain.checkers.interpret.fields.errors import (
 from splitbrain.checkers.interpret.fields.extras import Interpretation, interpret
 from splitbrain.checkers.interpret.fields.field_table import Columns
 from splitbrain.checkers.interpret.fields.only_values import assumptions_on_only_values, without_arguments
+from splitbrain.checkers.interpret.fields.span_fields import NAMES
 from splitbrain.checkers.interpret.fields.vocabulary import outcome_of
 from splitbrain.checkers.interpret.keyed_values import KEYED, PAIRS, apart, by_key
 from splitbrain.checkers.interpret.order import FileOrder, assumptions_on_times
@@ -42,6 +44,8 @@ from splitbrain.checkers.interpret.records import complete, is_client, named_txn
 
 #: Processes are left out on all lines of clients or on none, so a sample of this size shows which.
 _SAMPLE = 100
+#: The fields in which the readers find the name of an operation.
+_NAME_FIELDS = (*NAMES, "input.op", "type")
 #: Searches an invalid history for assumptions that could explain its violation.
 _DoubtFinder = Callable[[History], Iterator[Assumption]]
 
@@ -67,6 +71,7 @@ class ParsedOrigin(Origin):
         parse_run: decodes it as the history of a run.
         needs_text: whether the alternatives need `parse`, because another field may hold the times.
         has_shorthands: whether what a user-defined model handles could change the events.
+        conditional: if the input may have conditional writes, its reading and the events that were made of it.
     """
 
     source: str
@@ -78,6 +83,7 @@ class ParsedOrigin(Origin):
     reading: Reading | None
     parse: Callable[[str, FieldMapping], History] | None = None
     parse_run: Callable[[], Sequence[Op] | None] | None = None
+    conditional: tuple[Reading, Sequence[Op]] | None = None
 
     @property
     def is_readable(self) -> bool:
@@ -92,6 +98,38 @@ class ParsedOrigin(Origin):
         assert self.parse is not None, "the events depend on the model"
         return self.parse(self.order, mapping_of(self.mapping, terms))
 
+    def with_conditions_as_cas(self, history: History, /) -> History:
+        # A copy with other events shares its origin, but no longer stands for the input.
+        if self.conditional is None or self.conditional[1] is not history.lines:
+            return history
+        reading = self.conditional[0]
+        lines, extras, note = as_cas(reading.lines, reading.extras, self.mapping, is_whole=reading.is_whole)
+        if not note:
+            return history
+        reading = replace(
+            reading, lines=lines, extras=extras, is_complete=False, notes=(*reading.notes, note)
+        )
+        other = reading.history(self.source, self.order, self.mapping)
+        other.initial, other.truncated = history.initial, history.truncated
+        other.model, other.checkers = history.model, history.checkers
+        other.ignored |= history.ignored
+        other.assumptions += self.unread_files
+        return other
+
+    def read_renamed(self, names: Mapping[str, str], /) -> tuple[str, History] | None:
+        if self.parse is None:
+            return None
+        words = {word(name): usual for name, usual in names.items()}
+        # The new mapping replaces one that the user gave, so it repeats that one's words.
+        given = [(source.path, source.words) for source in self.mapping.sources if source.role == "f"]
+        for path, earlier in given[-1:] or [(path, {}) for path in _NAME_FIELDS]:
+            text = f"f={path}:" + ",".join(f"{name}={usual}" for name, usual in {**earlier, **words}.items())
+            with suppress(HistoryError):
+                other = self.parse(self.order, self.mapping.extended([text]))
+                if other.client_fs().isdisjoint(names):
+                    return text, other.origin.with_conditions_as_cas(other)
+        return None
+
     def recorded_events(self) -> Sequence[Op] | None:
         return self.parse_run() if self.parse_run and self.may_be_run else None
 
@@ -99,7 +137,7 @@ class ParsedOrigin(Origin):
         return [doubt for find in self.doubt_finders for doubt in find(history)]
 
     def without_input(self) -> Self:
-        return replace(super().without_input(), reading=None, parse=None, parse_run=None)
+        return replace(super().without_input(), reading=None, parse=None, parse_run=None, conditional=None)
 
 
 def attach_parser(
@@ -226,6 +264,9 @@ class Reading:
             or assumptions_on_sentinels in finders
             or (mapping.terms is not None and reading.has_split_keys)
         )
+        is_conditional = mapping.terms is None and may_have_conditions(
+            history.client_fs(), self.extras, mapping
+        )
         history.origin = ParsedOrigin(
             locator=locator,
             has_split_keys=reading.has_split_keys,
@@ -238,6 +279,7 @@ class Reading:
             has_shorthands=mapping.terms is None or self._has_shorthands(history, mapping.terms),
             needs_text=order == "auto" and not has_order and any(assumptions_on_times(history.assumptions)),
             reading=self if has_alternatives else None,
+            conditional=(self, history.lines) if is_conditional else None,
         )
         return history
 

@@ -5,16 +5,19 @@ A rival is an `Alternative` of an `Assumption` that has `is_advice` set; `checke
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Hashable, Sequence
 from dataclasses import replace
 
 from splitbrain.checkers.budget import now_s
 from splitbrain.checkers.history import (
+    WRITES,
     CheckerCall,
     History,
 )
 from splitbrain.checkers.history.assumptions import Alternative, Assumption
+from splitbrain.checkers.history.calls import hashable
 from splitbrain.checkers.judge.targets import Request, by_target
+from splitbrain.checkers.models import Model, by_key
 from splitbrain.checkers.verdict import Verdict
 
 #: Longer histories are not checked a second time for the sake of a note.
@@ -58,6 +61,27 @@ def advice_on(
         elif validity != verdict.valid:
             return [*notes, f"the history is {validity} with {rival.option}; use that option {rival.meaning}"]
     return notes
+
+
+def notes_on_shared_revision(history: History, model: Model | None) -> list[str]:
+    """Return a note if writes of two keys have the same revision, which a model that checks each key cannot see."""
+    if model is None or not by_key(model) or "revisions" in history.ignored or not history.has_revisions():
+        return []
+    keys: dict[int | str, Hashable] = {}  # of the pending operations, by process
+    writes: dict[int, tuple[Hashable, int]] = {}  # the key and the index of the first, by revision
+    for op in map(history.lines.__getitem__, range(min(len(history), RIVAL_LINES_MAX))):
+        if op.type == "invoke":
+            keys[op.process] = hashable(op.key)
+        elif op.type == "ok" and op.f in WRITES and op.revision:
+            key, index = writes.setdefault(op.revision, (keys.get(op.process), op.index))
+            if key != keys.get(op.process):
+                return [
+                    (
+                        f"the writes at index {index} and {op.index} have different keys and the same revision "
+                        f"{op.revision}; use --model revision-kv if revisions count the writes of the whole store"
+                    )
+                ]
+    return []
 
 
 def _is_ruled_out(rival: Alternative, verdict: Verdict) -> bool:

@@ -25,9 +25,10 @@ from splitbrain.checkers.history.assumptions import Alternative, Assumption, not
 from splitbrain.checkers.history.synonyms import empty_as_absent
 from splitbrain.checkers.history.values import show
 from splitbrain.checkers.interpret.fields.errors import ErrorCounts
+from splitbrain.checkers.interpret.fields.unused_fields import Expiry
 from splitbrain.checkers.interpret.in_memory import interpreted
 from splitbrain.checkers.interpret.keyed_values import KEYED, WHOLE_VALUES
-from splitbrain.checkers.judge.advice import advice_on
+from splitbrain.checkers.judge.advice import advice_on, notes_on_shared_revision
 from splitbrain.checkers.judge.choice import (
     Choice,
 )
@@ -109,6 +110,8 @@ def judge(  # noqa: PLR0913 - all but two are keyword-only
         else:
             request = replace(request, recorded=recorded)
             history = recorded if are_user_code and all(are_user_code) else interpreted(recorded)
+        if not any(are_user_code):
+            history = history.origin.with_conditions_as_cas(history)
         judged = replace(_under_every_reading(history, request), is_requested=is_requested)
     is_pass = _validity(judged, history) == "valid"
     if strict and is_pass and (revisions := ignored_revisions(history, judged, calls, request)):
@@ -116,6 +119,8 @@ def judge(  # noqa: PLR0913 - all but two are keyword-only
     judged = _with_unchecked(judged, history)
     if is_pass and detail != "verdict":
         judged = with_strength(judged, history)
+        if recorded is None and not calls:
+            judged = judged.noting(notes_on_shared_revision(history, judged.model))
     if strict and is_pass:
         require_certainty(history, judged.verdicts[0].unchecked, judged.trials)
     return _with_anomaly_names(judged, request.budget) if detail == "all" else judged
@@ -152,13 +157,20 @@ def _under_every_reading(history: History, request: Request) -> Judgement:
         )
     doubts = history.origin.doubts_on_violation(history) if _validity(judged, history) == "invalid" else ()
     assumptions = [
-        msgspec.structs.replace(assumption, overturns=tuple(set(assumption.overturns) - {"valid"}))
-        if assumption.is_about_results and choices[0].is_named
-        else assumption
+        _under_named_target(assumption) if choices[0].is_named else assumption
         for assumption in (*history.assumptions, *doubts)
     ]
     trials = _settled(history, assumptions, judged, request)
     return replace(judged, trials=(*trials, *judged.trials)).noting(notes_on(history.assumptions))
+
+
+def _under_named_target(assumption: Assumption) -> Assumption:
+    """Return the assumption without the doubts that the user has settled by naming a model or checker."""
+    if isinstance(assumption, Expiry):
+        return msgspec.structs.replace(assumption, overturns=())
+    if assumption.is_about_results:
+        return msgspec.structs.replace(assumption, overturns=tuple(set(assumption.overturns) - {"valid"}))
+    return assumption
 
 
 def _settled(

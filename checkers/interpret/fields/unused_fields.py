@@ -43,6 +43,14 @@ from splitbrain.checkers.interpret.fields.vocabulary import (
 _LOCKING = frozenset({"acquire", "release", "lock", "unlock"})
 _COUNTING = frozenset({"add", "subtract", "increment", "decrement"})
 _CODE_NAMES = frozenset({*RESULT_NAMES, "ret", "res"})
+_CONDITION_REMEDY = (
+    "turn each conditional update into a cas with the value [old, new] by --convert FILE.py:FUNCTION "
+    "(docs/convert.md), or check the condition in a model of your own (docs/own-model.md)"
+)
+
+
+class Expiry(Assumption, frozen=True):
+    """The assumption that nothing expired. A named model or checker decides that question itself."""
 
 
 class UnusedFields(FieldTable):
@@ -52,11 +60,11 @@ class UnusedFields(FieldTable):
         """Yield each field with the mappings that could fit it."""
         ok_positions = self.ok_positions()
         for name, column in self.columns.items():
+            if assumption := self._as_condition(name) or self._as_expiry(name):
+                yield assumption
+                continue
             if vocabulary.is_annotation(name) or self._is_constant(name):
                 yield Assumption(f'the field "{name}"')
-                continue
-            if assumption := self._condition_on_writes(name):
-                yield assumption
                 continue
             # Collect the mappings for every role that the field may have.
             position, mappings = self._as_outcome(name, ok_positions)
@@ -103,17 +111,30 @@ class UnusedFields(FieldTable):
             if op.type == "ok"
         )
 
-    def _condition_on_writes(self, name: str) -> Assumption | None:
-        """Return an assumption if the field makes some writes conditional, like the NX of Redis. No role says that."""
+    def _as_condition(self, name: str) -> Assumption | None:
+        """Return an assumption if the field makes updates conditional. Its remedy never drops the condition."""
+        column, is_named = self.columns[name], vocabulary.is_condition_name(name)
+        if not (is_named or leaf(name).startswith(("expect", "compare"))) or self._as_version(name):
+            return None
+        for position in self.client_positions:
+            f = self.events[position].f
+            is_update = f not in VALUE_RETURNING if is_named else f in REMOVALS
+            if is_update and vocabulary.states_condition(name, column[position]):
+                return Assumption(self.subject(name, position), EITHER, remedy=_CONDITION_REMEDY)
+        return None
+
+    def _as_expiry(self, name: str) -> Assumption | None:
+        """Return an assumption if the field limits the life of a key or a lock."""
         column = self.columns[name]
-        positions = self.client_positions if vocabulary.is_condition_name(name) else ()
-        position = next(
-            (p for p in positions if self.events[p].f in {*WRITES, "set"} and column[p] in (1, "true")), None
+        positions = self.client_positions if vocabulary.is_expiry_name(name) else ()
+        position = next((p for p in positions if column[p] not in (*EMPTY, -1)), None)
+        if position is None:
+            return None
+        return Expiry(
+            f"{self.subject(name, position)}, which only a model with expiry checks (docs/own-model.md#expiry)",
+            INVALID,
+            remedy=f"give such a model with --model, or {field_options([f'ignore={name}'])} if nothing expired",
         )
-        remedy = (
-            f"record a conditional write as a cas with the value [old, new], or give --field ignore={name}"
-        )
-        return None if position is None else Assumption(self.subject(name, position), EITHER, remedy=remedy)
 
     def _is_constant(self, name: str) -> bool:
         """Whether every line has the same text or number, and the name does not suggest an error or a version."""
@@ -339,7 +360,7 @@ def could_matter(name: str, value: Any, op: Op) -> bool:
             leaf(name).endswith("version")
             or vocabulary.is_old_name(name)
             or vocabulary.is_condition_name(name)
-        ) and op.f in WRITES
+        ) and op.f in WRITES | REMOVALS
         return (
             is_version
             or (op.key is None and vocabulary.is_key_name(name))

@@ -113,7 +113,12 @@ _UPDATE_RESULT_NAME = lazy_pattern(
     r"^(?:(?:is|was|n|num)_)?(?:deleted|removed|added|created|changed|existed)(?:_?count)?$"
 )
 _CONDITION_NAME = lazy_pattern(
-    r"^(?:nx|xx|(?:only_?)?if_?(?:absent|present|(?:not_?)?exists?)|create_?only)$"
+    r"^(?:nx|xx|create_?only|(?:pre)?conditions?(?:_?expression)?)$|"
+    r"^(?:only_?)?if(?:_|$|absent|present|not|exist|none|match|eq|val|version|generation|unmodified)"
+)
+_FLAG_CONDITION_NAME = lazy_pattern(r"^(?:nx|xx)$|only$|absent|present|exist")
+_EXPIRY_NAME = lazy_pattern(
+    r"(?:^|_)ttl|expir|^(?:ex|px|exat|pxat|time_?to_?live|lease_?(?:time|duration|m?s$).*)$"
 )
 _OLD_NAME = lazy_pattern(r"^(?:old|from|expected|expect|prev|previous|compare|if_match)(?:_?val(?:ue)?)?$")
 
@@ -243,8 +248,24 @@ def is_old_name(path: str) -> bool:
 
 
 def is_condition_name(path: str) -> bool:
-    """Whether the name suggests a flag that makes a write depend on whether its key exists."""
+    """Whether the name suggests a condition under which an update takes effect."""
     return _CONDITION_NAME.search(leaf(path)) is not None
+
+
+def states_condition(path: str, value: Any) -> bool:
+    """Whether this value of a field with the name of a condition makes its operation conditional.
+
+    >>> states_condition("nx", 0), states_condition("if_match", 0), states_condition("if_match", "")
+    (False, True, False)
+    """
+    if _FLAG_CONDITION_NAME.search(leaf(path)):
+        return value not in (None, "", 0, "0", "false")
+    return value not in (None, "")
+
+
+def is_expiry_name(path: str) -> bool:
+    """Whether the name suggests a time after which a key or a lock disappears."""
+    return _EXPIRY_NAME.search(leaf(path)) is not None
 
 
 def is_update_result_name(path: str) -> bool:
@@ -264,6 +285,11 @@ def is_error_name(path: str) -> bool:
 def is_annotation(path: str) -> bool:
     """Whether the name says that the field cannot matter to a verdict, as a latency or a trace identifier."""
     has_role = (
-        is_key_name(path) or is_scope_name(path) or is_error_name(path) or flag_outcome(path) is not None
+        is_key_name(path)
+        or is_scope_name(path)
+        or is_error_name(path)
+        or flag_outcome(path) is not None
+        or is_expiry_name(path)
+        or is_condition_name(path)
     )
     return not has_role and not is_status_name(path) and _ANNOTATION.search(leaf(path)) is not None

@@ -337,7 +337,7 @@ def test_a_failed_event_may_report_that_there_was_no_value(write, update, lookup
         ([op("put", 1), op("put", 2), op("delete", 2), op("delete"), op("get")], "valid"),
         ([op("put", 1), op("put", 2), op("delete", 1), op("delete"), op("get")], "rejected"),
         ([op("put", 1), op("put", 2), op("delete", 1), op("delete", 1), op("get")], "rejected"),
-        ([op("put", 1, nx=True), op("put", 2, nx=True), op("get", 2)], "rejected"),
+        ([op("put", 1, nx=True), op("put", 2, nx=True), op("get", 2)], "invalid"),
         ([op("put", 1), op("cas", [7, 2], response={"swapped": False}), op("get", 1)], "valid"),
         ([op("put", 1), op("cas", [1, 2], response={"swapped": False})], "invalid"),
         ([op("put", 1), op("put", 2, response={"applied": False}), op("get", 2)], "rejected"),

@@ -1,0 +1,79 @@
+"""Advice for a history whose operations fit no model.
+
+A renaming is proposed only for names that plainly mean get, put or delete, and only after the file was read with it.
+Any other name may stand for a condition or a result that a renaming would drop.
+"""
+
+from __future__ import annotations
+
+import json
+import re
+from collections.abc import Collection
+
+from splitbrain.checkers.history import History
+from splitbrain.checkers.history.assumptions import EITHER, explained_field_options
+from splitbrain.checkers.history.values import freeze, show
+from splitbrain.checkers.interpret.fields import word
+
+_NOUN = "(?:_?(?:object|blob|item|key|value|row|record|entry|document))?"
+_PLAIN_NAMES = {
+    "get": f"(?:get|read|fetch|load|lookup){_NOUN}",
+    "put": f"(?:put|set|write|store|upsert){_NOUN}",
+    "delete": f"(?:delete|del|remove){_NOUN}",
+}
+#: Longer histories are not read again for the sake of advice.
+_REREAD_LINES_MAX = 200_000
+_BRANCHES_MAX, _EXAMPLE_CHARS = 12, 30
+
+
+def advice_on_names(history: History, kv_names: Collection[str]) -> str:
+    """Return the remedies; `kv_names` are the operations that the model ``kv`` knows."""
+    mapping = _renaming(history, kv_names)
+    if mapping is not None:
+        return f"give them the usual names with {explained_field_options([mapping])}"
+    return (
+        "if get, put, delete, cas and scan can express their conditions and results, translate them with --convert "
+        "FILE.py:FUNCTION (docs/convert.md). Otherwise complete this model (docs/own-model.md), save it as model.py, "
+        f"and give --model model.py:Model\n\n{model_skeleton(history)}"
+    )
+
+
+def _renaming(history: History, kv_names: Collection[str]) -> str | None:
+    """Return the value of ``--field`` under which ``kv`` knows all operations and no condition is left over."""
+    names = {
+        f: usual
+        for f in sorted(history.client_fs())
+        for usual, pattern in _PLAIN_NAMES.items()
+        if f not in kv_names and re.fullmatch(pattern, word(f))
+    }
+    renamed = history.origin.read_renamed(names) if names and len(history) <= _REREAD_LINES_MAX else None
+    if renamed is None:
+        return None
+    mapping, other = renamed
+    is_refused = any(one.overturns == EITHER and not one.alternatives for one in other.assumptions)
+    return mapping if other.client_fs().issubset(kv_names) and not is_refused else None
+
+
+def model_skeleton(history: History) -> str:
+    """Return the source of a model with a branch for each operation. Until they are written, nothing passes."""
+    lines = [
+        "from splitbrain import Inconsistent",
+        "",
+        "class Model:",
+        '    name = "my-model"',
+        "",
+        "    def initial(self):",
+        "        return ()",
+        "",
+        "    def step(self, state, operation):",
+        "        # Return the next state, or Inconsistent(reason).",
+    ]
+    for f in sorted(history.client_fs())[:_BRANCHES_MAX]:
+        events = [op for op in history.samples if op.f == f]
+        call = next((op for op in events if op.type == "invoke"), events[0])
+        key, argument = (show(freeze(part), _EXAMPLE_CHARS) for part in (call.key, call.value))
+        lines += [
+            f"        if operation.f == {json.dumps(f)}:  # such as key {key}, argument {argument}",
+            "            raise NotImplementedError",
+        ]
+    return "\n".join([*lines, "        raise NotImplementedError"])
