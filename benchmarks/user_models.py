@@ -1,14 +1,17 @@
 """A converter, and two user-defined models without hints and their histories, for `file_to_verdict.py`.
 
 Arguments and results are lists of integers. `porcupine.go` has the same models.
+
+    python benchmarks/user_models.py       the CPU time of a model with 16 flags, as a ratio to the same with integers
 """
 
 from __future__ import annotations
 
 import heapq
 import random
+import time
 
-from splitbrain import Inconsistent
+from splitbrain import Inconsistent, check
 from splitbrain.checkers import Op
 
 PERMITS = 3
@@ -89,3 +92,48 @@ def lines(model, size, *, clients, keys, is_valid):
         kind, value = ("info", None) if times_out else ("ok", [result])
         events += [(call, process, "invoke", f, key, argument), (ret, process, kind, f, key, value)]
     return [Op(n, n + 1, *event[1:]) for n, event in enumerate(sorted(events))]
+
+
+class Flags:
+    """Sixteen flags for each key, which are tested with `is`. `off` and `on` are booleans or small integers."""
+
+    name = "flags"
+    by_key = True
+
+    def __init__(self, off, on):
+        self.values = off, on
+
+    def initial(self):
+        return self.values[:1] * 16
+
+    def step(self, state, op):
+        if type(op.argument) is tuple:
+            return self.apply(state, op.f, op.argument)[0]
+        return state if op.result is None or op.result[0] is state[op.argument] else WRONG
+
+    def apply(self, state, f, argument):
+        if f == "test":
+            return state, state[argument]
+        place, flag = argument
+        return (*state[:place], flag, *state[place + 1 :]), None
+
+    def request(self, rng, _state, _number):
+        place = rng.randrange(16)
+        return rng.choice([("test", place), ("mark", [place, rng.choice(self.values)])])
+
+
+def flag_seconds(model, size=10_000):
+    """Return the least CPU time of three checks."""
+    events, times = lines(model, size, clients=4, keys=10, is_valid=True), []
+    for _ in range(3):
+        began = time.process_time()
+        assert check(events, model).valid == "valid"
+        times.append(time.process_time() - began)
+    return min(times)
+
+
+if __name__ == "__main__":
+    with_integers, with_booleans = flag_seconds(Flags(0, 1)), flag_seconds(Flags(off=False, on=True))
+    print(
+        f"{with_booleans:.2f} s with booleans, {with_booleans / with_integers:.2f} times that with integers"
+    )

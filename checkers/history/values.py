@@ -51,6 +51,17 @@ class Bool(enum.Enum):
     def __repr__(self) -> str:
         return self.name
 
+    def __str__(self) -> str:
+        return str(self is TRUE)
+
+    def __int__(self) -> int:
+        return self._value_
+
+    def __add__(self, other: Any) -> Any:
+        return self._value_ + other
+
+    __radd__ = __add__
+
 
 TRUE = Bool.TRUE
 FALSE = Bool.FALSE

@@ -1,4 +1,4 @@
-"""Recorded booleans in a user's model.
+"""Recorded booleans in a user's model, where they could be confused with numbers (`checkers.models.native_booleans`).
 
 The rule: a recorded boolean is `TRUE` or `FALSE`, which equal no number, unless the step tests that very value for
 being Python's own, as ``is True`` does. If the step also compares that value with an equal number, neither form gives
@@ -33,7 +33,7 @@ _MEMBERS_MAX = 1_000_000  # of a state, at any depth
 _FAILURES = (Inconsistent, Exception)
 _COLLECTIONS = (tuple, frozenset, list, set)
 #: Reads the result without counting as a read by the model.
-_get_result = vars(Operation)["result"].__get__
+raw_result = vars(Operation)["result"].__get__
 
 #: The values that stand for false and for true.
 _Form = tuple[Any, Any]
@@ -70,7 +70,7 @@ class _Probe(int):
         return repr(bool(self))
 
 
-class _TypedProbe(_Probe):
+class TypedProbe(_Probe):
     """Also passes ``isinstance(value, bool)``, and so reaches the comparisons behind that test."""
 
     __class__ = bool
@@ -87,7 +87,7 @@ class BooleanAdapter:
         self.step = self._adapted_step if may_test_identity(step) else step
 
     def _adapted_step(self, state: State, operation: Operation) -> State:
-        argument, result = operation.argument, _get_result(operation)
+        argument, result = operation.argument, raw_result(operation)
         if not self._stores_booleans and (type(argument) in _SCALARS or not _count(argument, Bool)):
             if type(result) is Bool:
                 return self._step_with_flag(state, operation, is_true=result is TRUE)
@@ -117,14 +117,14 @@ class BooleanAdapter:
         return self._step(state, operation) if _is_same(native, probed) else native
 
     def _step_with_booleans(self, state: State, operation: Operation) -> State:
-        inputs = (state if self._stores_booleans else None, operation.argument, _get_result(operation))
+        inputs = (state if self._stores_booleans else None, operation.argument, raw_result(operation))
         in_state, in_argument, in_result = (_count(part, Bool) for part in inputs)
         if not (in_state or in_argument or in_result):
             return self._step(state, operation)
 
         def run(forms: Sequence[_Form]) -> State:
             """Attempt the step with the n-th boolean in the n-th form."""
-            own_state, argument, result = _converted(inputs, Bool, iter(forms).__next__)
+            own_state, argument, result = converted(inputs, Bool, iter(forms).__next__)
             after = self._attempt(own_state if in_state else state, operation, argument, result)
             return state if in_state and after is own_state else after
 
@@ -145,7 +145,7 @@ class BooleanAdapter:
         may_be_stored = any(is_tested[: in_state + in_argument])
         if may_be_stored and _count(after, bool):
             self._stores_booleans = True
-            after = _converted(after, bool, lambda: _RECORDED)
+            after = converted(after, bool, lambda: _RECORDED)
         return after
 
     def _find_tested(self, run: _Run, forms: list[_Form], expected: State) -> list[bool]:
@@ -195,7 +195,7 @@ def _with_comparisons_corrected(run: _Run, boolean_count: int) -> tuple[list[_Fo
 
 
 def _expect_no_number(run: _Run, is_tested: list[bool]) -> None:
-    probes = _TypedProbe(0), _TypedProbe(1)
+    probes = TypedProbe(0), TypedProbe(1)
     outcome = run([probes if tested else _RECORDED for tested in is_tested])
     if probes[0].has_met_number or probes[1].has_met_number:
         for probe in probes:
@@ -229,7 +229,7 @@ def _attributes(value: Any) -> dict[str, Any]:
     return slots | getattr(value, "__dict__", {})
 
 
-def _members(value: Any) -> Collection[Any]:
+def members(value: Any) -> Collection[Any]:
     if isinstance(value, _COLLECTIONS):
         return value
     return list(value.items() if isinstance(value, dict) else _attributes(value).values())
@@ -241,21 +241,21 @@ def _count(value: Any, kind: type) -> int:
     for member in pending:
         if type(member) is kind:
             total += 1
-        elif type(member) not in _SCALARS and not _SCALARS.issuperset(map(type, members := _members(member))):
-            pending += members
+        elif type(member) not in _SCALARS and not _SCALARS.issuperset(map(type, parts := members(member))):
+            pending += parts
             if len(pending) > _MEMBERS_MAX:
                 raise AmbiguousBooleanError("keeps a recorded boolean in a state that is cyclic or too large")
     return total
 
 
-def _converted(value: Any, kind: type, next_form: Callable[[], _Form]) -> Any:
+def converted(value: Any, kind: type, next_form: Callable[[], _Form]) -> Any:
     """Copy a value, with each boolean of this type in the next form. Parts without one are shared."""
     if type(value) is kind:
         return next_form()[bool(value)]
-    old = _members(value)
+    old = members(value)
     if _SCALARS.issuperset(map(type, old)):
         return value
-    new = [member if type(member) in _SCALARS else _converted(member, kind, next_form) for member in old]
+    new = [member if type(member) in _SCALARS else converted(member, kind, next_form) for member in old]
     if all(map(operator.is_, old, new)):
         return value
     if type(value) is tuple:

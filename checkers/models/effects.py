@@ -89,3 +89,7 @@ class Effect(enum.Enum):
 
 class AmbiguousBooleanError(Exception):
     """A step cannot be given a boolean that is both Python's own and different from a number."""
+
+
+class ConfusableError(Exception):
+    """The data could confuse booleans with numbers, so the steps that got Python's own booleans are void."""

@@ -1,6 +1,6 @@
-"""Finds out from a model's code whether it could tell `TRUE` from Python's `True`.
+"""Finds out from a model's code whether it names `TRUE`, and whether it could tell that from Python's `True`.
 
-That takes ``is``, ``case True``, or the type `bool`. The search covers all code and data that ``step`` can reach,
+The latter takes ``is``, ``case True``, or the type `bool`. The search covers all code and data that ``step`` can reach,
 except those of splitbrain and the standard library. In doubt the answer is yes, which only costs time.
 """
 
@@ -10,10 +10,12 @@ import dis
 import gc
 import operator
 import sys
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from itertools import pairwise
 from types import CodeType, FunctionType, ModuleType
 from typing import Any
+
+from splitbrain.checkers.history.values import Bool
 
 _OBJECTS_MAX = 10_000
 _KNOWN_PACKAGES = sys.stdlib_module_names | {"splitbrain"}
@@ -29,15 +31,33 @@ _CALLED_FLAG = 1  # in the argument of LOAD_GLOBAL
 
 def may_test_identity(step: object) -> bool:
     """Whether this function may test a value for being `True`, `False` or a `bool`."""
+    return _reaches(
+        step,
+        lambda subject: (
+            any(subject is test for test in (bool, operator.is_, operator.is_not))
+            or (isinstance(subject, CodeType) and _has_test(subject))
+            or (isinstance(subject, ModuleType) and not _is_known(subject.__name__))
+        ),
+    )
+
+
+def names_recorded_booleans(step: object) -> bool:
+    """Whether this function may use `TRUE`, `FALSE` or their class, as in ``result is TRUE``."""
+    return _reaches(
+        step,
+        lambda subject: (
+            subject is Bool
+            or type(subject) is Bool
+            or (isinstance(subject, CodeType) and not {"TRUE", "FALSE", "Bool"}.isdisjoint(subject.co_names))
+        ),
+    )
+
+
+def _reaches(step: object, is_sought: Callable[[Any], bool]) -> bool:
     reached, pending = {id(step): step}, [step]
     while pending:
         subject = pending.pop()
-        if (
-            len(reached) > _OBJECTS_MAX
-            or any(subject is test for test in (bool, operator.is_, operator.is_not))
-            or (isinstance(subject, CodeType) and _has_test(subject))
-            or (isinstance(subject, ModuleType) and not _is_known(subject.__name__))
-        ):
+        if len(reached) > _OBJECTS_MAX or is_sought(subject):
             return True
         new = {id(other): other for other in _references(subject) if id(other) not in reached}
         reached |= new
@@ -55,7 +75,10 @@ def _references(subject: Any) -> Iterator[Any]:
         if not _is_known(subject.__globals__.get("__name__")):
             for code in _nested(subject.__code__):
                 yield code
-                yield from (subject.__globals__.get(name) for name in code.co_names)
+                for value in map(subject.__globals__.get, code.co_names):
+                    yield value
+                    if isinstance(value, ModuleType) and not _is_known(value.__name__):
+                        yield from map(vars(value).get, code.co_names)
     elif isinstance(subject, type):
         if not _is_known(subject.__module__):
             yield from (*vars(subject).values(), *subject.__bases__)

@@ -9,8 +9,8 @@ Rules
     4. Modules that only user-defined models need are imported on first use.
 
 The wrapper also discovers a model's *traits*: which further attributes of an operation it reads (`_DETAILS`), and
-whether it is nondeterministic. A search assumes that the model has no trait that it has not shown yet, so a new trait
-invalidates the search so far, and the check restarts (`NewTraitError`).
+whether it is nondeterministic or must tell booleans from numbers. A search assumes that the model has no trait that it
+has not shown yet, so a new trait invalidates the search so far, and the check restarts (`NewTraitError`).
 
 As in Jepsen, `f` is the name of an operation. A *refusal* is an update that returned false, which by convention means
 that it did not take effect. That differs from a *rejection*, in which the model's step returns `Inconsistent`. A
@@ -41,7 +41,14 @@ from splitbrain.checkers.history.assumptions import Assumption, assume_option
 from splitbrain.checkers.history.synonyms import REFUSABLE
 from splitbrain.checkers.history.values import FALSE, show
 from splitbrain.checkers.models import Model
-from splitbrain.checkers.models.effects import AmbiguousBooleanError, AnyOf, Effect, Inconsistent, State
+from splitbrain.checkers.models.effects import (
+    AmbiguousBooleanError,
+    AnyOf,
+    ConfusableError,
+    Effect,
+    Inconsistent,
+    State,
+)
 
 if TYPE_CHECKING:
     from splitbrain.checkers.models.hidden_state import Snapshot
@@ -223,11 +230,11 @@ class UserModel:
     """
 
     def __init__(self, model: Model) -> None:
-        from splitbrain.checkers.models.booleans import BooleanAdapter  # noqa: PLC0415  (rule 4)
         from splitbrain.checkers.models.hidden_state import Sample  # noqa: PLC0415  (rule 4)
+        from splitbrain.checkers.models.native_booleans import NativeBooleans  # noqa: PLC0415  (rule 4)
 
         self._model = model
-        self._adapter = BooleanAdapter(model.step)
+        self._adapter = NativeBooleans(model.step)
         self.name = str(model.name)
         self.remarks: dict[str, str] = {}
         self.details_read: tuple[str, ...] = ()
@@ -408,7 +415,9 @@ class UserModel:
                     return state
             is_read = operation.f in self._fs_with_read_results
             recording_class = self._recording_class if is_read else self._result_recording_class
-            after = self._adapter.step(state, recording_class(*astuple(operation)))
+            after = self._adapter.checked_step(state, recording_class(*astuple(operation)))
+        except ConfusableError:
+            raise self._restart() from None
         except AmbiguousBooleanError as error:
             raise ModelError(
                 f"step of the model {self.name} {error} {_StepText(state, operation)}, so true cannot be told "
@@ -425,6 +434,12 @@ class UserModel:
         if type(after) is AnyOf:
             self._notice_nondeterminism()
         return after
+
+    def _restart(self) -> NewTraitError:
+        """Forget the steps that got Python's own booleans."""
+        self._sample = type(self._sample)()
+        self._overwrite_results.clear()
+        return NewTraitError()
 
     def _step(self, state: State, operation: Operation) -> State | Inconsistent:
         """Step one state, and validate the result.
@@ -591,14 +606,18 @@ class UserModel:
             )
         initial_state = self._initial_states[0] if self._initial_states else self.initial()
         pair = after if isinstance(after, tuple) and len(after) == 2 else ()
-        if (
+        has_flag = (
             # `return True`, unless the states are booleans
             (isinstance(after, bool) and not isinstance(initial_state, bool))
             # `return True, state`, unless the states are tuples
             or (pair and isinstance(pair[0], bool) and not isinstance(initial_state, tuple))
-            # `return Inconsistent(reason), state`
-            or any(part is Inconsistent or isinstance(part, Inconsistent) for part in pair)
-        ):
+        )
+        try:
+            has_flag = has_flag and self._adapter.is_own_boolean(at.state, at.operation)
+        except ConfusableError:
+            raise self._restart() from None
+        # The other case is `return Inconsistent(reason), state`.
+        if has_flag or any(part is Inconsistent or isinstance(part, Inconsistent) for part in pair):
             raise ModelError(f"step of the model {self.name} returned {_repr(after)} {at}: {advice}")
         if after is None and initial_state is not None:
             self.remarks.setdefault(

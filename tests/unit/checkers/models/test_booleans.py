@@ -175,3 +175,64 @@ def test_stored_flags_may_guard_the_comparison_of_another_stored_boolean(flags, 
         return Inconsistent("wrong") if is_wrong else state
 
     assert validity(step, (), *[("push", True, True)] * (flags + 1), ("top", None, result)) == valid
+
+
+def register_step(state, operation):
+    if operation.f == "write":
+        return operation.argument
+    if operation.f == "swap":
+        return operation.argument[1] if operation.argument[0] == state else Inconsistent("wrong")
+    return state if operation.result == state else Inconsistent("wrong")
+
+
+@pytest.mark.parametrize(
+    ("initial", "operations", "valid"),
+    [
+        (None, [("write", False, None), ("read", None, False)], "valid"),
+        (None, [("write", [True, 5], None), ("read", None, [True, 5])], "valid"),
+        (0, [("write", False, None), ("read", None, False)], "valid"),
+        (None, [("write", False, None), ("read", None, 0)], "invalid"),
+        (None, [("write", 0, None), ("read", None, False)], "invalid"),
+        (None, [("write", False, None), ("swap", [0, 5], None), ("read", None, 5)], "invalid"),
+        (None, [("write", 1, None), ("swap", [True, 5], None), ("read", None, 5)], "invalid"),
+        (None, [("write", False, None), ("swap", [False, 0], None), ("read", None, False)], "invalid"),
+        (None, [("write", False, None), ("write", 0, None), ("read", None, False)], "invalid"),
+        (None, [("write", 0, None), ("write", False, None), ("read", None, False)], "valid"),
+    ],
+)
+def test_a_register_tells_booleans_from_numbers(initial, operations, valid):
+    assert validity(register_step, initial, *operations) == valid
+
+
+@pytest.mark.parametrize("other", [7, 1])
+@pytest.mark.parametrize(
+    ("use", "result"), [(str, "True"), ("{}".format, "True"), (lambda flag: flag + 1, 2)]
+)
+def test_a_boolean_prints_and_adds_like_pythons(use, result, other):
+    def step(state, operation):
+        return register_step(state, operation) if operation.f == "read" else use(operation.argument)
+
+    operations = ("read", None, other), ("write", True, None), ("read", None, result)
+    assert validity(step, other, *operations) == "valid"
+
+
+def test_flags_that_are_tested_with_is_are_pythons_own_and_cost_few_steps():
+    seen = []
+
+    def step(flags, operation):
+        seen.append(operation.result)
+        if type(operation.argument) is tuple:
+            place, flag = operation.argument
+            return (*flags[:place], flag, *flags[place + 1 :])
+        return flags if operation.result is flags[operation.argument] else Inconsistent("wrong")
+
+    def history(flag):
+        return [op for n in range(16) for op in (("mark", [n, flag], None), ("test", n, flag))]
+
+    assert validity(step, (False,) * 16, *history(True)) == "valid"
+    assert len(seen) < 12 * len(history(True))
+    assert validity(step, (False,) * 16, *history(True), ("test", 1, False)) == "invalid"
+
+
+def test_a_model_that_returns_whether_a_flag_was_right_is_reported():
+    assert validity(lambda _, operation: not operation.result, None, ("try", None, True)) == "unknown"
