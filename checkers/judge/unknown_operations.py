@@ -33,8 +33,8 @@ def advice_on_names(history: History, kv_names: Collection[str]) -> str:
         return f"give them the usual names with {explained_field_options([mapping])}"
     return (
         "if get, put, delete, cas and scan can express their conditions and results, translate them with --convert "
-        "FILE.py:FUNCTION (docs/convert.md). Otherwise complete this model (docs/own-model.md), save it as model.py, "
-        f"and give --model model.py:Model\n\n{model_skeleton(history)}"
+        "FILE.py:FUNCTION (docs/convert.md). Otherwise complete this model (docs/own-model.md), save it without any "
+        f"margin as model.py, and give --model model.py:Model\n\n{model_skeleton(history)}"
     )
 
 

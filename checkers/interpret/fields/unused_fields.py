@@ -131,7 +131,7 @@ class UnusedFields(FieldTable):
         if position is None:
             return None
         return Expiry(
-            f"{self.subject(name, position)}, which only a model with expiry checks (docs/own-model.md#expiry)",
+            f"{self.subject(name, position)} (only a model with expiry checks it: docs/own-model.md#expiry)",
             INVALID,
             remedy=f"give such a model with --model, or {field_options([f'ignore={name}'])} if nothing expired",
         )
