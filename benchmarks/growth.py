@@ -80,6 +80,12 @@ STORES_OF_CHECKERS = {
 }
 ROWS = {f"--model {name}": store for name, store in STORES_OF_MODELS.items()}
 ROWS |= {f"--checker {name}": store for name, store in STORES_OF_CHECKERS.items()}
+#: For scans, the two models are equivalent. The first has ten lasting keys, and the second keys that live briefly.
+ROWS |= {
+    f"--model {model} --assume {scans}": partial(stores.ScannedKeys, is_churning=model != "kv")
+    for scans in ("atomic-scans", "non-atomic-scans")
+    for model in ("kv", "etcd-register")
+}
 
 
 def missing_rows():
@@ -107,7 +113,7 @@ def measure(row, size, verdict, options, folder):
 def main():
     parser = argparse.ArgumentParser(description=__doc__.splitlines()[0])
     parser.add_argument(
-        "names", nargs="*", default=["*"], help="of models and checkers; patterns are allowed"
+        "names", nargs="*", default=["*"], help="of models, checkers and assumptions; patterns are allowed"
     )
     parser.add_argument("--sizes", type=int, nargs="+", default=[10_000, 100_000], help="in operations")
     parser.add_argument("--seconds", type=int, default=20, help="the budget of each check")
@@ -125,7 +131,7 @@ def main():
         folder = options.folder or Path(scratch)
         folder.mkdir(parents=True, exist_ok=True)
         for row in (
-            row for row in ROWS if any(fnmatch.fnmatch(row.split()[1], name) for name in options.names)
+            row for row in ROWS if any(fnmatch.filter(row.split()[1:4:2], name) for name in options.names)
         ):
             cells, are_wrong = zip(
                 *(measure(row, *column, options, folder) for column in columns), strict=True

@@ -65,6 +65,42 @@ class Register(Store):
         return self.earlier[0]
 
 
+class ScannedKeys(Store):
+    """A tenth of the operations scan all keys. There are ten; `is_churning` replaces one after every delete."""
+
+    observers = ("scan", "get")
+
+    def __init__(self, size, *, is_churning=False):
+        super().__init__(size)
+        self.is_churning, self.values, self.names = is_churning, {}, [f"k{number}" for number in range(10)]
+
+    def request(self, rng, number, _process):
+        f, slot = rng.choices(("scan", "get", "put", "delete"), (2, 8, 9, 1))[0], rng.randrange(10)
+        key = self.names[slot]
+        if f == "delete" and self.is_churning:
+            self.names[slot] = f"k{number + 10}"
+        # A put that overtakes its key's delete leaves the key behind, which a later delete removes.
+        if f == "get" and len(self.values) > len(self.names):
+            f, key = "delete", next(name for name in self.values if name not in self.names)
+        return f, "k" if f == "scan" else key, number if f == "put" else None
+
+    def scan(self, _key, _value):
+        return dict(self.values)
+
+    def get(self, key, _value):
+        return self.values.get(key)
+
+    def put(self, key, value):
+        self.values[key] = value
+        return value
+
+    def delete(self, key, _value):
+        self.values.pop(key, None)
+
+    def wrong(self, _argument, result):
+        return {} if isinstance(result, dict) else -1
+
+
 class EventualRegister(Register):
     observers = final_reads = ("final-read",)
     final_read = Register.read

@@ -53,7 +53,7 @@ Status = Literal["ok", "info", "mismatch"]
 
 READS = frozenset({"read", "get"})  # the names of an operation that reads a register
 WRITES = frozenset({"write", "put"})
-SCAN = "scan"  # reads all registers whose keys have a prefix; see `checkers.linear.scans`
+SCAN = "scan"  # reads several registers; see `checkers.history.scans`
 TYPES = ("invoke", "ok", "fail", "info")
 
 

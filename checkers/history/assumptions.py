@@ -60,6 +60,8 @@ NAMED_ASSUMPTIONS = {
     "shorthands": NamedAssumption(
         "intended-shorthands", "your model expects operations with shorthands applied"
     ),
+    "atomic_scans": NamedAssumption("atomic-scans", "a scan must read all its keys at one moment"),
+    "non_atomic_scans": NamedAssumption("non-atomic-scans", "a scan may read each key at another moment"),
 }
 
 

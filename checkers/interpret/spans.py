@@ -32,6 +32,7 @@ from splitbrain.checkers.compiled.span_order import (
 from splitbrain.checkers.formats.positions import Position, Where
 from splitbrain.checkers.history import READS, WRITES, HistoryError, ModelTerms, Op, OpType
 from splitbrain.checkers.history.assumptions import INVALID, Assumption, field_options
+from splitbrain.checkers.history.scans import SCAN_NAMES
 from splitbrain.checkers.history.synonyms import ACKNOWLEDGED, REMOVALS
 from splitbrain.checkers.history.values import TRUE, freeze, show
 from splitbrain.checkers.interpret import etcd, recorded
@@ -270,12 +271,21 @@ def _holds_fields(name: str, value: Any) -> bool:
     return name in {"input", "output"} or any(is_known(field_of(inner)) for inner in value)
 
 
+def _is_bound(row: Mapping[str, Any], name: str) -> bool:
+    """Whether a field such as ``end`` bounds a scan, because another field holds that time."""
+    if name not in {"start", "end"} or _f_of(row) not in SCAN_NAMES:
+        return False
+    return any(
+        end.is_call == (name == "start") for end in map(end_of, row.keys() - {name}) if end is not None
+    )
+
+
 def _flatten(row: Mapping[str, Any], responses: Collection[str]) -> dict[str, Any]:
     """Return the fields of a record except its client and times; those of its request and response get their paths."""
     fields: dict[str, Any] = {}
     client = next((name for name in CLIENTS if row.get(name) is not None), None)
     for name, value in row.items():
-        if value is None or name == client or end_of(name) is not None:
+        if value is None or name == client or (end_of(name) is not None and not _is_bound(row, name)):
             continue
         if not isinstance(value, dict) or name in ARGUMENTS or name in ERRORS or name.startswith(RESERVED):
             fields[name] = value

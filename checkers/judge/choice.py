@@ -37,6 +37,7 @@ from splitbrain.checkers.history.assumptions import (
 )
 from splitbrain.checkers.history.calls import hashable
 from splitbrain.checkers.history.events import Events
+from splitbrain.checkers.history.scans import SCAN_NAMES
 from splitbrain.checkers.history.synonyms import FINAL_READ, SPELLINGS, in_terms_of, synonym_in
 from splitbrain.checkers.judge.results import REPORTING_SET, Evidence, has_fall
 from splitbrain.checkers.judge.usage import ignored_argument, ignored_evidence
@@ -51,7 +52,7 @@ _MODEL_BY_FS: tuple[tuple[frozenset[str], str], ...] = (
     (frozenset({"read", "write"}), "register"),
     (frozenset({"read", "write", "cas"}), "cas-register"),
     (frozenset({"get", "put", "append"}), "string-kv"),
-    (frozenset({"get", "put", "read", "write", "cas", "delete", "scan"}), "kv"),
+    (frozenset({"get", "put", "read", "write", "cas", "delete", *SCAN_NAMES}), "kv"),
     (frozenset({"get", "read", "versioned-put"}), "versioned-kv"),
     (frozenset({"txn"}), "multi-register"),
     (frozenset({"enqueue", "dequeue", "peek", "size"}), "fifo-queue"),

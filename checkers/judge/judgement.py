@@ -8,6 +8,7 @@ from dataclasses import dataclass, field, replace
 
 from splitbrain.checkers.history import (
     READS,
+    SCAN,
     History,
     is_transaction,
 )
@@ -25,6 +26,7 @@ from splitbrain.checkers.workloads.stats import client_errors
 NOTHING_ANSWERED = "no operation succeeded: there is nothing to check"
 #: The names of the operations whose results reveal the state.
 OBSERVERS = READS | {
+    SCAN,
     "final-read",
     "read-init",
     "contains",

@@ -11,14 +11,16 @@ from types import NoneType
 
 from msgspec import structs
 
-from splitbrain.checkers.history import READS, WRITES, History, Op, is_mismatch
+from splitbrain.checkers.history import READS, SCAN, WRITES, History, Op, is_mismatch
 from splitbrain.checkers.history.assumptions import assume_option
 from splitbrain.checkers.history.events import Events
+from splitbrain.checkers.history.scans import ATOMIC
 from splitbrain.checkers.history.summaries import answers_of
-from splitbrain.checkers.history.values import freeze, same, show
+from splitbrain.checkers.history.values import KEY_CHARS, freeze, same, show
 from splitbrain.checkers.interpret.fields.vocabulary import is_acknowledgment
 from splitbrain.checkers.judge.strength import LateReads, accesses
-from splitbrain.checkers.models import Model, MultiRegister, Register
+from splitbrain.checkers.linear import scans
+from splitbrain.checkers.models import Model, MultiRegister, Register, uses_revisions
 from splitbrain.checkers.models.effects import Use
 from splitbrain.checkers.models.registers import LENIENT_MODELS
 from splitbrain.checkers.models.versioned import PUT
@@ -55,6 +57,29 @@ def excused_parts(
             index=failed[0].index,
             options=("--model etcd-register",),
         )
+
+
+def unchecked_atomicity(history: History, model: Model) -> Iterator[Unchecked]:
+    """Yield the successful scans, if they were checked key by key and nothing declares that to be enough."""
+    if scans.has_scans(history, model) and scans.declared_atomicity(history, model) is None:
+        events = [op for op in history.lines if op.f == SCAN and op.type == "ok"]
+        for first in events[:1]:
+            yield Unchecked(
+                part="atomicity",
+                f=SCAN,
+                count=len(events),
+                example=show(freeze(first.value), KEY_CHARS),
+                index=first.index,
+                options=(("" if isinstance(model, Register) else "--model kv ") + assume_option(ATOMIC),),
+            )
+
+
+def unchecked_scan_revisions(history: History, model: Model) -> Iterator[Unchecked]:
+    """Yield the revisions of scans, if the model checks those of all other operations."""
+    if scans.has_scans(history, model) and uses_revisions(model) and REVISIONS not in history.ignored:
+        of_scans = history.with_lines([op for op in history.lines if op.f == SCAN])
+        if of_scans.has_revisions():
+            yield unchecked_revisions(of_scans, f"--checker {REVISIONS}")
 
 
 def unchecked_nulls(model: str, example: Op, count: int) -> Unchecked:

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from collections import defaultdict
 from collections.abc import Collection, Hashable, Iterator
+from contextlib import suppress
 from dataclasses import replace
 from typing import Any
 
@@ -15,9 +16,10 @@ from msgspec import structs
 
 from splitbrain.checkers.compiled.arrays import count_of, first_of_each, indexes_of, take
 from splitbrain.checkers.compiled.events import ENCODED, LIST
-from splitbrain.checkers.history import WRITES, History, Op, is_transaction
+from splitbrain.checkers.history import SCAN, WRITES, History, HistoryError, Op, is_transaction
 from splitbrain.checkers.history.calls import hashable
 from splitbrain.checkers.history.events import Events
+from splitbrain.checkers.history.scans import parse_scan
 from splitbrain.checkers.history.synonyms import REMOVALS, TAKES
 from splitbrain.checkers.history.values import same
 from splitbrain.checkers.judge.judgement import OBSERVERS, Judgement
@@ -95,6 +97,8 @@ def _initial_results(f: str, fs: Collection[str], model: str, initial: Any) -> t
     """Return the results that the read `f` may have before any update; `fs` are all operations of the history."""
     if model == "versioned-kv":
         return None, *([value, version] for value in (None, "") for version in (0, None))
+    if f == SCAN:
+        return None, [], {}
     if f in TAKES or f == "peek":
         return (None,)
     if initial not in (None, [], ()):
@@ -174,19 +178,26 @@ class LateReads:
     def __init__(self) -> None:
         self.has_updates = False
         self._position = 0
-        self._invocations: dict[int | str, tuple[int, Any]] = {}  # the position and key, by process
+        self._invocations: dict[int | str, tuple[int, Op]] = {}  # with their positions, by process
         self._updated_at: dict[Hashable, int] = {}  # the first position, by key
 
     def add(self, op: Op, *, learns_from_reads: bool = False) -> list[Any]:
         """Take the next client event, and return the results of its late reads."""
         self._position += 1
         if op.type == "invoke":
-            self._invocations[op.process] = self._position, op.key
+            self._invocations[op.process] = self._position, op
             self.has_updates = self.has_updates or not all(is_read for is_read, _, _ in accesses(op))
             return []
-        invoked_at, invoked_key = self._invocations.pop(op.process, (0, op.key))
+        invoked_at, invocation = self._invocations.pop(op.process, (0, op))
+        if op.f == SCAN and op.type == "ok":
+            with suppress(HistoryError):  # a user's model may have scans of its own
+                scan = parse_scan(invocation, op)
+                keys = (str(key) for key, position in self._updated_at.items() if position < invoked_at)
+                return [op.value] if any(map(scan.covers, keys)) else []
         results = []
-        for is_read, key, value in accesses(structs.replace(op, key=invoked_key)) if op.type == "ok" else ():
+        for is_read, key, value in (
+            accesses(structs.replace(op, key=invocation.key)) if op.type == "ok" else ()
+        ):
             if is_read and self._updated_at.get(key, invoked_at) < invoked_at:
                 results.append(value)
             elif not is_read or (learns_from_reads and value is not None):

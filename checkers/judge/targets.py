@@ -12,6 +12,7 @@ from splitbrain.checkers.budget import OUT_OF_MEMORY, Budget
 from splitbrain.checkers.etcd import schema as etcd
 from splitbrain.checkers.history import (
     READS,
+    SCAN,
     CheckerCall,
     CheckerCallError,
     History,
@@ -19,6 +20,7 @@ from splitbrain.checkers.history import (
     refusal,
 )
 from splitbrain.checkers.history.assumptions import option_of
+from splitbrain.checkers.history.scans import as_scans
 from splitbrain.checkers.history.summaries import own_results
 from splitbrain.checkers.history.synonyms import REMOVALS, in_terms_of
 from splitbrain.checkers.history.values import freeze, show
@@ -29,7 +31,9 @@ from splitbrain.checkers.judge.leniency import (
     doubtful_flags,
     excused_parts,
     flag_message,
+    unchecked_atomicity,
     unchecked_revisions,
+    unchecked_scan_revisions,
 )
 from splitbrain.checkers.judge.results import with_plain_results, with_unwrapped_results
 from splitbrain.checkers.judge.trials import Trial
@@ -40,7 +44,7 @@ from splitbrain.checkers.judge.usage import (
     only_acknowledged,
     unchecked_parts,
 )
-from splitbrain.checkers.linear import check_linearizable
+from splitbrain.checkers.linear import check_linearizable, scans
 from splitbrain.checkers.models import Model, details_of, model_by_name, uses_of
 from splitbrain.checkers.models.effects import Use
 from splitbrain.checkers.models.registers import REPORTING_KV, Register, ReportingKv, StringKv
@@ -56,6 +60,7 @@ if TYPE_CHECKING:
 
 #: The one checker that can be combined with a model.
 SEQUENTIAL = "sequential"
+_BY_KEY_NOTE = "scans are not declared atomic, so their keys were checked one by one"
 _CHECKERS_OF_REVISIONS = frozenset({REVISIONS, "watch", etcd.CHECKER})
 #: How much is worked out beyond the verdict: nothing, a counterexample, or also names of anomalies and advice.
 Detail = Literal["verdict", "counterexample", "all"]
@@ -114,6 +119,7 @@ def by_target(history: History, target: str | Model | CheckerCall, request: Requ
     is_built_in, uses = not isinstance(model, UserModel), uses_of(model) or {}
     # Rename synonyms to the operation names that the model knows.
     history = in_terms_of(history, uses, history.client_fs())
+    history = as_scans(history) if scans.takes_scans(model) else history
     plain = history
     if is_built_in:
         fs = {f for f, use in uses.items() if Use.RESULT in use}
@@ -143,7 +149,14 @@ def by_target(history: History, target: str | Model | CheckerCall, request: Requ
             if not _are_true_misses(part, history, model, request)
         }
         unchecked |= dict.fromkeys(excused_parts(plain, model, passes))
-    return Judgement([verdict], model, history=plain, unchecked=unchecked, trials=trials)
+        unchecked |= dict.fromkeys(() if request.is_sequential else unchecked_atomicity(plain, model))
+        # A strict check tries them in `ignored_revisions`.
+        unchecked |= dict.fromkeys(() if request.is_strict else unchecked_scan_revisions(plain, model))
+    judged = Judgement([verdict], model, history=plain, unchecked=unchecked, trials=trials)
+    is_by_key = verdict.valid == "valid" and scans.has_scans(plain, model) and not request.is_sequential
+    return judged.noting(
+        [_BY_KEY_NOTE] if is_by_key and scans.declared_atomicity(plain, model) is False else []
+    )
 
 
 def _passes(history: History, model: Model, request: Request) -> bool:
@@ -197,9 +210,14 @@ def ignored_revisions(
             one.model in REVISION_MODELS or one.checker in _CHECKERS_OF_REVISIONS for one in judged.verdicts
         )
     )
-    if are_checked or REVISIONS in history.ignored or not history.has_revisions():
+    if REVISIONS in history.ignored or not history.has_revisions():
         return None
     history = judged.history or history
+    # No model checks the revision of a scan.
+    if model is not None and scans.has_scans(history, model) and _has_old_scan(history, request):
+        return unchecked_revisions(history, option_of(CheckerCall(REVISIONS)))
+    if are_checked:
+        return None
     target: str | CheckerCall = CheckerCall(REVISIONS)
     if isinstance(model, Register | ReportingKv | StringKv) and "append" not in history.client_fs():
         target = "revision-register"
@@ -211,6 +229,14 @@ def ignored_revisions(
         ):
             return None
     return unchecked_revisions(history, option_of(target))
+
+
+def _has_old_scan(history: History, request: Request) -> bool:
+    """Whether scans have revisions, and the checker of revisions does not pass."""
+    return (
+        any(op.f == SCAN and op.revision is not None for op in history.samples)
+        and by_target(history, CheckerCall(REVISIONS), request.brief()).verdicts[0].valid != "valid"
+    )
 
 
 def _unchecked(

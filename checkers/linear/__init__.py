@@ -7,7 +7,7 @@ the two intervals then look concurrent, although the client ran the operations i
 Invariants
     1. Objects that the model treats as independent (keys) are checked separately: a history is linearizable iff each
        of its objects is (Herlihy and Wing 1990, locality). Locality does not hold for a history with ties, which may
-       need a search of all keys together (`checkers.linear.tied`).
+       need a search of all keys together (`checkers.linear.tied`), nor for atomic scans (`checkers.linear.snapshots`).
     2. Every linearization that an algorithm finds is verified (`checkers.linear.witness`), and every violation is
        explained (`checkers.linear.explain`). For transactions, the verdict may rest on the dependency graph instead
        (`checkers.linear.transactions`).
@@ -37,6 +37,7 @@ from splitbrain.checkers.history import History, HistoryError, Op, collector_pau
 from splitbrain.checkers.history.events import part_with_keys
 from splitbrain.checkers.history.synonyms import with_invoked_writes
 from splitbrain.checkers.history.ties import has_ties, in_line_order
+from splitbrain.checkers.history.values import thaw
 from splitbrain.checkers.linear import scans, transactions
 from splitbrain.checkers.linear.check import Check
 from splitbrain.checkers.linear.columns import as_register
@@ -110,8 +111,7 @@ def check_linearizable(  # noqa: PLR0911 - one for each kind of history, and of 
     if etcd.stands_for_checker(model.name, history):
         return _check_etcd_report(history, budget)
     if scans.has_scans(history, model):
-        check = partial(check_linearizable, model=model, algorithm=algorithm, confirm=confirm)
-        return scans.check_by_key(history, check, budget, explain=explain)
+        return _check_scans(history, model, budget, algorithm, confirm, explain=explain)
     empty_reason = why_empty(history)
     if empty_reason is not None:
         return Verdict(
@@ -146,6 +146,42 @@ def check_linearizable(  # noqa: PLR0911 - one for each kind of history, and of 
         )
     except Exception as error:  # noqa: BLE001  (invariant 3: a crash is never a pass)
         return _crash_verdict(history, model, error)
+
+
+def _check_scans(
+    history: History,
+    model: Model,
+    budget: Budget,
+    algorithm: str,
+    confirm: ConfirmationScope,
+    *,
+    explain: bool,
+) -> Verdict:
+    """Check each key by itself and then, if scans are atomic, all keys together."""
+    check = partial(check_linearizable, model=model, algorithm=algorithm, confirm=confirm)
+    is_atomic = bool(scans.declared_atomicity(history, model))
+    if history.initial is None and isinstance(model, Register) and model.start is not None:
+        history = history.with_lines(history.lines)
+        history.initial = thaw(model.start)  # so a scan must list the keys that have yet to be written
+    with collector_paused():
+        reads = scans.ScanReads(history)
+        verdict = scans.check_by_key(
+            reads, check, budget, explain=explain, is_atomic=is_atomic and bool(reads.scans)
+        )
+        if not is_atomic or not reads.scans or verdict.valid != "valid":
+            return verdict
+        if not isinstance(model, Register):
+            raise HistoryError(
+                f"model {model.name} cannot check atomic scans; use --model kv, and then --checker revisions"
+            )
+        from splitbrain.checkers.linear.snapshots import check_snapshots  # noqa: PLC0415 - few histories need it
+
+        try:
+            return check_snapshots(
+                verdict, reads, model, budget, algorithm=algorithm, explain=explain, confirm=confirm
+            )
+        except Exception as error:  # noqa: BLE001  (invariant 3)
+            return _crash_verdict(history, model, error)
 
 
 def _check_etcd_report(history: History, budget: Budget) -> Verdict:

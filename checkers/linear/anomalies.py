@@ -92,8 +92,7 @@ def find_anomalies(
     if scans.has_scans(history, model):
         by_key = (
             find_anomalies(projection, model, configurations=configurations, load_end_ns=load_end_ns)
-            for key, projection in scans.projections(history).items()
-            if keys is None or show(key, KEY_CHARS) in keys
+            for projection in scans.projections(history, keys).values()
         )
         return sorted(chain.from_iterable(by_key), key=_rank)
     failing_completions = first_violations(history, model, configurations=configurations, keys=keys)
@@ -157,6 +156,8 @@ def anomalies_of(
     If the keys have too many events to search, classify only the violation in the verdict's counterexample. `keys` are
     written as in `Verdict.failing_keys`; None means all.
     """
+    if scans.TORN_SCAN in verdict.anomaly_names:
+        return classify_counterexample(verdict, history, model, None)
     if scans.has_scans(history, model):
         return find_anomalies(history, model, configurations=CONFIGURATIONS_MAX, keys=keys)
     excerpt = excerpt_of(history, keys or (), verdict)
@@ -188,11 +189,11 @@ def classify_counterexample(
 
     The impossible operation is the one at `Verdict.failing_index`, or else the last one in the figure to complete.
     """
+    if scans.TORN_SCAN in verdict.anomaly_names:
+        ends = (op.complete_index for op in history.operations if op.invoke_index == verdict.failing_index)
+        return [Anomaly(scans.TORN_SCAN, None, index) for index in ends if index is not None]
     if scans.has_scans(history, model):
-        by_label = {
-            show(key, KEY_CHARS): projection for key, projection in scans.projections(history).items()
-        }
-        history = by_label[verdict.failing_keys[0]]
+        *_, history = scans.projections(history, verdict.failing_keys[:1]).values()
     invoke_indexes = {box.index for box in verdict.figure.boxes} if verdict.figure else set()
     if verdict.failing_index is not None:
         invoke_indexes = {verdict.failing_index}

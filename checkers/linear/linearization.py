@@ -13,14 +13,14 @@ from splitbrain.checkers.budget import Budget, now_s
 from splitbrain.checkers.compiled.zones import FITS
 from splitbrain.checkers.history import History, Op, Operation, collector_paused
 from splitbrain.checkers.history.ties import has_ties, in_line_order
-from splitbrain.checkers.linear import revisions
+from splitbrain.checkers.linear import revisions, scans
 from splitbrain.checkers.linear.check import Check
 from splitbrain.checkers.linear.columns import columns_of
 from splitbrain.checkers.linear.problem import Exhausted, Meter, groups_of
 from splitbrain.checkers.linear.process_order import OrderSearch, queue_hint
 from splitbrain.checkers.linear.registers import solve
 from splitbrain.checkers.linear.witness import WitnessError, verify
-from splitbrain.checkers.models import Model, by_key, model_by_name
+from splitbrain.checkers.models import Model, Register, by_key, model_by_name
 from splitbrain.checkers.models.validation import (
     as_recorded,
     check_purity,
@@ -41,7 +41,8 @@ def linearizations(
         budget: the limits of the search, for all objects together.
 
     Returns:
-        Verified orders by key, in the order of first calls; the key is None if the model has only one object.
+        Verified orders by key, in the order of first calls; the key is None if the model has only one object,
+        or if scans are atomic.
         Indeterminate operations whose effect was never observed are omitted. An object is missing if it is not
         linearizable, or if no order was found within the budget.
 
@@ -60,8 +61,22 @@ def linearizations(
     if not isinstance(history, History):
         history = History.of(history)
     model = model_by_name(model, history.initial) if isinstance(model, str) else validate_model(model)
+    if scans.has_scans(history, model):
+        return _with_scans(history, model, (budget or Budget()).started())
     # `retrying` starts over if a user's model turns out to read a field of `Operation` that the search had ignored.
     return retrying(_linearizations, as_recorded(history, model), model, (budget or Budget()).started())
+
+
+def _with_scans(history: History, model: Model, budget: Budget) -> dict[Hashable, tuple[Operation, ...]]:
+    """Return one order of all keys if scans are atomic, and otherwise one for each key, with a read for each scan."""
+    if isinstance(model, Register) and scans.declared_atomicity(history, model):
+        from splitbrain.checkers.linear import snapshots  # noqa: PLC0415 - few histories need it
+
+        order = snapshots.linearization(history, model, budget)
+        return {} if order is None else {None: tuple(order)}
+    reads = scans.ScanReads(history)
+    orders = (_linearizations(reads.projection(key), model, budget) for key in reads.keys)
+    return {key: order for part in orders for key, order in part.items()}
 
 
 def _linearizations(history: History, model: Model, budget: Budget) -> dict[Hashable, tuple[Operation, ...]]:

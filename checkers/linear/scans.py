@@ -1,121 +1,250 @@
-"""Checks registers with scans. A ``scan`` has a prefix as its key, and returns a map from keys to values.
+"""Checks registers with scans (`checkers.history.scans`) one key at a time. Atomic scans need `snapshots` as well.
 
 Rules
-    1. A scan is one read of each key with its prefix, present or not. These reads need not happen at the same moment,
-       so keys stay independent, and every algorithm checks one key's *projection*: its operations, and these reads.
-    2. Such a read has the indexes and the process of its scan, so a counterexample cites the recorded events.
+    1. A scan is one read of each key that it covers, present or not. Every algorithm checks one key's *projection*:
+       its operations, and these reads.
+    2. Such a read has the indexes and the process of its scan, so a counterexample cites the recorded events. If the
+       scan lists only names, the read is a failed cas of null, which shows that the key has some value.
     3. A key with the value null counts as absent: a client that lists keys, and then reads each, may meet a delete.
-    4. A listed key that lacks the prefix, or that no operation has named, is never absent. It is read with a value
-       that no client wrote.
+    4. A listed key that the scan does not cover, or that no operation has named, is never absent. It is read with a
+       value that no client wrote.
     5. A key that is first named after a scan has ended was rightly absent, so that read is left out.
+    6. A key is *idle* while no operation on it, and no scan that lists it, is in flight. Of the scans that lie within
+       one idle period, only the first needs to read it as absent: indeterminate updates can be moved to either end of
+       the period, so that the key is absent throughout. Keys that live briefly thus cost nothing afterwards.
 """
 
 from __future__ import annotations
 
-from bisect import bisect_left
+from bisect import bisect_left, insort
 from collections import defaultdict
-from collections.abc import Callable, Hashable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Collection, Hashable, Iterator, Sequence
 from dataclasses import replace
-from typing import Any
+from functools import cache
+from itertools import accumulate
+from typing import Any, NamedTuple
 
 import msgspec
 
 from splitbrain.checkers.budget import Budget
-from splitbrain.checkers.history import SCAN, History, HistoryError, Op, check_answer, paired_places
+from splitbrain.checkers.history import (
+    SCAN,
+    History,
+    HistoryError,
+    Op,
+    check_answer,
+    collector_paused,
+    order_numbers,
+    paired_places,
+)
 from splitbrain.checkers.history.calls import hashable
+from splitbrain.checkers.history.scans import ATOMIC, NON_ATOMIC, PRESENT, Scan, parse_scan
 from splitbrain.checkers.history.ties import has_ties
-from splitbrain.checkers.history.values import KEY_CHARS, show
+from splitbrain.checkers.history.values import KEY_CHARS, show, thaw
 from splitbrain.checkers.models import Model, Register
+from splitbrain.checkers.models.revisions import RevisionRegister
 from splitbrain.checkers.verdict import Confirmation, Verdict
 
-_OUTSIDE_PREFIX, _UNKNOWN_KEY = "listed, although it lacks the prefix", "listed, although it was never used"
+#: The anomaly of a history in which each key is linearizable, but the scans are not atomic.
+TORN_SCAN = "torn scan"
+#: After so many keys have failed, the others stay undecided.
+FAILING_KEYS_MAX = 100
+_OUTSIDE_BOUNDS, _UNKNOWN_KEY = "listed, although it is out of bounds", "listed, although it was never used"
 _TIES_NOTE = (
     "operations of one client share a timestamp; for scans, their order was checked only within each key"
 )
 
 
+def takes_scans(model: Model) -> bool:
+    """Whether the model is one of registers that can be absent."""
+    return isinstance(model, RevisionRegister) or (isinstance(model, Register) and model.delete)
+
+
 def has_scans(history: History, model: Model) -> bool:
-    """Whether the history has scans, and the model has absent keys."""
-    return isinstance(model, Register) and model.delete and SCAN in history.client_fs()
+    """Whether the history has scans, and the model takes them."""
+    return takes_scans(model) and SCAN in history.client_fs()
 
 
-def projections(history: History) -> dict[Hashable, History]:
-    """Return the history of each key.
+def declared_atomicity(history: History, model: Model) -> bool | None:
+    """Return whether scans are atomic, as the history or else the model declares; None if neither does."""
+    if not history.ignored.isdisjoint((ATOMIC, NON_ATOMIC)):
+        return ATOMIC in history.ignored
+    return model.atomic_scans if isinstance(model, Register) else None
+
+
+class _Completed(NamedTuple):
+    """A successful scan, with the positions of its two events."""
+
+    start: int
+    end: int
+    scan: Scan
+
+
+class ScanReads:
+    """The reads that the scans of a history stand for. Rule 6 spares the keys for which `is_complete` holds.
+
+    Rule 5 needs `has_real_time`.
+
+    Attributes:
+        scans: by the index of its invocation, each successful scan and the value that it read for each key.
 
     Raises:
         HistoryError: the events cannot be paired, or a scan is malformed.
     """
-    lines = history.lines
-    events: dict[Hashable, dict[int, Op]] = defaultdict(dict)  # by key and position
-    scans = []
-    for start, end in paired_places(history):
-        if lines[start].f != SCAN:
-            events[hashable(lines[start].key)] |= {at: lines[at] for at in (start, end) if at is not None}
-        elif end is not None and lines[end].type == "ok":
-            scans.append((start, end))
-    first_use = {key: min(positions) for key, positions in events.items()}
-    names = sorted(key for key in events if isinstance(key, str))
-    if scans and len(names) < len(events):
-        raise HistoryError(
-            f"{history.where(lines[scans[0][0]].index)}: a scan needs keys that are strings; record every key as one"
-        )
-    for start, end in scans:
-        prefix, listed = _parsed(history, lines[start], lines[end])
-        results: dict[str, Any] = {
-            key: None
-            for key in _with_prefix(names, prefix)
-            if first_use[key] < end or history.initial is not None
-        }
-        for key, value in listed.items():
-            if not key.startswith(prefix):
-                results[key] = _OUTSIDE_PREFIX
-            else:
-                results[key] = _UNKNOWN_KEY if value is None and key not in first_use else value
-        for key, value in results.items():
-            events[key] |= {start: _as_read(lines[start], key, None), end: _as_read(lines[end], key, value)}
-    return {key: history.with_lines([ops[at] for at in sorted(ops)]) for key, ops in events.items()}
+
+    def __init__(
+        self,
+        history: History,
+        is_complete: Callable[[Hashable], bool] = lambda _key: False,
+        *,
+        has_real_time: bool = True,
+    ) -> None:
+        self.history, self._lines = history, list(history.lines)
+        self.scans: dict[int, tuple[Scan, dict[str, Hashable]]] = {}
+        #: For each key, the positions of its own operations, and the scans that read it.
+        self._own: dict[Hashable, list[tuple[int, int | None]]] = defaultdict(list)
+        self._readers: dict[Hashable, list[_Completed]] = defaultdict(list)
+        self._completed: list[_Completed] = []
+        with collector_paused():
+            self._pair()
+            if self._completed:
+                self._read(is_complete, has_initial=history.initial is not None or not has_real_time)
+
+    def _pair(self) -> None:
+        lines = self._lines
+        for start, end in paired_places(self.history):
+            if lines[start].f != SCAN:
+                self._own[hashable(lines[start].key)].append((start, end))
+            elif end is not None and lines[end].type == "ok":
+                check_answer(self.history, lines[start], lines[end])
+                try:
+                    self._completed.append(_Completed(start, end, parse_scan(lines[start], lines[end])))
+                except HistoryError as error:
+                    raise HistoryError(f"{self.history.where(lines[end].index, 'ok')}: {error}") from None
+
+    def _expect_usable_keys(self) -> None:
+        problem, start = "", self._completed[0].start
+        if not all(isinstance(key, str) for key in self._own):
+            problem = "a scan needs keys that are strings; record every key as one"
+        elif pattern := next((one for one in self._completed if one.scan.prefix.endswith(("*", "%"))), None):
+            prefix, start = pattern.scan.prefix, pattern.start
+            if not any(prefix[-1] in str(key) for key in self._own):
+                problem = (
+                    f"the scan has the pattern {show(prefix, KEY_CHARS)}; record a prefix without wildcards"
+                )
+        if problem:
+            raise HistoryError(f"{self.history.where(self._lines[start].index)}: {problem}")
+
+    def _uses(self, order: Sequence[int]) -> Iterator[tuple[int, int, str]]:
+        """Yield the periods in which a key is not idle. An indeterminate operation's period is only its invocation."""
+        for key, pairs in self._own.items():
+            for start, end in pairs:
+                is_open = end is None or self._lines[end].type == "info"
+                yield order[start], order[start if end is None or is_open else end], str(key)
+        for start, end, scan in self._completed:
+            yield from (
+                (order[start], order[end], key) for key, value in scan.listed.items() if value is not None
+            )
+
+    def _read(self, is_complete: Callable[[Hashable], bool], *, has_initial: bool) -> None:
+        """Find the reads of each scan, in the order of their returns."""
+        self._expect_usable_keys()
+        order = order_numbers(self.history)
+        uses = sorted(self._uses(order), reverse=True)
+        # `idle_from` has the keys that scans may have to read, and `candidates` the same in order.
+        idle_from = dict.fromkeys(map(str, self._own), -1) if has_initial else {}
+        candidates, seen_absent = sorted(idle_from), set[str]()
+        earliest_calls = [*accumulate((order[one.start] for one in reversed(self._completed)), min)]
+        for completed in self._completed:
+            call, scan, earliest_call = order[completed.start], completed.scan, earliest_calls.pop()
+            while uses and uses[-1][0] < order[completed.end]:
+                _, until, key = uses.pop()
+                if key not in idle_from:
+                    insort(candidates, key)
+                idle_from[key] = max(until, idle_from.get(key, until))
+                seen_absent.discard(key)
+            seen = {key: self._checked_value(scan, key, value) for key, value in scan.listed.items()}
+            for key in [key for key in scan.among(candidates) if key not in seen]:
+                if call < idle_from[key] or is_complete(key):
+                    seen[key] = None
+                elif key not in seen_absent:
+                    seen[key] = None
+                    seen_absent.add(key)
+                elif idle_from[key] < earliest_call:  # no later scan began before the idle period
+                    del idle_from[key], candidates[bisect_left(candidates, key)]
+            self.scans[self._lines[completed.start].index] = scan, seen
+            for key in seen:
+                self._readers[key].append(completed)
+
+    def _checked_value(self, scan: Scan, key: str, value: Hashable) -> Hashable:
+        if not scan.covers(key):
+            return _OUTSIDE_BOUNDS
+        is_unknown = value is None and key not in self._own and scan.keys is None
+        return _UNKNOWN_KEY if is_unknown else value
+
+    @property
+    def keys(self) -> list[Hashable]:
+        """The keys that have a projection."""
+        return list(self._own | self._readers)
+
+    def projection(self, key: Hashable) -> History:
+        """Return the history of one key."""
+        lines = self._lines
+        events = {at: lines[at] for pair in self._own.get(key, ()) for at in pair if at is not None}
+        for start, end, _ in self._readers.get(key, ()):
+            value = self.scans[lines[start].index][1][str(key)]
+            events[start], events[end] = _as_read(lines[start], lines[end], key, value)
+        return self.history.with_lines([events[at] for at in sorted(events)])
 
 
-def _as_read(event: Op, key: str, value: Any) -> Op:
-    return msgspec.structs.replace(event, f="read", key=key, value=value, revision=None)
-
-
-def _parsed(history: History, invocation: Op, completion: Op) -> tuple[str, Mapping[str, Any]]:
-    check_answer(history, invocation, completion)
-    prefix, listed = "" if invocation.key is None else invocation.key, completion.value
-    if isinstance(listed, Mapping) and all(isinstance(text, str) for text in (prefix, *listed)):
-        return prefix, listed
-    raise HistoryError(
-        f"{history.where(completion.index, 'ok')}: the scan of {show(hashable(prefix), KEY_CHARS)} returned "
-        f"{show(hashable(listed), KEY_CHARS)}; record a string as its key, and a map from keys to values as its result"
+def _as_read(invocation: Op, completion: Op, key: Hashable, value: Any) -> tuple[Op, Op]:
+    change = msgspec.structs.replace
+    if value is PRESENT:
+        cas: dict[str, Any] = {"f": "cas", "key": key, "value": [None, None], "revision": None}
+        return change(invocation, **cas), change(completion, **cas, type="fail", error="mismatch")
+    return (
+        change(invocation, f="read", key=key, value=None, revision=None),
+        change(completion, f="read", key=key, value=thaw(value), revision=None),
     )
 
 
-def _with_prefix(sorted_names: Sequence[str], prefix: str) -> Iterator[str]:
-    for position in range(bisect_left(sorted_names, prefix), len(sorted_names)):
-        if not sorted_names[position].startswith(prefix):
-            return
-        yield sorted_names[position]
+def projections(history: History, labels: Collection[str] | None = None) -> dict[Hashable, History]:
+    """Return the complete history of each key, or of those with these labels, as in `Verdict.failing_keys`.
+
+    Raises:
+        HistoryError: the events cannot be paired, or a scan is malformed.
+    """
+
+    @cache
+    def is_wanted(key: Hashable) -> bool:
+        return labels is None or show(key, KEY_CHARS) in labels
+
+    reads = ScanReads(history, is_wanted)
+    return {key: reads.projection(key) for key in filter(is_wanted, reads.keys)}
 
 
 def check_by_key(
-    history: History, check: Callable[..., Verdict], budget: Budget, *, explain: bool
+    reads: ScanReads, check: Callable[..., Verdict], budget: Budget, *, explain: bool, is_atomic: bool
 ) -> Verdict:
     """Check each projection with `check(history, budget=..., explain=...)`. They share the started budget."""
     verdicts: dict[Hashable, Verdict] = {}
-    for key, projection in projections(history).items():
-        verdicts[key] = check(projection, budget=budget, explain=explain)
+    history = reads.history
+    failing, unchecked = list[Hashable](), list[Hashable]()
+    for key in reads.keys:
+        if len(failing) == FAILING_KEYS_MAX:
+            unchecked.append(key)
+            continue
+        verdicts[key] = check(reads.projection(key), budget=budget, explain=explain)
         budget = replace(budget, configurations=max(1, budget.configurations - verdicts[key].configurations))
-        explain &= verdicts[key].valid != "invalid"  # one counterexample is enough
-    failing, unknown = (
-        [key for key, verdict in verdicts.items() if verdict.valid == valid]
-        for valid in ("invalid", "unknown")
-    )
-    may_span_keys = not failing and has_ties(history)
+        if verdicts[key].valid == "invalid":
+            failing.append(key)
+            explain = False  # one counterexample is enough
+    unknown = [key for key, verdict in verdicts.items() if verdict.valid == "unknown"]
+    may_span_keys = not failing and not is_atomic and has_ties(history)
     if may_span_keys or not verdicts:
         without_scans = history.with_lines([op for op in history.lines if op.f != SCAN])
         whole = check(without_scans, budget=budget, explain=explain)
-        if whole.valid != "valid":
+        if not verdicts or (whole.valid != "valid" and whole.code != "nothing-to-check"):
             return whole
     disputed = [key for key in unknown if verdicts[key].has_disagreement]
     worst_key = (disputed or failing or unknown or list(verdicts))[0]
@@ -125,11 +254,11 @@ def check_by_key(
         worst,
         algorithm="+".join(sorted(algorithms)) or worst.algorithm,
         operations=len(history.operations),
-        keys=len(verdicts),
+        keys=len(verdicts) + len(unchecked),
         configurations=sum(verdict.configurations for verdict in verdicts.values()),
         failing_keys=tuple(show(key, KEY_CHARS) for key in failing),
-        unknown_keys=tuple(show(key, KEY_CHARS) for key in unknown),
-        evidence=(*worst.evidence, *cited_scans(worst, history.lines)),
+        unknown_keys=tuple(show(key, KEY_CHARS) for key in (*unknown, *unchecked)),
+        evidence=(*worst.evidence, *cited_scans(worst, history)),
         notes=(*worst.notes, _TIES_NOTE) if may_span_keys else worst.notes,
         confirmation=_summed(worst.confirmation, [*verdicts.values()]),
     )
@@ -147,11 +276,18 @@ def _summed(first: Confirmation | None, verdicts: Sequence[Verdict]) -> Confirma
     )
 
 
-def cited_scans(verdict: Verdict, events: Sequence[Op]) -> list[str]:
-    """Return a line for each read in the counterexample that stands for a scan."""
-    cited = {box.index for box in verdict.figure.boxes} if verdict.figure else set()
-    return [
-        f"the read at index {op.index} is part of a scan of the prefix {show(op.key or '', KEY_CHARS)}"
-        for op in events
-        if op.f == SCAN and op.index in cited
-    ]
+def cited_scans(verdict: Verdict, history: History) -> list[str]:
+    """Return a line for each operation in the counterexample that stands for a scan."""
+    if verdict.figure is None:
+        return []
+    boxes, events = {box.index: box for box in verdict.figure.boxes}, history.lines
+    lines = []
+    for start, end in sorted(paired_places(history)):
+        if end is not None and events[start].f == SCAN and (box := boxes.get(events[start].index)):
+            scan = f"a scan of {parse_scan(events[start], events[end]).text}"
+            lines.append(
+                f"the cas at index {box.index} stands for {scan}, which listed the key without its value"
+                if box.status == "mismatch"
+                else f"the read at index {box.index} is part of {scan}"
+            )
+    return lines

@@ -126,17 +126,23 @@ def verify_interleaving(
 ) -> None:
     """Like `verify`, for one order of all objects' operations, which must also keep the order of each process."""
     by_key: dict[Hashable, list[Operation]] = {key: [] for key in groups}
-    latest_calls: dict[int, int] = {}  # by process, the latest call among its operations so far
     for key, operation in order:
+        by_key[key].append(operation)
+    verify_client_order([operation for _, operation in order], real_time=real_time)
+    for key, operations in groups.items():
+        _verify_steps(by_key[key], operations, model)
+
+
+def verify_client_order(order: Sequence[Operation], *, real_time: bool) -> None:
+    """Check that the order keeps that of each process, and optionally real time."""
+    latest_calls: dict[int, int] = {}  # by process, the latest call among its operations so far
+    for operation in order:
         latest = latest_calls.get(operation.process, -1)
         if operation.ret is not None and operation.call < latest:
             raise WitnessError(f"{operation} stands after a later operation of its process")
         latest_calls[operation.process] = max(latest, operation.call)
-        by_key[key].append(operation)
     if real_time:
-        _verify_real_time([operation for _, operation in order])
-    for key, operations in groups.items():
-        _verify_steps(by_key[key], operations, model)
+        _verify_real_time(order)
 
 
 def _verify_real_time(order: Sequence[Operation]) -> None:

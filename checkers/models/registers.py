@@ -55,6 +55,7 @@ class Register:
         strict_nil: whether an ok read of nil means that the value is nil.
         uses_mismatch: whether a failed cas means that the value differed.
         delete: whether ``delete`` is supported; it makes the key absent (nil). Such a model also takes scans.
+        atomic_scans: whether a scan reads all its keys at one moment, unless the history declares that.
     """
 
     name: str
@@ -63,6 +64,7 @@ class Register:
     strict_nil: bool = False
     uses_mismatch: bool = False
     delete: bool = False
+    atomic_scans: bool | None = None
 
     @property
     def by_key(self) -> bool:

@@ -19,6 +19,7 @@ class Unchecked:
     Attributes:
         part: what was left out. ``reasons`` are the errors of reads that may mean a lost key.
             ``errors`` are programming and decoding errors, which ``--assume harmless-errors`` covers too.
+            ``atomicity`` is whether each scan read its keys at one moment.
         f: the name of the operations.
         count: how many of them have that part.
         example: one such value, as text.
@@ -26,7 +27,7 @@ class Unchecked:
         options: the command-line options that check the part, as alternatives; empty if none does.
     """
 
-    part: Literal["results", "arguments", "reasons", "errors", "nulls", "revisions"]
+    part: Literal["results", "arguments", "reasons", "errors", "nulls", "revisions", "atomicity"]
     f: str
     count: int
     example: str
@@ -35,6 +36,12 @@ class Unchecked:
 
     def note(self) -> str:
         """Describe what was left out, and how to check or dismiss it."""
+        if self.part == "atomicity":
+            return (
+                f"the keys of {counted(self.count, 'scan')} were checked one by one, so a state that never existed may "
+                f"have passed; give {self.options[0]} if a scan is a snapshot, or else "
+                + assume_option("non_atomic_scans")
+            )
         nouns = {"errors": "programming or decoding error", "reasons": "error", "nulls": "result"}
         amount = counted(self.count, nouns.get(self.part, self.part.removesuffix("s")))
         opening = f"the check ignored {amount} of {self.f} (such as {self.example} at index {self.index})"

@@ -34,6 +34,7 @@ _MEANINGS = {
     "cyclic-cf": "the reads disagree on the order of conflicting writes",
     "thin-air-read": "a read of a value that was never written",
     "missing-cause": "a read saw write B but missed write A, although A completed before B began",
+    "torn scan": "a scan returned a state that never existed, although each key alone had its value at some time",
     "long-fork": "two reads saw two writes in opposite orders",
     "lost": "an acknowledged element disappeared",
     "stale": "a read missed an element that had already been added",

@@ -10,6 +10,7 @@ one revision to different changes. The anomalies are:
 
 A read reports either the store's revision or that of its key's last change (`mod_revision` in etcd). Only the former
 can be compared across keys. So by default a read is compared only within its key, and with `reads=store` with all keys.
+A scan is a read of each key that it lists.
 
 A response without a revision is ignored. An operation that may have changed nothing, such as a dequeue from an empty
 queue, counts as a read.
@@ -26,8 +27,9 @@ from collections.abc import Hashable, Iterator
 from heapq import heappop, heappush
 from typing import Any
 
-from splitbrain.checkers.history import CheckerCallError, History
+from splitbrain.checkers.history import SCAN, CheckerCallError, History, HistoryError
 from splitbrain.checkers.history.calls import Call, calls_of, hashable
+from splitbrain.checkers.history.scans import as_scans, parse_scan
 from splitbrain.checkers.history.synonyms import REMOVALS
 from splitbrain.checkers.verdict import Verdict
 from splitbrain.checkers.workloads.findings import Findings
@@ -57,7 +59,7 @@ def check_revisions(history: History, *, reads: str = "key") -> Verdict:
     """
     if reads not in ("key", "store"):
         raise CheckerCallError(f"option reads of checker {NAME} is {reads!r}; give key or store")
-    calls = calls_of(history)
+    calls = calls_of(as_scans(history))
     with_revision = [call for call in calls if call.status == "ok" and call.complete.revision is not None]
     if reads == "key" and any(call.f in DELETING for call in calls):
         with_revision = [call for call in with_revision if not _finds_absent_key(call)] or with_revision
@@ -96,13 +98,24 @@ def _with_highest_predecessor(calls: list[Call], *, by_key: bool) -> Iterator[tu
     for index, call in enumerate(calls):
         while pending and pending[0][0] < call.call:
             completed = calls[heappop(pending)[1]]
-            for scope in (ALL, (hashable(completed.key),)):
+            # A scan may report the store's revision, which says nothing about that of a key.
+            for scope in (ALL,) if completed.f == SCAN else (ALL, (hashable(completed.key),)):
                 if scope not in highest or _revision(completed) > _revision(highest[scope]):
                     highest[scope] = completed
-        compared_scope = (hashable(call.key),) if by_key and not _is_change(call) else ALL
-        yield call, highest.get(compared_scope)
+        scopes = [(key,) for key in _keys_read(call)] if by_key and not _is_change(call) else [ALL]
+        yield call, max((highest[scope] for scope in scopes if scope in highest), key=_revision, default=None)
         assert call.ret is not None, "it has been answered"
         heappush(pending, (call.ret, index))
+
+
+def _keys_read(call: Call) -> list[Hashable]:
+    if call.f != SCAN:
+        return [hashable(call.key)]
+    try:
+        listed = parse_scan(call.invoke, call.complete).listed
+    except HistoryError:  # a user's workload may have scans of its own
+        return []
+    return [key for key, value in listed.items() if value is not None]
 
 
 def _revision(call: Call) -> int:

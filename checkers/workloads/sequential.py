@@ -10,11 +10,13 @@ from __future__ import annotations
 from dataclasses import replace
 
 from splitbrain.checkers.budget import Budget
-from splitbrain.checkers.history import CheckerCallError, History, collector_paused
+from splitbrain.checkers.history import CheckerCallError, History, HistoryError, collector_paused
+from splitbrain.checkers.history.assumptions import assume_option
+from splitbrain.checkers.history.scans import ATOMIC, NON_ATOMIC, as_scans
 from splitbrain.checkers.history.synonyms import in_terms_of, with_invoked_writes
 from splitbrain.checkers.history.values import freeze
-from splitbrain.checkers.linear import check_linearizable
-from splitbrain.checkers.linear.order_verdict import OrderCheck
+from splitbrain.checkers.linear import check_linearizable, scans
+from splitbrain.checkers.linear.order_verdict import Groups, OrderCheck
 from splitbrain.checkers.linear.problem import groups_of
 from splitbrain.checkers.models import Model, MultiRegister, Register, model_by_name, uses_of
 from splitbrain.checkers.models.validation import ModelError, interrupting_hung_calls, retrying
@@ -44,6 +46,14 @@ def check_sequential(
     history = in_terms_of(history, uses_of(model) or (), history.client_fs())
     if isinstance(model, MultiRegister):
         history = with_invoked_writes(history)  # a completion may omit the writes of its transaction
+    has_scans = scans.takes_scans(model) and scans.has_scans(history := as_scans(history), model)
+    if has_scans and NON_ATOMIC in history.ignored:
+        raise HistoryError(
+            f"checker {NAME} treats a scan as one operation; remove {assume_option(NON_ATOMIC)}"
+        )
+    if has_scans:
+        history = history.with_lines(history.lines)
+        history.ignored |= {ATOMIC}
     steps = min(budget.configurations, _LINEARIZATION_STEPS + _STEPS_PER_EVENT * len(history))
     verdict = check_linearizable(history, model, budget=replace(budget, configurations=steps), explain=False)
     if verdict.valid != "valid" and (refutation := _causal_violation(history, model)) is not None:
@@ -98,6 +108,15 @@ def _causal_violation(history: History, model: Model) -> Verdict | None:
 
 def _search(history: History, model: Model, budget: Budget, *, explain: bool) -> Verdict:
     """Search for a legal order that respects only the order of each process."""
-    check = OrderCheck(groups_of(history, model), model, real_time=False)
+    groups: Groups
+    if isinstance(model, Register) and scans.has_scans(history, model):
+        from splitbrain.checkers.linear import snapshots  # noqa: PLC0415 - few histories need it
+
+        reads = scans.ScanReads(history, lambda _key: True, has_real_time=False)
+        operations, model = snapshots.key_space(snapshots.accesses_of(reads, model), model)
+        groups = {None: operations}
+    else:
+        groups = groups_of(history, model)
+    check = OrderCheck(groups, model, real_time=False)
     verdict = check.decide(budget)
     return check.explained(verdict, budget) if explain and verdict.valid == "invalid" else verdict

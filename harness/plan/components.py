@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import Any
 
+from splitbrain.checkers.history.assumptions import assume_option
+from splitbrain.checkers.history.scans import ATOMIC, NON_ATOMIC
 from splitbrain.checkers.judge.catalogue import CheckerCall
-from splitbrain.checkers.models import Model, model_by_name
+from splitbrain.checkers.models import Model, Register, model_by_name
 from splitbrain.harness import workloads
 from splitbrain.harness.config import Config
 from splitbrain.harness.config.declarations import declared_mapping
@@ -100,8 +102,29 @@ def resolve(config: Config) -> Components:
         if all(call.name != REVISIONS.name for call in requested):
             checkers += (revisions,)
     model = model_by_name(workload.model) if workload.model and not is_eventual else None
+    model, settings = _with_atomicity(model, settings, config, system)
     names = frozenset(call.name for call in requested)
     return Components(config, system, workload, contract, settings, model, checkers, names, is_eventual)
+
+
+def _with_atomicity(
+    model: Model | None, settings: dict[str, Any], config: Config, system: Driver
+) -> tuple[Model | None, dict[str, Any]]:
+    """Tell the model and the clients whether scans are atomic. The user's assumption overrides the system's."""
+    if not isinstance(model, Register) or not settings.get("scan"):
+        return model, settings
+    assumed = declared_mapping(config.fields).ignored if config.fields else frozenset()
+    is_promised = system.atomic_scans
+    if system.pages_scans:
+        if ATOMIC in assumed and config.payload_bytes:
+            raise ConfigError(
+                f"{system.name} scans payloads in pages; remove --payload-bytes, or {assume_option(ATOMIC)}"
+            )
+        is_promised = ATOMIC in assumed or not (settings["paged_scans"] or config.payload_bytes)
+        settings = settings | {"paged_scans": not is_promised}
+    return replace(
+        model, atomic_scans=ATOMIC in assumed or (is_promised and NON_ATOMIC not in assumed)
+    ), settings
 
 
 def _reject_unsound_operations(config: Config, system: Driver, settings: dict[str, Any]) -> None:

@@ -4,7 +4,8 @@ Rules
     1. The first of an adapter's `sweep_workloads` gets the basic checks and three turns in four. The others share the
        rest, as far as they suit the kind of run.
     2. A sweep keeps its workload if the user named it, or gave a setting that belongs to it.
-    3. A run deletes and scans if the system has these requests, and all its checks understand them.
+    3. A run deletes and scans if the system has these requests, and all its checks understand them. It prefers
+       atomic scans to pages.
     4. Registers get early keys (`harness.workloads.early_keys`) in the basic checks that need them, and in every run
        under eventual consistency. Such a check does without cas if that would keep it from deleting.
 """
@@ -83,7 +84,9 @@ def with_optional_operations(config: Config, *, needs_early_keys: bool = False) 
         if why_not_sent(config, "delete") and not why_not_sent(without_cas, "delete"):
             config = without_cas
     sent = (f for f in OPTIONAL_OPERATIONS.get(config.workload, ()) if not why_not_sent(config, f))
-    return _with_defaults(config, **dict.fromkeys(sent, True))
+    config = _with_defaults(config, **dict.fromkeys(sent, True))
+    can_be_atomic = system.pages_scans and config.workload_options.get(SCAN) and not config.payload_bytes
+    return _with_defaults(config, paged_scans=False) if can_be_atomic else config
 
 
 def _with_defaults(config: Config, **options: bool) -> Config:

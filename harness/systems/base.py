@@ -355,7 +355,8 @@ class Driver(OldAttributeNames, ABC):
         node_count: the number of nodes that it must have; 0 for any.
         payload_bytes_max: the most payload data under one key; 0 if the system takes no payloads.
         option_values, survives, persists_data, serves_with_majority: as in `System`; sweeps on real servers use them.
-        is_eventually_consistent, sweep_workloads, reuses_versions: as in `System`.
+        is_eventually_consistent, sweep_workloads, reuses_versions, atomic_scans: as in `System`.
+        pages_scans: whether the workload's option `paged_scans` applies to it, and then waives `atomic_scans`.
         survives_total_outage: whether the cluster returns after all nodes were down, if need be by the adapter's step.
     """
 
@@ -380,7 +381,7 @@ class Driver(OldAttributeNames, ABC):
     option_values: Mapping[str, Sequence[Any]] = {}
     survives: Sequence[str] = ()
     persists_data = serves_with_majority = survives_total_outage = True
-    is_eventually_consistent = reuses_versions = False
+    is_eventually_consistent = reuses_versions = atomic_scans = pages_scans = False
     sweep_workloads: Sequence[str] = ()
 
     @abstractmethod

@@ -252,6 +252,8 @@ class System(OldAttributeNames):
             and three seeds in four.
         reuses_versions: whether `cas` compares versions that start again after a delete, so that it could mistake a
             new key for the old one. Sweeps then delete only in runs without a cas.
+        atomic_scans: whether `scan` returns the keys as they were at one moment. A subclass that overrides `scan` or
+            `connect` must set it again.
     """
 
     name: ClassVar[str] = ""
@@ -301,6 +303,7 @@ class System(OldAttributeNames):
     total_outage_needs_operator: bool = False
     sweep_workloads: Sequence[str] = ()
     reuses_versions: bool = False
+    atomic_scans: bool = False
 
     # The names that `inapplicable_faults`, `bypasses_libc` and `status_timeout_s` had up to release 0.4.0.
     unfelt: Mapping[str, str]

@@ -295,6 +295,7 @@ class ExternalDriver(Driver):
         self.option_values = declarations.option_values(system)
         self.sweep_workloads = declarations.sweep_workloads(system, self.contracts)
         self.reuses_versions = declarations.guarantee(system, "reuses_versions")
+        self.atomic_scans = declarations.atomic_scans(system)
         self.survives = declarations.survives(system)
         self.persists_data = declarations.guarantee(system, "persists_data")
         self.serves_with_majority = declarations.guarantee(system, "serves_with_majority")

@@ -17,7 +17,7 @@ from msgspec.structs import replace
 
 from splitbrain.checkers import Budget, History, HistoryError, Model, Op, Verdict, encode_header
 from splitbrain.checkers.check import call_of, check
-from splitbrain.checkers.history import READS, OpType, is_transaction
+from splitbrain.checkers.history import READS, SCAN, OpType, is_transaction
 from splitbrain.checkers.interpret.fields.field_table import LOOKUPS
 from splitbrain.checkers.interpret.files import parse_history
 from splitbrain.checkers.judge.decision import loaded
@@ -180,7 +180,7 @@ class Recorder:
             HistoryError: the file cannot be written, a value has no JSON form, or a read has no result. The last two
                 are also recorded, so the check fails even if the exception is lost.
         """
-        needs_result = f in READS or (isinstance(value, _SEQUENCES) and is_transaction(value))
+        needs_result = f in READS or f == SCAN or (isinstance(value, _SEQUENCES) and is_transaction(value))
         try:
             definite = self._definite if definite == () else (*self._definite, *_as_tuple(definite))
             request = Op(0, 0, 0, "invoke", f, as_json(key), as_json(value), None, node, None, final)

@@ -247,9 +247,11 @@ def model_failures(
         return (), []
     # None searches the whole history.
     keys = (*verdict.failing_keys, *verdict.unknown_keys)[:CLASSIFIED_KEYS_MAX] if verdict.keys > 1 else None
-    anomalies = find_anomalies(
-        history, model, configurations=configurations, load_end_ns=load_end_ns, keys=keys
-    )
+    anomalies = []
+    if scans.TORN_SCAN not in verdict.anomaly_names:  # else each key alone is linearizable
+        anomalies = find_anomalies(
+            history, model, configurations=configurations, load_end_ns=load_end_ns, keys=keys
+        )
     if not anomalies and verdict.valid == "invalid":
         if verdict.figure is None:
             verdict, _ = judge_run(ops, model, budget=Budget(configurations=configurations))
@@ -274,6 +276,8 @@ def _with_evidence_for(
     The verdict's own counterexample may show another violation, or another key. In that case the operations on the
     anomaly's key that began before it are checked again, except for those that it ignores.
     """
+    if anomaly.name == scans.TORN_SCAN:  # it spans keys
+        return verdict
     boxes = verdict.figure.boxes if verdict.figure else ()
     history, key = History.of(ops), ops[anomaly.index].key
     if has_scans := scans.has_scans(history, model):
@@ -301,7 +305,10 @@ def _with_evidence_for(
         confirmation = replace(confirmation, counterexample=prefix_verdict.confirmation.counterexample)
     return replace(
         verdict,
-        evidence=(*prefix_verdict.evidence, *(scans.cited_scans(prefix_verdict, ops) if has_scans else ())),
+        evidence=(
+            *prefix_verdict.evidence,
+            *(scans.cited_scans(prefix_verdict, History.of(ops)) if has_scans else ()),
+        ),
         figure=prefix_verdict.figure,
         proof=prefix_verdict.proof,
         confirmation=confirmation,

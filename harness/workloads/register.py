@@ -53,6 +53,10 @@ class RegisterWorkload:
         "scan": Option(
             default=False, help="list keys by prefix; sweeps of real servers do if the system can"
         ),
+        "paged_scans": Option(
+            default=True,
+            help="let the built-in store scan in pages, which is not atomic; sweeps do so only with payloads",
+        ),
         "read_before_delete": Option(
             default=False,
             help="read a key on each node before its delete, or the update of an early key, to learn whether the "

@@ -17,6 +17,7 @@ import msgspec
 
 from splitbrain.checkers.history import HistoryError, ModelTerms
 from splitbrain.checkers.history.assumptions import NAMED_ASSUMPTIONS
+from splitbrain.checkers.history.scans import ATOMIC, NON_ATOMIC
 from splitbrain.checkers.interpret.records import FIELDS, Record, field_of
 
 #: Roles that are applied by renaming the field before its record is read (rule 2).
@@ -35,8 +36,21 @@ LAYOUT_ROLES = (
     "node",
     "revision",
 )
+#: The roles of the bounds of a scan; see `checkers.interpret.fields.scan_bounds`.
+SCAN_ROLES = ("scan_prefix", "scan_start", "scan_after", "scan_end", "scan_last", "scan_limit")
 #: Roles that are applied to the events afterwards.
-EXTRA_ROLES = ("key", "argument", "old", "result", "outcome", "error", "found", "version", "final")
+EXTRA_ROLES = (
+    "key",
+    "argument",
+    "old",
+    "result",
+    "outcome",
+    "error",
+    "found",
+    "version",
+    "final",
+    *SCAN_ROLES,
+)
 #: These take the text of an error in place of a field; see `checkers.interpret.fields.errors`.
 ERROR_ROLES = ("absent", "mismatch")
 #: The outcomes into which a mapping can translate a field's values.
@@ -45,7 +59,17 @@ MEANINGS = ("ok", "fail", "info", "mismatch", "absent")
 RESERVED = "@@"
 
 #: The words of the assumptions that a header may declare.
-DECLARABLE = ("results", "arguments", "reasons", "sentinels", "nulls", "revisions", "shorthands")
+DECLARABLE = (
+    "results",
+    "arguments",
+    "reasons",
+    "sentinels",
+    "nulls",
+    "revisions",
+    "shorthands",
+    ATOMIC,
+    NON_ATOMIC,
+)
 
 _ANY_WORD = "*"
 _ROLE_WITH_UNIT = re.compile("(?:call|return|duration)_[mun]?s")
@@ -142,7 +166,8 @@ class FieldMapping(msgspec.Struct, frozen=True):
         both = self.extended(texts)
         errors = self.errors if "reasons" in self.ignored else both.errors
         sentinels = self.sentinels if "sentinels" in self.ignored else both.sentinels
-        return msgspec.structs.replace(both, errors=errors, sentinels=sentinels)
+        ignored = both.ignored - ({ATOMIC} - self.ignored) if NON_ATOMIC in self.ignored else both.ignored
+        return msgspec.structs.replace(both, ignored=ignored, errors=errors, sentinels=sentinels)
 
     @property
     def has_meanings(self) -> bool:

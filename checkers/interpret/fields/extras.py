@@ -37,9 +37,11 @@ from splitbrain.checkers.interpret.fields import (
     EXTRA_ROLES,
     MEANINGS,
     RESERVED,
+    SCAN_ROLES,
     FieldMapping,
     Source,
     omitted,
+    scan_bounds,
     vocabulary,
     word,
 )
@@ -129,6 +131,8 @@ def interpret(
         return Interpretation(events)
     fields = _Fields(events, columns, source, where, mapping, is_whole=is_whole, sample=sample)
     fields.restore_flags(mapping)
+    if mapping.terms is None:
+        fields.assumptions += scan_bounds.apply_bounds(fields, mapping)
     fields.apply_mapping(mapping)
     fields.apply_certain()
     rest = UnusedFields(fields.events, fields.columns, where, is_whole=is_whole, sample=sample)
@@ -248,7 +252,7 @@ class _Fields(FieldTable):
                 self.need_all_values(source.path)
             if source.role == "outcome":
                 self.mapped[source.path] = self._mapped_outcomes(source, column)
-            else:
+            elif source.role not in SCAN_ROLES:
                 setters[source.role](list(map(source.translate, column)))
         # Drop the fields that are mapped or ignored, those nested in them, and those that no client's event has.
         claimed = mapping.ignored | {source.path for source in sources}

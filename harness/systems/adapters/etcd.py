@@ -58,6 +58,7 @@ class Etcd(Coordination, Guarded, System):
 
     port = 2379
     takes_payloads = True
+    atomic_scans = True  # a range is read at one revision
     survives: Sequence[str] = ("power-loss", "disk-error")
     sweep_workloads: Sequence[str] = ("register", "append", "lease", "watch")
     packages = ("etcd-server",)

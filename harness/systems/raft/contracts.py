@@ -39,7 +39,16 @@ SCAN_PAGE_KEYS = 8  # so many of the largest payloads fit into a response
 
 
 async def scan(session: Session, prefix: Any, _value: Any) -> Outcome:
-    """Read the keys with a prefix, one page after another."""
+    """Read the keys with a prefix, in one request or one page after another."""
+    if not session.settings.get("paged_scans", True):
+        request = api.Range(prefix, api.prefix_end(prefix))
+        outcome = await session.ask(request)
+        if outcome.type != "ok":
+            return as_failure(outcome)
+        is_whole = len(outcome.value) < request.limit
+        return (
+            with_value(outcome, dict(outcome.value)) if is_whole else Outcome("fail", error="too-many-keys")
+        )
     listed: dict[str, Any] = {}
     start = prefix
     while True:  # until the operation times out

@@ -57,6 +57,7 @@ class RaftDriver(Driver):
         "snapshot_entries": (500, 40, 10),
         "snapshot_trailing": (100, 0, 0),
     }
+    atomic_scans = pages_scans = True
     survives = (POWER_LOSS, DISK_ERROR)
     sweep_workloads = ("register", "append", "watch", "lease")
 

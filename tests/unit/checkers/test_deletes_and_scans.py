@@ -65,7 +65,7 @@ def test_a_scan_reads_each_key_with_its_prefix(
 
 def test_a_scan_that_returns_no_map_is_rejected() -> None:
     with pytest.raises(HistoryError, match="a map from keys to values"):
-        check_linearizable(in_sequence(*WRITES, ("scan", "k", ["k1"])), "kv")
+        check_linearizable(in_sequence(*WRITES, ("scan", "k", 3)), "kv")
 
 
 def test_all_keys_share_one_budget(monkeypatch: pytest.MonkeyPatch) -> None:

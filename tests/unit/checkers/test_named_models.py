@@ -230,7 +230,8 @@ def test_the_command_line_wins_over_the_header():
 def test_an_assumption_equals_its_released_spelling(word, assumption):
     assert mapping_of([f"assume={assumption.name}"]) == mapping_of([f"ignore={word}"])
     page = (Path(__file__).parents[3] / "docs/history-format.md").read_text()
-    assert re.search(rf"^\| `{assumption.name}` .* `ignore={word}` \|$", page, re.MULTILINE)
+    older = "" if word.endswith("_scans") else f" `ignore={word}`"  # those have had only one spelling
+    assert re.search(rf"^\| `{assumption.name}` .*\|{older} \|$", page, re.MULTILINE)
 
 
 @pytest.mark.parametrize("judge", [check, online])

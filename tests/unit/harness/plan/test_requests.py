@@ -12,6 +12,8 @@ from splitbrain.checkers import Op
 from splitbrain.harness import plan as plans
 from splitbrain.harness.config import Config, Resolved
 from splitbrain.harness.errors import ConfigError
+from splitbrain.harness.plan.components import resolve
+from splitbrain.harness.plan.requests import with_optional_operations
 from splitbrain.harness.subjects.prepare import Prepared, prepare
 from splitbrain.harness.systems import declarations, serving
 from splitbrain.harness.systems.adapters.etcd import Etcd
@@ -141,3 +143,37 @@ def test_the_reach_names_workloads_that_no_run_had() -> None:
         for name in ("register", "set")
     )
     assert "did not run: watch;" in "\n".join(reach.lines(first + second))
+
+
+@pytest.mark.parametrize(
+    ("settings", "is_atomic"),
+    [
+        ({"system": "etcd"}, True),
+        ({"system": "etcd", "fields": ("assume=non-atomic-scans",)}, False),
+        ({"system": "redis"}, False),
+        ({"system": "redis", "fields": ("assume=atomic-scans",)}, True),
+        ({}, True),
+        ({"payload_bytes": 4096}, False),
+        ({"workload_options": {"paged_scans": True}}, False),
+    ],
+)
+def test_a_sweep_checks_scans_as_atomic_where_that_is_promised(
+    settings: dict[str, Any], is_atomic: bool
+) -> None:
+    components = resolve(with_optional_operations(Config(**settings)))
+    assert getattr(components.model, "atomic_scans", None) is is_atomic
+    if components.system.pages_scans:
+        assert components.settings["paged_scans"] is not is_atomic
+
+
+@pytest.mark.parametrize(
+    ("members", "is_atomic"),
+    [
+        ({"port": 1}, True),
+        ({"scan": dict}, False),
+        ({"connect": dict}, False),
+        ({"scan": dict, "atomic_scans": True}, True),
+    ],
+)
+def test_an_overridden_scan_is_not_atomic_by_inheritance(members: dict[str, Any], is_atomic: bool) -> None:
+    assert declarations.atomic_scans(type("Mine", (Etcd,), members)()) is is_atomic

@@ -1,0 +1,358 @@
+"""Decides whether scans are atomic, in a history whose keys are each linearizable, and builds the counterexample.
+
+Theory of operation
+    `checkers.linear.snapshot_search` finds a linearization quickly if there is one, but to show that there is none it
+    would have to revisit every earlier choice. So whenever it is stuck, *excerpts* around that place are searched. An
+    excerpt is a relaxation: if it has no linearization, neither has the history.
+
+    - Reads outside its period are dropped. Updates that return after the period become optional.
+    - The *anchor* of a key is its last update that returned before the period. Updates that returned before the anchor
+      was called are dropped, and other early ones lose their comparisons.
+
+    The counterexample is such an excerpt, without the keys and reads that it does not need, and with as many updates
+    as possible made optional. The graph checker confirms it with the model `KeySpace`, which has the scans' own ranges.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Collection, Hashable, Iterator, Sequence
+from dataclasses import replace
+from typing import TypeVar
+
+from msgspec import structs
+
+from splitbrain.checkers.budget import Budget, OverBudget, guarded, now_s, overtime
+from splitbrain.checkers.history import SCAN, History, Operation
+from splitbrain.checkers.history.scans import PRESENT
+from splitbrain.checkers.history.values import KEY_CHARS, Map, show
+from splitbrain.checkers.linear.explain import call_text, explain_with_reason
+from splitbrain.checkers.linear.problem import NEVER, Exhausted, Meter
+from splitbrain.checkers.linear.scans import TORN_SCAN, ScanReads
+from splitbrain.checkers.linear.snapshot_search import Access, SnapshotSearch, ThriftySearch, observed_items
+from splitbrain.checkers.models import Register
+from splitbrain.checkers.models.key_space import KeySpace
+from splitbrain.checkers.verdict import Confirmation, ConfirmationScope, Verdict
+
+ALGORITHM = "snapshots"
+#: The steps without progress after which excerpts are tried. The number is multiplied by `_GROWTH` each time.
+_PATIENCE, _GROWTH = 2_000, 4
+#: That number, divided by this, is the effort of a `ThriftySearch`.
+_EFFORT_DIVISOR = 20
+#: The returns on each side of the first excerpt.
+_RADIUS = 8
+#: The steps for shrinking a counterexample, where preparing an operation counts as one; and for one candidate.
+_SHRINK_STEPS, _CANDIDATE_STEPS = 400_000, 5_000
+#: The limits of the graph checker for a confirmation.
+_GRAPH_STEPS, _GRAPH_BYTES = 200_000, 1 << 28
+_GRAPH_STEPS_PER_OPERATION = 20  # for a whole valid history
+_VALUE_CHARS = 60
+_NO_TESTS: dict[str, Hashable] = {}
+_Part = TypeVar("_Part")
+
+
+def accesses_of(reads: ScanReads, model: Register) -> list[Access]:
+    """Return the operations that constrain the model, in the order of their calls. A scan's result is its `Scan`."""
+    accesses = []
+    for operation in reads.history.operations:
+        key = str(operation.key)
+        if operation.f == SCAN:
+            if operation.invoke_index in reads.scans:
+                scan, seen = reads.scans[operation.invoke_index]
+                present = {name: None for name, value in seen.items() if value is PRESENT}
+                equal = {name: seen[name] for name in seen if name not in present} if present else seen
+                accesses.append(Access(structs.replace(operation, result=scan), equal, present or _NO_TESTS))
+            continue
+        match model.register_code(operation):
+            case ("read", value) if operation.status == "ok":
+                accesses.append(Access(operation, {key: value}, _NO_TESTS))
+            case ("write", value):
+                accesses.append(Access(operation, _NO_TESTS, _NO_TESTS, (key, value)))
+            case ("cas", old, new):
+                accesses.append(Access(operation, {key: old}, _NO_TESTS, (key, new)))
+            case ("differs", old) if model.uses_mismatch:
+                accesses.append(Access(operation, _NO_TESTS, {key: old}))
+    return accesses
+
+
+def key_space(accesses: Sequence[Access], model: Register) -> tuple[list[Operation], KeySpace]:
+    """Return the operations, each with a description, and the model that has their keys as one object."""
+    keys = sorted({key for access in accesses for key in access.keys})
+    return list(map(_described, accesses)), KeySpace(model, tuple(keys))
+
+
+def _described(access: Access) -> Operation:
+    operation = access.operation
+    if operation.f != SCAN:
+        text = f"{show(operation.key, KEY_CHARS)}: {call_text(operation)}"
+        return structs.replace(operation, description=text)
+    seen = Map(sorted({**access.equal, **dict.fromkeys(access.unequal, "present")}.items()))
+    text = f"scan of {operation.result.text} -> {show(seen, _VALUE_CHARS)}"
+    return structs.replace(operation, description=text)
+
+
+def linearization(history: History, model: Register, budget: Budget) -> list[Operation] | None:
+    """Return one order of all operations, with their descriptions; None if none was found within the budget."""
+    try:
+        with guarded(budget, len(history)):
+            accesses = accesses_of(ScanReads(history, lambda _key: True), model)
+            search = SnapshotSearch(accesses, model.start)
+            if not search.run(_meter(budget)):
+                return None
+    except (Exhausted, OverBudget):
+        return None
+    by_index = {access.operation.invoke_index: access for access in accesses}
+    return [_described(by_index[operation.invoke_index]) for operation in search.order()]
+
+
+def _meter(budget: Budget) -> Meter:
+    return Meter(budget.configurations, budget.bytes_max, now_s() + budget.seconds_left())
+
+
+def check_snapshots(
+    by_key: Verdict,
+    reads: ScanReads,
+    model: Register,
+    budget: Budget,
+    *,
+    algorithm: str,
+    explain: bool,
+    confirm: ConfirmationScope,
+) -> Verdict:
+    """Return the verdict for atomic scans, given the valid verdict `by_key` on each key alone."""
+    meter, name = _meter(budget), "graph" if algorithm == "graph" else ALGORITHM
+    verdict = replace(by_key, algorithm="+".join(sorted({*by_key.algorithm.split("+"), name} - {"none"})))
+    try:
+        with guarded(budget, len(reads.history)):
+            accesses = accesses_of(reads, model)
+            refute = _refuted_by_graph if algorithm == "graph" else _refuted_excerpt
+            refuted = refute(accesses, model, meter)
+    except (Exhausted, OverBudget) as error:
+        limit = {"bytes": "mib"}.get(str(error), str(error))
+        reason = error if isinstance(error, OverBudget) else f"reached its limit; raise it with --{limit}"
+        cause = f"each key is linearizable, but the search for an order with atomic scans {reason}"
+        return replace(verdict, valid="unknown", code="over-budget", cause=cause, confirmation=None)
+    verdict = replace(verdict, configurations=verdict.configurations + meter.used)
+    if refuted is not None:
+        verdict = replace(verdict, valid="invalid", anomaly_names=(TORN_SCAN,), confirmation=None)
+    is_confirmed = algorithm != "graph" and (confirm == "all" or (refuted is not None and confirm != "none"))
+    if refuted is not None and (explain or is_confirmed):
+        try:
+            with overtime(budget):
+                accesses = refuted.shrunk(model.start)
+        except OverBudget:
+            accesses = list(refuted.accesses)
+        verdict = _explained(verdict, accesses, model)
+    return _confirmed(verdict, accesses, model, confirm) if is_confirmed else verdict
+
+
+class _Excerpt:
+    """Operations without a linearization. The `anchors`, by invocation index, stand for earlier updates."""
+
+    def __init__(self, accesses: Sequence[Access], anchors: Collection[int]) -> None:
+        self.accesses, self._anchors = accesses, anchors
+        self._steps_left = _SHRINK_STEPS
+
+    def shrunk(self, start: Hashable) -> list[Access]:
+        """Return the counterexample."""
+        for _ in range(2):  # with fewer operations, further keys may be needless
+            keys = sorted({key for access in self.accesses for key in access.keys})
+            self._shrink(keys, _without_keys, start)
+            for is_read in (True, False):
+                indexes = [
+                    access.operation.invoke_index
+                    for access in reversed(self.accesses)
+                    if access.operation.ret is not None and (access.update is None) == is_read
+                ]
+                self._shrink([index for index in indexes if index not in self._anchors], _weakened, start)
+        required = [access for access in self.accesses if access.operation.ret is not None]
+        optional = [access for access in self.accesses if access.operation.ret is None]
+        needed = observed_items(required, optional, lambda _item: True)
+        return [one for one in self.accesses if one.operation.ret is not None or one.update in needed]
+
+    def _shrink(
+        self,
+        parts: list[_Part],
+        relax: Callable[[Sequence[Access], set[_Part]], list[Access]],
+        start: Hashable,
+    ) -> None:
+        """Relax ever smaller chunks of the parts, as long as no linearization appears."""
+        size = 2 * len(parts)
+        while size > 1:
+            size = (min(size, len(parts) + 1) + 1) // 2
+            for offset in reversed(range(0, len(parts), size)):
+                if self._steps_left <= 0:
+                    return
+                candidate = relax(self.accesses, set(parts[offset : offset + size]))
+                meter = Meter(_CANDIDATE_STEPS + len(candidate), _GRAPH_BYTES, float("inf"))
+                if _is_refuted(candidate, start, meter):
+                    self.accesses = candidate
+                    del parts[offset : offset + size]
+                self._steps_left -= len(candidate) + meter.used
+
+
+def _is_refuted(accesses: Sequence[Access], start: Hashable, meter: Meter) -> bool:
+    try:
+        return SnapshotSearch(accesses, start).run(meter) is False
+    except Exhausted:
+        return False
+
+
+def _without_keys(accesses: Sequence[Access], keys: set[str]) -> list[Access]:
+    return [
+        structs.replace(
+            access,
+            equal={key: value for key, value in access.equal.items() if key not in keys},
+            unequal={key: value for key, value in access.unequal.items() if key not in keys},
+        )
+        for access in accesses
+        if not keys.issuperset(access.keys)
+    ]
+
+
+def _weakened(accesses: Sequence[Access], indexes: set[int]) -> list[Access]:
+    """Drop the reads that were invoked at these indexes, and make such updates optional."""
+    return [
+        _optional(access) if access.operation.invoke_index in indexes else access
+        for access in accesses
+        if access.update is not None or access.operation.invoke_index not in indexes
+    ]
+
+
+def _optional(access: Access) -> Access:
+    return structs.replace(access, operation=structs.replace(access.operation, ret=None))
+
+
+def _refuted_by_graph(accesses: Sequence[Access], model: Register, meter: Meter) -> _Excerpt | None:
+    is_valid = _by_graph(accesses, model, meter.left, meter.bytes_max)
+    if is_valid is None:
+        raise Exhausted("configurations")
+    return None if is_valid else _Excerpt(accesses, frozenset())
+
+
+def _refuted_excerpt(accesses: Sequence[Access], model: Register, meter: Meter) -> _Excerpt | None:
+    """Return operations that have no linearization; None if all of them have one.
+
+    Raises:
+        Exhausted: the budget is spent.
+    """
+    search, patience = SnapshotSearch(accesses, model.start), _PATIENCE
+    while not (is_valid := search.run(meter, patience)):
+        for excerpt in _excerpts(accesses, search.returns, search.furthest, patience):
+            trial = Meter(patience + len(excerpt.accesses), _GRAPH_BYTES, float("inf"))
+            if _is_refuted(excerpt.accesses, model.start, trial):
+                return excerpt
+            meter.count(trial.used)
+        if is_valid is False:
+            return _Excerpt(accesses, frozenset())
+        if any(access.operation.ret is None for access in accesses):
+            thrifty = ThriftySearch(accesses, model.start, patience // _EFFORT_DIVISOR)
+            if thrifty.run(meter, patience):
+                search = thrifty
+                break
+        patience *= _GROWTH
+    search.order()
+    return None
+
+
+def _excerpts(
+    accesses: Sequence[Access], returns: Sequence[int], level: int, radius_max: int
+) -> Iterator[_Excerpt]:
+    """Yield ever longer excerpts around the return at this level."""
+    radius = _RADIUS
+    while radius <= min(radius_max, len(returns)):
+        begin = returns[level - radius] if level >= radius else -1
+        yield _excerpt(accesses, begin, returns[min(level + radius, len(returns) - 1)])
+        radius *= _GROWTH
+
+
+def _excerpt(accesses: Sequence[Access], begin: int, end: int) -> _Excerpt:
+    """Return the excerpt for the period between these positions in real-time order."""
+    anchors = {one.update[0]: one.operation for one in accesses if one.update and _return_of(one) < begin}
+    observed = {
+        key for one in accesses if one.operation.call > begin and _return_of(one) <= end for key in one.keys
+    }
+    kept = []
+    for access in accesses:
+        operation, ret = access.operation, _return_of(access)
+        if access.update is None:
+            kept += [access] if operation.call > begin and ret <= end else []
+            continue
+        key, value = access.update
+        if operation.call > end or key not in observed or (key in anchors and ret < anchors[key].call):
+            continue
+        if ret > end:
+            kept.append(_optional(access))
+        elif operation.call < begin and access.equal:
+            write = structs.replace(operation, f="write", argument=value, description=call_text(operation))
+            kept.append(Access(write, _NO_TESTS, _NO_TESTS, access.update))
+        else:
+            kept.append(access)
+    return _Excerpt(kept, {operation.invoke_index for operation in anchors.values()})
+
+
+def _return_of(access: Access) -> int:
+    return NEVER if access.operation.ret is None else access.operation.ret
+
+
+def _explained(verdict: Verdict, accesses: Sequence[Access], model: Register) -> Verdict:
+    """Add the counterexample. Of the optional updates, it shows those whose values its operations observed."""
+    required = [access for access in accesses if access.operation.ret is not None]
+    unexplained = {item for access in required for item in access.equal.items()}
+    unexplained -= {access.update for access in required}
+    writers = {access.update: access for access in accesses if access.update in unexplained}
+    operations, space = key_space([*required, *writers.values()], model)
+    scans = [operation for operation in operations if operation.f == SCAN]
+    last = max(scans or operations[: len(required)], key=lambda operation: operation.ret or 0)
+    keys = tuple(show(key, KEY_CHARS) for key in space.keys)
+    why = (
+        f"no order of these operations has a moment at which all that scan [{last.invoke_index}] saw was true"
+    )
+    if len(scans) != 1:
+        why = "no order of these operations has, for each scan, a moment at which all that it saw was true"
+    scope = (
+        "each key alone is linearizable; a scan is shown with the keys that matter, where null means absent"
+    )
+    explanation = explain_with_reason(operations, model, None, verdict.operations, [why, scope], summary=why)
+    return replace(
+        verdict,
+        failing_keys=keys,
+        evidence=explanation.lines,
+        figure=explanation.figure,
+        proof=explanation.proof,
+        failing_index=last.invoke_index,
+    )
+
+
+def _by_graph(accesses: Sequence[Access], model: Register, steps_max: int, bytes_max: int) -> bool | None:
+    from splitbrain.checkers.linear import graph  # noqa: PLC0415 - imports networkx
+
+    space = KeySpace(model, tuple(sorted({key for access in accesses for key in access.keys})))
+    window = graph.Window.whole([access.operation for access in accesses], space)
+    return graph.search(window, space, steps_max=steps_max, bytes_max=bytes_max).is_linearizable
+
+
+def _confirmed(
+    verdict: Verdict, accesses: Sequence[Access], model: Register, scope: ConfirmationScope
+) -> Verdict:
+    """Let the graph checker decide the counterexample, or the whole of a valid history."""
+    is_pass, keys = verdict.valid == "valid", len(verdict.failing_keys) or verdict.keys
+    steps_max = _GRAPH_STEPS_PER_OPERATION * len(accesses) if is_pass else _GRAPH_STEPS
+    is_valid = _by_graph(accesses, model, steps_max, _GRAPH_BYTES)
+    if is_valid is None and is_pass:  # its confirmation of each key stands
+        note = "the second checker confirmed keys one by one; for all keys together, it reached its limit"
+        return replace(verdict, notes=(*verdict.notes, note))
+    if is_valid is None:
+        return replace(
+            verdict, confirmation=Confirmation(keys, 0, scope, reason="its search reached its limit")
+        )
+    if is_valid == is_pass:
+        return replace(verdict, confirmation=Confirmation(keys, keys, scope, None if is_valid else True))
+    return replace(
+        verdict,
+        valid="unknown",
+        code="checkers-disagree",
+        cause="internal error: the checkers disagree on whether the scans are atomic; this is a bug of splitbrain, "
+        "please report it with the history",
+        failing_keys=(),
+        confirmation=Confirmation(keys, 0, scope, is_disagreement=True),
+    )
