@@ -32,7 +32,6 @@ from splitbrain.checkers.history import (
 from splitbrain.checkers.history.assumptions import (
     Alternative,
     Assumption,
-    explained_field_options,
     option_of,
 )
 from splitbrain.checkers.history.calls import hashable
@@ -40,6 +39,7 @@ from splitbrain.checkers.history.events import Events
 from splitbrain.checkers.history.scans import SCAN_NAMES
 from splitbrain.checkers.history.synonyms import FINAL_READ, SPELLINGS, in_terms_of, synonym_in
 from splitbrain.checkers.judge.results import REPORTING_SET, Evidence, has_fall
+from splitbrain.checkers.judge.unknown_operations import advice_on_names
 from splitbrain.checkers.judge.usage import ignored_argument, ignored_evidence
 from splitbrain.checkers.models import Model, model_by_name, uses_of
 from splitbrain.checkers.models.registers import REPORTING_KV
@@ -319,21 +319,11 @@ class _Shape:
         from splitbrain.checkers.judge.catalogue import checkers_that_know  # noqa: PLC0415 - most histories need no catalogue
 
         checkers = " or ".join(checkers_that_know(self.fs))
-        remedy = (
-            f"give --checker {checkers}"
-            if checkers
-            else "choose a model with --model (splitbrain check --help lists them)"
-        )
-        known = frozenset[str]().union(*(fs for fs, _ in _MODEL_BY_FS))
-        example = next((f for f in sorted(self.names) if f not in known), None)
-        rename = (
-            f", or map the operation names to known ones, e.g. {explained_field_options([f'f=f:{example}=write'])}"
-            if example and not checkers
-            else ""
-        )
+        kv_names = next(fs for fs, model in _MODEL_BY_FS if model == "kv")
+        remedy = f"give --checker {checkers}" if checkers else advice_on_names(self.history, kv_names)
         raise HistoryError(
             f"{_source_prefix(self.history)}no model fits the operations in this history "
-            f"({', '.join(self.fs)}); {remedy}{rename}"
+            f"({', '.join(self.fs)}); {remedy}"
         )
 
     def _is_kafka(self) -> bool:

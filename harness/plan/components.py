@@ -55,6 +55,12 @@ class Components:
     is_eventual: bool = False
 
     @property
+    def header_fields(self) -> tuple[str, ...]:
+        """The declarations for the history's header, so that `check` repeats the run's verdict."""
+        is_atomic = isinstance(self.model, Register) and self.model.atomic_scans
+        return tuple(dict.fromkeys((*self.config.fields, *(["assume=atomic-scans"] if is_atomic else []))))
+
+    @property
     def model_name(self) -> str:
         return "" if self.model is None else self.workload.model
 

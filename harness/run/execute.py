@@ -94,7 +94,7 @@ def _execute(plan: Plan, run_dir: Path, progress: Progress, load: LoadSource) ->
         checkers=components.checkers,
         now_ns=cluster.now_ns,
         online=online_check(plan),
-        fields=plan.config.fields,
+        fields=components.header_fields,
     )
     try:
         with (

@@ -9,9 +9,6 @@ import pytest
 import splitbrain
 from splitbrain import Inconsistent
 from splitbrain.checkers import HistoryError, read_history
-from splitbrain.checkers.judge.unknown_operations import advice_on_names
-
-KV_NAMES = {"get", "put", "read", "write", "cas", "delete"}
 
 
 def saved(tmp_path, records, *, as_events=False):
@@ -169,8 +166,9 @@ def test_advice_on_unknown_operations_is_accepted_and_keeps_the_verdict(
 ):
     for records, exit_code in (correct, 0), (faulty, 1):
         path = saved(tmp_path, records)
-        advice = advice_on_names(read_history(path), KV_NAMES)
-        message, _, skeleton = advice.partition("\n\n")
+        refusal = cli("check", path)
+        assert refusal.returncode == 254
+        message, _, skeleton = refusal.stderr.replace("\n  | ", "\n").partition("\n\n")
         (option,) = re.findall(r"--(?:field|model) \S+", message)
         (tmp_path / "model.py").write_text(skeleton)
         assert option.startswith("--field") == is_plain

@@ -194,3 +194,26 @@ def test_a_sqlite_reader_that_pages_needs_a_transaction(
             put_all(2)
             scan.result += reader.execute("select k, v from kv where k > 'k1'").fetchall()
     assert recorder.check().valid == valid
+
+
+def test_a_recorder_passes_undeclared_scans_with_a_note_and_stays_strict_otherwise(tmp_path: Path) -> None:
+    recorder = Recorder(tmp_path / "history.jsonl", "kv")
+    with recorder.operation("put", key="k1", value=1):
+        pass
+    with recorder.operation("scan", key="k") as scan:
+        scan.result = {"k1": 1}
+    verdict = recorder.check()
+    assert (verdict.valid, [part.part for part in verdict.unchecked]) == ("valid", ["atomicity"])
+    with recorder.operation("put", key="k1", value=2) as put:
+        put.result = 77
+    with pytest.raises(HistoryError):
+        recorder.check()
+
+
+@pytest.mark.integration
+def test_the_history_of_a_run_declares_its_atomic_scans(cli, tmp_path: Path) -> None:
+    options = ("--option", "scan=true", "--option", "paged_scans=false", "--fault", "none", "--time-limit", 1)
+    assert cli("run", "--seed", 1, *options, cwd=tmp_path).returncode == 0
+    header = (tmp_path / "store/latest/history.jsonl").read_text().partition("\n")[0]
+    assert ATOMIC in header
+    assert cli("check", "store/latest", cwd=tmp_path).returncode == 0
