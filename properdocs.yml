@@ -20,6 +20,7 @@ validation:
 nav:
   - Home: index.md
   - Start here:
+      - how-a-test-works.md
       - install.md
       - tutorial.md
       - clusters.md
@@ -37,6 +38,7 @@ nav:
   - How to:
       - sweeps.md
       - nightly.md
+      - reproducing.md
       - shrinking.md
       - virtual.md
       - virtual-containers.md
@@ -57,6 +59,9 @@ nav:
       - adapters.md
       - systems.md
       - store.md
+      - nightly-rules.md
+      - history-rules.md
+      - docker-rules.md
       - limits.md
       - verdicts.md
       - workloads.md

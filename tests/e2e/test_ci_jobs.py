@@ -260,7 +260,7 @@ def test_the_job_for_a_subdirectory_is_at_the_root_and_runs_splitbrain_as_the_us
 
 
 def test_a_commit_wins_over_the_cache_of_the_gitlab_job(project):
-    (text,) = re.findall(r"```yaml\n(.*?)```", (ROOT / "docs/nightly.md").read_text(), re.DOTALL)
+    (text,) = re.findall(r"```yaml\n(.*?)```", (ROOT / "docs/nightly-rules.md").read_text(), re.DOTALL)
     script = ["bash", "-eo", "pipefail", "-c", "\n".join(yaml.safe_load(text)["nightly"]["before_script"])]
 
     def write(checkout, names, text):

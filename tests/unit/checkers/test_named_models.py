@@ -229,7 +229,7 @@ def test_the_command_line_wins_over_the_header():
 @pytest.mark.parametrize(("word", "assumption"), NAMED_ASSUMPTIONS.items())
 def test_an_assumption_equals_its_released_spelling(word, assumption):
     assert mapping_of([f"assume={assumption.name}"]) == mapping_of([f"ignore={word}"])
-    page = (Path(__file__).parents[3] / "docs/history-format.md").read_text()
+    page = (Path(__file__).parents[3] / "docs/history-rules.md").read_text()
     older = "" if word.endswith("_scans") else f" `ignore={word}`"  # those have had only one spelling
     assert re.search(rf"^\| `{assumption.name}` .*\|{older} \|$", page, re.MULTILINE)
 
