@@ -24,6 +24,11 @@ PAGES = (
         )
     ),
 )  # fmt: skip
+#: The guides that open with a transcript. `tests/e2e/test_guides.py` compares most with the real output, and
+#: `tests/system/test_cluster_docker.py` those that need containers.
+GUIDES = tuple(
+    f"docs/{name}.md" for name in ("how-a-test-works", "docker", "history-format", "nightly", "reproducing")
+)
 #: The extra or the package that a page tells its reader to install.
 INSTALLS = {
     "README.md": "pysyncobj==0.3.17",
@@ -39,8 +44,11 @@ SHORTER = {
     "--cluster ": "--time-limit 30",
     "--test-count": "--test-count 1 --time-limit 20",
 }
-#: The commands that end with exit code 1; all others must end with 0.
-INVALID = re.compile(r"--bug |pysyncobj|splitbrain (replay|shrink) |\./broadcast\.py|etcd\.log")
+#: The commands that end with exit code 1, and those that ask a question; all others must end with 0.
+INVALID = re.compile(
+    r"--bug |pysyncobj|splitbrain (replay|shrink) |\./broadcast\.py|etcd\.log|stale\.jsonl|absent=E17|scan_last="
+)
+AMBIGUOUS = re.compile(r"(errors|scans)\.jsonl --model \S+$")
 TRANSACTION = "{{:process 0, :type :{}, :f :txn, :value [[:append 1 1]]}}\n"
 STALE_READ = (("write", 1, 1), ("write", 2, 2), ("read", "nil", 1))
 
@@ -54,6 +62,10 @@ def commands(page):
     text = re.sub(r"\\\n\s*", "", (ROOT / page).read_text())
     # `confirm` needs a saved failure; tests/e2e/test_red_to_green.py runs it.
     return re.findall(r"^(?:\$ |    )((?:splitbrain|pytest) (?!confirm).*?)(?: +#.*)?$", text, re.MULTILINE)
+
+
+def exit_code(command):
+    return 254 if AMBIGUOUS.search(command) else int(bool(INVALID.search(command)))
 
 
 class Transcript(NamedTuple):
@@ -109,9 +121,15 @@ def files(page):
         case "first-system":
             found |= {"echo.py": python[0], "broadcast.py": python[1]}
         case "history-format":
-            found["history.jsonl"] = blocks(page, "json")[0]
+            stale, errors, with_header = blocks(page, "json")
+            lines = stale.splitlines(keepends=True)
+            lines[3], lines[4] = lines[4], lines[3]
+            found |= {"stale.jsonl": stale, "overlap.jsonl": "".join(lines), "errors.jsonl": errors}
+            found["history.jsonl"] = with_header
             found["client-0.jsonl"] = '{"f": "write", "value": 1, "start": 10, "end": 30}\n'
             found["client-1.jsonl"] = '{"f": "read", "value": 1, "start": 20, "end": 40}\n'
+        case "other-formats":
+            found["scans.jsonl"] = next(block for block in blocks(page, "json") if '"scan"' in block)
         case "convert":
             found |= {"client.log": blocks(page, "text")[0], "layout.py": python[0]}
         case "own-workload":
@@ -194,6 +212,6 @@ def run_commands(page, cwd, scripts, placeholders):
             text=True,
             check=False,
         )
-        if done.returncode != bool(INVALID.search(command)):
+        if done.returncode != exit_code(command):
             wrong.append(f"{command}: exit code {done.returncode}\n{(done.stdout + done.stderr)[-1500:]}")
     return wrong

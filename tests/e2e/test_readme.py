@@ -37,6 +37,9 @@ def test_the_first_failure_is_as_shown(cli, tmp_path):
     result = cli(*transcript.command.split()[1:], cwd=tmp_path)
     assert result.returncode == 1
     transcript.assert_matches(result.stdout)
+    in_guide = manual.transcripts("docs/reproducing.md")[0]
+    assert in_guide.command == transcript.command
+    in_guide.assert_matches(result.stdout)
 
 
 def test_a_transcript_must_mark_its_omissions():

@@ -33,6 +33,7 @@ from splitbrain.nemesis.target import (
     LinkRule,
     Ruleset,
 )
+from tests import manual
 from tests.system.schedules import double_vote_options
 from tests.system.verdicts import demand_valid, one_after_another, wait_for_answers
 from tests.tiers import found_within
@@ -127,6 +128,9 @@ def test_make_docker_proves_its_faults_and_confirms_its_verdict(engine, tmp_path
         r"confirmed by a probe: latency [1-9].*, partition [1-9].*\n  partitions are injected with tc",
         done.stdout,
     )
+    for page in ("README.md", "docs/how-a-test-works.md", "docs/docker.md"):
+        (transcript,) = (one for one in manual.transcripts(page) if "docker" in one.command)
+        transcript.assert_matches(done.stdout, any_numbers=True)
 
 
 def test_make_docker_finds_a_stale_read_within_three_seeds(engine, tmp_path):

@@ -1,0 +1,99 @@
+"""A reader follows the guides, and sees what they show. Runs in containers are in `tests/system`."""
+
+import re
+import shlex
+
+import pytest
+
+from splitbrain.harness.nightly import recheck
+from splitbrain.harness.reproduce.evidence import Evidence
+from splitbrain.nemesis.linux import tc
+from splitbrain.nemesis.target import LinkRule, Ruleset
+from tests import manual
+
+FIRST_PAGE, NIGHTLY = "docs/how-a-test-works.md", "docs/nightly.md"
+LINES_BEFORE_TRANSCRIPT_MAX = 30
+NIGHT_RUNS = 14
+
+
+@pytest.fixture
+def follow(cli, tmp_path):
+    """Return a function that runs the command of a transcript, and compares its exit code and output."""
+
+    def run(transcript, code, *options, any_numbers=False):
+        done = cli(*shlex.split(transcript.command)[1:], *options, cwd=tmp_path)
+        assert done.returncode == code, done
+        transcript.assert_matches(done.stderr if code == 254 else done.stdout, any_numbers=any_numbers)
+
+    return run
+
+
+@pytest.mark.parametrize("page", manual.GUIDES)
+def test_a_guide_opens_with_a_transcript(page):
+    top = (manual.ROOT / page).read_text().splitlines()[:LINES_BEFORE_TRANSCRIPT_MAX]
+    assert f"$ {manual.transcripts(page)[0].command}" in top
+
+
+def test_the_docker_guide_runs_the_recipe_of_make_docker():
+    recipe = re.search(
+        r"^docker:.*\n\t\S+ (.*) \$\(ARGS\)$", (manual.ROOT / "Makefile").read_text(), re.MULTILINE
+    )
+    assert manual.transcripts("docs/docker.md")[0].command == f"splitbrain {recipe[1]} --seed 1"
+
+
+def test_the_first_page_shows_the_commands_of_a_partition():
+    rules = Ruleset({("n1", "n2"): LinkRule(blocked=True)})
+    script = tc.script(rules, "n1", {"n1": "198.18.0.1", "n2": "198.18.0.2"}, "eth0")
+    (shown,) = manual.blocks(FIRST_PAGE, "sh")
+    assert {line.removeprefix("tc ") for line in shown.splitlines()} <= set(script.splitlines())
+
+
+def test_the_history_of_the_first_page_needs_its_indeterminate_write(cli, tmp_path):
+    (history,) = manual.blocks(FIRST_PAGE, "json")
+    for outcome, code in (("info", 0), ("fail", 1)):
+        (tmp_path / "history.jsonl").write_text(history.replace("info", outcome))
+        done = cli("check", "history.jsonl", "--model", "etcd-register", "--initial", 4, cwd=tmp_path)
+        assert done.returncode == code, done
+
+
+@pytest.mark.parametrize("page", ["docs/history-format.md", "docs/other-formats.md"])
+def test_histories_are_checked_as_shown(follow, tmp_path, page):
+    for name, text in manual.files(page).items():
+        (tmp_path / name).write_text(text)
+    assert manual.transcripts(page)
+    for transcript in manual.transcripts(page):
+        follow(transcript, manual.exit_code(transcript.command))
+
+
+@pytest.mark.long
+def test_a_failure_is_replayed_and_shrunk_as_shown(follow, limit_shrinking):
+    limit_shrinking(attempts=2_000)
+    for transcript in manual.transcripts("docs/reproducing.md"):
+        follow(transcript, 1)
+
+
+@pytest.mark.long
+@pytest.mark.timeout(600)
+@pytest.mark.usefixtures("inline_workers")
+def test_a_night_is_green_then_red_then_accepted_then_fixed(
+    cli, follow, tmp_path, limit_shrinking, monkeypatch
+):
+    """The nights are bounded by counts, in place of their budget. The tests of `evidence` cover the trials."""
+    monkeypatch.delenv("GITHUB_STEP_SUMMARY", raising=False)
+    monkeypatch.setattr(Evidence, "needed", lambda *_, **__: 3)
+    monkeypatch.setitem(recheck.MEASURED_TIMES, True, 1)
+    limit_shrinking(attempts=60)
+    green, red, confirm = manual.transcripts(NIGHTLY)
+    suites = f"runs = {NIGHT_RUNS}\n{manual.blocks(NIGHTLY, 'toml')[0]}"
+    with_bug, settings = f'{suites}bug = "stale-read"\n', tmp_path / "splitbrain.toml"
+    options = ("--budget", "1h", "--jobs", 1, "--seed", 1)
+
+    settings.write_text(suites)
+    follow(green, 0, *options, any_numbers=True)
+    settings.write_text(with_bug)
+    follow(red, 1, *options, any_numbers=True)
+    entries = "".join(f'"{folder.name}" = "ticket 12"\n' for folder in (tmp_path / "failures").iterdir())
+    settings.write_text(f"{with_bug}[accept]\n{entries}")
+    assert cli("nightly", *options, cwd=tmp_path).returncode == 0
+    settings.write_text(suites)
+    follow(confirm, 0, "--jobs", 1, any_numbers=True)
