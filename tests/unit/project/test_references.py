@@ -67,6 +67,14 @@ def test_files_that_pages_name_are_there():
     assert {name: page for name, page in named.items() if not (ROOT / name).exists()} == {}
 
 
+@pytest.mark.parametrize("page", ["README.md", "ARCHITECTURE.md"])
+def test_links_to_the_source_lead_to_files(page):
+    """The site's build checks only the links between its own pages."""
+    targets = re.findall(r"\]\(([\w./-]+)[#)]", (ROOT / page).read_text())
+    assert any(target.endswith(".py") for target in targets)
+    assert [target for target in targets if not (ROOT / target).exists()] == []
+
+
 def test_the_indexes_name_every_example_and_benchmark():
     for folder in (ROOT / "examples", ROOT / "benchmarks"):
         listed = set(re.findall(r"`(\w+(?:\.py|/))`", (folder / "README.md").read_text()))
