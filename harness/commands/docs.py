@@ -12,16 +12,18 @@ from splitbrain.harness.errors import ConfigError, SetupError, unknown_name
 
 #: The pages, grouped as in README.md. The design decisions in `adr/` are not listed, but can be printed.
 GROUPS = {
-    "Start here": "install tutorial clusters own-system",
+    "Start here": "how-a-test-works install tutorial clusters own-system",
     "Guides: what to test": (
         "embedded applications docker own-client simulator maelstrom first-system history-format "
         "other-formats"
     ),
     "Guides: how to": (
-        "sweeps nightly shrinking virtual virtual-containers failpoints membership secrets recording convert "
-        "own-workload own-model python coming-from"
+        "sweeps nightly reproducing shrinking virtual virtual-containers failpoints membership secrets "
+        "recording convert own-workload own-model python coming-from"
     ),
-    "Reference: interfaces": "glossary commands settings api adapters systems store limits",
+    "Reference: interfaces": (
+        "glossary commands settings api adapters systems store nightly-rules history-rules docker-rules limits"
+    ),
     "Reference: checks and faults": (
         "verdicts workloads workload-options models transactions algorithms nemesis faults disks fault-plans "
         "simulated"
