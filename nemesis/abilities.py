@@ -40,7 +40,7 @@ def needed_for_links(rules: Iterable[LinkRule]) -> tuple[str, ...]:
     >>> needed_for_links([LinkRule(delay_ms=5, distribution="normal")])
     ('delay_ms', 'distribution')
     """
-    healthy, faulty = LinkRule(), list(rules)
+    healthy, faulty = LinkRule(), set(rules)
     return tuple(
         name for name in NETWORK if any(getattr(rule, name) != getattr(healthy, name) for rule in faulty)
     )

@@ -45,6 +45,7 @@ class LinkRule:
         reset: the probability that a message breaks its connection. The receiver sees a reset, the sender notices at
             its next send, and data in flight is lost. Without connections, the link's messages in flight are lost in
             both directions.
+        resume_ms: on virtual time, a connection that a partition has held up resumes up to this long after the heal.
     """
 
     blocked: bool = False
@@ -59,6 +60,7 @@ class LinkRule:
     delay_correlation: float = 0.0
     loss_correlation: float = 0.0
     reset: float = 0.0
+    resume_ms: float = 0.0
 
 
 @dataclass(frozen=True, slots=True)
@@ -232,7 +234,10 @@ EventKind = Literal[
     "started", "stopped", "candidate", "leader", "deposed", "truncated", "snapshot-taken", "snapshot-receiving",
     "snapshot-installed", "joint", "configured", "crashed", "site",
     "member-removing", "member-removed", "member-adding", "leader-transferring",
+    "acknowledged", "activity",
 ]  # fmt: skip
+#: The events that only trigger faults. They are too frequent to be recorded.
+ACTIVITY: tuple[EventKind, ...] = ("acknowledged", "activity")
 
 
 @dataclass(frozen=True, slots=True)
@@ -244,8 +249,9 @@ class ClusterEvent:
             entries; `snapshot-taken` is for the node's own snapshot, and `snapshot-receiving` and `snapshot-installed`
             for a leader's; `joint` and `configured` begin and end a membership change; `crashed` means that the
             process reached its crash point; `started` and `stopped` are for the node's process; `site` is a thread's
-            arrival at a traced system call (`nemesis.sites`). The last four kinds are about the node that an adapter's
-            request names: `member-removed` follows the response, and the others the request.
+            arrival at a traced system call (`nemesis.sites`). The `member-` kinds and `leader-transferring` are about
+            the node that an adapter's request names: `member-removed` follows the response, and the others the request.
+            `acknowledged` is the success of a client's update, and `activity` is that or any output of the node.
         node: the node on which it happened.
         at_ms: the time since the start of the run.
         details: further facts, such as the term, the index or the voters.
@@ -469,3 +475,11 @@ class EventTarget(Protocol):
 
     def subscribe(self, listener: Listener) -> None:
         """Call the listener for every event from now on, in order. The listener must neither block nor raise."""
+
+
+@runtime_checkable
+class OutputTarget(Protocol):
+    """A cluster whose nodes write logs."""
+
+    def watch_output(self, listener: Callable[[str], None]) -> None:
+        """Call the listener with the name of a node whenever its log has grown."""

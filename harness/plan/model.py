@@ -44,6 +44,7 @@ from splitbrain.harness.systems.base import Service
 from splitbrain.harness.systems.node_roles import roles_of
 from splitbrain.harness.systems.tuning import system_of
 from splitbrain.harness.workloads.base import OpTuple
+from splitbrain.harness.workloads.register import RegisterWorkload
 from splitbrain.nemesis.plan import designs, maintenance
 from splitbrain.nemesis.plan.composition import names_in, parse
 from splitbrain.nemesis.plan.failovers import FAILOVER_MS_MIN
@@ -93,6 +94,8 @@ class Plan(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unknown_field
             runs on for a while after a failed sync. Older plans lack it.
         has_deadlines: on real servers, whether a fault whose event does not come is injected without its aim. Plans up
             to release 0.8.0 lack it, and so do those with a user's fault plan.
+        follows_acknowledgements: whether the keys and clients of `ops` are chosen during the run
+            (`harness.run.following_load`). The plan of a finished run has those choices, and lacks it.
     """
 
     version: int
@@ -121,6 +124,7 @@ class Plan(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unknown_field
     is_recording: bool = False
     has_gradual_disk_errors: bool = False
     has_deadlines: bool = False
+    follows_acknowledgements: bool = False
 
 
 class _StoredSettings(msgspec.Struct):
@@ -198,7 +202,24 @@ def draw(config: Config, seed: int | None = None) -> Plan:
         has_gradual_disk_errors=not config.cluster_kind.is_simulated,
         has_deadlines=not config.cluster_kind.is_simulated
         and any(event.when and not event.is_at_site for event in faults),
+        follows_acknowledgements=_follows_acknowledgements(config),
     )
+
+
+def _follows_acknowledgements(config: Config) -> bool:
+    is_register = isinstance(workloads.by_name(config.workload), RegisterWorkload)
+    if not is_register or not (settings := workloads.settings_of(config)).get("follow"):
+        return False
+    if (
+        config.cluster_kind.is_simulated
+        or not workloads.has_interchangeable_clients(config)
+        or settings["early_keys"]
+    ):
+        raise ConfigError(
+            "the option follow needs real servers and a built-in workload, without the options readers and "
+            "early_keys; remove it"
+        )
+    return True
 
 
 def _follows_elections(config: Config) -> bool:

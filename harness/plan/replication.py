@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import dataclasses
 import math
 from collections.abc import Callable, Collection, Sequence
 from dataclasses import dataclass
@@ -24,6 +25,9 @@ VIRTUAL_WINDOWS = 2  # the length of a run with changes of leader on virtual tim
 VIRTUAL_S_MAX = 600
 RECOVERY_S = 1.0  # on virtual time
 RATE_HZ_MIN = 0.1
+#: A load that follows acknowledgements wastes few operations on nodes that refuse them, so it needs fewer.
+FOLLOWING_RATE_SHARE, FOLLOWING_READ_PERCENT = 0.55, 45
+KEY_SETTINGS = frozenset({"keys", "ops_per_key", "key_skew", "unique_values"})
 VOTERS_MAX = 5  # a larger cluster often has fewer replicas than nodes
 
 
@@ -42,6 +46,7 @@ class ReplicationFocus:
         operations: if not 0, the number of operations on virtual time, in place of that rate.
         concurrency, via, fault_intensity: the settings of the same names.
         read_percents, keys, ops_per_key: for registers. A later write to a key would hide the loss of its value.
+        follows: whether registers have the option `follow` in place of those three, if the settings allow it.
         timeout_failovers: the least timeout of an operation.
         has_low_thresholds: whether the adapter's `option_values` take their lowest values.
         stop_after_faults: the setting of that name.
@@ -62,6 +67,7 @@ class ReplicationFocus:
     read_percents: Sequence[int] = (30,)
     keys: int = 1
     ops_per_key: int = 6
+    follows: bool = False
     timeout_failovers: float = 2.0
     has_low_thresholds: bool = False
     bare_majorities: bool = False
@@ -135,6 +141,8 @@ def _with_focus(config: Config, focus: ReplicationFocus, seed: int, explicit: Co
     """Apply the fault, nodes, options and load of a focus, except for settings that the user gave."""
     streams = Streams(seed)
     config = replace(config, faults=(focus.fault,) if focus.fault else ())
+    if focus.follows:
+        focus = _following(focus, config, explicit)
     drawn: dict[str, Any] = {"recovery_s": RECOVERY_S} if config.cluster_kind.is_traced else {}
     if config.faults and config.failover_s is None:  # our own store, which is never measured
         drawn["failover_s"] = turn_s(config)
@@ -156,10 +164,26 @@ def _with_focus(config: Config, focus: ReplicationFocus, seed: int, explicit: Co
         reads = pick(streams.stream("search/workload_options"), focus.read_percents)
         # If most writes are rejected, a cas seldom finds the value that it expects.
         options = {"reads": reads} | ({"cas": False} if config.via == "own" else {})
+        options |= {"follow": True, "reads": FOLLOWING_READ_PERCENT} if focus.follows else {}
         config = replace(config, workload_options=options | config.workload_options)
     if focus.has_low_thresholds:
         config = replace(config, system_options=_low_thresholds(config) | config.system_options)
     return with_majority_check(config, explicit) if focus.bare_majorities else config
+
+
+def _following(focus: ReplicationFocus, config: Config, explicit: Collection[str]) -> ReplicationFocus:
+    """Lower the rate, or do without `follow`: eventual consistency needs planned reads, and so may the user's keys."""
+    options = config.workload_options
+    if (
+        config.workload != "register"
+        or system_of(config).is_eventually_consistent
+        or not KEY_SETTINGS.isdisjoint(explicit)
+        or options.get("readers")
+        or options.get("early_keys")
+        or options.get("follow") is False
+    ):
+        return dataclasses.replace(focus, follows=False)
+    return dataclasses.replace(focus, ops_per_failover=FOLLOWING_RATE_SHARE * focus.ops_per_failover)
 
 
 def with_majority_check(config: Config, explicit: Collection[str]) -> Config:

@@ -1,7 +1,7 @@
 """The table of the kinds of run in a sweep of real servers. `harness.plan.run_kinds` deals the seeds to its rows.
 
-A *basic check* is a short run that forces one textbook situation, once, before the seeds. It passes only if the run is
-valid and the situation arose (`harness.verdict.situations`). All other rows are run by seeds.
+A *basic check* is a short run that forces one textbook situation, once, early in a sweep. It passes only if the run
+is valid and the situation arose (`harness.verdict.situations`). All other rows are run by seeds.
 
 To add a kind, write its row and list it in `BASIC_CHECKS` or in a round. The manual's table is generated from these.
 """
@@ -269,9 +269,13 @@ BASIC_CHECKS = (
 _leader_changes = partial(Row, group=Group.REPLICATION, needs=(Sweep.why_no_leader_changes,))
 #: On real time, runs are too few for more kinds, and not every machine can drop the responses to clients.
 _virtual_leader_changes = partial(_leader_changes, needs=(Sweep.why_no_leader_changes, Sweep.why_not_virtual))
-_CUTS = ReplicationFocus(fault="succession", bare_majorities=True)
+_CUTS = ReplicationFocus(fault="succession", follows=True, bare_majorities=True)
 
-_LOGS = _leader_changes(name="leader-changes", title="one leader after another is cut off", focus=_CUTS)
+_LOGS = _leader_changes(
+    name="leader-changes",
+    title="one leader after another is cut off; some runs have the adapter's lowest thresholds, or five nodes",
+    focus=_CUTS,
+)
 _quorums = partial(
     Row,
     group=Group.REPLICATION,
@@ -296,12 +300,12 @@ _CONTENTION = _quorums(
 )
 REPLICATION_ROUND = (
     _LOGS,
+    replace(_LOGS, focus=replace(_CUTS, via="nodes", has_low_thresholds=True)),
     _leader_changes(
-        name="snapshots",
-        title="changes of leader, with the adapter's lowest thresholds",
-        focus=replace(_CUTS, ops_per_failover=8, concurrency=6, via="nodes", has_low_thresholds=True),
+        name="moving-cuts",
+        title="a cut follows acknowledgements and log lines, and held connections resume late",
+        focus=replace(_CUTS, fault="partition-moving"),
     ),
-    _LOGS,
     _leader_changes(
         name="restarted-voters",
         title="the other nodes restart while a new leader is cut off",
@@ -314,14 +318,7 @@ REPLICATION_ROUND = (
         name="stale-leaders",
         title="a leader is paused or delayed, and does not notice that it was replaced",
         families=("pause",),
-        focus=replace(
-            _CUTS,
-            fault="succession-unnoticed",
-            nodes=(3, 3, 3, 5),
-            ops_per_failover=30,
-            read_percents=(50, 70),
-            ops_per_key=40,
-        ),
+        focus=replace(_CUTS, fault="succession-unnoticed", nodes=(3, 3, 3, 5), ops_per_failover=20),
     ),
     _virtual_leader_changes(
         name="retries",
@@ -345,8 +342,7 @@ REPLICATION_ROUND = (
             fault_intensity=3,
             failovers=40,
             concurrency=24,
-            read_percents=(50, 70),
-            ops_per_key=20,
+            follows=True,
             bare_majorities=True,
         ),
     ),

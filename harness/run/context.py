@@ -7,6 +7,7 @@ from splitbrain.harness.plan import Plan
 from splitbrain.harness.plan.components import Components
 from splitbrain.harness.record.facts import RunRecord
 from splitbrain.harness.record.recorder import Recorder
+from splitbrain.harness.run.activity import Activity
 from splitbrain.harness.run.plan_clock import PlanClock
 from splitbrain.harness.systems.base import Client, ClientOptions
 
@@ -17,6 +18,7 @@ class RunContext:
     Attributes:
         recorder: receives the history.
         record: receives every other result.
+        activity: what the nodes have just done.
         clock: the time of the plan, for which `sleep_until` waits.
         limit_ns: when the load ends, on that clock.
         client_nodes: the nodes that serve clients; final once the cluster is open.
@@ -33,6 +35,7 @@ class RunContext:
         self.components = components
         self.recorder = recorder
         self.record = record
+        self.activity = Activity(cluster.now_ns)
         self.clock = PlanClock(cluster.now_ns)
         self.sleep_until = self.clock.sleep_until
         self.limit_ns = int(plan.config.time_limit_s * 1e9)

@@ -78,7 +78,7 @@ def execute(plan: Plan, run_dir: Path, progress: Progress, *, live: object = Non
         DisagreementError: the checkers disagree; the run is stored with the verdict unknown.
     """
     with store.under_way(run_dir):  # locks the directory, which marks the run as in progress
-        return _execute(plan, run_dir, progress, runner.load_source(live))
+        return _execute(plan, run_dir, progress, runner.load_source(live, plan))
 
 
 def _execute(plan: Plan, run_dir: Path, progress: Progress, load: LoadSource) -> Execution:
@@ -108,8 +108,8 @@ def _execute(plan: Plan, run_dir: Path, progress: Progress, load: LoadSource) ->
             )
     finally:
         recorder.close()
-    if not load.is_planned:  # store the operations that were chosen during the run as its plan
-        plan = msgspec.structs.replace(plan, ops=tuple(record.performed))
+    if (chosen := load.stored_plan(plan, record)) is not plan:
+        plan = chosen
         store.save(run_dir, store.PLAN, plans.encode_for(plan, run_dir))
     # The system's committed log, or a string that says why there is none.
     committed_log = judge.log_of(record)

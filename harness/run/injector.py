@@ -30,6 +30,7 @@ import msgspec
 
 from splitbrain.harness.record.facts import FaultRecord
 from splitbrain.harness.record.node_events import NodeEvent
+from splitbrain.harness.run.activity import Activity
 from splitbrain.harness.run.episodes import Episodes
 from splitbrain.harness.run.pace import ApplicationPace, Pace
 from splitbrain.harness.run.plan_clock import PlanClock
@@ -45,7 +46,7 @@ from splitbrain.nemesis.plan.schedule import FaultEvent
 from splitbrain.nemesis.plan.targeting import without_nodes
 from splitbrain.nemesis.plan.timing import Timing
 from splitbrain.nemesis.sites import SiteTarget
-from splitbrain.nemesis.target import ClusterEvent, EventTarget, Target
+from splitbrain.nemesis.target import ACTIVITY, ClusterEvent, EventTarget, OutputTarget, Target
 
 EVENTS_MAX = 20_000
 LATE_MS_MAX = 250  # a fault that is at most this late is still injected, even if it must be healed at once
@@ -146,6 +147,7 @@ class Injector:
         self.events: list[ClusterEvent] = []
         self.leader_changes: int | None = None
         self._leader: str | None = None
+        self._activity = Activity(cluster.now_ns)
         self._replay_targets = Roles(cluster.nodes)
         self._on_leader_change: list[Callable[[], None]] = []
         self._pending_proofs: dict[str, PendingProof] = {}  # of the active faults, by event ID
@@ -163,10 +165,15 @@ class Injector:
     async def _last_leader(self) -> str | None:
         return self._leader
 
-    def listen(self) -> None:
-        """Subscribe to the cluster's events; call it before the nodes start."""
+    def listen(self, activity: Activity | None = None) -> None:
+        """Subscribe to the cluster's events, and keep `activity` up to date; call it before the nodes start."""
+        self._activity = activity or self._activity
         if isinstance(self._cluster, EventTarget):
             self._cluster.subscribe(self._on_event)
+        if isinstance(self._cluster, OutputTarget):
+            self._cluster.watch_output(self._activity.on_output)
+        if any(record.event.when and record.event.when.on in ACTIVITY for record in self.faults):
+            self._activity.listeners.append(self._reactor.on_event)
         if isinstance(self._cluster, SiteTarget) and any(record.event.is_at_site for record in self.faults):
             self._cluster.watch_sites(self._reactor.on_visit)
 
@@ -410,6 +417,7 @@ class Injector:
         self._note_errors(healed.errors)
         if record.started_ns is not None:
             record.stopped_ns = self._cluster.now_ns()
+            self._activity.on_return(record.cut_off)
         if proof is not None:
             await self._finish_proof(record, proof)
         value = {"event": record.event.id, "description": healed.description}
@@ -463,6 +471,7 @@ class Injector:
             self._leader = event.node
             while is_change and self._on_leader_change:
                 self._on_leader_change.pop()()
+        self._activity.on_event(event)
         self._reactor.on_event(event)
 
     def _count_events(self, start_ns: int, stop_ns: int) -> dict[str, int]:

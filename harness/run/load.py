@@ -1,16 +1,20 @@
 """The load of a run: the operations that the workers perform until the time limit.
 
-The load is usually the plan's list of operations. It can also be decided during the run, by a generator
-(`generated_load`) or by an async test (`conducted_load`).
+The load is usually the plan's list of operations, whose keys and clients may be left open (`following_load`). It can
+also be decided during the run, by a generator (`generated_load`) or by an async test (`conducted_load`).
 """
 
 from __future__ import annotations
 
 import abc
 import asyncio
-from collections.abc import Iterable, Sequence
+from collections.abc import Collection, Iterable, Sequence
 
+from msgspec.structs import replace
+
+from splitbrain.harness.plan import Plan
 from splitbrain.harness.plan.operations import PlannedOp
+from splitbrain.harness.record.facts import RunRecord
 from splitbrain.harness.run.context import RunContext
 from splitbrain.harness.run.worker import Worker
 from splitbrain.harness.verdict.checks import Check
@@ -35,6 +39,10 @@ class LoadSource(abc.ABC):
         """Return the source's own verdicts on the finished run."""
         return ()
 
+    def stored_plan(self, plan: Plan, record: RunRecord) -> Plan:
+        """Return the plan with the choices that were made during the run; the same object if there were none."""
+        return plan if self.is_planned else replace(plan, ops=tuple(record.performed))
+
 
 class PlannedLoad(LoadSource):
     """Starts each operation of the plan at its time, or later if no worker is free for it."""
@@ -45,10 +53,42 @@ class PlannedLoad(LoadSource):
         if not run.plan.config.rate_hz:  # a run with faults only
             await run.sleep_until(run.limit_ns // 1000)
         elif run.plan.shares_operations:
-            await _perform_from_one_queue(run, workers)
+            await self._perform_from_one_queue(run, workers)
         else:
             queues = by_worker(run.plan.ops, workers)
             await asyncio.gather(*(_perform_in_order(run, worker, ops) for worker, ops in queues))
+
+    async def _perform_from_one_queue(self, run: RunContext, workers: Sequence[Worker]) -> None:
+        """Start the operations in order: each on its worker if that is free, else on the one idle for longest."""
+        idle = dict.fromkeys(range(len(workers)))  # an ordered set of worker indexes, the longest idle first
+        busy: dict[asyncio.Task[str], int] = {}  # the worker index of each operation in flight
+        try:
+            for started_count, planned in enumerate(run.plan.ops):
+                await run.sleep_until(planned.at_us)
+                if not idle:
+                    await asyncio.wait(busy, return_when=asyncio.FIRST_COMPLETED)
+                for task in [task for task in busy if task.done()]:
+                    task.result()
+                    idle[busy.pop(task)] = None
+                if run.time_is_up():
+                    run.record.skipped += len(run.plan.ops) - started_count
+                    break
+                op = self._choose(run, planned, idle)
+                index = op.worker if op.worker in idle else next(iter(idle))
+                del idle[index]
+                busy[asyncio.create_task(self._perform_one(run, workers[index], op))] = index
+            await asyncio.gather(*busy)
+        finally:
+            for task in busy:
+                task.cancel()
+
+    def _choose(self, run: RunContext, planned: PlannedOp, idle: Collection[int]) -> PlannedOp:
+        del run, idle
+        return planned
+
+    async def _perform_one(self, run: RunContext, worker: Worker, op: PlannedOp) -> str:
+        del run
+        return await worker.perform(op)
 
 
 def by_worker(ops: Iterable[PlannedOp], workers: Sequence[Worker]) -> list[tuple[Worker, list[PlannedOp]]]:
@@ -66,27 +106,3 @@ async def _perform_in_order(run: RunContext, worker: Worker, ops: list[PlannedOp
             run.record.skipped += len(ops) - done_count
             return
         await worker.perform(op)
-
-
-async def _perform_from_one_queue(run: RunContext, workers: Sequence[Worker]) -> None:
-    """Start the operations in order: each on its planned worker if that is free, else on the one idle for longest."""
-    idle = dict.fromkeys(range(len(workers)))  # an ordered set of worker indexes, the longest idle first
-    busy: dict[asyncio.Task[str], int] = {}  # the worker index of each operation in flight
-    try:
-        for started_count, op in enumerate(run.plan.ops):
-            await run.sleep_until(op.at_us)
-            if not idle:
-                await asyncio.wait(busy, return_when=asyncio.FIRST_COMPLETED)
-            for task in [task for task in busy if task.done()]:
-                task.result()
-                idle[busy.pop(task)] = None
-            if run.time_is_up():
-                run.record.skipped += len(run.plan.ops) - started_count
-                break
-            index = op.worker if op.worker in idle else next(iter(idle))
-            del idle[index]
-            busy[asyncio.create_task(workers[index].perform(op))] = index
-        await asyncio.gather(*busy)
-    finally:
-        for task in busy:
-            task.cancel()

@@ -42,6 +42,7 @@ from splitbrain.harness.record.recorder import Recorder
 from splitbrain.harness.run import fault_aftermath, work_limit
 from splitbrain.harness.run.conducted_load import ConductedLoad, Conductor
 from splitbrain.harness.run.context import RunContext
+from splitbrain.harness.run.following_load import FollowingLoad
 from splitbrain.harness.run.generated_load import GeneratedLoad
 from splitbrain.harness.run.injector import Injector
 from splitbrain.harness.run.load import LoadSource, PlannedLoad
@@ -60,14 +61,14 @@ AFTERMATH_S = 1.0  # how long the load continues after a violation
 STEP_POLL_S = 0.1  # while waiting for the injector to finish a step
 
 
-def load_source(live: object) -> LoadSource:
+def load_source(live: object, plan: Plan) -> LoadSource:
     """Return the source of a run's operations.
 
     `live` chooses them during the run: a generator in any of its forms, or a `Conductor`, which runs the user's async
     test. With None they come from the plan.
     """
     if live is None:
-        return PlannedLoad()
+        return FollowingLoad(plan) if plan.follows_acknowledgements else PlannedLoad()
     if isinstance(live, LoadSource):
         return live
     return ConductedLoad(live) if isinstance(live, Conductor) else GeneratedLoad(live)
@@ -106,7 +107,7 @@ def run(
         follows_elections=plan.follows_elections,
         has_deadlines=plan.has_deadlines,
     )
-    load = load_source(live)
+    load = load_source(live, plan)
     record = RunRecord(
         faults=injector.faults,
         nodes=plan.nodes,
@@ -178,7 +179,7 @@ class _Runner:
 
     async def _main(self) -> None:
         run, cluster = self._run, self._cluster
-        self._injector.listen()
+        self._injector.listen(run.activity)
         if isinstance(self._progress, Announcer):
             cluster.announce_waits(self._progress.announce)
         with waiting(self._announce, "the nodes to start"):

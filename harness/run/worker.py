@@ -87,6 +87,8 @@ class Worker:
             node=outcome.node,
             revision=outcome.revision,
         )
+        if outcome.type == "ok" and run.activity.listeners and not op.is_read:
+            run.activity.on_acknowledgement(outcome.node or self._home)
         if outcome.type == "info":
             if self._moves_after_info:
                 self._home = self._nodes[(self._nodes.index(self._home) + 1) % len(self._nodes)]

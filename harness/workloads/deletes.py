@@ -62,7 +62,7 @@ def with_deletes(ops: Sequence[OpTuple], config: Config, rng: Random, *, reads_f
 
 def with_scans(ops: Sequence[OpTuple], rng: Random) -> Iterator[OpTuple]:
     """Replace some reads by scans that cover their keys."""
-    prefixes = _Prefixes()
+    prefixes = Prefixes()
     for at_us, worker, f, key, value in ops:
         prefixes.add(key)
         if f == "read" and rng.random() < SCANNING_READ_SHARE and (prefix := prefixes.shortest(key)):
@@ -73,14 +73,14 @@ def with_scans(ops: Sequence[OpTuple], rng: Random) -> Iterator[OpTuple]:
 
 def final_prefixes(keys: Sequence[str], rng: Random) -> list[str]:
     """Return the prefixes to scan after the faults."""
-    prefixes = _Prefixes()
+    prefixes = Prefixes()
     for key in keys:
         prefixes.add(key)
     drawn = (prefixes.shortest(pick(rng, keys)) for _ in range(FINAL_SCANS_MAX) if keys)
     return list(dict.fromkeys(filter(None, drawn)))
 
 
-class _Prefixes:
+class Prefixes:
     """Counts the keys that have each prefix."""
 
     def __init__(self) -> None:

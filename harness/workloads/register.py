@@ -13,7 +13,7 @@ Read-only clients (`readers`) never block on a write that their node cannot comm
 deposed leader may be blocked, and its stale reads go unobserved.
 
 The options `delete` and `scan` add the operations of `harness.workloads.deletes`, and `early_keys` those of
-`harness.workloads.early_keys`.
+`harness.workloads.early_keys`. With `follow`, `harness.run.following_load` chooses the keys during the run.
 
 After the faults are healed, every key is read once more.
 """
@@ -23,6 +23,8 @@ from __future__ import annotations
 import math
 import random
 from collections.abc import Mapping, Sequence
+
+from msgspec.structs import replace
 
 from splitbrain.checkers.history import SCAN
 from splitbrain.checkers.judge.catalogue import CheckerCall
@@ -66,6 +68,11 @@ class RegisterWorkload:
             default=False,
             help="write a few more keys at the start, and later delete or overwrite each once; some basic checks do",
         ),
+        "follow": Option(
+            default=False,
+            help="choose keys and nodes during the run, to read what was just acknowledged; sweeps of replicated "
+            "servers do",
+        ),
     }
 
     def checkers(self, settings: Settings) -> tuple[CheckerCall, ...]:
@@ -77,6 +84,8 @@ class RegisterWorkload:
     ) -> tuple[Sequence[OpTuple], Sequence[OpTuple]]:
         """Plan operations until the time limit, then a final read of every key."""
         arrivals = streams.stream("workload/arrivals")
+        if settings.get("follow"):  # each operation brings an unused key and value
+            config = replace(config, keys=1, ops_per_key=1, unique_values=True)
         keys = Keys.of(config, streams)
         values = _Values(unique=config.unique_values, rng=streams.stream("workload/values"))
         kinds = streams.stream("workload/kinds")

@@ -18,12 +18,14 @@ Two kinds of event appear here. A `ClusterEvent` is something that happened in t
 6. A broken system may never send the event. So with deadlines, a fault is also injected once *unaimed*, at the nodes
    that were drawn for it, if no fault has reacted to its kind of event for a while. Of several faults, those go first
    that wait for the earliest event. They stay armed.
+7. Faults with a `turn` form a queue, and only those at its head count events. They have no deadline: the events that
+   they wait for are a sign of life, and a system without any fails by itself.
 """
 
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Callable, Iterable, Sequence
+from collections.abc import Awaitable, Callable, Iterable, Iterator, Sequence
 from dataclasses import dataclass, field
 from fnmatch import fnmatchcase
 from random import Random
@@ -79,6 +81,8 @@ class _Armed:
     tasks: list[asyncio.Task[None]] = field(default_factory=list)
     injecting: set[object] = field(default_factory=set)  # the tasks whose injections are in flight
     waits_since_ms: float = 0.0  # when it was armed, or a fault last reacted to its kind of event
+    has_begun: bool = False  # whether an injection has
+    node: str | None = None  # the latest that triggered it
 
     @property
     def is_reacting(self) -> bool:
@@ -88,7 +92,13 @@ class _Armed:
     @property
     def events_needed(self) -> int:
         """How many more events its first injection needs; 0 if it has no deadline any longer."""
-        return 0 if self.tasks or self.when.on == "site" else self.when.skip + 1 - self.match_count
+        has_deadline = not (self.tasks or self.when.on == "site" or self.when.turn)
+        return self.when.skip + 1 - self.match_count if has_deadline else 0
+
+    def end(self) -> None:
+        """With `until_next`, end its latest injection."""
+        if self.next_event is not None and not self.next_event.done():
+            self.next_event.set_result(None)
 
 
 class Reactor:
@@ -136,7 +146,7 @@ class Reactor:
             )
         if event.when.on == "leader":
             leader = await self._leader()
-            if leader is not None:
+            if leader is not None and self._has_turn(armed, leader):
                 self._trigger(armed, leader)
 
     async def disarm(self, event: FaultEvent) -> int:
@@ -193,8 +203,20 @@ class Reactor:
     def on_event(self, cluster_event: ClusterEvent) -> None:
         """Trigger the faults that wait for this kind of event, without blocking."""
         for armed in tuple(self._armed.values()):
-            if armed.when.on == cluster_event.kind:
+            if armed.when.on == cluster_event.kind and self._has_turn(armed, cluster_event.node):
                 self._trigger(armed, cluster_event.node)
+
+    def _has_turn(self, armed: _Armed, node: str) -> bool:
+        """Apply rule 7."""
+        if not armed.when.turn:
+            return True
+        earlier = self._earlier_turns(armed)
+        return not armed.tasks and all(
+            other.has_begun and not (other.node == node and other.is_reacting) for other in earlier
+        )
+
+    def _earlier_turns(self, armed: _Armed) -> Iterator[_Armed]:
+        return (other for other in self._armed.values() if 0 < other.when.turn < armed.when.turn)
 
     def on_visit(self, visit: Visit) -> asyncio.Future[None] | None:
         """Trigger at most one fault. Return a future that holds the thread if one was triggered, and otherwise None."""
@@ -271,8 +293,7 @@ class Reactor:
         """Count a matching event on a node, and start an injection unless `skip` or `times` forbids it."""
         if not armed.event.may_hit(node):
             return
-        if armed.next_event is not None and not armed.next_event.done():
-            armed.next_event.set_result(None)
+        armed.end()
         armed.match_count += 1
         if armed.match_count > armed.when.skip and armed.injection_count < armed.when.times:
             armed.injection_count += 1
@@ -281,6 +302,7 @@ class Reactor:
     def _start(self, armed: _Armed, number: int, node: str | None, delay_ms: float) -> None:
         loop = asyncio.get_running_loop()
         armed.next_event = loop.create_future() if armed.when.until_next else None
+        armed.node = node
         armed.tasks.append(
             loop.create_task(self._inject_and_heal(armed, number, node, delay_ms, armed.next_event))
         )
@@ -298,6 +320,9 @@ class Reactor:
         await asyncio.sleep(delay_ms / 1000)
         if next_event is not None and next_event.done():
             return
+        armed.has_begun = True
+        for earlier in self._earlier_turns(armed):
+            earlier.end()
         start_ms = int(self._now_ms())
         event = msgspec.structs.replace(
             armed.event,

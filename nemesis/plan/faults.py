@@ -196,17 +196,21 @@ class Latency(Degrading, frozen=True, kw_only=True, tag_field="fault", tag="late
         jitter_ms, distribution: `uniform` jitter ranges from 0 to `jitter_ms`. The other distributions have the mean
             `jitter_ms` / 2 and the standard deviation `jitter_ms` / 4.
         correlation: the correlation between the jitter of consecutive messages, from 0 to 1.
+        resume_ms: on virtual time, some connections that a partition has held up resume up to this long after it
+            heals, so that newer connections overtake them. On real time, the kernel's backoff has that effect.
     """
 
     delay_ms: float
     jitter_ms: float = 0.0
     distribution: Distribution = "uniform"
     correlation: float = 0.0
+    resume_ms: float = 0.0
 
     def __post_init__(self) -> None:
         super().__post_init__()
         require_not_negative("latency", "delay_ms", self.delay_ms)
         require_not_negative("latency", "jitter_ms", self.jitter_ms)
+        require_not_negative("latency", "resume_ms", self.resume_ms)
         require_probability("latency", self.correlation, "correlation")
 
     def rule(self) -> LinkRule:
@@ -216,6 +220,7 @@ class Latency(Degrading, frozen=True, kw_only=True, tag_field="fault", tag="late
             jitter_ms=self.jitter_ms,
             distribution=self.distribution,
             delay_correlation=self.correlation,
+            resume_ms=self.resume_ms,
         )
 
 

@@ -30,7 +30,15 @@ from typing import Literal, NamedTuple
 from splitbrain.nemesis.abilities import CRASH_POINTS
 from splitbrain.nemesis.draws import chance, integer, log_uniform, pick, uniform
 from splitbrain.nemesis.old_order import init_accepts_old_order
-from splitbrain.nemesis.plan import basic_faults, contention, failovers, failpoints, interruptions, succession
+from splitbrain.nemesis.plan import (
+    basic_faults,
+    contention,
+    failovers,
+    failpoints,
+    interruptions,
+    moving_cuts,
+    succession,
+)
 from splitbrain.nemesis.plan.fault_base import FaultError
 from splitbrain.nemesis.plan.faults import Topology
 from splitbrain.nemesis.plan.trigger import Trigger
@@ -700,6 +708,10 @@ _SERVER_KINDS = (
         "succession-lease",
         "each new leader is cut off while it may hold a lease: after late renewals, or while the others restart",
         draw_partitions(("leader",)), nodes_min=3, draw_steps=failovers.leases,
+    ),
+    FaultKind(
+        "partition-moving", "a cut moves to each node that has just acknowledged a write or logged a line",
+        draw_partitions(("one",)), nodes_min=3, draw_steps=moving_cuts.draw,
     ),
     FaultKind(
         "kill-bridge", "the only node that connects two sides answers slowly, and restarts again and again",

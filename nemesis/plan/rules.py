@@ -34,6 +34,7 @@ def combine(one: LinkRule, other: LinkRule) -> LinkRule:
         delay_correlation=max(one.delay_correlation, other.delay_correlation),
         loss_correlation=max(one.loss_correlation, other.loss_correlation),
         reset=probability_of_either(one.reset, other.reset),
+        resume_ms=max(one.resume_ms, other.resume_ms),
     )
 
 

@@ -26,6 +26,9 @@ class Trigger(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=T
         skip: the number of matching events to ignore first.
         until_next: whether the next matching event ends the fault, if it occurs before `hold_ms` has elapsed.
         linger_ms: with `until_next`, how long the fault stays active after that event.
+        turn: if not 0, the fault waits until those with lower turns have been injected, and only then counts events.
+            Those of a node that one of them still hits do not count. With `until_next`, it ends when a fault with a
+            higher turn is injected, and not at an event.
 
     The other fields apply only to `on="site"`. A site is a call in the program, such as the rename of a certain file,
     and the event is a thread's *visit* of the site (`nemesis.sites`). The thread is suspended there during `delay_ms`,
@@ -58,6 +61,7 @@ class Trigger(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=T
     guided: bool = False
     linger_ms: float = 0.0
     new_sites: Literal["", "all", "structural"] = ""
+    turn: int = 0
 
     def __post_init__(self) -> None:
         require_above_zero("trigger", "hold_ms", self.hold_ms)
@@ -79,5 +83,7 @@ class Trigger(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=T
             raise FaultError(f"trigger: new_sites is {self.new_sites!r}, which needs on = 'site' and guided")
         if self.times < 1:
             raise FaultError(f"trigger: times is {self.times}; it must be 1 or more")
+        if self.turn < 0 or (self.turn and (self.on == "site" or self.times > 1)):
+            raise FaultError(f"trigger: turn is {self.turn}; give 1 or more, without times or on = 'site'")
         if self.skip < 0:
             raise FaultError(f"trigger: skip is {self.skip}; it must be 0 or more")

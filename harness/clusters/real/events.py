@@ -65,6 +65,7 @@ class EventStream:
 
     def __init__(self, service: Service, nodes: Mapping[str, RealNode], loop: RunLoop) -> None:
         self.listeners: list[Listener] = []
+        self.output_listeners: list[Callable[[str], None]] = []
         self.role_changes: deque[NodeEvent] = deque(maxlen=ROLE_CHANGES_MAX)
         self.has_output = {name: asyncio.Event() for name in nodes}
         self._snapshot_patterns, self._snapshot_end_patterns = (
@@ -138,6 +139,8 @@ class EventStream:
             return False
         growth.append(_LogSample(size + len(data), self._loop.now_ns(), line_count + data.count(b"\n")))
         self.has_output[node].set()
+        for listener in self.output_listeners:
+            listener(node)
         if self._snapshot_patterns:
             self._note_snapshot(node, data.decode(errors="replace"))
         return len(data) == READ_BYTES_MAX

@@ -81,6 +81,9 @@ class RealTarget:
     def subscribe(self, listener: Listener) -> None:
         self.events.listeners.append(listener)
 
+    def watch_output(self, listener: Callable[[str], None]) -> None:
+        self.events.output_listeners.append(listener)
+
     # -- network
 
     async def set_network(self, rules: Ruleset) -> None:

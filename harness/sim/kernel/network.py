@@ -37,6 +37,9 @@ RETRANSMIT_US = 200_000  # Linux's shortest retransmission timeout; it doubles e
 RETRANSMISSIONS_MAX = 8
 HEADERS_BYTES = 66  # Ethernet, IP and TCP around a small message
 QUEUE_MAX_US = 2_000_000  # a slow link drops messages that would wait longer
+#: With `LinkRule.resume_ms`, the shares of connections that resume late, and that deliver their segments one by one.
+LATE_SHARE, LATE_CLOSED_SHARE, SPREAD_SHARE = 0.4, 0.9, 0.6
+GAP_SHARE_MAX = 0.2  # of `resume_ms`
 
 
 class LinkParams(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unknown_fields=True):
@@ -237,6 +240,23 @@ class SimNetwork:
         is_lost = link.rng.random() < (link.own_loss if is_blocked else link.loss)
         self.lost += is_lost
         return is_lost
+
+    def resumption(self, src: str, dst: str, *, is_closed: bool) -> tuple[int, int]:
+        """Draw how late a connection resumes after a partition, and the gap between its first segments.
+
+        One that its sender has closed is usually late, since the sender has a newer one that can overtake it.
+        """
+        link = self._link(src, dst)
+        if link.rule is None or not link.rule.resume_ms:
+            return 0, 0
+        limit_us, random = 1000 * link.rule.resume_ms, link.rng.random
+        is_late, is_spread = (
+            random() < (LATE_CLOSED_SHARE if is_closed else LATE_SHARE),
+            random() < SPREAD_SHARE,
+        )
+        late_us = limit_us * random() * (1.0 if is_closed else random())
+        gap_us = limit_us * GAP_SHARE_MAX * random() * random()
+        return is_late * int(late_us), is_spread * int(gap_us)
 
     def resets(self, src: str, dst: str) -> bool:
         """Draw whether the segment that is sent now resets its connection."""

@@ -8,6 +8,7 @@ passes or the sender times out. So bytes arrive whole and in order, or the conne
 from __future__ import annotations
 
 import errno
+import itertools
 from collections import deque
 from typing import Protocol
 
@@ -22,6 +23,7 @@ RETRANSMIT_US_MAX = 120_000_000  # Linux's longest retransmission timeout
 CHUNK_BYTES = 256 * 1024  # the most that asyncio reads at once
 LOCAL_US = 20  # the delay within one host
 IMMEDIATE_MAX = 100  # how many segments a socket pair delivers before virtual time must pass
+SPREAD_SEGMENTS_MAX = 5  # with more, a connection might never catch up with frequent heartbeats
 SHOWN_BYTES = 60  # how much of a stalled segment the timeline shows
 
 # A segment carries bytes or one of these two markers: the end of the stream (FIN), or a reset (RST).
@@ -224,6 +226,8 @@ class Pipe:
             self._stall(now_us)
             return False
         self._stalled_since_us, self._retry_us = None, RETRY_US_MIN
+        if is_retransmission and self._resumes_later(now_us):
+            return False
         # If the segment was lost, draw whether its retransmission is lost too.
         if segment.retry_us and self._world.network.loses(self._src, self.dst):
             at_us, deadline_us = segment.at_us + segment.retry_us, segment.sent_us + self._sender.timeout_us
@@ -233,6 +237,15 @@ class Pipe:
             return False
         segment.retry_us = 0  # it has arrived, even if the program has not read it yet
         return True
+
+    def _resumes_later(self, now_us: int) -> bool:
+        """Postpone the first segments after a partition, if a fault says so; return whether the very first is."""
+        is_closed = self._queue[-1].item is EOF
+        late_us, gap_us = self._world.network.resumption(self._src, self.dst, is_closed=is_closed)
+        if late_us or gap_us:
+            for number, segment in enumerate(itertools.islice(self._queue, SPREAD_SEGMENTS_MAX)):
+                segment.at_us = max(segment.at_us, now_us + late_us + number * gap_us)
+        return late_us > 0
 
     def _stall(self, now_us: int) -> None:
         """Handle a blocked link: retry with exponential backoff until the sender's timeout."""

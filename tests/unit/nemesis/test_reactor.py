@@ -90,3 +90,41 @@ def test_the_next_turn_is_injected_unaimed_if_no_election_comes(leader, election
 
     sim_loop.run(main(), loop)
     assert injected == injections
+
+
+def test_faults_with_turns_replace_each_other():
+    loop, steps = sim_loop.SimLoop(), []
+
+    async def inject(event, node):
+        steps.append((round(loop.now_us / 1e6), event.id, node))
+
+    async def heal(event):
+        steps.append((round(loop.now_us / 1e6), event.id, "healed"))
+
+    async def main():
+        reactor = Reactor(inject, heal, lambda: asyncio.sleep(0), lambda: loop.now_us / 1000)
+        for turn in (1, 2, 4):  # shrinking leaves gaps
+            when = Trigger(on="acknowledged", turn=turn, delay_ms=2000, hold_ms=10_000, until_next=True)
+            fault = Kill(aim="trigger", nodes=("n1",))
+            await reactor.arm(FaultEvent(id=f"t{turn}", start_ms=0, stop_ms=30_000, fault=fault, when=when))
+        # The event at 2 s comes before the first injection, and that at 4 s from the node that it hits.
+        for at_s, node in ((1, "n1"), (2, "n2"), (4, "n1"), (5, "n3"), (20, "n3")):
+            loop.call_later(at_s, reactor.on_event, ClusterEvent("acknowledged", node, 0.0))
+        deadlines = asyncio.create_task(reactor.keep_deadlines(500))
+        await asyncio.sleep(25)
+        deadlines.cancel()
+
+    sim_loop.run(main(), loop)
+    assert steps[:5] == [
+        (3, "t1.1", "n1"),
+        (7, "t2.1", "n3"),
+        (7, "t1.1", "healed"),
+        (17, "t2.1", "healed"),
+        (22, "t4.1", "n3"),
+    ]
+
+
+@pytest.mark.parametrize("fields", [{"turn": -1}, {"turn": 1, "times": 2}, {"turn": 1, "on": "site"}])
+def test_a_turn_is_taken_once(fields):
+    with pytest.raises(FaultError, match="turn is"):
+        Trigger(**{"on": "activity", "hold_ms": 1} | fields)

@@ -8,6 +8,7 @@ import pytest
 
 from splitbrain import System
 from splitbrain.harness import cli
+from splitbrain.harness.campaign.loop import Campaign
 from splitbrain.harness.campaign.tally import Tally
 from splitbrain.harness.commands import run
 from splitbrain.harness.errors import ConfigError
@@ -16,7 +17,7 @@ from splitbrain.harness.plan.sweep import Sweep
 from splitbrain.harness.subjects import settings
 from splitbrain.harness.subjects.base import Result, Task
 from splitbrain.harness.subjects.cluster import _with_kinds
-from splitbrain.harness.subjects.prepare import prepare
+from splitbrain.harness.subjects.prepare import Prepared, prepare
 from splitbrain.harness.verdict import reach
 from splitbrain.harness.verdict.exercise import Exercise
 from splitbrain.nemesis.plan.faults import Kill, Partition, PowerLoss
@@ -303,3 +304,32 @@ def test_only_the_changes_that_the_adapter_supports_are_drawn(sweep_of, line, ch
 def test_failpoints_hit_three_replicas_unless_the_size_may_matter(sweep_of, lines, options, nodes):
     kinds = [kind for kind in kinds_of(sweep_of(*lines, **options)) if kind.group == "storage" and kind.share]
     assert {kind.configure(kind.offsets[0]).nodes for kind in kinds} == {nodes}
+
+
+@pytest.mark.parametrize(
+    ("line", "options", "follows"),
+    [
+        ("", {}, True),
+        ("", {"cluster": "docker"}, True),
+        ("", {"workload": "set"}, False),
+        ("", {"ops_per_key": 50}, False),
+        ("", {"workload_options": {"follow": False}}, False),
+        ("", {"workload_options": {"readers": 20}}, False),
+        ("is_eventually_consistent = True", {}, False),
+    ],
+)
+def test_replication_runs_follow_acknowledgements_unless_the_keys_are_planned(
+    sweep_of, line, options, follows
+):
+    assert sweep_of(LEADS, line, **options).plan(0).follows_acknowledgements == follows
+
+
+@pytest.mark.parametrize(("seeds", "order"), [(3, "ccc0ccc1c2"), (1, "ccc0cccc"), (0, "ccccccc")])
+def test_the_first_seeds_come_between_the_basic_checks(sweep_of, monkeypatch, seeds, order):
+    monkeypatch.setattr(Prepared, "basic_checks", lambda _self: dict.fromkeys(ALL, ""))
+
+    def work(task):
+        return Result(task.seed, "valid", basic_check=task.basic_check)
+
+    results = Campaign(Task(sweep_of(LEADS), 0)).run(range(seeds), work=work)
+    assert "".join("c" if result.basic_check else str(result.seed) for result in results) == order

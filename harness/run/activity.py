@@ -1,0 +1,44 @@
+"""What the nodes of a run have just done, as far as it shows without knowing the system.
+
+The load (`following_load`) and reactive faults both follow it.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable
+
+from splitbrain.nemesis.target import ClusterEvent, Listener
+
+#: After these events, a node may answer differently.
+CHANGES = ("started", "leader", "snapshot-installed")
+
+
+class Activity:
+    """The latest changes of the nodes.
+
+    Attributes:
+        changed_ns: when each node last logged a line, was elected, started, or returned from a fault.
+        listeners: get the events `acknowledged` and `activity`.
+    """
+
+    def __init__(self, now_ns: Callable[[], int]) -> None:
+        self.changed_ns: dict[str, int] = {}
+        self.listeners: list[Listener] = []
+        self._now_ns = now_ns
+
+    def on_event(self, event: ClusterEvent) -> None:
+        if event.kind in CHANGES:
+            self.on_return([event.node])
+
+    def on_return(self, nodes: Iterable[str]) -> None:
+        self.changed_ns |= dict.fromkeys(nodes, self._now_ns())
+
+    def on_output(self, node: str) -> None:
+        self.on_return([node])
+        for listener in self.listeners:
+            listener(ClusterEvent("activity", node, self._now_ns() / 1e6))
+
+    def on_acknowledgement(self, node: str) -> None:
+        for listener in self.listeners:
+            listener(ClusterEvent("acknowledged", node, self._now_ns() / 1e6))
+            listener(ClusterEvent("activity", node, self._now_ns() / 1e6))
