@@ -118,7 +118,13 @@ def inspect(orders: Sequence[Order]) -> dict[str, Any]:
         and not shutil.which("python3", path=orders[0].search_path()),
         "users": [line.partition(":")[0] for line in _read_passwd().splitlines()],
         "missing": [name for name, path in program_paths.items() if path is None],
-        "bypasses_libc": any(programs.bypasses_libc(Path(path)) for path in program_paths.values() if path),
+        "bypasses_libc": any(programs.bypasses_libc(Path(path)) for path in program_paths.values() if path)
+        or any(
+            programs.bypasses_libc(program)
+            for order in orders
+            for command in order.commands
+            for program in programs.executables_of(command, order.search_path())[1:]
+        ),
         "shims": {
             library.stem.removeprefix("libsb"): _load_error(library)
             for library in ROOT.parent.glob("shims/*.so")

@@ -21,13 +21,14 @@ import ctypes
 import json
 import mmap
 import os
+import re
 import shutil
 import signal
 import subprocess
 import sys
 import time
 from base64 import urlsafe_b64decode, urlsafe_b64encode
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 from dataclasses import asdict, dataclass, field
 from pathlib import Path
 
@@ -38,6 +39,7 @@ CLOCK_VARIABLE = "SPLITBRAIN_CLOCK_FILE"  # set if the run has clock faults
 DISK_VARIABLE = "SPLITBRAIN_DISK_DIR"  # set if the run has disk faults
 GO_MARK = b"\xff Go buildinf:"  # occurs in every Go executable
 ELF_HEAD_BYTES = 4096  # the name of the dynamic loader is within this many first bytes of an executable
+SCRIPT_BYTES_MAX = 1 << 16
 # As the name of a program, this stands for the Docker image's entry point; `nemesis.linux.launcher` fills it in.
 ENTRY_POINT = "<entry point>"
 PREPARED = ".splitbrain-prepared"  # the marker file of rule 1
@@ -63,7 +65,7 @@ class Order:
         path: directories that are searched before the PATH.
         last_path: directories that are searched after the PATH.
         calls_kernel: whether some program makes system calls without the C library, although the executables in
-            `commands` do not reveal that. An example is a script that starts a Go program.
+            `commands` do not reveal that. An example is a script that starts a Go program without `exec`.
         working_directory: the directory of the commands, if it is not `directory`.
         remove_if_empty: files that are removed before each start, if they are empty.
         timeout_s: if not 0, the order is not a server but a one-off command on a running node, with this timeout.
@@ -159,13 +161,35 @@ def bypasses_libc(program: Path) -> bool:
         return False
 
 
+def is_library(file: Path) -> bool:
+    """Whether a file is a jar or a shared library, which may be marked as executable although it is no program."""
+    return re.search(r"\.(?:jar|so(?:\.\d+)*)$", file.name) is not None
+
+
+def executables_of(command: Sequence[str], path: str | None = None) -> list[Path]:
+    """Return a command's program, and those by which it replaces itself if it is `env`, a shell or a script.
+
+    >>> [[file.name for file in executables_of(line)] for line in (["env", "A=1", "ls"], ["sh", "-c", "cd; exec ls"])]
+    [['env', 'ls'], ['sh', 'ls']]
+    """
+    program = Path(shutil.which(command[0], path=path) or command[0])
+    script = " ".join(command[1:]) if program.name in ("sh", "bash") else ""
+    with contextlib.suppress(OSError), program.open("rb") as file:
+        if file.read(2) == b"#!":
+            script = file.read(SCRIPT_BYTES_MAX).decode(errors="replace")
+    names = re.findall(r"""(?m)^[^#\n]*\bexec +["']?([\w./-]+)""", script)
+    if program.name == "env":
+        names = [word for word in command[1:] if "=" not in word and not word.startswith("-")][:1]
+    return [program, *(Path(file) for name in names if (file := shutil.which(name, path=path)))]
+
+
 def _trace_clock(order: Order) -> None:
     """Switch to shifting the clock with ptrace, if a program bypasses the C library and so also the clock shim.
 
     The preloaded shim provides the function for that, on the machines that support it.
     """
     trace = getattr(ctypes.CDLL(None), "splitbrain_trace_clock", None)
-    programs = (Path(shutil.which(command[0]) or command[0]) for command in order.commands)
+    programs = (program for command in order.commands for program in executables_of(command))
     if trace is not None and (order.calls_kernel or any(map(bypasses_libc, programs))):
         trace()
         del os.environ[CLOCK_VARIABLE]  # or programs that use the shim would be shifted twice
