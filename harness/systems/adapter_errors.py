@@ -30,6 +30,7 @@ _TYPES = (
     RecursionError, SyntaxError, TypeError, UnboundLocalError, ZeroDivisionError,
 )  # fmt: skip
 _TEXT = re.compile(r"\b[A-Z]\w*Error\b.{0,200}? \(from the adapter's `[^`]+`, at [^:]+(?::\d+)?\)")
+_TIMEOUT = re.compile(r"(?i)time[d -]*out|deadline exceeded|no time was left|not begun in time")
 _FROM_RESPONSE = re.compile(r"(?:Key|Index|Value)Error|.*NoneType")
 
 
@@ -76,6 +77,15 @@ def find(message: str | None) -> str:
 def is_certain(error: str) -> bool:
     """Whether the result of `find` is an error that no response of the server explains."""
     return bool(error) and not _FROM_RESPONSE.match(error)
+
+
+def is_timeout(error: str | None) -> bool:
+    """Whether the error of an operation is a timeout, of the harness or of a driver.
+
+    >>> is_timeout("timeout"), is_timeout("Refused: nothing was seen: TimeoutError"), is_timeout("BadStatus: 401")
+    (True, True, False)
+    """
+    return _TIMEOUT.search(error or "") is not None
 
 
 def explanation(subject: str, error: str) -> str:

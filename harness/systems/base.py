@@ -431,6 +431,10 @@ class Driver(OldAttributeNames, ABC):
         del nodes
         return []
 
+    def started_programs(self, nodes: Sequence[str]) -> list[Path]:
+        """Return the executables of this machine that nodes are known to run."""
+        return self.installed_programs(nodes)
+
     def code_files(self, nodes: Sequence[str]) -> list[Path]:
         """Return the files of this machine that nodes and clients are known to run, apart from splitbrain."""
         return [*self.installed_programs(nodes), *self.client_code_files()]

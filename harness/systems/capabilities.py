@@ -21,7 +21,7 @@ from typing import Any, NamedTuple
 
 from splitbrain.harness.config.system_profiles import CLOCK, DISK_ERROR, POWER_LOSS
 from splitbrain.harness.systems import adapters
-from splitbrain.harness.systems.contract import System, has_operation
+from splitbrain.harness.systems.contract import System, condition_of, has_operation
 from splitbrain.harness.systems.options import sets_attribute
 
 # The other capabilities have the names of their methods, or of their entries in `survives`.
@@ -112,6 +112,9 @@ def declared(system: System, member: str) -> Any:
 
 
 def _loss(system: System, row: _Row) -> str:
+    # The adapter has asked for such a method with an attribute, such as `key_path`.
+    if condition_of(getattr(type(system), row.member, None)):
+        return ""
     is_inherited = _is_built_in(_owner(system, row.member)) and not _is_built_in(type(system))
     return row.loss(system) if is_inherited and row.member not in vars(system) else ""
 

@@ -53,11 +53,12 @@ The end of this module has `OPERATIONS`, the table that maps each workload's ope
 from __future__ import annotations
 
 import math
+import re
 import time
 from collections.abc import Callable, Mapping, Sequence
 from contextvars import ContextVar
 from pathlib import Path
-from typing import Any, ClassVar, NamedTuple
+from typing import Any, ClassVar, NamedTuple, TypeVar
 
 from splitbrain._compat.attributes import OldAttributeNames
 from splitbrain.harness.systems.node_commands import CommandChannel, CommandFailed
@@ -130,6 +131,15 @@ def time_left_s() -> float:
     return _client().deadline_s - time.monotonic()
 
 
+def filled(pattern: str, **fields: object) -> str:
+    """Replace each `{field}` in a pattern. Unlike `str.format`, this leaves other braces alone, such as those of JSON.
+
+    >>> filled('{"k": "{key}"}', key="a")
+    '{"k": "a"}'
+    """
+    return re.sub(r"\{(\w+)\}", lambda match: str(fields.get(match[1], match[0])), pattern)
+
+
 class Node(NamedTuple):
     """A node of the cluster.
 
@@ -157,6 +167,18 @@ class Node(NamedTuple):
         """The address of the first node, for systems in which one node bootstraps the cluster and the others join."""
         return next(iter(self.nodes.values()))
 
+    def peers(self, pattern: str = "{address}", separator: str = ",", *, with_self: bool = True) -> str:
+        """Return a list of the nodes for a command line. The pattern may contain `{name}`, `{address}` and `{number}`.
+
+        >>> Node("n1", "10.0.0.1", "/data", {"n1": "10.0.0.1", "n2": "10.0.0.2"}).peers("{name}={address}:2380")
+        'n1=10.0.0.1:2380,n2=10.0.0.2:2380'
+        """
+        return separator.join(
+            filled(pattern, name=name, address=address, number=number)
+            for number, (name, address) in enumerate(self.nodes.items(), start=1)
+            if with_self or name != self.name
+        )
+
     def run(self, *argv: object, timeout_s: float = 10.0) -> str:
         """Run a program on this node, as its user and in its directory, and return the standard output.
 
@@ -172,7 +194,7 @@ class System(OldAttributeNames):
     """The base class of adapters, which define how to start a database's nodes and perform client operations.
 
     A subclass needs only `port`, `start`, `connect` and the operations of a workload, such as `read`, `write`
-    and `cas`; see docs/own-system.md. `--system-option NAME=VALUE` sets any string, number or boolean attribute of it.
+    and `cas`; see docs/own-system.md. `--system-option NAME=VALUE` sets any attribute that it defines.
 
     Besides a database, the system may be an *application*: several services that depend on each other.
 
@@ -181,7 +203,7 @@ class System(OldAttributeNames):
         port: the client port of each node. Probes connect to it to verify that network faults took effect.
         programs: local files to copy to the nodes, such as a server that you built. `start` refers to them by file
             name alone, on any kind of cluster. An executable is on the PATH, so on `local` and `virtual` its
-            path must have no colon. Other files, such as a jar, are in the node's directory.
+            path must have no colon. Other files, such as a jar or a shared library, are in the node's directory.
         packages: the Debian packages that provide the programs. They are installed in node images; on other clusters,
             the error for a missing program lists them.
         install: shell commands, run as root, that install programs in an image if no package provides them.
@@ -189,6 +211,7 @@ class System(OldAttributeNames):
         search_path: directories to search for programs after the PATH.
         user: the user to run the programs as, if they cannot run as root.
         refusals: driver exceptions that guarantee that the request was rejected before it had any effect.
+        refusal_patterns: regular expressions. An exception whose message matches one gives the same guarantee.
         aborts: driver exceptions that mean that the operation was rolled back and the node keeps serving.
         node_count: the only supported number of nodes, which is then the default; 0 for any number.
         roles: the role of each node, if the nodes differ. The number of roles overrides `node_count`.
@@ -213,6 +236,7 @@ class System(OldAttributeNames):
         inapplicable_faults: faults that cannot affect the system, as a mapping from `--fault` name to reason.
         bypasses_libc: whether the programs bypass the C library for clock and file access, as Go programs do. Clock
             faults then need ptrace and disk faults need FUSE; they are rejected where that is unavailable.
+            It follows from the executables that `start` names or that its scripts `exec`; set it for any other.
         client_command: the command line of a client in any language, which replaces `connect` and the operation
             methods, and also `leads` if that is not defined; see docs/own-client.md.
         client_operations: the operation methods which that program implements.
@@ -265,6 +289,7 @@ class System(OldAttributeNames):
     search_path: Sequence[str] = ()
     user: str = ""
     refusals: tuple[type[BaseException], ...] = ()
+    refusal_patterns: Sequence[str] = ()
     aborts: tuple[type[BaseException], ...] = ()
     node_count: int = 0
     roles: Sequence[str] = ()
@@ -404,8 +429,13 @@ class System(OldAttributeNames):
         return close() if close is not None else None
 
     def is_refusal(self, error: BaseException) -> bool:
-        """Return whether the exception guarantees that the request had no effect. By default, its type decides."""
-        return isinstance(error, (Refused, *self.refusals))
+        """Return whether the exception guarantees that the request had no effect.
+
+        By default, `refusals` and `refusal_patterns` decide.
+        """
+        return isinstance(error, (Refused, *self.refusals)) or any(
+            re.search(pattern, str(error)) for pattern in self.refusal_patterns
+        )
 
 
 class Operation(NamedTuple):
@@ -565,4 +595,24 @@ def has_operation(system: type[System] | System, method: str) -> bool:
     """Return whether the adapter, or its client program, implements an operation method."""
     if system.client_command:
         return method in system.client_operations
-    return callable(getattr(system, method, None))
+    function = getattr(system, method, None)
+    condition = condition_of(function)
+    return callable(function) and (condition is None or bool(condition(system)))
+
+
+_Method = TypeVar("_Method", bound=Callable[..., Any])
+
+
+def offered_if(condition: Callable[[Any], object]) -> Callable[[_Method], _Method]:
+    """Mark a derived operation method, which counts only for an adapter that has what it is derived from."""
+
+    def mark(method: _Method) -> _Method:
+        method._is_offered_by = condition  # type: ignore[attr-defined]  # noqa: SLF001 - see `condition_of`
+        return method
+
+    return mark
+
+
+def condition_of(method: object) -> Callable[[Any], object] | None:
+    """Return the condition that `offered_if` has given a method, if any."""
+    return getattr(method, "_is_offered_by", None)

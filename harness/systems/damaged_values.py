@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import json
 import re
+from collections.abc import Iterable
 from typing import Any
 
 PREFIX = "an undecodable value: "
@@ -29,6 +30,27 @@ def decode_value(stored: str | bytes | None) -> Any:
         return None if stored is None else json.loads(stored)
     except (ValueError, RecursionError):
         return _describe(_as_text(stored))
+
+
+def undecoded_hint(read: Any, written: Iterable[Any]) -> str:
+    """Return advice if a read, or an element of it, is the text of a number that was written; otherwise "".
+
+    >>> undecoded_hint([7, "18"], [7, 18])
+    'the read returned the string "18", but the number 18 was written; decode it with `decode_value`'
+    >>> undecoded_hint("18", [7]), undecoded_hint("18", [18, "18"])
+    ('', '')
+    """
+    texts = [
+        value for value in (read if isinstance(read, list | tuple) else [read]) if isinstance(value, str)
+    ]
+    values = list(written) if texts else []
+    for text in texts:
+        if type(number := decode_value(text)) is int and number in values and text not in values:
+            return (
+                f"the read returned the string {json.dumps(text)}, but the number {number} was written; decode it "
+                "with `decode_value`"
+            )
+    return ""
 
 
 def undecodable_text(error: BaseException | None) -> str | None:

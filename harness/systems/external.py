@@ -49,7 +49,7 @@ from splitbrain.harness.systems.custom_faults import faults_of
 from splitbrain.harness.systems.embedded.adapter import Embedded, host_commands
 from splitbrain.harness.systems.options import options_of, register_secrets_of, sets_attribute, with_options
 from splitbrain.harness.systems.transport import Transport
-from splitbrain.nemesis.linux.programs import ENTRY_POINT, Order
+from splitbrain.nemesis.linux.programs import ENTRY_POINT, Order, executables_of, is_library
 
 #: On another machine, the programs are copied to this directory, which is beside the node's data directory.
 PROGRAMS = "programs"
@@ -107,6 +107,7 @@ class ExternalService(Service):
         self.assertions_file = system.environment.get(SDK_OUTPUT_VARIABLE, "")
         self.faults = faults_of(system)
         self.member_traits = member_methods.traits_of(system)
+        _checked_patterns(system, "refusal_patterns")
         self.log_patterns = _checked_patterns(system, "log_patterns")
         self.snapshot_patterns = _checked_patterns(system, "snapshot_patterns")
         self.snapshot_end_patterns = _checked_patterns(system, "snapshot_end_patterns")
@@ -220,8 +221,9 @@ def _checked_patterns(system: System, attribute: str) -> tuple[str, ...]:
         except re.error as error:
             problem = f"is not a regular expression ({error})"
         if problem:
+            kind = "refusal" if attribute == "refusal_patterns" else "log"
             raise ConfigError(
-                f"the log pattern {pattern!r} of the system {system.name} {problem}; fix `{attribute}`"
+                f"the {kind} pattern {pattern!r} of the system {system.name} {problem}; fix `{attribute}`"
             )
     return tuple(patterns)
 
@@ -234,7 +236,7 @@ def _located(program: Path, binaries: str | None) -> Path:
 
 
 def _is_plain_file(file: Path) -> bool:
-    return file.suffix == ".jar" or not os.access(file, os.X_OK)
+    return is_library(file) or not os.access(file, os.X_OK)
 
 
 def _is_readable(file: Path) -> bool:
@@ -362,6 +364,14 @@ class ExternalDriver(Driver):
                 )
             programs.append(path)
         return programs
+
+    def started_programs(self, nodes: Sequence[str]) -> list[Path]:
+        """Return the installed programs, and those by which their scripts and wrappers replace themselves."""
+        lines = ((line, order.search_path()) for order in self._orders(nodes) for line in order.commands)
+        return [
+            *self.installed_programs(nodes),
+            *(file for line in lines for file in executables_of(*line)[1:]),
+        ]
 
     def code_files(self, nodes: Sequence[str]) -> list[Path]:
         """Return the programs, the scripts and archives that their command lines name, and the adapter's file."""

@@ -30,8 +30,8 @@ The message of a programming error in the adapter has the form of `adapter_error
 For `splitbrain verify`:
 
     tap ADDRESS PORT                 open a proxy to that node (`wiretap`), and return the proxy's address
-    arm                              make the proxy drop the next response and cut its connection
-    stall                            the same, but leave the connection open
+    arm SPARED                       make the proxy pass so many responses, drop the next, and cut its connection
+    stall SPARED                     the same, but leave the connection open
     untap                            close the proxy
     seen                             statistics of the proxy and of the clients; see `Server._seen`
 
@@ -657,11 +657,11 @@ class Server:
         await self._wiretap.open(address, port)
         return ADDRESS
 
-    async def _arm(self) -> None:
-        self._wiretap.arm()
+    async def _arm(self, spared: int = 0) -> None:
+        self._wiretap.arm(spared=spared)
 
-    async def _stall(self) -> None:
-        self._wiretap.arm(stalls=True)
+    async def _stall(self, spared: int = 0) -> None:
+        self._wiretap.arm(stalls=True, spared=spared)
 
     async def _untap(self) -> None:
         self._wiretap.close()

@@ -13,6 +13,7 @@ from typing import Any
 
 from splitbrain.harness import systems
 from splitbrain.harness.config import Config
+from splitbrain.harness.config.credentials.detection import is_secret
 from splitbrain.harness.config.credentials.references import resolve
 from splitbrain.harness.errors import ConfigError
 from splitbrain.harness.systems.base import Driver
@@ -31,12 +32,24 @@ def tuned(system: Driver, options: Mapping[str, Any]) -> Driver:
             f"did you mean {similar_names[0]!r}?" if similar_names else f"it has {', '.join(system.tunables)}"
         )
         raise ConfigError(f"the system {system.name} has no option {unknown!r}; {hint}")
+    # A stored plan conceals a secret only if it is the whole value of an option.
+    if name := next((name for name, value in options.items() if _nests_secret(name, value)), None):
+        raise ConfigError(
+            f"the option {name} contains a secret; give its JSON in a variable, as {name}=env:VARIABLE"
+        )
     # A value may be a reference to a secret, which `resolve` replaces by the secret itself.
     resolved = {name: resolve(name, value, system.tunables[name][0]) for name, value in options.items()}
     try:
         return system.with_options(resolved)
     except ValueError as error:
         raise ConfigError(f"--system-option: {error}") from None
+
+
+def _nests_secret(name: str, value: Any) -> bool:
+    if not isinstance(value, dict | list | tuple):
+        return False
+    items = value.items() if isinstance(value, dict) else ((name, item) for item in value)
+    return any(is_secret(key, item) or _nests_secret(key, item) for key, item in items)
 
 
 def system_of(config: Config) -> Driver:

@@ -40,6 +40,7 @@ class Wiretap:
         self.passed = 0
         self.cut = 0
         self._armed = self._stalls = False
+        self._spared = 0  # the responses that still pass before one is dropped
         # The connections, and the UDP sockets to the node, that have had a request since the proxy was armed.
         self._requested: set[Ends | socket.socket] = set()
         self._server: asyncio.Server | None = None
@@ -89,6 +90,10 @@ class Wiretap:
         """Return whether this is the response to drop, and disarm the proxy if so."""
         if not self._armed or connection not in self._requested:
             return False
+        if self._spared:
+            self._spared -= 1
+            self._requested.discard(connection)
+            return False
         self._armed = False
         self.cut += 1
         return True
@@ -114,9 +119,9 @@ class Wiretap:
         """Whether connections to the node are redirected to the proxy."""
         return self._server is not None
 
-    def arm(self, *, stalls: bool = False) -> None:
-        """Drop the response to the next request, and cut its connection unless the proxy `stalls`."""
-        self._armed, self._stalls = True, stalls
+    def arm(self, *, stalls: bool = False, spared: int = 0) -> None:
+        """Drop the response that follows the next `spared` ones, and cut its connection unless the proxy `stalls`."""
+        self._armed, self._stalls, self._spared = True, stalls, spared
         self._requested.clear()
 
     async def _connect(

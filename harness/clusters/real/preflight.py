@@ -26,6 +26,7 @@ from splitbrain.harness.systems.base import Driver, Service
 from splitbrain.harness.systems.contract import OPERATIONS, operation_of
 from splitbrain.harness.systems.embedded.adapter import Embedded
 from splitbrain.nemesis.linux.backend import needs
+from splitbrain.nemesis.linux.programs import is_library
 from splitbrain.nemesis.linux.shim import CAN_TRACE
 from splitbrain.nemesis.plan.faults import Custom, FaultError, Membership, Upgrade
 from splitbrain.nemesis.plan.schedule import FaultEvent, kind_of
@@ -122,8 +123,10 @@ def _check_workload(plan: Plan, system: Driver) -> None:
 def _bypasses_libc(plan: Plan, system: Driver) -> bool:
     """Whether a program of the system makes system calls without the C library, as far as can be seen from here."""
     service, is_installed_here = _service_of(system), plan.config.cluster_kind.programs == "machine"
-    programs = system.installed_programs(plan.nodes) if is_installed_here else service.programs
-    return service.bypasses_libc or any(map(calls_kernel_directly, programs))
+    programs = system.started_programs(plan.nodes) if is_installed_here else service.programs
+    return service.bypasses_libc or any(
+        calls_kernel_directly(file) for file in programs if not is_library(file)
+    )
 
 
 def _why_ineffective(event: FaultEvent, plan: Plan, system: Driver, *, skips_libc: bool) -> str:

@@ -16,8 +16,8 @@ from splitbrain.harness.systems.contract import System
 
 #: The modules of this package that are not adapters themselves, but mixins, clients and other code that adapters use.
 SHARED = frozenset({
-    "bao_node", "derived", "etcd_gateway", "guarded", "http", "leases", "polling", "pysyncobj_node", "sql", "sql_table",
-    "transactions", "words", "znodes",
+    "bao_node", "command_line", "db_api", "derived", "etcd_gateway", "guarded", "http", "leases", "polling",
+    "pysyncobj_node", "redis_client", "redis_protocol", "sql", "sql_table", "transactions", "words", "znodes",
 })  # fmt: skip
 
 

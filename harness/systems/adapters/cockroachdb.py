@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from splitbrain.harness.systems.adapters.sql import CREATE_TABLE, Db, Sql, open_connection
-from splitbrain.harness.systems.contract import Node, System
+from splitbrain.harness.systems.adapters.sql import Db, Sql, open_connection
+from splitbrain.harness.systems.contract import Node
 
 #: Runs beside the first node, whose address is `$0`, until the cluster is initialized; a file records that for later
 #: starts.
@@ -22,7 +22,7 @@ exec sleep infinity
 STORE = "--store=path=data,ballast-size=0"  # by default, each node reserves up to 1 GiB
 
 
-class CockroachDB(Sql, System):
+class CockroachDB(Sql):
     """Every node accepts requests. Update checks, diagnostics and crash reports are switched off."""
 
     port = 26257
@@ -46,11 +46,6 @@ class CockroachDB(Sql, System):
         server = ["cockroach", "start", "--insecure", f"--join={joins}", *node_flags]
         # `node.first` is the address of the first node.
         return [server, ["sh", "-c", INIT, node.address]] if node.address == node.first else [server]
-
-    def form(self, node: Node) -> None:
-        """Finish setting up the new cluster by creating the table. The harness retries this until it succeeds."""
-        with self.connect(node, 5) as db:
-            db.execute(CREATE_TABLE)
 
     def leads(self, node: Node) -> bool:
         """Return True once the node answers a query, and raise before that.

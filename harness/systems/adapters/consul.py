@@ -5,13 +5,12 @@ from __future__ import annotations
 import json
 import uuid
 from base64 import b64decode, b64encode
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from typing import Any
 
-from splitbrain.harness.systems.adapters.guarded import OneKey
-from splitbrain.harness.systems.adapters.http import NOT_FOUND, BadStatus, Http, NotConnected, OverHttp
+from splitbrain.harness.systems.adapters.http import NOT_FOUND, BadStatus, Http, HttpSystem, NotConnected
 from splitbrain.harness.systems.adapters.leases import Leases
-from splitbrain.harness.systems.contract import Node, Refused, System
+from splitbrain.harness.systems.contract import Node, Refused
 from splitbrain.harness.systems.damaged_values import decode_value
 
 TTL_MS_MIN = 10_000
@@ -24,7 +23,7 @@ SETTINGS = {
 }
 
 
-class Consul(OverHttp, Leases, OneKey, System):
+class Consul(Leases, HttpSystem):
     """A cluster of Consul servers, without client agents and without the update check.
 
     The mixins derive the workloads' operations: `OneKey` from `find`, `put_at` and `write`, and `Leases` from `grant`,
@@ -35,6 +34,7 @@ class Consul(OverHttp, Leases, OneKey, System):
     """
 
     port = 8500
+    request_headers: Mapping[str, str] = {}
     takes_payloads = True
     sweep_workloads: Sequence[str] = ("register", "set", "lease")
     survives: Sequence[str] = ("power-loss",)

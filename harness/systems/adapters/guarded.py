@@ -5,7 +5,7 @@ With single-key requests, they provide registers, sets, queues, counters, unique
     class MyDb(OneKey, splitbrain.System):
         def find(self, db, key): ...                       # (value or None, version)
         def put_at(self, db, key, value, version): ...     # whether the key still had this version
-        def write(self, db, key, value): ...
+        def write(self, db, key, value): ...               # optional
 
 With atomic multi-key requests, they also provide transactions and bank transfers:
 
@@ -26,16 +26,30 @@ import weakref
 from collections.abc import Callable, Mapping, Sequence
 from typing import Any, ClassVar
 
-from splitbrain.harness.systems.contract import Refused
+from splitbrain.harness.systems.contract import Refused, offered_if
 
 TRIES = 30
 Values = dict[str, Any]
 
 
+def has_conditional_write(system: Any) -> bool:
+    """Return whether an adapter, or its class, defines what updates are derived from."""
+    methods = ((getattr(system, name), getattr(OneKey, name)) for name in ("put_at", "put_if", "change"))
+    return any(getattr(method, "__func__", method) is not default for method, default in methods)
+
+
+def _later_write(system: Any) -> Any:
+    """Return the `write` of a base class that follows `OneKey`; None if there is none."""
+    return getattr(super(OneKey, system), "write", None)
+
+
+_update = offered_if(has_conditional_write)
+
+
 class OneKey:
     """A mixin that derives registers, sets, queues, counters, unique IDs and locks from versioned single-key requests.
 
-    Define `find` (a versioned read), `put_at` (a conditional write) and, for registers, `write`. An update that loses a
+    Define `find` (a versioned read) and `put_at` (a conditional write). An update that loses a
     race is tried up to 30 times, and then raises `Refused`. Writing None must make a key read as absent.
     """
 
@@ -91,6 +105,14 @@ class OneKey:
     def read(self, db: Any, key: str) -> Any:
         return self.look(db, [key])[key][0]  # the value, without its version
 
+    @offered_if(lambda system: has_conditional_write(system) or _later_write(system))
+    def write(self, db: Any, key: str, value: Any) -> Any:
+        """Write at the key's current version. Override this if the system has an unconditional write."""
+        if (write := _later_write(self)) is not None:
+            return write(db, key, value)
+        return self.change(db, [key], lambda _values: ({key: value}, None))
+
+    @_update
     def cas(self, db: Any, key: str, old: Any, new: Any) -> bool:
         return bool(
             self.change(db, [key], lambda values: ({key: new}, True) if values[key] == old else (None, False))
@@ -98,6 +120,7 @@ class OneKey:
 
     # -- collections and numbers --------------------------------------------------------------------------------------
 
+    @_update
     def add(self, db: Any, key: str, element: Any) -> None:
         self.change(db, [key], lambda values: ({key: [*(values[key] or []), element]}, None))
 
@@ -106,6 +129,7 @@ class OneKey:
 
     enqueue = add
 
+    @_update
     def dequeue(self, db: Any, key: str) -> Any:
         def make(values: Values) -> tuple[Values | None, Any]:
             queue = values[key]
@@ -113,15 +137,18 @@ class OneKey:
 
         return self.change(db, [key], make)
 
+    @_update
     def drain(self, db: Any, key: str) -> Any:
         return self.change(db, [key], lambda values: ({key: []}, values[key] or []))
 
+    @_update
     def increase(self, db: Any, key: str, number: int) -> None:
         self.change(db, [key], lambda values: ({key: (values[key] or 0) + number}, None))
 
     def count(self, db: Any, key: str) -> int:
         return self.look(db, [key])[key][0] or 0
 
+    @_update
     def next_id(self, db: Any, key: str) -> Any:
         counter_key = f"ids/{key}"
 
@@ -137,6 +164,7 @@ class OneKey:
         """Return the random name under which this connection holds locks."""
         return self._owners.setdefault(db, uuid.uuid4().hex)
 
+    @_update
     def acquire(self, db: Any, key: str) -> bool:
         """Acquire the lock for this connection; return False if it is already held."""
         owner = self._owner(db)
@@ -144,6 +172,7 @@ class OneKey:
             self.change(db, [key], lambda values: (None, False) if values[key] else ({key: owner}, True))
         )
 
+    @_update
     def release(self, db: Any, key: str) -> bool:
         """Release the lock; return False if this connection does not hold it."""
         owner = self._owner(db)

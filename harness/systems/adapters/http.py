@@ -1,4 +1,4 @@
-"""A client for JSON over HTTP, for adapters. It keeps one connection open, and never retries.
+"""A client for JSON over HTTP, and the base class of its adapters. It keeps one connection open, and never retries.
 
 >>> isinstance(NotConnected("nobody is there"), OSError)
 True
@@ -9,12 +9,18 @@ from __future__ import annotations
 import contextlib
 import http.client
 import json
-from collections.abc import Iterator
-from typing import Any
+from base64 import b64encode
+from collections.abc import Iterator, Mapping
+from typing import TYPE_CHECKING, Any
 
-from splitbrain.harness.systems.contract import Node
+from splitbrain.harness.systems.adapters.guarded import OneKey, has_conditional_write
+from splitbrain.harness.systems.contract import Node, System, filled, offered_if
+from splitbrain.harness.systems.damaged_values import decode_value
 
-NOT_FOUND, CONFLICT = 404, 409
+if TYPE_CHECKING:
+    import ssl
+
+NOT_FOUND, CONFLICT, PRECONDITION_FAILED = 404, 409, 412
 
 
 class NotConnected(OSError):
@@ -22,7 +28,7 @@ class NotConnected(OSError):
 
 
 class BadStatus(Exception):
-    """The response has an error status."""
+    """The response has an error status. The message is the status and the start of the body, as in `503 no leader`."""
 
     def __init__(self, status: int, body: bytes) -> None:
         super().__init__(f"{status} {body[:200].decode(errors='replace').strip()}")
@@ -34,6 +40,12 @@ class _Connection(http.client.HTTPConnection):
     """Sends the head and the body of a request in one segment, so that the server wakes once."""
 
     _unsent = b""
+    tls: ssl.SSLContext | None = None
+
+    def connect(self) -> None:
+        super().connect()
+        if self.tls is not None:
+            self.sock = self.tls.wrap_socket(self.sock, server_hostname=self.host)
 
     def send(self, data: Any) -> None:
         self._unsent += data
@@ -45,13 +57,37 @@ class _Connection(http.client.HTTPConnection):
 
 
 class Http:
-    """A client of one server; used for one request at a time."""
+    """A client of one server, for one request at a time. It sends `headers` with each, and uses HTTPS with `tls`."""
 
-    def __init__(self, address: str, port: int, timeout_s: float) -> None:
+    _headers: Mapping[str, str] = {}
+
+    def __init__(
+        self,
+        address: str,
+        port: int,
+        timeout_s: float,
+        headers: Mapping[str, str] | None = None,
+        tls: ssl.SSLContext | None = None,
+    ) -> None:
         self._connection = _Connection(address, port, timeout=timeout_s)
+        self._connection.tls = tls
+        self._headers = headers or {}
 
     def ask(self, method: str, path: str, body: Any = None, headers: dict[str, str] | None = None) -> Any:
         """Send a request, and return the response's body: parsed if it is JSON, and otherwise as text.
+
+        A `body` of bytes is sent as it is, and any other as JSON. The exceptions are those of `request`.
+        """
+        data, _ = self.request(method, path, body, headers)
+        try:
+            return json.loads(data) if data else None
+        except ValueError:
+            return data.decode(errors="replace")
+
+    def request(
+        self, method: str, path: str, body: Any = None, headers: dict[str, str] | None = None
+    ) -> tuple[bytes, http.client.HTTPMessage]:
+        """Like `ask`, but return the response's bytes and its headers.
 
         Raises:
             NotConnected: nothing was sent.
@@ -66,10 +102,7 @@ class Http:
             raise
         if not 200 <= response.status < 300:
             raise BadStatus(response.status, data)
-        try:
-            return json.loads(data) if data else None
-        except ValueError:
-            return data.decode(errors="replace")
+        return data, response.headers
 
     def find(self, path: str, headers: dict[str, str] | None = None, *, absent: bytes | None = None) -> Any:
         """GET a path and return the response's body, or None for a 404.
@@ -88,12 +121,12 @@ class Http:
     def done(self, *ask_arguments: Any, no: bytes = b"") -> bool:
         """Send a conditional request, with the arguments of `ask`, and return whether its condition held.
 
-        A failed condition is the status 409, or an error whose body contains the text `no`.
+        A failed condition is the status 409 or 412, or an error whose body contains the text `no`.
         """
         try:
             self.ask(*ask_arguments)
         except BadStatus as error:
-            is_condition_false = error.status == CONFLICT or (no and no in error.body)
+            is_condition_false = error.status in (CONFLICT, PRECONDITION_FAILED) or (no and no in error.body)
             if not is_condition_false:
                 raise
             return False
@@ -131,20 +164,76 @@ class Http:
             try:
                 connection.connect()
             except OSError as error:
+                connection.close()  # after a failed TLS handshake
                 raise NotConnected(str(error)) from error
         data = body if isinstance(body, bytes | None) else json.dumps(body).encode()
-        connection.request(method, path, data, headers or {})
+        connection.request(method, path, data, {**self._headers, **(headers or {})})
         return connection.getresponse()
 
     def close(self) -> None:
+        """Close the connection."""
         self._connection.close()
 
 
-class OverHttp:
-    """A mixin for an adapter whose clients speak HTTP to its `port`."""
+class HttpSystem(OneKey, System):
+    """The base class of adapters for a key-value API over HTTP. Its connection is an `Http`.
 
-    port = 0
+    With `key_path`, it reads with GET, writes with PUT and deletes with DELETE. For any other API, define `find` and
+    `write`. If you define `put_at`, `OneKey` derives cas, sets, queues, counters, unique IDs and locks.
+
+    Attributes:
+        key_path: the path of a key, such as `/kv/{key}`. Its body is the value as JSON, and its version is its ETag.
+        request_headers: sent with every request.
+        http_user, http_password: for basic authentication.
+        tls_context: for HTTPS. All connections share it, since loading certificates takes long.
+    """
+
+    key_path: str | None = None
+    request_headers: Mapping[str, str] = {"Content-Type": "application/json"}
+    http_user: str | None = None
+    http_password: str | None = None
+    tls_context: ssl.SSLContext | None = None
     refusals: tuple[type[BaseException], ...] = (NotConnected,)
 
     def connect(self, node: Node, timeout_s: float) -> Http:
-        return Http(node.address, self.port, timeout_s)
+        """Return a client of the node's `port`. It connects with its first request."""
+        headers = dict(self.request_headers)
+        if self.http_user is not None:
+            login = f"{self.http_user}:{self.http_password or ''}"
+            headers["Authorization"] = f"Basic {b64encode(login.encode()).decode()}"
+        return Http(node.address, self.port, timeout_s, headers, self.tls_context)
+
+    def find(self, db: Http, key: str) -> tuple[Any, Any]:
+        """Return the key's value and its ETag; None and None if the status is 404."""
+        try:
+            data, headers = db.request("GET", _path_of(self, key))
+        except BadStatus as error:
+            if error.status != NOT_FOUND:
+                raise
+            return None, None
+        return decode_value(data), headers["ETag"]
+
+    @offered_if(lambda system: system.key_path or has_conditional_write(system))
+    def write(self, db: Http, key: str, value: Any) -> Any:
+        """PUT the value to `key_path`. Without one, write it with `put_at`."""
+        if self.key_path is None:
+            return super().write(db, key, value)
+        db.ask("PUT", _path_of(self, key), json.dumps(value).encode())
+        return None
+
+    @offered_if(lambda system: system.key_path)
+    def delete(self, db: Http, key: str) -> None:
+        """DELETE `key_path`. The status 404 counts as a success."""
+        try:
+            db.ask("DELETE", _path_of(self, key))
+        except BadStatus as error:
+            if error.status != NOT_FOUND:
+                raise
+
+
+def _path_of(system: HttpSystem, key: str) -> str:
+    if system.key_path is None or "{key}" not in system.key_path:
+        raise NotImplementedError(
+            f'key_path is {system.key_path!r}; give one like "/kv/{{key}}", or define `find`'
+        )
+    return filled(system.key_path, key=key)

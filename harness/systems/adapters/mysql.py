@@ -2,29 +2,24 @@
 
 from __future__ import annotations
 
-import contextlib
-import json
-from collections.abc import Iterator, Sequence
+from collections.abc import Sequence
 from typing import Any
 
 import pymysql
 from pymysql.constants import CLIENT, ER
 
-from splitbrain.harness.systems.adapters.transactions import Transactions
-from splitbrain.harness.systems.contract import PANICS, Aborted, Node, System
+from splitbrain.harness.systems.adapters.sql_table import SETUP_TIMEOUT_S, SqlSystem
+from splitbrain.harness.systems.contract import PANICS, Aborted, Node
 from splitbrain.harness.systems.damaged_values import decode_value
 
 #: To be completed with an expression for the new value, in which `v` is the stored value and `values(v)` the given one.
-UPSERT = "insert into kv.kv values (%s, %s) on duplicate key update v = "
-SETUP_TIMEOUT_S = 10.0
+UPSERT = "insert into kv.kv values (?, ?) on duplicate key update v = "
 #: After these errors InnoDB has rolled back the transaction, or just the statement; `transaction` rolls back the rest.
 ROLLED_BACK = (ER.LOCK_DEADLOCK, ER.LOCK_WAIT_TIMEOUT, ER.CHECKREAD)
 
 
-class MySQL(Transactions, System):
+class MySQL(SqlSystem):
     """One server whose commits are durable: the redo log is synced for each, as it is by default.
-
-    The mixin `Transactions` builds multi-key operations from `transaction` and the single-key operations.
 
     Attributes:
         isolation: the isolation level, as SQL names it.
@@ -40,6 +35,15 @@ class MySQL(Transactions, System):
     node_count = 1
     ready_timeout_s = 180.0
     isolation = "serializable"
+    create_sql = "create table if not exists kv.kv (k varchar(100) primary key, v text) engine=InnoDB"
+    select_sql = "select v from kv.kv where k = ?"
+    upsert_sql = UPSERT + "values(v)"
+    delete_sql = "delete from kv.kv where k = ?"
+    insert_sql = "insert ignore into kv.kv values (?, ?)"
+    cas_sql = "update kv.kv set v = ? where k = ? and v = ?"
+    scan_sql = "select k, v from kv.kv where k like ?"
+    append_sql = UPSERT + "json_merge_preserve(v, values(v))"
+    _has_known_driver = True
 
     def prepare(self, node: Node) -> list[list[str]]:
         return [["mysqld", *self._storage_flags(node), "--initialize-insecure"]]
@@ -75,7 +79,7 @@ class MySQL(Transactions, System):
         """Finish setting up the new server by creating the table. The harness retries this until it succeeds."""
         with self.connect(node, SETUP_TIMEOUT_S) as db:
             execute(db, "create database if not exists kv")
-            execute(db, "create table if not exists kv.kv (k varchar(100) primary key, v text) engine=InnoDB")
+            execute(db, self.create_sql)
 
     def leads(self, node: Node) -> bool:
         """Return True once the server accepts connections, and raise before that: a single server is its own leader."""
@@ -100,40 +104,11 @@ class MySQL(Transactions, System):
             write_timeout=timeout_s,
         )
 
-    @contextlib.contextmanager
-    def transaction(self, db: Any) -> Iterator[None]:
-        execute(db, "begin")
-        try:
-            yield
-        except Aborted:
-            execute(db, "rollback")
-            raise
-        execute(db, "commit")
+    def is_conflict(self, error: Exception) -> bool:
+        return _is_rolled_back(error)
 
-    def read(self, db: Any, key: str) -> Any:
-        row = execute(db, "select v from kv.kv where k = %s", [key]).fetchone()
-        return decode_value(row[0]) if row else None
-
-    def write(self, db: Any, key: str, value: Any) -> None:
-        execute(db, UPSERT + "values(v)", [key, json.dumps(value)])
-
-    def delete(self, db: Any, key: str) -> None:
-        execute(db, "delete from kv.kv where k = %s", [key])
-
-    def scan(self, db: Any, prefix: str) -> dict[str, Any]:
-        rows = execute(db, "select k, v from kv.kv where k like %s", [f"{prefix}%"]).fetchall()
-        return {key: decode_value(value) for key, value in rows}
-
-    def cas(self, db: Any, key: str, old: Any, new: Any) -> bool:
-        if old is None:
-            changed = execute(db, "insert ignore into kv.kv values (%s, %s)", [key, json.dumps(new)])
-        else:
-            update = "update kv.kv set v = %s where k = %s and v = %s"
-            changed = execute(db, update, [json.dumps(new), key, json.dumps(old)])
-        return bool(changed.rowcount)
-
-    def add(self, db: Any, key: str, element: Any) -> None:
-        execute(db, UPSERT + "json_merge_preserve(v, values(v))", [key, json.dumps([element])])
+    def _value_in_rows(self, rows: list[Any]) -> Any:
+        return decode_value(rows[0][0]) if rows else None
 
 
 class RepeatableRead(MySQL):
@@ -162,7 +137,11 @@ def execute(db: Any, statement: str, values: Sequence[Any] | None = None) -> Any
     try:
         cursor.execute(statement, values)
     except pymysql.MySQLError as error:
-        if error.args and error.args[0] in ROLLED_BACK:
+        if _is_rolled_back(error):
             raise Aborted(str(error)) from None
         raise
     return cursor
+
+
+def _is_rolled_back(error: Exception) -> bool:
+    return isinstance(error, pymysql.MySQLError) and bool(error.args) and error.args[0] in ROLLED_BACK

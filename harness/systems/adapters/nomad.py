@@ -4,12 +4,11 @@ from __future__ import annotations
 
 import json
 import uuid
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from typing import Any
 
-from splitbrain.harness.systems.adapters.guarded import OneKey
-from splitbrain.harness.systems.adapters.http import CONFLICT, BadStatus, Http, OverHttp
-from splitbrain.harness.systems.contract import Node, Refused, System
+from splitbrain.harness.systems.adapters.http import CONFLICT, BadStatus, Http, HttpSystem
+from splitbrain.harness.systems.contract import Node, Refused
 from splitbrain.harness.systems.damaged_values import decode_value
 
 #: Servers only. No update check, no cloud fingerprinting, and no search for a Consul agent.
@@ -32,7 +31,7 @@ consul {
 UNUSED_INDEX = 2**62  # a version that no variable ever has
 
 
-class Nomad(OverHttp, OneKey, System):
+class Nomad(HttpSystem):
     """A cluster of Nomad servers. `OneKey` derives the workloads' operations from `find`, `put_at` and `write`.
 
     Nomad has no linearizable read: it documents that a deposed leader may answer with a stale value. So a read is sent
@@ -40,6 +39,7 @@ class Nomad(OverHttp, OneKey, System):
     """
 
     port = 4646
+    request_headers: Mapping[str, str] = {}
     takes_payloads = True
     payload_bytes_max = 12 << 10  # early releases limit a variable to 16 KiB
     survives: Sequence[str] = ("power-loss",)

@@ -7,14 +7,13 @@ from collections.abc import Mapping, Sequence
 from typing import Any
 
 from splitbrain.harness.systems.adapters.bao_node import Unsealer, config_file, is_active
-from splitbrain.harness.systems.adapters.guarded import OneKey
-from splitbrain.harness.systems.adapters.http import NOT_FOUND, BadStatus, Http, OverHttp
-from splitbrain.harness.systems.contract import Node, Refused, System
+from splitbrain.harness.systems.adapters.http import NOT_FOUND, BadStatus, Http, HttpSystem
+from splitbrain.harness.systems.contract import Node, Refused
 
 READY_KEY = "ready"  # a key that is written when the cluster has formed
 
 
-class OpenBao(OverHttp, OneKey, System):
+class OpenBao(HttpSystem):
     """A cluster of OpenBao servers. `OneKey` derives the workloads' operations from `find`, `put_at` and `write`.
 
     A node is sealed after each start, and serves nothing until it gets the unseal key. The harness polls `leads` on
@@ -27,6 +26,7 @@ class OpenBao(OverHttp, OneKey, System):
     """
 
     port = 8200
+    request_headers: Mapping[str, str] = {}
     takes_payloads = True
     survives: Sequence[str] = ("power-loss",)
     reuses_versions = True  # a delete keeps the version

@@ -5,13 +5,13 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from typing import Any
 
-from splitbrain.harness.systems.adapters.sql import CREATE_TABLE, Db, Sql, open_connection
-from splitbrain.harness.systems.contract import PANICS, Node, System
+from splitbrain.harness.systems.adapters.sql import Db, Sql, open_connection
+from splitbrain.harness.systems.contract import PANICS, Node
 
 DEBIAN_BIN_DIRECTORIES = tuple(f"/usr/lib/postgresql/{version}/bin" for version in range(20, 11, -1))
 
 
-class PostgreSQL(Sql, System):
+class PostgreSQL(Sql):
     """The first node is the primary, and serves the clients. A commit waits for one standby, if there are any.
 
     Attributes:
@@ -58,11 +58,6 @@ class PostgreSQL(Sql, System):
         commit_quorum = f"ANY 1 ({standbys})" if standbys else ""
         synchronous_standbys = f"--synchronous_standby_names={commit_quorum}"
         return ["postgres", "-D", "db", *flags, f"--listen_addresses={node.address}", synchronous_standbys]
-
-    def form(self, node: Node) -> None:
-        """Finish setting up the new cluster by creating the table. The harness retries this until it succeeds."""
-        with self.connect(node, 5) as db:
-            db.execute(CREATE_TABLE)
 
     def leads(self, node: Node) -> bool:
         """Return whether the node is the primary; a standby is always "in recovery"."""

@@ -6,7 +6,8 @@ from typing import Any
 
 import redis
 
-from splitbrain.harness.systems.adapters.redis import Redis, connection_to
+from splitbrain.harness.systems.adapters.redis import Redis
+from splitbrain.harness.systems.adapters.redis_client import connection_to
 from splitbrain.harness.systems.contract import Node, Refused
 
 SHARDS = 3

@@ -9,10 +9,10 @@ from typing import Any
 from psycopg import Connection, errors
 from psycopg.types.json import Jsonb
 
-from splitbrain.harness.systems.adapters.transactions import Transactions
+from splitbrain.harness.systems.adapters.sql_table import SqlSystem
 
 CREATE_TABLE = "create table if not exists kv (key text primary key, value jsonb)"
-INSERT = "insert into kv (key, value) values (%s, %s) on conflict "
+INSERT = "insert into kv (key, value) values (?, ?) on conflict "
 
 
 class Db(Connection[Any]):
@@ -44,8 +44,18 @@ def open_connection(
     return db
 
 
-class Sql(Transactions):
-    """A mixin with the operations of registers, sets, transactions and bank transfers."""
+class Sql(SqlSystem):
+    """The statements and errors of PostgreSQL, with values of the type `jsonb`."""
+
+    create_sql = CREATE_TABLE
+    select_sql = "select value from kv where key = ?"
+    upsert_sql = INSERT + "(key) do update set value = excluded.value"
+    delete_sql = "delete from kv where key = ?"
+    insert_sql = INSERT + "do nothing"
+    cas_sql = "update kv set value = ? where key = ? and value = ?"
+    scan_sql = "select key, value from kv where key like ?"
+    append_sql = INSERT + "(key) do update set value = kv.value || excluded.value"
+    _has_known_driver = True
 
     #: These errors guarantee a rollback. A broken connection does not.
     refusals: tuple[type[BaseException], ...] = (
@@ -56,27 +66,14 @@ class Sql(Transactions):
     #: After these two the client stays with its node; `aborts` takes precedence over `refusals`.
     aborts: tuple[type[BaseException], ...] = (errors.SerializationFailure, errors.DeadlockDetected)
 
-    def read(self, db: Db, key: str) -> Any:
-        row = db.execute("select value from kv where key = %s", [key]).fetchone()
-        return row[0] if row else None
+    def is_conflict(self, _error: Exception) -> bool:
+        return False  # `aborts` decides
 
-    def write(self, db: Db, key: str, value: Any) -> None:
-        db.execute(INSERT + "(key) do update set value = excluded.value", [key, Jsonb(value)])
-
-    def delete(self, db: Db, key: str) -> None:
-        db.execute("delete from kv where key = %s", [key])
-
-    def scan(self, db: Db, prefix: str) -> dict[str, Any]:
-        return dict(db.execute("select key, value from kv where key like %s", [f"{prefix}%"]).fetchall())
-
-    def cas(self, db: Db, key: str, old: Any, new: Any) -> bool:
-        if old is None:
-            return db.execute(INSERT + "do nothing", [key, Jsonb(new)]).rowcount == 1
-        change = "update kv set value = %s where key = %s and value = %s"
-        return db.execute(change, [Jsonb(new), key, Jsonb(old)]).rowcount == 1
-
-    def add(self, db: Db, key: str, element: Any) -> None:
-        db.execute(INSERT + "(key) do update set value = kv.value || excluded.value", [key, Jsonb([element])])
-
-    def transaction(self, db: Db) -> AbstractContextManager[Any]:
+    def transaction(self, db: Db) -> AbstractContextManager[Any]:  # type: ignore[override]
         return db.transaction()
+
+    def _column_value(self, value: Any) -> Jsonb:
+        return Jsonb(value)
+
+    def _value_in_rows(self, rows: list[Any]) -> Any:
+        return rows[0][0] if rows else None

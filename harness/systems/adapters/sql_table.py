@@ -1,32 +1,51 @@
-"""The operations of an embedded SQL store, on one table with a row for each key."""
+"""The operations of an SQL store, on one table with a row for each key: `SqlTable`, and `SqlSystem` for a server."""
 
 from __future__ import annotations
 
 import contextlib
 import json
 from collections.abc import Iterator
-from typing import Any
+from typing import Any, NamedTuple
 
+from splitbrain.harness.systems.adapters import db_api
+from splitbrain.harness.systems.adapters.guarded import TRIES
 from splitbrain.harness.systems.adapters.transactions import Transactions
-from splitbrain.harness.systems.contract import Aborted, client_state
+from splitbrain.harness.systems.contract import Aborted, Node, System, client_state, time_left_s
 
 _AFTER_ALL_KEYS = "zzzz"  # in any collation, since a prefix is followed by digits
+_IN_TRANSACTION = "is_in_transaction"  # a key of `client_state`
+ROLLBACK_STATES = ("40001", "40P01")  # a serialization failure, and a deadlock
+SETUP_TIMEOUT_S = 10.0
+
+
+class _Result(NamedTuple):
+    rows: list[Any]
+    changed_rows: int
 
 
 class SqlTable(Transactions):
-    """A mixin with registers, sets, transactions and bank transfers, for a driver like Python's `sqlite3`.
+    """A mixin with registers, sets, transactions and bank transfers, for an embedded store with a DB-API driver.
 
-    A session must be in autocommit mode, and offer `execute(statement, values).fetchall()` with `?` for each value.
+    A session must be in autocommit mode. A cas reads and writes in one transaction, so those must not lose updates.
+    In each statement, `?` stands for a value, whatever the driver's own placeholder is.
 
     Attributes:
-        begin: the statement that starts a transaction.
+        begin: the statement that starts a transaction; "" if the driver starts one by itself.
+        create_sql: creates the table, unless it exists.
+        select_sql: returns the value of a key.
+        upsert_sql: inserts or replaces a row, given its key and its value.
+        delete_sql: deletes the row of a key.
     """
 
     begin = "BEGIN"
+    create_sql = "CREATE TABLE IF NOT EXISTS kv (k TEXT PRIMARY KEY, v TEXT)"
+    select_sql = "SELECT v FROM kv WHERE k = ?"
+    upsert_sql = "INSERT INTO kv VALUES (?, ?) ON CONFLICT (k) DO UPDATE SET v = excluded.v"
+    delete_sql = "DELETE FROM kv WHERE k = ?"
 
     def create_table(self, db: Any) -> Any:
         """Create the table unless it exists, and return `db`."""
-        _execute(db, "CREATE TABLE IF NOT EXISTS kv (k TEXT PRIMARY KEY, v TEXT)")
+        self._run_sql(db, self.create_sql)
         return db
 
     def is_conflict(self, error: Exception) -> bool:
@@ -38,40 +57,38 @@ class SqlTable(Transactions):
     def transaction(self, db: Any) -> Iterator[None]:
         """Run a block in a transaction, or as part of the current one."""
         state = client_state()
-        if state.get("is_in_transaction"):
+        if state.get(_IN_TRANSACTION):
             yield
             return
-        state["is_in_transaction"] = True
+        state[_IN_TRANSACTION] = True
         try:
-            _execute(db, self.begin)
+            if self.begin:
+                self._run_sql(db, self.begin)
             yield
-            _execute(db, "COMMIT")
+            self._end_transaction(db, "COMMIT")
         except Exception as error:
             with contextlib.suppress(Exception):  # the store may have rolled back by itself
-                _execute(db, "ROLLBACK")
-            if self.is_conflict(error):
+                self._end_transaction(db, "ROLLBACK")
+            if not isinstance(error, Aborted) and self.is_conflict(error):
                 raise Aborted(str(error)) from error
             raise
         finally:
-            state["is_in_transaction"] = False
+            state[_IN_TRANSACTION] = False
 
     def read(self, db: Any, key: str) -> Any:
         """Return the value. Anything but one row of JSON is returned as it is, so that the checker sees it."""
-        return _value_in(_execute(db, "SELECT v FROM kv WHERE k = ?", str(key)))
+        return self._value_in_rows(self._run_sql(db, self.select_sql, str(key)).rows)
 
     def scan(self, db: Any, prefix: str) -> dict[str, Any]:
         """Return the keys with a prefix, and their values."""
-        rows = _execute(db, "SELECT k, v FROM kv WHERE k >= ? AND k < ?", prefix, prefix + _AFTER_ALL_KEYS)
-        return {key: _value_in([(text,) for other, text in rows if other == key]) for key, _ in rows}
+        statement = "SELECT k, v FROM kv WHERE k >= ? AND k < ?"
+        return self._values_by_key(self._run_sql(db, statement, prefix, prefix + _AFTER_ALL_KEYS).rows)
 
     def delete(self, db: Any, key: str) -> None:
-        with self.transaction(db):
-            _execute(db, "DELETE FROM kv WHERE k = ?", str(key))
+        self._change_rows(db, self.delete_sql, str(key))
 
     def write(self, db: Any, key: str, value: Any) -> None:
-        upsert = "INSERT INTO kv VALUES (?, ?) ON CONFLICT (k) DO UPDATE SET v = excluded.v"
-        with self.transaction(db):
-            _execute(db, upsert, str(key), json.dumps(value))
+        self._change_rows(db, self.upsert_sql, str(key), self._column_value(value))
 
     def cas(self, db: Any, key: str, old: Any, new: Any) -> bool:
         with self.transaction(db):
@@ -84,13 +101,141 @@ class SqlTable(Transactions):
         with self.transaction(db):
             self.write(db, key, [*(self.read(db, key) or ()), element])
 
+    def _run_sql(self, db: Any, statement: str, *values: Any) -> _Result:
+        cursor = db_api.execute(db, statement, values)
+        # An embedded driver may run a statement only when its rows are fetched.
+        is_embedded = hasattr(self, "session")
+        return _Result(list(cursor.fetchall()) if is_embedded else db_api.rows_of(cursor), -1)
 
-def _value_in(rows: list[Any]) -> Any:
-    with contextlib.suppress(ValueError, TypeError):
-        ((text,),) = rows or [["null"]]
-        return json.loads(text)
-    return f"{len(rows)} rows: {rows!r:.60}"
+    def _change_rows(self, db: Any, statement: str, *values: Any) -> None:
+        with self.transaction(db):
+            self._run_sql(db, statement, *values)
+
+    def _end_transaction(self, db: Any, statement: str) -> None:
+        if self.begin:
+            self._run_sql(db, statement)
+        else:
+            getattr(db, statement.lower())()
+
+    def _column_value(self, value: Any) -> Any:
+        return json.dumps(value)
+
+    def _value_in_rows(self, rows: list[Any]) -> Any:
+        with contextlib.suppress(ValueError, TypeError):
+            ((text,),) = rows or [["null"]]
+            return json.loads(text)
+        return f"{len(rows)} rows: {rows!r:.60}"
+
+    def _values_by_key(self, rows: list[Any]) -> dict[str, Any]:
+        return {
+            key: self._value_in_rows([(text,) for other, text in rows if other == key]) for key, _ in rows
+        }
 
 
-def _execute(db: Any, statement: str, *values: str) -> list[Any]:
-    return list(db.execute(statement, values).fetchall())
+class SqlSystem(SqlTable, System):
+    """The base class of adapters for an SQL server. Define `start`, and `connect` with any DB-API driver.
+
+    It has registers, sets, transactions and bank transfers. An operation on one key is one statement, so it is atomic
+    at any isolation level. If the connection is not in autocommit mode, each is followed by a commit. If it has a
+    `fileno`, as psycopg's has, it is cut when the operation times out; give any other driver the timeout yourself.
+
+    The statements are those of `SqlTable` and the following. Usually only `upsert_sql` depends on the server.
+
+    Attributes:
+        insert_sql: inserts a row, given its key and its value. If the key exists, it fails or changes no row.
+        cas_sql: changes a row, given the new value, the key and the old value.
+        scan_sql: returns the keys that match a pattern of LIKE, and their values.
+        append_sql: appends a JSON list to that of a key, given both; "" to do that with a read and a cas.
+    """
+
+    create_sql = "CREATE TABLE IF NOT EXISTS kv (k VARCHAR(200) PRIMARY KEY, v TEXT)"
+    insert_sql = "INSERT INTO kv VALUES (?, ?)"
+    cas_sql = "UPDATE kv SET v = ? WHERE k = ? AND v = ?"
+    scan_sql = "SELECT k, v FROM kv WHERE k LIKE ?"
+    append_sql = ""
+    _has_known_driver = (
+        False  # one that has its own timeouts, and counts a row that an update leaves as it is
+    )
+
+    def form(self, node: Node) -> Any:
+        """Create the table."""
+        with contextlib.closing(self.connect(node, SETUP_TIMEOUT_S)) as db:
+            self._run_sql(db, self.create_sql)
+
+    def query(self, db: Any, statement: str, *values: Any) -> list[Any]:
+        """Run a statement of your own, with `?` for each value, and return its rows."""
+        return self._run_sql(db, statement, *values).rows
+
+    def is_conflict(self, error: Exception) -> bool:
+        """Return whether an error guarantees a rollback. By default, the SQLSTATEs 40001 and 40P01 do."""
+        return db_api.sqlstate(error) in ROLLBACK_STATES
+
+    def scan(self, db: Any, prefix: str) -> dict[str, Any]:
+        """Return the keys with a prefix, and their values."""
+        return self._values_by_key(self._run_sql(db, self.scan_sql, f"{prefix}%").rows)
+
+    def cas(self, db: Any, key: str, old: Any, new: Any) -> bool:
+        if old is None:
+            return self._insert_row(db, str(key), new)
+        if old == new and not self._has_known_driver:  # MySQL would count no row
+            return bool(self.read(db, key) == old)
+        return self._changes_row(db, self.cas_sql, self._column_value(new), str(key), self._column_value(old))
+
+    def add(self, db: Any, key: str, element: Any) -> None:
+        if self.append_sql:
+            self._run_sql(db, self.append_sql, str(key), self._column_value([element]))
+            return
+        for _ in range(TRIES):
+            old = self.read(db, key)
+            if self.cas(db, key, old, [*(old or ()), element]):
+                return
+            if client_state().get(_IN_TRANSACTION):  # its snapshot would not change
+                break
+        raise Aborted("another client changed the list first")
+
+    def _insert_row(self, db: Any, key: str, value: Any) -> bool:
+        try:
+            return self._changes_row(db, self.insert_sql, key, self._column_value(value))
+        except Exception as error:
+            if not db_api.is_duplicate_key(error):
+                raise
+            return False
+
+    def _changes_row(self, db: Any, statement: str, *values: Any) -> bool:
+        count = self._run_sql(db, statement, *values).changed_rows
+        if count not in (0, 1):
+            raise NotImplementedError(
+                f"the driver's rowcount is {count!r} after a change of one key; define `cas`"
+            )
+        return count == 1
+
+    def _run_sql(self, db: Any, statement: str, *values: Any) -> _Result:
+        must_commit = not (
+            client_state().get(_IN_TRANSACTION) or self._has_known_driver or db_api.is_autocommit(db)
+        )
+        with self._time_limit(db):
+            try:
+                cursor = db_api.execute(db, statement, values)
+                result = _Result(db_api.rows_of(cursor), cursor.rowcount)
+                if must_commit:
+                    db.commit()
+            except Exception as error:
+                if must_commit:
+                    with contextlib.suppress(Exception):
+                        db.rollback()
+                if self.is_conflict(error):
+                    raise Aborted(str(error)) from error
+                raise
+        return result
+
+    def _change_rows(self, db: Any, statement: str, *values: Any) -> None:
+        self._run_sql(db, statement, *values)
+
+    def _end_transaction(self, db: Any, statement: str) -> None:
+        with contextlib.nullcontext() if self.begin else self._time_limit(db):
+            super()._end_transaction(db, statement)
+
+    def _time_limit(self, db: Any) -> contextlib.AbstractContextManager[None]:
+        if self._has_known_driver:
+            return contextlib.nullcontext()
+        return db_api.cut_after(db, min(time_left_s(), self.ready_timeout_s))

@@ -10,7 +10,6 @@ from splitbrain._compat.attributes import RENAMED
 from splitbrain.harness import systems
 from splitbrain.harness.systems.adapters.openbao import OpenBao
 from splitbrain.harness.systems.external import ExternalDriver
-from splitbrain.harness.systems.options import options_of
 
 VALUES = {"unfelt": {"kill": "it forgets everything"}, "calls_kernel": False, "look_timeout_s": 7.0}
 #: The built-in adapter sets two of the attributes under their new names.
@@ -66,7 +65,6 @@ def test_a_value_under_either_name_is_read_under_both(base, define):
         for name in (old, new):
             adapter = define(base, name, VALUES[old])
             assert getattr(adapter, old) == getattr(adapter, new) == VALUES[old]
-            assert not {old, new} & set(options_of(adapter))
 
 
 def test_classes_have_the_old_names():

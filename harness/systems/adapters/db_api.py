@@ -1,0 +1,107 @@
+"""Hides the differences between DB-API drivers: placeholders, cursors, autocommit, and missing timeouts."""
+
+from __future__ import annotations
+
+import contextlib
+import functools
+import itertools
+import os
+import re
+import socket
+import sys
+import threading
+from collections.abc import Iterator, Sequence
+from typing import Any
+
+#: For each `paramstyle` but `qmark`, the placeholder of the value with a given number.
+_PLACEHOLDERS = {"format": "%s", "pyformat": "%s", "numeric": ":{}", "named": ":v{}"}
+
+
+def execute(db: Any, statement: str, values: Sequence[Any] = ()) -> Any:
+    """Run a statement that has `?` for each value, and return its cursor."""
+    arguments = _in_style(getattr(driver_of(type(db)), "paramstyle", "qmark"), statement, tuple(values))  # type: ignore[arg-type]
+    # DuckDB's `cursor` would open another connection, outside the transaction.
+    if hasattr(db, "execute"):
+        return db.execute(*arguments)
+    cursor = db.cursor()
+    cursor.execute(*arguments)
+    return cursor
+
+
+def rows_of(cursor: Any) -> list[Any]:
+    """Return the rows of a statement. Many drivers raise if asked for those of a statement without a result."""
+    return [] if getattr(cursor, "description", ()) is None else list(cursor.fetchall())
+
+
+def _in_style(style: str, statement: str, values: tuple[Any, ...]) -> tuple[Any, ...]:
+    """Return the arguments of `execute` for a driver with this `paramstyle`.
+
+    >>> _in_style("pyformat", "a % ?", (1,)), _in_style("named", "? + ?", (1, 2)), _in_style("format", "a % b", ())
+    (('a %% %s', (1,)), (':v1 + :v2', {'v1': 1, 'v2': 2}), ('a % b',))
+    """
+    if style not in _PLACEHOLDERS:
+        return statement, values
+    if not values:
+        return (statement,)
+    if style.endswith("format"):
+        statement = statement.replace("%", "%%")
+    numbers = itertools.count(1)
+    statement = re.sub(r"\?", lambda _match: _PLACEHOLDERS[style].format(next(numbers)), statement)
+    named = {f"v{number}": value for number, value in enumerate(values, start=1)}
+    return statement, named if style == "named" else values
+
+
+@functools.cache
+def driver_of(connection_class: type) -> Any:
+    """Return the module that declares the `paramstyle` of a connection; None if there is none."""
+    for base in connection_class.__mro__:
+        name = base.__module__
+        while name:
+            if hasattr(module := sys.modules.get(name), "paramstyle"):
+                return module
+            name = name.rpartition(".")[0]
+    return None
+
+
+def is_duplicate_key(error: Exception) -> bool:
+    """Return whether an insert has violated a constraint, by the name of DB-API's class or by its SQLSTATE."""
+    return (
+        any(base.__name__ == "IntegrityError" for base in type(error).__mro__) or sqlstate(error) == "23505"
+    )
+
+
+def sqlstate(error: Exception) -> object:
+    """Return the SQLSTATE of an error, if the driver reports it."""
+    return getattr(error, "sqlstate", None) or getattr(error, "pgcode", None)
+
+
+def is_autocommit(db: Any) -> bool:
+    """Return whether a connection is known to commit each statement by itself."""
+    return (db.get_autocommit() if hasattr(db, "get_autocommit") else getattr(db, "autocommit", None)) is True
+
+
+@contextlib.contextmanager
+def cut_after(db: Any, timeout_s: float) -> Iterator[None]:
+    """Shut a connection's socket down if the block takes longer. A driver on libpq would wait for ever."""
+    if not hasattr(db, "fileno"):
+        yield
+        return
+    with socket.socket(fileno=os.dup(db.fileno())) as copy:
+        has_expired = threading.Event()
+
+        def cut() -> None:
+            has_expired.set()
+            with contextlib.suppress(OSError):
+                copy.shutdown(socket.SHUT_RDWR)
+
+        timer = threading.Timer(timeout_s, cut)
+        timer.start()
+        try:
+            yield
+        except Exception as error:
+            if has_expired.is_set():
+                raise TimeoutError("the statement timed out") from error
+            raise
+        finally:
+            timer.cancel()
+            timer.join()

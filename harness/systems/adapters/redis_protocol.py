@@ -1,0 +1,92 @@
+"""The base class of adapters for servers that speak the Redis protocol. Only a subclass needs the package `redis`."""
+
+from __future__ import annotations
+
+import importlib
+import json
+from typing import Any
+
+from splitbrain.harness.errors import SetupError
+from splitbrain.harness.systems.contract import Node, System
+from splitbrain.harness.systems.damaged_values import decode_value
+
+SCAN_BATCH = 1_000
+#: A Lua script: if the key has the value ARGV[1], set it to ARGV[2] and return 1; otherwise return 0.
+CAS = "return redis.call('get', KEYS[1]) == ARGV[1] and redis.call('set', KEYS[1], ARGV[2]) and 1 or 0"
+DRAIN = "local all = redis.call('lrange', KEYS[1], 0, -1); redis.call('del', KEYS[1]); return all"
+
+
+class RedisSystem(System):
+    """The base class of adapters for the Redis protocol. Its connection is a `redis.Redis` that never retries.
+
+    It has registers, sets, queues, counters and unique IDs. `cas` and `drain` are Lua scripts; for a server without
+    those, set them to None. The errors READONLY and LOADING are the default `refusals`.
+
+    Attributes:
+        password: for AUTH.
+    """
+
+    port = 6379
+    password: str | None = None
+
+    def __init_subclass__(cls, **keywords: Any) -> None:
+        super().__init_subclass__(**keywords)
+        defaults = _client_module().REFUSALS  # importing it now also shows which packages the clients need
+        if not any("refusals" in vars(base) for base in cls.__mro__ if base is not System):
+            cls.refusals = defaults
+
+    def connect(self, node: Node, timeout_s: float) -> Any:
+        """Connect to the node's `port`."""
+        return _client_module().connection_to(node.address, timeout_s, self.port, self.password)
+
+    def read(self, db: Any, key: str) -> Any:
+        return decode_value(db.get(key))
+
+    def write(self, db: Any, key: str, value: Any) -> None:
+        db.set(key, json.dumps(value))
+
+    def cas(self, db: Any, key: str, old: Any, new: Any) -> bool:
+        if old is None:
+            return bool(db.set(key, json.dumps(new), nx=True))
+        return bool(db.eval(CAS, 1, key, json.dumps(old), json.dumps(new)))
+
+    def delete(self, db: Any, key: str) -> None:
+        db.delete(key)
+
+    def scan(self, db: Any, prefix: str) -> dict[str, Any]:
+        """SCAN returns at least the keys that exist from its start to its end."""
+        return {key.decode(): self.read(db, key) for key in db.scan_iter(f"{prefix}*", SCAN_BATCH)}
+
+    def add(self, db: Any, key: str, element: Any) -> None:
+        db.rpush(key, json.dumps(element))
+
+    def elements(self, db: Any, key: str) -> list[Any]:
+        return [decode_value(element) for element in db.lrange(key, 0, -1)]
+
+    enqueue = add
+
+    def dequeue(self, db: Any, key: str) -> Any:
+        return decode_value(db.lpop(key))
+
+    def drain(self, db: Any, key: str) -> list[Any]:
+        return [decode_value(element) for element in db.eval(DRAIN, 1, key)]
+
+    def increase(self, db: Any, key: str, number: int) -> None:
+        db.incrby(key, number)
+
+    def count(self, db: Any, key: str) -> Any:
+        return decode_value(db.get(key))
+
+    def next_id(self, db: Any, key: str) -> Any:
+        return db.incrby(f"ids/{key}", 1)
+
+
+def _client_module() -> Any:
+    try:
+        return importlib.import_module(f"{__package__}.redis_client")
+    except ModuleNotFoundError as error:
+        from splitbrain._origin import install_command  # noqa: PLC0415 - it would delay the start of nodes
+
+        raise SetupError(
+            f"RedisSystem needs the package {error.name}; {install_command('databases')}"
+        ) from None
