@@ -1,4 +1,4 @@
-"""Finds the exceptions that the runtimes of Python, Java, Go, Rust and Node print to a node's log.
+"""Finds the exceptions that the runtimes of Python, Java, Go, Rust and Node print to a node's log, and its errors.
 
 A server may survive them, or log one that it has handled. So they are evidence for a report, and change no verdict.
 """
@@ -28,6 +28,36 @@ _FORMS = {
     # Rust.
     "panicked at": r"(thread '.*' .*panicked at (?:.*:\n)?.*)",
 }
+ERROR_LINES_MAX, ERROR_LINE_CHARS = 20, 400
+_ERROR_LINE = re.compile(
+    r"(?i)error|exception|fatal|panic|\bcrit|caused by|\bfail|cannot|can't|could not|unable|invalid|unknown|"
+    r"unrecognized|not defined|not found|no such|denied|already in use"
+)
+_FRAME = re.compile(r"\s+(?:at |File \"|\.\.\. \d|raise |/\S+:\d)")
+_USAGE = re.compile(r"(?i)\s*(?:usage\b|options:|flags:)")
+
+
+def error_lines(output: Sequence[str]) -> list[str]:
+    """Return the lines that report errors, each with its indented continuation, but without stack frames.
+
+    Of too many, the first and the last are kept: a cause comes first in most logs, and last in a stack trace of Java.
+
+    >>> error_lines(["up", "Error: no start", "  at Main", "Caused by: a file", "  /a.go:7", "  is bad", "bye"])
+    ['Error: no start', 'Caused by: a file', 'is bad']
+    """
+    lines, is_in_error, is_in_usage = [], False, False
+    for line in output:
+        # A list of flags has many of the words of errors.
+        is_in_usage = bool(_USAGE.match(line)) or (
+            is_in_usage and (not line[:1].strip() or line.endswith(":"))
+        )
+        if is_in_usage or _FRAME.match(line):
+            continue
+        is_in_error = bool(_ERROR_LINE.search(line)) or (is_in_error and line[:1].isspace())
+        if is_in_error and line.strip():
+            lines.append(line.strip()[:ERROR_LINE_CHARS])
+    lines, half = list(dict.fromkeys(lines)), ERROR_LINES_MAX // 2
+    return lines if len(lines) <= ERROR_LINES_MAX else [*lines[:half], "...", *lines[-half:]]
 
 
 def commonest_exceptions(logs: Iterable[Path], ignored: Sequence[re.Pattern[str]] = ()) -> str:

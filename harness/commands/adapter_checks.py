@@ -8,7 +8,7 @@ As in a normal run, the adapter runs in a separate process, the clients' process
 
     open, do, close   open a named client, perform one operation with it, close it
     tap, untap        start the proxy in front of a node and return its address; stop it
-    arm, stall        make the proxy drop the next response and close the connection; or withhold it and stay open
+    arm, stall        make the proxy drop a response and close the connection; or withhold it and stay open
     seen              return statistics: each client's `connections`, the open `sockets`, the calls still `hanging`,
                       whether traffic `passed` the proxy, and how many responses the proxy has `cut`
 """
@@ -24,15 +24,18 @@ from typing import Any, Literal, NamedTuple
 from splitbrain.harness.clusters.real.clients import Clients
 from splitbrain.harness.clusters.real.cluster import RealCluster
 from splitbrain.harness.plan.model import profile_in
+from splitbrain.harness.systems.adapter_errors import is_timeout
 from splitbrain.harness.systems.capabilities import capability
-from splitbrain.harness.systems.contract import UNSUPPORTED, System, serves
+from splitbrain.harness.systems.contract import UNSUPPORTED, Refused, System, serves
+from splitbrain.harness.systems.damaged_values import undecoded_hint
 from splitbrain.harness.verdict.hints import EVENTUAL_HINT
 from splitbrain.nemesis.target import HEALTHY, LinkRule, Ruleset
 
-TIMEOUT_S = 1.0  # of one operation
+TIMEOUT_S = 1.0  # of one operation, by default
 RETRY_S = 20.0  # how long an operation that must succeed is repeated
 PAUSE_S = 0.1  # between those attempts
 CAS_TRIES = 5
+WRITE_REQUESTS_MAX = 5  # of one write, whose responses are dropped in turn
 TIMED_OUT = "timed out"  # the error of an operation without a response
 Result = Literal["ok", "wrong", "unknown"]
 
@@ -102,6 +105,7 @@ class Verifier:
         system: the adapter under test.
         served: the workloads that the adapter supports.
         settle_s: how long a write may take to become visible.
+        timeout_s: the timeout of one operation.
     """
 
     def __init__(
@@ -111,8 +115,9 @@ class Verifier:
         system: System,
         served: Sequence[str],
         settle_s: float = 0.0,
+        timeout_s: float = TIMEOUT_S,
     ) -> None:
-        self._settle_s = settle_s
+        self._settle_s, self._timeout_s = settle_s, timeout_s
         self._cluster = cluster
         self._clients = clients
         self._system = system
@@ -174,15 +179,15 @@ class Verifier:
             target = self._clients.node(node)  # a list whose second item is the node's address
             target[1] = (addresses or {}).get(node, target[1])
             targets.append(target)
-        await self._clients.ask("open", name, targets, TIMEOUT_S, workload, {"delete": True, "scan": True})
+        await self._clients.ask(
+            "open", name, targets, self._timeout_s, workload, {"delete": True, "scan": True}
+        )
         return name
 
-    async def _perform(
-        self, client: str, f: str, key: str, value: Any, *, within_s: float = TIMEOUT_S + 0.05
-    ) -> Answer:
+    async def _perform(self, client: str, f: str, key: str, value: Any, *, within_s: float = 0.0) -> Answer:
         """Perform an operation once, as a run's client does."""
         try:
-            async with asyncio.timeout(within_s):
+            async with asyncio.timeout(within_s or self._timeout_s + 0.05):
                 response = await self._clients.ask("do", client, f, key, value)
         except TimeoutError:
             return Answer("info", error=TIMED_OUT)
@@ -206,6 +211,12 @@ class Verifier:
                 return read
             await asyncio.sleep(PAUSE_S)
 
+    async def _has_taken_effect(self, client: str, probe: Probe, key: str, number: int) -> bool:
+        """Read a key back, and return whether it shows a write."""
+        await asyncio.sleep(self._timeout_s)  # the node may still be performing it
+        read = await self._read_written(client, probe, key, number)
+        return read.type == "ok" and probe.shows(read.value, number)
+
     async def _leader_first(self) -> list[str]:
         """Return the nodes that serve clients, the leader first."""
         leader = await self._cluster.leader()
@@ -220,7 +231,8 @@ class Verifier:
 
     def _remedy(self, error: str) -> str:
         """Return the remedy for a definite failure that should be an unknown outcome."""
-        return 'respond with "info"' if self._system.client_command else f"remove {error} from `refusals`"
+        name = "refusals` or `refusal_patterns" if self._system.refusal_patterns else "refusals"
+        return 'respond with "info"' if self._system.client_command else f"remove {error} from `{name}`"
 
     # -- the checks -----------------------------------------------------------------------------------------------
 
@@ -231,13 +243,13 @@ class Verifier:
         for number in (1, 2):
             written = await self._retry(client, *_on_key(probe.write(number), key))
             if written.type != "ok":
-                return Finding(
-                    what,
-                    "wrong",
-                    f"a write to a healthy cluster ended with {_describe(written)}",
-                    may_be_server=True,
-                )
+                why = f"a write to a healthy cluster ended with {_describe(written)}"
+                if is_timeout(written.error):
+                    why += f"; if it needs more than {self._timeout_s:g} s, raise --op-timeout"
+                return Finding(what, "wrong", why, may_be_server=True)
             read = await self._read_written(client, probe, key, number)
+            if undecoded := undecoded_hint(read.value, [number]):
+                return Finding(what, "wrong", undecoded)
             if read.type != "ok" or not probe.shows(read.value, number):
                 hint = "; if writes take effect later by design, give the longest delay as `settle_s` or --settle"
                 why = f"after a write of {number} a read ended with {_describe(read)}"
@@ -291,7 +303,7 @@ class Verifier:
         for value, expected_outcome, expected_value, rule in steps:
             answer = await self._perform(client, "cas", key, value)
             if answer.error == TIMED_OUT:
-                return Finding(what, "unknown", f"a cas was not answered within {TIMEOUT_S:g} s"), False
+                return Finding(what, "unknown", f"a cas was not answered within {self._timeout_s:g} s"), False
             read = await self._retry(client, "read", key, None)
             if answer.type != expected_outcome or read.value != expected_value:
                 message = f"a cas {rule}: from {value[0]} to {value[1]} it ended with {_describe(answer)}"
@@ -378,7 +390,7 @@ class Verifier:
     async def _check_retries_after_loss(
         self, proxy_address: str, node: str, probe: Probe, what: str
     ) -> Finding:
-        """Drop the response to a write at the proxy `proxy_address`, and see how the driver reports that."""
+        """Route a client through the proxy `proxy_address`, and see how it reports a write without a response."""
         # Find a way to route a write through the proxy. First leave the addresses alone, because a Python driver is
         # redirected transparently; then give the proxy's address, which a driver in C needs.
         for addresses in ({}, {node: proxy_address}):
@@ -389,10 +401,21 @@ class Verifier:
         else:
             why = "this driver cannot be proxied; check whether it retries requests, and turn "
             return Finding(what, "unknown", f"{why}that off")
-        await self._clients.ask("arm")
-        answer = await self._perform(client, *_on_key(probe.write(2), key))
-        if not (await self._clients.ask("seen"))["cut"]:
-            return Finding(what, "unknown", "the proxy saw no response to drop")
+        return await self._check_lost_response(client, key, probe, what)
+
+    async def _check_lost_response(self, client: str, key: str, probe: Probe, what: str) -> Finding:
+        # A write may begin with other requests, such as a read. Its failure is right if one of those gets no response.
+        for spared in range(WRITE_REQUESTS_MAX):
+            number = 2 * (spared + 1)
+            await self._clients.ask("arm", spared)
+            answer = await self._perform(client, *_on_key(probe.write(number), key))
+            if (await self._clients.ask("seen"))["cut"] <= spared:
+                why = "a write whose response was lost is reported as a failure, and a read did not show it"
+                return Finding(what, "unknown", why if spared else "the proxy saw no response to drop")
+            if answer.type != "fail" or await self._has_taken_effect(client, probe, key, number):
+                break
+        else:
+            return Finding(what, "unknown", f"a write needs more than {WRITE_REQUESTS_MAX} requests")
         if answer.type != "fail" and self._system.retries_safely:
             why = "the adapter sets `retries_safely`, so only runs can show that a repeated write takes effect once"
             return Finding("a lost response is not reported as a failure", "ok", why)
@@ -408,16 +431,24 @@ class Verifier:
                 f"({answer.error}); a broken "
             )
             return Finding(what, "wrong", f"{why}connection has an unknown outcome: {self._remedy('it')}")
-        return await self._check_retries_after_delay(client, key, probe, what)
+        return await self._check_retries_after_delay(client, key, probe, what, spared)
 
-    async def _check_retries_after_delay(self, client: str, key: str, probe: Probe, what: str) -> Finding:
+    async def _check_retries_after_delay(
+        self, client: str, key: str, probe: Probe, what: str, spared: int
+    ) -> Finding:
         """Withhold a response on a connection that stays open: some drivers retry only after a timeout."""
         await self._retry(client, *_on_key(probe.write(3), key))
-        await self._clients.ask("stall")
-        answer = await self._perform(client, *_on_key(probe.write(4), key), within_s=3 * TIMEOUT_S)
+        await self._clients.ask("stall", spared)
+        answer = await self._perform(client, *_on_key(probe.write(5), key), within_s=3 * self._timeout_s)
+        if answer.type == "fail" and await self._has_taken_effect(client, probe, key, 5):
+            why = (
+                "a write that took effect but whose response was delayed is reported as a definite failure "
+                f"({answer.error}); a timeout has an unknown outcome: {self._remedy('it')}"
+            )
+            return Finding(what, "wrong", why)
         if answer.type != "ok":
             return Finding(what, "ok")
-        if (await self._clients.ask("seen"))["cut"] < 2:  # the first was the response that was dropped
+        if (await self._clients.ask("seen"))["cut"] < spared + 2:  # the earlier ones were dropped
             return Finding(what, "unknown", "the proxy saw no response to delay")
         why = "a write whose response was delayed succeeded: it was sent twice; turn off retries after a timeout"
         return Finding(what, "wrong", why)
@@ -439,20 +470,22 @@ class Verifier:
         await self._retry(client, *_on_key(probe.write(1), key))
         async with self._all_paused():
             # Wait longer than a run would, so that the driver's own error arrives even on a busy machine.
-            answer = await self._perform(client, *_on_key(probe.write(2), key), within_s=2 * TIMEOUT_S)
+            answer = await self._perform(client, *_on_key(probe.write(2), key), within_s=2 * self._timeout_s)
             await self._clients.ask("close", client)
-            await asyncio.sleep(TIMEOUT_S)
+            await asyncio.sleep(self._timeout_s)
             hanging = (await self._clients.ask("seen"))["hanging"]
-        if answer.type != "info":
+        # The adapter raises `Refused` by itself if a write has not got past its first read.
+        is_unsent = answer.error.startswith(Refused.__name__) and not await self._has_taken_effect(
+            await self._open(await self._leader_first(), probe.workload), probe, key, 2
+        )
+        if answer.type != "info" and not is_unsent:
             why = (
                 f"a write to paused nodes ended with {_describe(answer)}, but may still take effect; "
                 f"{self._remedy('that exception')}"
             )
             return Finding(what, "wrong", why)
         if hanging:
-            why = (
-                f"a write still waits after {3 * TIMEOUT_S:g} s; give the driver the `timeout_s` of `connect`"
-            )
+            why = f"a write still waits after {3 * self._timeout_s:g} s; give the driver the `timeout_s` of `connect`"
             return Finding(what, "wrong", why)
         return Finding(what, "ok")
 
@@ -500,7 +533,7 @@ class Verifier:
             written = await self._retry(
                 await self._open(others, probe.workload), *_on_key(probe.write(1), key)
             )
-            await asyncio.sleep(TIMEOUT_S)
+            await asyncio.sleep(self._timeout_s)
         if written.type != "ok":
             return Finding(what, "unknown", f"no write was accepted without {isolated}: {_describe(written)}")
         read = await self._read_written(await self._open([isolated], probe.workload), probe, key, 1)

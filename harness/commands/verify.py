@@ -27,7 +27,7 @@ from splitbrain.harness.commands.console import Console
 from splitbrain.harness.commands.member_checks import check_members
 from splitbrain.harness.config import Resolved, flags
 from splitbrain.harness.config.cluster_kinds import CLUSTER_KINDS
-from splitbrain.harness.config.resolve import resolve
+from splitbrain.harness.config.resolve import overlay, resolve
 from splitbrain.harness.config.table import DEPLOYMENT_SETTINGS, SETTINGS
 from splitbrain.harness.errors import EXIT_INVALID, EXIT_UNKNOWN, EXIT_VALID, ConfigError, SplitbrainError
 from splitbrain.harness.process.interrupts import interruptible
@@ -45,7 +45,8 @@ _CLUSTER = replace(  # the simulator cannot run an adapter
     help="where the nodes run",
 )
 _SETTINGS = [
-    _CLUSTER if name == "cluster" else SETTINGS[name] for name in ("nodes", "settle_s", *DEPLOYMENT_SETTINGS)
+    _CLUSTER if name == "cluster" else SETTINGS[name]
+    for name in ("nodes", "settle_s", "op_timeout_ms", *DEPLOYMENT_SETTINGS)
 ]
 MARKS = {"ok": "[green]ok     [/]", "wrong": "[bold red]FAILED [/]", "unknown": "[yellow]unknown[/]"}
 
@@ -55,20 +56,21 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
     add(
         "system",
         metavar="FILE.py:CLASS",
-        help="your adapter as FILE.py:CLASS, or a name from `splitbrain systems`",
+        help="your adapter as FILE.py:CLASS, a name from `splitbrain systems`, or a TOML file with suites",
     )
+    add("--suite", metavar="NAME", help="the suite to verify, if the TOML file has several")
     flags.add_flags(parser, _SETTINGS, DEFAULTS)
     add("--json", action="store_true", help="print one JSON object as the last line of standard output")
 
 
 def main(args: argparse.Namespace) -> int:
     """Start the system, and print the result of each check as it arrives."""
-    config, explicit = resolve(None, flags.options_of(args), defaults=DEFAULTS)
+    config, explicit = _settings(args)
     config = clusters.with_nodes(config)
     system = system_of(config)
     if (adapter := system.adapter) is None:
         raise ConfigError(
-            f"system {args.system} is built in, and has no adapter to verify; give FILE.py:CLASS"
+            f"system {config.system} is built in, and has no adapter to verify; give FILE.py:CLASS"
         )
     # A system's contracts are the names of the workloads whose operations it implements.
     workloads = [name for name in system.contracts if name != "causal"]
@@ -95,7 +97,12 @@ def main(args: argparse.Namespace) -> int:
                 assert isinstance(cluster.access, AdapterAccess), "the system has an adapter"
                 clients = cluster.access.clients
                 verifier = Verifier(
-                    cluster, clients, adapter, workloads, declared_settle_s(config, adapter) or 0.0
+                    cluster,
+                    clients,
+                    adapter,
+                    workloads,
+                    declared_settle_s(config, adapter) or 0.0,
+                    config.op_timeout_ms / 1000,
                 )
                 for checks in (verifier.all(), check_members(cluster)):
                     async for finding in checks:
@@ -130,6 +137,27 @@ def main(args: argparse.Namespace) -> int:
         }
         sys.stdout.write(json.dumps(summary) + "\n")
     return exit_code
+
+
+def _settings(args: argparse.Namespace) -> Resolved:
+    """Resolve the flags. A file of suites gives the system and its deployment, but no load or faults."""
+    options = flags.options_of(args)
+    if not args.system.endswith(".toml"):
+        if args.suite is not None:
+            raise ConfigError(
+                f"--suite {args.suite} needs a TOML file, not {args.system}; give one, or remove it"
+            )
+        return resolve(None, options, defaults=DEFAULTS)
+    from splitbrain.harness.nightly import settings  # noqa: PLC0415 - slow to load
+
+    suite, *others = settings.read(Path(args.system), only=[args.suite] if args.suite else []).suites
+    if others:
+        names = ", ".join(other.name for other in (suite, *others))
+        raise ConfigError(f"{args.system} has the suites {names}; choose one with --suite")
+    names_taken = {"system", *(row.name for row in _SETTINGS)}.intersection(suite.explicit)
+    given = {name: value for name, value in options.items() if name != "system" and value is not None}
+    in_file = {name: getattr(suite.config, name) for name in names_taken}
+    return resolve(None, overlay(in_file, given), defaults=DEFAULTS)
 
 
 @contextlib.contextmanager

@@ -3,11 +3,14 @@
 import ast
 import subprocess
 import sys
+from argparse import Namespace
 from pathlib import Path
 
 import pytest
 
 from splitbrain.harness.clusters.compose import project
+from splitbrain.harness.commands import verify
+from splitbrain.harness.commands.init import PROTOCOL_PORTS
 from splitbrain.harness.nightly import settings
 from splitbrain.harness.systems import by_name
 
@@ -33,13 +36,46 @@ def test_an_adapter_its_test_and_a_nightly_job(cli, tmp_path):
     assert "register" in system.contracts
     argv = system.service.argv("python3", "n1", {"n1": "10.0.0.1", "n2": "10.0.0.2"}, Path("/data"), None)
     assert argv[:3] == ["python3", "-m", "splitbrain.nemesis.linux.programs"]
-    result = cli("verify", f"{tmp_path}/my_db.py:MyDb")
+    result = cli("verify", tmp_path / "my_db.toml")
     assert result.returncode == 255
     assert "needs the program my_db-server, which is not installed" in result.stderr
 
 
+@pytest.mark.parametrize("protocol", PROTOCOL_PORTS)
+def test_an_image_and_a_protocol(cli, tmp_path, protocol):
+    result = cli("init", "kv", "--image", "kv:1", "--protocol", protocol, "--port", "99", cwd=tmp_path)
+    assert result.stdout.endswith("splitbrain verify kv.toml\n")
+    assert "splitbrain verify kv.toml" in (tmp_path / ".github/workflows/kv-nightly.yml").read_text()
+    assert 'with_name("kv.toml")' in (tmp_path / "test_kv.py").read_text()
+    config = verify._settings(Namespace(system=str(tmp_path / "kv.toml"), suite=None, nodes=5)).config
+    assert (config.cluster, config.image, config.nodes, config.faults) == ("docker", "kv:1", 5, ())
+    system = by_name(config.system)
+    assert (system.adapter.port, next(iter(system.contracts))) == (99, "register")
+    assert system.commands(["n1"]) == ["kv-server"]
+    assert len([line for line in (tmp_path / "kv.py").read_text().splitlines() if line]) <= 12
+
+
+@pytest.mark.parametrize(
+    ("arguments", "says"),
+    [
+        (["init", "kv", "--embedded", "--protocol", "sql"], "are for a database server"),
+        (["init", "kv", "--image", "a b"], "image is 'a b'"),
+        (["init", "kv", "--port", "0"], "port is 0"),
+        (["verify", "two.toml"], "has the suites a, b; choose one with --suite"),
+        (["verify", "two.toml", "--suite", "b"], "system raft is built in"),
+        (["verify", "etcd", "--suite", "b"], "needs a TOML file"),
+    ],
+)
+def test_bad_arguments(cli, tmp_path, arguments, says):
+    (tmp_path / "two.toml").write_text("[suites.a]\n[suites.b]\n")
+    result = cli(*arguments, cwd=tmp_path)
+    assert (result.returncode, says in result.stderr) == (254, True), result.stderr
+
+
 def test_the_files_have_the_style_of_the_project(cli, tmp_path):
     assert cli("init", "mydb", "--directory", tmp_path).returncode == 0
+    for protocol in PROTOCOL_PORTS:
+        assert cli("init", f"my_{protocol}", "--protocol", protocol, "--directory", tmp_path).returncode == 0
     for what in (["check"], ["format", "--check"]):
         ruff = [sys.executable, "-m", "ruff", *what, "--isolated", "--line-length", "120", str(tmp_path)]
         done = subprocess.run(ruff, capture_output=True, text=True, check=False)

@@ -278,11 +278,13 @@ class Monitor:
             if await self._machines.repair_start(self._supervisor.start_afresh):
                 deadline_s = asyncio.get_running_loop().time() + timeout_s
             if crashes := unexcused(self._supervisor.exits):  # those that no injected fault explains
-                raise SetupError(f"cluster {config.cluster!r}: {crashes[0]}; see its log in {logs}")
+                raise SetupError(
+                    f"cluster {config.cluster!r}: {crashes[0]}; see its log in {logs}{self._startup_errors()}"
+                )
             if crash_loop := wait.hopeless_crash_loop():
                 raise SetupError(
                     f"cluster {config.cluster!r}: {crash_loop}; see its log in {logs}. If it only waits for another "
-                    "service, raise the adapter's ready_timeout_s"
+                    f"service, raise the adapter's ready_timeout_s{self._startup_errors()}"
                 )
             wait.report(problem)
             await asyncio.sleep(self.readiness.poll_s)
@@ -290,7 +292,17 @@ class Monitor:
         raise SetupError(
             f"cluster {config.cluster!r}: {problem} within {timeout_s:g} s{self._machines.limits.hint()}; "
             f"{errors and f'exceptions of the nodes: {errors}; '}see the logs in {logs}"
+            f"{self._startup_errors()}"
         )
+
+    def _startup_errors(self) -> str:
+        """Quote the errors of one node that has not started, by preference of one that has exited."""
+        exited = {node_exit.node for node_exit in self._supervisor.exits}
+        nodes = [self._nodes[name] for name in self._unfinished_nodes()]
+        nodes = [node for node in nodes if node.name in exited] or [
+            node for node in nodes if node.incarnations and not node.incarnations[-1].was_ready
+        ]
+        return next(filter(None, (node.quoted_errors() for node in nodes)), "")
 
     def _new_wait(self) -> Wait:
         return Wait(self._machines, self._supervisor.restarts, self.announce, self.readiness.timeout_s)

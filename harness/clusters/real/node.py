@@ -12,6 +12,7 @@ import math
 from dataclasses import dataclass, field
 from pathlib import Path
 
+from splitbrain.harness.clusters.logged_exceptions import error_lines
 from splitbrain.harness.config.credentials.masking import mask, read_tail
 from splitbrain.nemesis.node_exits import Exposure
 
@@ -102,6 +103,14 @@ class RealNode:
         """Return the end of the log, in one line."""
         lines = read_tail(self.log, TAIL_BYTES)
         return " / ".join(line.strip() for line in lines[-TAIL_LINES:]) or "nothing"
+
+    def quoted_errors(self) -> str:
+        """Return the errors of the latest incarnation as further lines of a message; "" if `log_tail` has them all."""
+        output = self.latest_output() if self.incarnations else []
+        lines, tail = error_lines(output), self.log_tail()
+        if all(line in tail for line in lines):
+            return ""
+        return f"\nerrors in the log of {self.name}:" + "".join(f"\n  {line}" for line in lines)
 
     def latest_output(self) -> list[str]:
         """Return the lines near the end of the latest incarnation's output."""

@@ -1,5 +1,6 @@
 """`splitbrain init NAME`: write templates for testing a user's database: an adapter, its test, and a nightly job.
 
+With `--protocol`, the adapter is a subclass of that protocol's base class, and with `--image` the nodes run in Docker.
 With `--compose FILE`, they are for an application, and with `--embedded` for a library. The templates are the `.txt`
 files of this package.
 """
@@ -24,6 +25,9 @@ from splitbrain.harness.commands.init.ignore_files import ignore_outputs, reposi
 from splitbrain.harness.errors import EXIT_VALID, ConfigError, SetupError
 
 APPLICATION_NAME = "deployment"
+#: Each protocol has a template of its name, and a default port.
+PROTOCOL_PORTS = {"http": 8080, "redis": 6379, "sql": 5432, "command": 7878}
+PORT = 7878  # without a protocol
 NAME_CHARS_MAX = 60  # it also names a nightly suite
 _NAME = re.compile(rf"[A-Za-z][A-Za-z0-9_-]{{0,{NAME_CHARS_MAX - 1}}}")
 #: Reserved names: NAME.py would shadow these modules, or other tools would read NAME.toml.
@@ -34,6 +38,11 @@ _RESERVED = frozenset(
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
     parser.add_argument("name", metavar="NAME", nargs="?", help="the name of the database, such as mydb")
+    parser.add_argument("--image", metavar="NAME", help="run the nodes in this image, on the cluster docker")
+    parser.add_argument(
+        "--protocol", choices=PROTOCOL_PORTS,
+        help="write a short adapter for a key-value API over HTTP, the Redis protocol, SQL, or a command-line client",
+    )  # fmt: skip
     parser.add_argument(
         "--compose", type=Path, metavar="FILE", action="append",
         help="write a test of the application in this Compose file instead; repeat it to merge files. "
@@ -44,7 +53,7 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
     )
     parser.add_argument(
         "--port", type=int, metavar="N",
-        help="with --compose: the container port that clients use (default: one that the file declares)",
+        help="the port that clients use (default: a common one, or one that the Compose file declares)",
     )  # fmt: skip
     parser.add_argument(
         "--directory",
@@ -59,10 +68,20 @@ def main(args: argparse.Namespace) -> int:
     """Write the files, unless one of them already exists."""
     if args.compose is not None and args.embedded:
         raise ConfigError("--embedded is for a library, and --compose for an application; remove one of them")
+    if (args.compose is not None or args.embedded) and (args.image is not None or args.protocol):
+        raise ConfigError(
+            "--image and --protocol are for a database server; remove them, or --compose and --embedded"
+        )
+    if args.port is not None and not 0 < args.port < 1 << 16:
+        raise ConfigError(f"port is {args.port}; give a number from 1 to 65535")
+    if args.image is not None and not re.fullmatch(r"[!-~]+", args.image):
+        raise ConfigError(f"image is {args.image!r}; give a name such as mydb:1.4")
     if args.compose is not None:
         return _init_application(args)
-    if args.name is None or args.port is not None:
-        raise ConfigError("give a NAME alone for a database, or --compose FILE for an application")
+    if args.name is None:
+        raise ConfigError("give a NAME for a database, or --compose FILE for an application")
+    if args.embedded and args.port is not None:
+        raise ConfigError(f"--port is {args.port}, but a library has no port; remove it")
     name, klass = _names(args.name)
     adapter = args.directory / f"{name}.py"
     fields = {"name": name, "klass": klass, "file": adapter.name}
@@ -70,9 +89,14 @@ def main(args: argparse.Namespace) -> int:
         files = {f"{name}.py": "embedded.txt", f"{name}.toml": "embedded_suites.txt"}
         command = ["sweep", "--cluster", "virtual", "--system", f"{adapter}:{klass}", "--seeds", "10"]
     else:
-        files = {f"{name}.py": "adapter.txt", f"test_{name}.py": "test.txt", f"{name}.toml": "suites.txt"}
-        fields["verify_step"] = f"      - run: splitbrain verify {name}.py:{klass}\n"
-        command = ["verify", f"{adapter}:{klass}"]
+        template = f"{args.protocol or 'adapter'}.txt"
+        files = {f"{name}.py": template, f"test_{name}.py": "test.txt", f"{name}.toml": "suites.txt"}
+        fields |= {
+            "port": str(args.port or PROTOCOL_PORTS.get(args.protocol, PORT)),
+            "cluster": f'"docker"\nimage = {json.dumps(args.image)}' if args.image else '"local"',
+            "verify_step": f"      - run: splitbrain verify {name}.toml\n",
+        }
+        command = ["verify", str(adapter.with_suffix(".toml"))]
     _write_with_job(args.directory, files, fields)
     ignore_outputs(args.directory, ())
     sys.stdout.write(
@@ -85,8 +109,6 @@ def _init_application(args: argparse.Namespace) -> int:
     from splitbrain.harness.clusters.compose import builds, project  # noqa: PLC0415 - slow to load
 
     name, klass = _names(args.name or APPLICATION_NAME)
-    if args.port is not None and not 0 < args.port < 1 << 16:
-        raise ConfigError(f"port is {args.port}; give a number from 1 to 65535")
     # The service that clients connect to. If none is found, its role (the service's name) stays empty.
     entry = entry_service(project.deployment_of(*args.compose), args.port) or EntryService(
         "", args.port or 0, ""
