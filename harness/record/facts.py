@@ -181,12 +181,14 @@ class DiskLoss:
 class EarlyStop(NamedTuple):
     """The load ended at this time of the run, because a check found this violation.
 
-    With `is_abandoned`, the whole run ended there, because the nodes had become too busy.
+    With `is_abandoned`, the whole run ended there, because the nodes had become too busy. With `is_futile`, there
+    was no violation, but no operation had succeeded.
     """
 
     at_ms: int
     violation: str
     is_abandoned: bool = False
+    is_futile: bool = False
 
 
 @dataclass(slots=True)
@@ -226,6 +228,7 @@ class RunRecord:
         name_words: see `nemesis.live.site_names.SiteNames.words`.
         profile: the profile of real servers.
         follows_elections: see `Plan`.
+        clients_cpu_share: the CPU time of an adapter's clients in the load, per second; 0 if it is not known.
         assumed_settle_s: how long the final reads waited, if the system cannot report that delayed effects are done.
         settled_index: the length of the history when delayed effects were over; None if the run did not wait for any.
     """
@@ -258,6 +261,7 @@ class RunRecord:
     positions: dict[int, int] = field(default_factory=dict)
     disk_losses: Sequence[DiskLoss] = ()
     assumed_settle_s: float = 0.0
+    clients_cpu_share: float = 0.0
     settled_index: int | None = None
     site_faults: SiteFaults = field(default_factory=dict)
     has_rewritten_files: bool = False

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import json
 import re
-from collections.abc import Iterable
+from collections.abc import Collection
 from typing import Any
 
 PREFIX = "an undecodable value: "
@@ -32,7 +32,7 @@ def decode_value(stored: str | bytes | None) -> Any:
         return _describe(_as_text(stored))
 
 
-def undecoded_hint(read: Any, written: Iterable[Any]) -> str:
+def undecoded_hint(read: Any, written: Collection[Any]) -> str:
     """Return advice if a read, or an element of it, is the text of a number that was written; otherwise "".
 
     >>> undecoded_hint([7, "18"], [7, 18])
@@ -43,9 +43,8 @@ def undecoded_hint(read: Any, written: Iterable[Any]) -> str:
     texts = [
         value for value in (read if isinstance(read, list | tuple) else [read]) if isinstance(value, str)
     ]
-    values = list(written) if texts else []
     for text in texts:
-        if type(number := decode_value(text)) is int and number in values and text not in values:
+        if type(number := decode_value(text)) is int and number in written and text not in written:
             return (
                 f"the read returned the string {json.dumps(text)}, but the number {number} was written; decode it "
                 "with `decode_value`"

@@ -8,6 +8,7 @@ from splitbrain.checkers import Op
 from splitbrain.harness.plan import replication
 from splitbrain.harness.plan.components import EVENTUAL_CHECKERS, Components
 from splitbrain.harness.record.facts import RunRecord
+from splitbrain.harness.systems.damaged_values import undecoded_hint
 from splitbrain.harness.verdict.checks import Check
 
 READS_OF_DELETED_MIN = 2
@@ -32,6 +33,9 @@ def hints_for(
     failed = {check.name for check in checks if check.valid == "invalid"}
     if not failed or system.adapter is None or system.service is None:
         return
+    if undecoded := _undecoded_read(ops):
+        yield undecoded
+        return
     if "linearizable" in failed and _ignores_deletes(ops):
         yield DELETE_HINT
     if not replication.is_replicated(config):
@@ -50,6 +54,19 @@ def hints_for(
     is_declared = system.service.has_operator_step or not system.survives_total_outage
     if "recovery" in failed and killed >= set(record.nodes) and not is_declared and _is_all_down(record):
         yield OPERATOR_HINT
+
+
+def _undecoded_read(ops: Sequence[Op]) -> str:
+    """Return the advice for the first read that returned a number as its text; "" if none did."""
+    written = {value for op in ops if op.type == "invoke" for value in _scalars(op.value)}
+    results = (_scalars(op.value) for op in ops if op.type == "ok")
+    return next(filter(None, (undecoded_hint(result, written) for result in results)), "")
+
+
+def _scalars(value: object) -> list[object]:
+    if isinstance(value, list | tuple):
+        return [scalar for item in value for scalar in _scalars(item)]
+    return [value] if isinstance(value, int | str) else []
 
 
 def _ignores_deletes(ops: Sequence[Op]) -> bool:

@@ -55,7 +55,7 @@ from splitbrain.harness.plan.liveness import LivenessRecord
 from splitbrain.harness.record.facts import BARE_MAJORITY, EarlyStop, RunRecord
 from splitbrain.harness.record.recorder import Recorder
 from splitbrain.harness.record.refused_calls import possible_refusals, quoted_in
-from splitbrain.harness.verdict import availability, effect, exercise
+from splitbrain.harness.verdict import availability, effect, exercise, overload
 from splitbrain.harness.verdict.adapter import check_adapter
 from splitbrain.harness.verdict.agreement import check_agreement
 from splitbrain.harness.verdict.checks import Check, anomaly_details, merged
@@ -153,6 +153,8 @@ def check_beside_workload(ops: Sequence[Op], components: Components, record: Run
 def _adjust_for_early_stop(checks: Sequence[Check], stop: EarlyStop) -> tuple[Check, ...]:
     """Add the check `stopped`. A run that found a violation has tested enough, however little of its plan ran."""
     stopped = f"the load was stopped after {stop.at_ms / 1000:.1f} s"
+    if merged(checks) != "invalid" and stop.is_futile:
+        return (*checks, Check("stopped", "unknown", (f"{stopped}: {stop.violation}",), code="no-success"))
     if merged(checks) != "invalid":
         line = f"{stopped} ({stop.violation}), but the final checks did not confirm that; rerun with --keep-going"
         return (Check("stopped", "unknown", (line,), code="unconfirmed-violation"), *checks)
@@ -369,7 +371,7 @@ def check_availability(
                 availability.explain_excessive_outages(by_kind[kind], outages, record.faults, load_ns, kind)
             )
         figures = msgspec.structs.replace(figures, by_kind=by_kind)
-        notes = availability.unstarted_load(sum(span.invoked_ns < load_ns for span in spans), record.skipped)
+        notes = overload.advice(spans, config, record, load_ns)
     if record.follows_elections:
         lines = availability.explain_too_few_answers(spans, ops, load_ns)
     return Check(

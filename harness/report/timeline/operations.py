@@ -77,6 +77,8 @@ def _micro_operations(value: Any, *, with_results: bool = False) -> list[str] | 
 
 
 def _result_text(value: Any) -> str:
+    if isinstance(value, str) and value.removeprefix("-").isdigit():  # it must not pass for the number
+        return f'"{value}"'
     return "null" if value is None else str(value)
 
 
