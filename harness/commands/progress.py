@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import math
 import time
+from collections import Counter
 from typing import Self
 
 from rich.live import Live
@@ -19,6 +20,7 @@ from splitbrain.harness.record.recorder import Recorder
 
 LIVE_INTERVAL_S, LOG_INTERVAL_S = 0.1, 60.0
 FAULTS_SHOWN = 4
+RECENT_EVENTS, ERROR_CHARS = 500, 60
 
 
 class ProgressLine:
@@ -41,9 +43,14 @@ class ProgressLine:
         if self._live is not None:
             self._live.stop()
 
+    @property
+    def is_due(self) -> bool:
+        """Whether `show` would show its text now."""
+        return time.monotonic() - self._shown_s >= self._interval_s
+
     def show(self, text: str) -> None:
         """Show this text, unless the last one is too recent."""
-        if time.monotonic() - self._shown_s < self._interval_s:
+        if not self.is_due:
             return
         self._shown_s = time.monotonic()
         if self._live is None:
@@ -66,9 +73,16 @@ class RunProgress:
         self._unit = "s simulated" if plan.config.cluster_kind.has_virtual_time else "s"
 
     def update(self, now_s: float, recorder: Recorder, faults_in_force: list[str]) -> None:
-        """Show the run's own time, its outcomes and its active faults."""
+        """Show the run's own time, its outcomes, its active faults, and the commonest recent error."""
+        if not self._line.is_due:
+            return
         is_loaded = now_s <= self._limit_s
         phase = f"{now_s:.1f} / {self._limit_s:g} {self._unit}" if is_loaded else "checking the recovery"
         outcomes = f"{recorder.count('ok')} ok, {recorder.count('fail')} fail, {recorder.count('info')} info"
         faults = "; ".join(faults_in_force[:FAULTS_SHOWN]) or "none"
+        errors = Counter(
+            op.error for op in recorder.ops[-RECENT_EVENTS:] if op.error not in (None, "mismatch")
+        )
+        for error, _ in errors.most_common(1):
+            outcomes += f" (mostly {error!s:.{ERROR_CHARS}})"
         self._line.show(f"{self._prefix}{phase}: {outcomes}; active faults: {faults}")

@@ -5,6 +5,8 @@ the system has recovered when several operations in a row get a response, and ev
 it. The leader is paused rather than killed, since a closed connection lets some systems react sooner than they do to a
 partition. A new cluster may not be able to fail over yet, so a failed attempt is repeated after a settling time.
 
+Before any fault, all clients send a few operations at once, to see which load the system and the clients' process bear.
+
 If the cluster does not serve again, it is stored as a run, with its history, its logs, and a plan of the same faults.
 If it neither fails over nor ever holds an election, it is assumed to have a fixed primary, and its failover time is 0.
 
@@ -16,7 +18,8 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import itertools
-from collections.abc import Callable, Iterable, Sequence
+import statistics
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from pathlib import Path
 from typing import NamedTuple
 
@@ -58,15 +61,31 @@ PROBE_GAP_S = 0.005
 FIRST_ANSWER_S = 5.0
 #: A cluster may serve before it can fail over, for example until it has chosen a synchronous standby.
 SETTLE_S_MAX = 25.0
+#: In a burst, each client sends so many operations in a row, or only two if that time is over.
+BURST_OPERATIONS, BURST_S = 6, 2.0
+BURSTS_MAX = 3  # a new cluster may be slow only at first
+BURST_TIMEOUT_MS = 10_000
+TIMEOUT_MARGIN = 2  # a fitted timeout, as a multiple of the slowest operation
 
 Log = Callable[[str], object]
 
 
+class Capacity(NamedTuple):
+    """What a healthy cluster and its clients achieved: operations per second, and the longest wait for one."""
+
+    rate_hz: float
+    slowest_ms: float
+
+
 class Measurement(NamedTuple):
-    """The recovery times of a system, and whether all nodes of its healthy cluster claimed to lead."""
+    """The recovery times of a system, and whether all nodes of its healthy cluster claimed to lead.
+
+    `capacity` is None if it was not measured, or if no operation succeeded.
+    """
 
     timing: Timing
     all_lead: bool = False
+    capacity: Capacity | None = None
 
 
 class NoFailoverError(SetupError):
@@ -81,10 +100,12 @@ def measure(
     adapter: System,
     log: Log = lambda _line: None,
     present: Callable[[Execution], object] = lambda _run: None,
+    rate_hz: float = 0.0,
 ) -> Measurement:
     """Start the plan's cluster, and measure those of the two times that its configuration does not give.
 
-    `present` is called with each failed measurement that is stored as a run, to show it to the user.
+    `present` is called with each failed measurement that is stored as a run, to show it to the user. With
+    `rate_hz`, the load that the runs will send, the capacity is measured too.
 
     Raises:
         NoFailoverError: the system did not fail over; the message names the stored run.
@@ -92,7 +113,7 @@ def measure(
     """
     # If the first cluster does not survive the restart, the failover is measured on a second one.
     for _ in range(2):
-        calibration = _Calibration(plan, components, adapter, log)
+        calibration = _Calibration(plan, components, adapter, log, rate_hz)
         try:
             failover_s, restart_s = calibration.run()
         except (SetupError, RefusedCall):
@@ -111,7 +132,9 @@ def measure(
         else:
             store.discard(calibration.run_dir)
         if failover_s is not None:
-            return Measurement(Timing(1000 * failover_s, 1000 * restart_s), calibration.all_lead)
+            return Measurement(
+                Timing(1000 * failover_s, 1000 * restart_s), calibration.all_lead, calibration.capacity
+            )
         # Keep the restart time, so that the next cluster is not restarted.
         plan = replace(plan, config=replace(plan.config, restart_s=restart_s))
     raise SetupError(
@@ -126,10 +149,14 @@ class _Calibration:
     Attributes:
         failure: what the cluster failed to do; empty if it did everything.
         lacks_failover: whether that failure is a missing failover, rather than a failed restart.
-        has_times: whether both times are given, so that only `all_lead` is wanted.
+        has_times: whether both times are given, so that only `all_lead` and `capacity` are wanted.
     """
 
-    def __init__(self, plan: Plan, components: Components, adapter: System, log: Log) -> None:
+    def __init__(
+        self, plan: Plan, components: Components, adapter: System, log: Log, rate_hz: float = 0.0
+    ) -> None:
+        self.capacity: Capacity | None = None
+        self._rate_hz, self._op_timeout_ms = rate_hz, plan.config.op_timeout_ms
         self.failure, self.lacks_failover = "", False
         self.run_dir = store.create(Path(plan.config.store), plan)
         cluster = clusters.make_cluster(plan, components.system, self.run_dir)
@@ -206,6 +233,8 @@ class _Calibration:
         with waiting(self._log, "the nodes to start and to elect a leader"):
             await cluster.open()
         try:
+            if self._rate_hz:
+                await self._measure_capacity()
             # If clients get no answer even without a fault, fall back to asking only whether there is a leader.
             self._uses_clients = not self.has_times and (
                 await self._served_within(cluster.client_nodes, self._first_answer_s) is not None
@@ -220,6 +249,47 @@ class _Calibration:
                 cluster.keep_data(has_failed=True)
             await cluster.close()
         return failover_s, restart_s
+
+    async def _measure_capacity(self) -> None:
+        """Keep the best figures of a few bursts. The later measurements get a timeout that a healthy cluster meets."""
+        for _ in range(BURSTS_MAX):
+            if (burst := await self._burst()) is None:
+                break
+            best = self.capacity or burst
+            self.capacity = Capacity(max(best.rate_hz, burst.rate_hz), min(best.slowest_ms, burst.slowest_ms))
+            if self.capacity.rate_hz >= self._rate_hz and self.capacity.slowest_ms <= self._op_timeout_ms:
+                break
+        if self.capacity is not None and self.capacity.slowest_ms > self._op_timeout_ms:
+            self._op_timeout_ms = round(TIMEOUT_MARGIN * self.capacity.slowest_ms)
+            self._first_answer_s += ANSWERS_IN_A_ROW * self._op_timeout_ms / 1000
+
+    async def _burst(self) -> Capacity | None:
+        """Let all clients send operations without a pause; return None unless most were answered."""
+        nodes, now_ns = tuple(self._cluster.client_nodes), self._cluster.now_ns
+        end_ns, ops = now_ns() + BURST_S * 1e9, itertools.cycle(self._plan.ops)
+        waits_ns: list[list[int]] = [[] for _ in range(self._plan.config.concurrency)]
+
+        def timed_ops(waits: list[int]) -> Iterator[PlannedOp]:  # it is resumed only after an answer
+            while len(waits) < (BURST_OPERATIONS if now_ns() < end_ns else 2):
+                sent_ns = now_ns()
+                yield next(ops)
+                waits.append(now_ns() - sent_ns)
+
+        async def send(number: int) -> bool:
+            await asyncio.sleep(number * PROBE_GAP_S)
+            home = number % len(nodes)
+            return await self._are_answered(
+                (*nodes[home:], *nodes[:home]), timed_ops(waits_ns[number]), BURST_TIMEOUT_MS
+            )
+
+        if not self._plan.ops or 2 * sum(await asyncio.gather(*map(send, range(len(waits_ns))))) <= len(
+            waits_ns
+        ):
+            return None
+        # A client's first operation includes its connection, which a run pays for only after a timeout.
+        mean_ns = statistics.fmean(wait for waits in waits_ns for wait in waits[1:] or waits)
+        slowest_ms = max(map(max, filter(None, waits_ns))) / 1e6
+        return Capacity(1e9 * len(waits_ns) / max(1.0, mean_ns), slowest_ms)
 
     async def _failover_s(self, *, settles_first: bool) -> float | None:
         """Pause the leader, and return the time until the other nodes serve.
@@ -361,11 +431,13 @@ class _Calibration:
         unserved[:] = [op for op, is_answered in zip(unserved, answered, strict=True) if not is_answered]
         return not unserved
 
-    async def _are_answered(self, nodes: tuple[str, ...], ops: Iterable[PlannedOp]) -> bool:
+    async def _are_answered(
+        self, nodes: tuple[str, ...], ops: Iterable[PlannedOp], timeout_ms: int = 0
+    ) -> bool:
         """Perform operations with a new client, until one is not answered."""
         components = self._components
         options = ClientOptions(
-            op_timeout_ms=self._plan.config.op_timeout_ms,
+            op_timeout_ms=timeout_ms or self._op_timeout_ms,
             workload=components.contract,
             settings=components.settings,
         )

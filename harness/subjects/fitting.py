@@ -2,7 +2,8 @@
 
 The defaults suit the reference Raft. For any other system, the failover and restart times come from the user, from the
 adapter, or from a measurement. They determine the pauses between faults, the timeouts and the length of a run. The
-result is an ordinary configuration: plans store it, and `flags.command_of` prints it as a command line.
+measurement also shows whether the rate must be lower, or the timeout longer. The result is an ordinary
+configuration: plans store it, and `flags.command_of` prints it as a command line.
 `harness.subjects.prepare` orders these steps.
 
 Measured times are rounded up to coarse steps and cached for a day, so that a seed draws the same plan again.
@@ -34,7 +35,7 @@ from splitbrain.harness.subjects.code_version import code_version
 from splitbrain.harness.systems.capabilities import KILLS
 from splitbrain.harness.systems.tuning import system_of
 from splitbrain.harness.verdict.exercise import FIXED_PRIMARY_NOTE
-from splitbrain.nemesis.plan.kinds import UPGRADES, kind
+from splitbrain.nemesis.plan.kinds import KINDS, UPGRADES, kind
 from splitbrain.nemesis.plan.timing import Timing, is_disruptive
 
 if TYPE_CHECKING:
@@ -51,6 +52,9 @@ LIVENESS_RECOVERIES = 4  # the liveness bound, as a multiple of the recovery tim
 STEPS = (1.0, 1.5, 2.0, 3.0, 4.0, 5.0, 6.0, 8.0, 10.0)
 STEP_S_MIN = 0.5
 CALIBRATION_OPS = 100  # operations in the plan with which times are measured
+RATE_SHARE = 0.5  # a fitted rate is at most this share of the capacity
+#: The workloads whose capacity is measured. The operations of others wait on purpose, as for a lock or a message.
+PROMPT_WORKLOADS = ("register", "causal", "set", "set-full", "counter", "append", "wr", "bank")
 FIXED_LENGTHS = 3  # a run lasts at least this many times `fault_length_s` for each disruptive kind
 
 
@@ -79,10 +83,25 @@ def scale_to_times(config: Config, explicit: Collection[str]) -> Config:
     if timing is None or not kinds:
         return config
     catalogue = plans.catalogue_of(config)
+    if timing.restart_ms > timing.unit_ms and "restart_s" not in explicit and not _may_restart(config):
+        config, timing = replace(config, restart_s=0.0), timing._replace(restart_ms=0.0)
     disruptive_kinds = sum(is_disruptive(kind(name, catalogue)) for name in kinds)
     derived = _derived_settings(config, timing, max(1, disruptive_kinds))
     return replace(
         config, **{name: SETTINGS[name].capped(derived[name]) for name in FITTED if name not in explicit}
+    )
+
+
+def _may_restart(config: Config) -> bool:
+    """Whether a fault may restart a node. In an application any may, since a service exits if it lacks another."""
+    catalogue, service = plans.catalogue_of(config), system_of(config).service
+    harmless = ("network",) if service is not None and service.clock_exit_message else ("network", "clock")
+    kinds = (kind(name, catalogue) for name in _all_kinds(config))
+    return profile_of(config).has_dependent_roles or not all(
+        fault.draw_steps is None
+        and fault.base_name in KINDS
+        and (fault.category in harmless or fault.base_name.startswith(("pause", "slow")))
+        for fault in kinds
     )
 
 
@@ -179,6 +198,7 @@ def with_measured_times(config: Config, explicit: Collection[str], log: Log) -> 
     if not _can_measure(config) or None not in (config.failover_s, config.restart_s):
         return config
     measured = _measure(config, log)
+    config = _with_capacity(config, measured, explicit, log)
     timing = Timing(*map(_rounded_up_ms, measured.timing))
     if measured.all_lead and "leaderless" not in explicit:
         config = replace(config, leaderless=True)
@@ -198,7 +218,33 @@ def with_leader_observed(config: Config, explicit: Collection[str], log: Log) ->
         return config
     if config.nodes > 1 and has_leader(config) and "leaderless" not in explicit:
         with contextlib.suppress(ConfigError, SetupError, RefusedCall):  # the runs will report these
-            return replace(config, leaderless=_measure(config, log).all_lead)
+            measured = _measure(config, log)
+            return replace(_with_capacity(config, measured, explicit, log), leaderless=measured.all_lead)
+    return config
+
+
+def _with_capacity(config: Config, measured: Measurement, explicit: Collection[str], log: Log) -> Config:
+    """Lower a rate that cannot be reached, and raise a timeout that is missed without a fault; or say so."""
+    from splitbrain.harness.run.calibration import TIMEOUT_MARGIN  # noqa: PLC0415 - loaded only for real nodes
+
+    if (capacity := measured.capacity) is None or config.workload not in PROMPT_WORKLOADS:
+        return config
+    if capacity.slowest_ms > config.op_timeout_ms:
+        timeout_ms = round(_rounded_up_ms(TIMEOUT_MARGIN * capacity.slowest_ms))
+        finding = f"an operation took {capacity.slowest_ms / 1000:.1f} s without a fault"
+        if "op_timeout_ms" in explicit:
+            log(f"warning: {finding}; raise --op-timeout from {config.op_timeout_ms} to {timeout_ms}")
+        else:
+            log(f"note: {finding}, so --op-timeout is {timeout_ms}")
+            config = replace(config, op_timeout_ms=timeout_ms)
+    if capacity.rate_hz < config.rate_hz:
+        rate_hz = _rounded_down_hz(RATE_SHARE * capacity.rate_hz)
+        finding = f"the system and its clients reached only {capacity.rate_hz:.0f} operations per second"
+        if "rate_hz" in explicit:
+            log(f"warning: {finding}; lower --rate from {config.rate_hz:g} to {rate_hz:g}")
+        else:
+            log(f"note: {finding}, so --rate is {rate_hz:g}")
+            config = replace(config, rate_hz=rate_hz)
     return config
 
 
@@ -224,13 +270,15 @@ def _measure(config: Config, log: Log) -> Measurement:
     )
     plan = plans.draw(replace(load, faults=(), liveness=False), 0)
 
+    rate_hz = config.rate_hz if config.workload in PROMPT_WORKLOADS else 0.0
+
     def measure() -> Measurement:
         measuring = f"measuring how long {system.name} takes to"
         if config.failover_s is None:
             log(f"{measuring} fail over and to restart; --failover and --restart skip this")
         elif config.restart_s is None:
             log(f"{measuring} restart; --restart skips this")
-        return calibration.measure(plan, resolve(plan.config), adapter, log, present)
+        return calibration.measure(plan, resolve(plan.config), adapter, log, present, rate_hz)
 
     return measurement_cache.get_or_measure(_cache_key(plan), measure, calibration.Measurement)
 
@@ -252,9 +300,21 @@ def _rounded_up_ms(time_ms: float) -> float:
     return next(step * power for step in STEPS if step * power >= time_ms)
 
 
+def _rounded_down_hz(rate_hz: float) -> float:
+    """Round a rate down to the next step.
+
+    >>> [_rounded_down_hz(rate_hz) for rate_hz in (0.2, 7.7, 10, 49)]
+    [1.0, 6.0, 10.0, 40.0]
+    """
+    rate_hz = max(rate_hz, 1.0)
+    power = 10.0 ** math.floor(math.log10(rate_hz))
+    return max(step * power for step in STEPS if step * power <= rate_hz)
+
+
 def _cache_key(plan: plans.Plan) -> str:
     """Describe everything on which the times depend: the settings, the adapter's code and the programs."""
     config = plan.config
     names = ("system", "system_options", "cluster", "nodes", "hosts", "image", "binaries", "node_cpus", "failover_s",
-             "restart_s", "keys", "require_failover")  # fmt: skip
-    return repr(([getattr(config, name) for name in names], waives_failover(config), code_version(plan)))
+             "restart_s", "keys", "require_failover", "concurrency")  # fmt: skip
+    settings = [getattr(config, name) for name in names]
+    return repr((settings, config.workload in PROMPT_WORKLOADS, waives_failover(config), code_version(plan)))

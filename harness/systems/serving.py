@@ -21,6 +21,7 @@ standard output, `[number, response]`, in any order.
                                      no response; NODES in the order in which they are tried. Unless RETURNS is false,
                                      the client goes back to the first one after it was rejected there
     do CLIENT OPERATION KEY VALUE    {"type": ok, fail or info, "value": ..., "error": ..., "node": ...}
+    cpu                              [the clock, the CPU time of this process and its children], in seconds
     close CLIENT                     no response
     ran NUMBER OUTPUT FAILURE        no response; the result of a `Node.run`, which this process has requested with the
                                      line `[null, [NUMBER, NODE, ARGV, SECONDS]]`
@@ -456,6 +457,8 @@ class Server:
             return
         if kind == "ran":
             self._commands.complete(*fields)
+        elif kind == "cpu":
+            self._write(json.dumps([number, [time.monotonic(), sum(os.times()[:4])]]))
         elif kind == "close":
             name = fields[0]
             client = self._clients.pop(name)

@@ -20,6 +20,7 @@ import asyncio
 import contextlib
 import itertools
 import json
+import math
 from collections.abc import Mapping
 from typing import Any
 
@@ -37,6 +38,7 @@ KINDS_WITHOUT_RESPONSE = (OPEN_CLIENT, CLOSE_CLIENT, COMMAND_RESULT)
 
 VERSION_CHARS = 200  # a longer version is truncated
 TAIL_BYTES = 4096  # how much of the log's end is read to find its last line
+CPU_SAMPLE_INTERVAL_S = 1.0
 POLL_TIMEOUT_S = 5.0  # for a poll of a node's digests or version
 
 
@@ -62,7 +64,13 @@ class Clients:
         self._request_ids = itertools.count()
         self._pending_responses: dict[int, asyncio.Future[Any]] = {}  # by request ID
         self._polls: dict[tuple[str, str], asyncio.Task[Any]] = {}  # in flight, by kind and node
-        self._commands: set[asyncio.Task[None]] = set()  # running on nodes for the adapter
+        self._commands: set[asyncio.Task[None]] = (
+            set()
+        )  # running on nodes for the adapter, or sampling the CPU time
+        self._cpu_samples: list[
+            tuple[float, float]
+        ] = []  # the first and the latest: the clock, and the CPU time
+        self._cpu_due_s = 0.0
         self.errors: dict[str, str] = {}  # for each node, the adapter's error in the last status poll
 
     async def ask(self, kind: str, *arguments: Any) -> Any:
@@ -95,6 +103,23 @@ class Clients:
         response = await self._poll(NODE_STATUS, node, self._service.status_timeout_s)
         self.errors[node] = response.get("error", "")
         return None if self.errors[node] else response
+
+    def cpu_share(self) -> float:
+        """Return the CPU time per second of the process and its children since the first call, as last sampled."""
+        if (now_s := asyncio.get_running_loop().time()) >= self._cpu_due_s:
+            self._cpu_due_s = math.inf
+            sampling = asyncio.create_task(self._sample_cpu(now_s + CPU_SAMPLE_INTERVAL_S))
+            self._commands.add(sampling)
+            sampling.add_done_callback(self._commands.discard)
+        if len(self._cpu_samples) < 2:
+            return 0.0
+        (first_s, first_cpu_s), (last_s, last_cpu_s) = self._cpu_samples
+        return (last_cpu_s - first_cpu_s) / max(last_s - first_s, CPU_SAMPLE_INTERVAL_S)
+
+    async def _sample_cpu(self, next_s: float) -> None:
+        with contextlib.suppress(SetupError):  # the process has exited, which the next request will report
+            self._cpu_samples[1:] = [tuple(await self.ask("cpu"))]
+            self._cpu_due_s = next_s
 
     async def digests(self, node: str) -> Digests | str:
         """Return the hashes of a node's data, by which replicas are compared, or the adapter's error message."""

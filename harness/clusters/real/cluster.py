@@ -24,6 +24,7 @@ import msgspec
 
 from splitbrain.harness.clusters.base import Observations, OptionalFeatures, RefusedError
 from splitbrain.harness.clusters.real import retention
+from splitbrain.harness.clusters.real.access import AdapterAccess
 from splitbrain.harness.clusters.real.log_patterns import LogPatterns
 from splitbrain.harness.clusters.real.machines import Machines
 from splitbrain.harness.clusters.real.node import RealNode
@@ -236,6 +237,15 @@ class RealCluster(RealTarget, OptionalFeatures):
                 return f"{match.node} logged a panic or a failed assertion: {match.message}"
         replicas = self._replicas()
         return "the replicas hold different data" if replicas and replicas.difference else ""
+
+    def clients_cpu_share(self) -> float:
+        """Return the CPU time per second of an adapter's clients since the first call; 0 on virtual time."""
+        if (
+            isinstance(self.access, AdapterAccess)
+            and not self.machines.plan.config.cluster_kind.has_virtual_time
+        ):
+            return self.access.clients.cpu_share()
+        return 0.0
 
     def role_changes(self) -> Sequence[NodeEvent]:
         # With a leader for each shard, several simultaneous leaders are normal.
