@@ -46,6 +46,7 @@ from splitbrain.harness.run.generated_load import GeneratedLoad
 from splitbrain.harness.run.injector import Injector
 from splitbrain.harness.run.load import LoadSource, PlannedLoad
 from splitbrain.harness.run.majorities import probe_majorities
+from splitbrain.harness.run.opening import Opening
 from splitbrain.harness.run.progress import Announcer, Progress, waiting
 from splitbrain.harness.run.recovery import FAILED_RUN_READS_S, FinalPhase, check_liveness, wait_under_load
 from splitbrain.harness.run.worker import Worker
@@ -287,8 +288,13 @@ class _Runner:
 
     async def _stop_at_violation(self, faults: asyncio.Future[None]) -> None:
         """Announce the first violation, and then end the load and the faults, unless the run must go on."""
+        opening = Opening(self._run)
         while not self._violation:
             await asyncio.sleep(PROGRESS_INTERVAL_S)
+            why_futile = opening.poll(has_active_fault=bool(self._injector.in_force()))
+            if why_futile and not self._continues_after_violation:
+                await self._stop_early(faults, why_futile, is_futile=True)
+                return
             await self._look_for_violation()
         continues = self._continues_after_violation
         if self._announce is not None:
@@ -298,9 +304,12 @@ class _Runner:
         if continues:
             return
         await asyncio.sleep(AFTERMATH_S)
+        await self._stop_early(faults, self._violation)
+
+    async def _stop_early(self, faults: asyncio.Future[None], why: str, *, is_futile: bool = False) -> None:
         await self._finish_steps()
         if not self._run.time_is_up():
-            self._record.early_stop = EarlyStop(self._cluster.now_ns() // 1_000_000, self._violation)
+            self._record.early_stop = EarlyStop(self._cluster.now_ns() // 1_000_000, why, is_futile=is_futile)
             faults.cancel()
 
     async def _look_for_violation(self) -> None:
