@@ -13,6 +13,7 @@ from msgspec.structs import replace
 from splitbrain.checkers.verdict.words import counted
 from splitbrain.harness.campaign import pool
 from splitbrain.harness.campaign.loop import run_tasks
+from splitbrain.harness.campaign.time_budget import TimeBudget
 from splitbrain.harness.errors import SetupError
 from splitbrain.harness.nightly.findings import FAILING, Night
 from splitbrain.harness.nightly.recheck import Recheck
@@ -26,9 +27,15 @@ from splitbrain.harness.subjects.base import DISAGREEMENT, Result, Task
 
 SAVE_EVERY_S = 10.0
 PROGRESS_EVERY_S = 0.5
+#: Optional runs are abandoned this long after the budget: the longer of a share of it, and these seconds.
+OVERTIME_SHARE, OVERTIME_S_MIN = 0.05, 30.0
 
 Owner = TypeVar("Owner")  # what a task is run for: a failure or a suite
 Save = Callable[[Night], None]
+
+
+class _OutOfTimeError(Exception):
+    """Ends a batch of runs."""
 
 
 class Display(Protocol):
@@ -58,6 +65,7 @@ class NightContext:
         self.recheck_runs = 0
         self.confirmation = ""
         self.started_s = time.monotonic()
+        self.budget = TimeBudget(self.time_at(1.0))
         self._jobs, self._save = jobs, save
         self._saved_s = self._shown_s = 0.0
 
@@ -92,14 +100,26 @@ class NightContext:
         return is_first
 
     def run_jobs(
-        self, jobs: Iterable[tuple[Owner, Task]], *, is_parallel: bool, keep: bool = False
+        self,
+        jobs: Iterable[tuple[Owner, Task]],
+        *,
+        is_parallel: bool,
+        keep: bool = False,
+        is_optional: bool = False,
     ) -> Iterator[tuple[Owner, Task, Result]]:
         """Run tasks on workers; yield each result with its owner and task.
 
         Without `is_parallel` one task runs at a time, as real clusters need. With `keep` a failing run is stored;
-        a failing run that cannot be repeated exactly is stored unless its task says otherwise.
+        a failing run that cannot be repeated exactly is stored unless its task says otherwise. If the runs
+        are optional, those that outlast the budget by far are abandoned, and have no result.
         """
         in_flight: dict[str, tuple[Owner, Task]] = {}
+        overtime_s = max(OVERTIME_S_MIN, OVERTIME_SHARE * self.settings.budget_s)
+
+        def idle() -> None:
+            self.checkpoint()
+            if is_optional and self.budget.left_s < -overtime_s:
+                raise _OutOfTimeError
 
         def tasks() -> Iterator[Task]:
             # A result carries its task's `suite` field, so a unique label there matches results with tasks.
@@ -116,11 +136,15 @@ class NightContext:
             exact_form.runs_in_simulator(suite.config) for suite in self.suites.values()
         )
         workers = pool.local_workers(self._jobs if is_parallel else 1, queued=int(is_quick))
-        with contextlib.closing(run_tasks(tasks(), workers, idle=self.checkpoint)) as results:
+        with (
+            contextlib.suppress(_OutOfTimeError),
+            contextlib.closing(run_tasks(self.budget.timed(tasks()), workers, idle=idle)) as results,
+        ):
             for result in results:
                 if result.signature == DISAGREEMENT:
                     self.night.has_disagreement = True
                     self.night.add_problem(result.evidence[0])
+                self.budget.observe(result)
                 yield *in_flight.pop(result.suite), result
                 self.checkpoint()
 

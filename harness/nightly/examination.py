@@ -58,7 +58,7 @@ class Examiner:
                 seconds = self._allowance(len(waiting) - position, least_s)
                 if step is Step.MOVE_TO_VIRTUAL_TIME:
                     self._find_exact_form(recheck, seconds)
-                elif seconds > 0:
+                elif seconds > 0 and self._fits(recheck.saved.plan_of(_SHRUNK_BY[step]), seconds):
                     self._shrink(recheck, _SHRUNK_BY[step], seconds)
                     least_s = 0.0  # one timeline is enough for the report
         for position, recheck in enumerate(rechecks):
@@ -73,6 +73,8 @@ class Examiner:
         is_unshrunk = recheck.saved.form(FormName.BEST).state is not FormState.SHRUNK
         is_tried = False
         for plan in trials.without_faults(recheck.saved):
+            if not (recheck.finding.is_accepted_by_folder or self._fits(plan)):
+                return  # a later nightly run tries again
             if result := self._run(recheck, plan):
                 is_tried |= result.valid != "unknown" or result.answered > 0
                 if recheck.is_same_system(result) or (is_unshrunk and not recheck.has_new_options):
@@ -80,6 +82,10 @@ class Examiner:
             if Circumstance.NO_FAULT in recheck.saved.circumstances:
                 break
         recheck.update_record(is_tried_without_faults=is_tried)
+
+    def _fits(self, plan: Plan | None, beside_s: float = 0.0) -> bool:
+        """Whether a run of a plan fits the budget. A search of `beside_s` may begin one just before it ends."""
+        return plan is None or self._context.budget.fits(trials.task_of(plan), beside_s)
 
     def _allowance(self, failures_left: int, least_s: float) -> float:
         """Return the seconds for one step of an examination."""
@@ -101,10 +107,10 @@ class Examiner:
             return
         until_s, misses, is_found = time.monotonic() + seconds, [], False
         jobs = itertools.takewhile(
-            lambda _: not is_found and time.monotonic() < until_s,
+            lambda job: not is_found and time.monotonic() < until_s and self._context.budget.fits(job[1]),
             ((recheck, task) for task in itertools.chain([first], tasks)),
         )
-        for _, task, result in self._run_jobs(jobs, is_parallel=True):
+        for _, task, result in self._run_jobs(jobs, is_parallel=True, is_optional=True):
             if self._context.triage.signature_in(result, recheck) != result.signature:
                 misses.append(result)
             elif not is_found:
@@ -176,9 +182,16 @@ class Examiner:
         return True
 
     def _run_jobs(
-        self, jobs: Iterable[tuple[Recheck, Task]], *, is_parallel: bool, keep: bool = False
+        self,
+        jobs: Iterable[tuple[Recheck, Task]],
+        *,
+        is_parallel: bool,
+        keep: bool = False,
+        is_optional: bool = False,
     ) -> Iterator[tuple[Recheck, Task, Result]]:
-        for recheck, task, result in self._context.run_jobs(jobs, is_parallel=is_parallel, keep=keep):
+        for recheck, task, result in self._context.run_jobs(
+            jobs, is_parallel=is_parallel, keep=keep, is_optional=is_optional
+        ):
             self._context.note_other_bugs([recheck], task, result)
             yield recheck, task, result
 
@@ -245,7 +258,9 @@ class Examiner:
             if time.monotonic() >= until_s or real_cluster.is_settled(recheck.failure, results):
                 continue
             task = real_cluster.task_of(recheck.saved, recheck.finding.run_dir)
-            results += [result for _, _, result in self._run_jobs([(recheck, task)], is_parallel=False)]
+            if self._context.budget.fits(task):
+                runs = self._run_jobs([(recheck, task)], is_parallel=False, is_optional=True)
+                results += [result for _, _, result in runs]
         for recheck, results in tries.items():
             recheck.record_move(FormName.REAL, real_cluster.conclusion(recheck.saved, results))
 

@@ -15,12 +15,14 @@ Terms
 `Config.repeatability` is "exact" in the simulator, "checked" on the virtual cluster (real servers on simulated time)
 and "statistical" on real time. If two checkers disagree about a run, which is an internal error, no new batch starts.
 
-Workers run the tasks, and only this process writes the corpus. No run starts after the time budget, except that each
-saved plan runs once, each suite gets one basic check and one seed, and the first new failures are shrunk.
+Workers run the tasks, and only this process writes the corpus. No run starts after the time budget, or if it would end
+after it (`harness.campaign.time_budget`). The exceptions are that each saved plan runs once, and each suite gets one
+seed. If their runs are quick, each suite also gets one basic check, and the first new failures are shrunk.
 """
 
 from __future__ import annotations
 
+import contextlib
 import datetime as dt
 import itertools
 import time
@@ -32,6 +34,7 @@ from pathlib import Path
 from msgspec.structs import replace
 
 import splitbrain
+from splitbrain.harness.campaign.time_budget import TimeBudget
 from splitbrain.harness.config import Resolved
 from splitbrain.harness.config.credentials.settings import concealed
 from splitbrain.harness.errors import ConfigError, RefusedCall, SplitbrainError
@@ -53,7 +56,7 @@ from splitbrain.harness.reproduce.forms import FormName, FormState
 from splitbrain.harness.reproduce.trials import Kind
 from splitbrain.harness.subjects import subject_of
 from splitbrain.harness.subjects.base import Result, Task
-from splitbrain.harness.subjects.prepare import prepare
+from splitbrain.harness.subjects.prepare import Prepared, prepare
 
 #: The fractions of the budget at which the rechecks and the fresh seeds end.
 RECHECKS_END, FRESH_END = 0.5, 0.8
@@ -127,6 +130,7 @@ class _NightRunner:
             campaign.tally.sites.load(sites_file(self._settings.artifacts, campaign))
         self._context.checkpoint(at_once=True)
         self._fit_suites()
+        self._warn_of_short_budget()
         self._recheck_saved(self._load_corpus(), self._context.time_at(RECHECKS_END))
         now_s, fresh_end_s = time.monotonic(), self._context.time_at(FRESH_END)
         self._run_basic_checks(now_s + CHECKS_SHARE * (fresh_end_s - now_s))
@@ -182,6 +186,16 @@ class _NightRunner:
                 self._night.has_refused_call |= isinstance(error, RefusedCall)
             else:
                 campaign.suite = self._suites[suite.name] = replace(suite, config=config)
+
+    def _warn_of_short_budget(self) -> None:
+        for campaign in self._night.campaigns:
+            suite = campaign.suite
+            if not suite.config.cluster_kind.has_virtual_time:  # the speed of virtual time is not known yet
+                with contextlib.suppress(SplitbrainError):  # its runs will report that
+                    checks = schedule.checks_of(campaign, self._night.seed, self._backlog)
+                    budget = TimeBudget(self._context.time_at(FRESH_END))
+                    if warning := budget.new_warning(checks, schedule.task_of(suite, is_long=False)):
+                        self._log_for_suite(suite, warning)
 
     def _log_for_suite(self, suite: Suite, line: str) -> None:
         self._log(f"suite {suite.name}: {line}")
@@ -295,7 +309,9 @@ class _NightRunner:
             wanted = {
                 recheck: kind
                 for recheck in rechecks
-                if recheck not in self._unexamined and (kind := recheck.next_kind(is_parallel=is_parallel))
+                if recheck not in self._unexamined
+                and (kind := recheck.next_kind(is_parallel=is_parallel))
+                and self._has_time_for(kind)
             }
             if not wanted:
                 return
@@ -309,6 +325,11 @@ class _NightRunner:
             for other in others:
                 other.expect(kind)
             yield ((recheck, *others), kind), recheck.next_trial(kind)
+
+    def _has_time_for(self, kind: Kind) -> bool:
+        """Whether a trial fits the budget. `confirm` must make progress with any budget."""
+        task = Task(Prepared(kind.config), 0, plan=kind.plan)
+        return bool(self._context.confirmation) or self._context.budget.fits(task)
 
     def _recheck(self, jobs: Iterable[tuple[Trial, Task]], *, is_parallel: bool, is_trial: bool) -> None:
         """Run tasks for saved failures, record the results, and keep or delete each run's directory."""
@@ -394,7 +415,7 @@ class _NightRunner:
     def _run_basic_checks(self, until_s: float) -> None:
         """Run the checks that have not run yet. Failures are examined only afterwards, so they cost no check."""
         for is_parallel, group, ends_s in self._groups(until_s):
-            jobs = schedule.basic_checks(group, self._night.seed, ends_s, self._backlog)
+            jobs = schedule.basic_checks(group, self._night.seed, ends_s, self._backlog, self._context.budget)
             if first := next(jobs, None):
                 self._search(itertools.chain([first], jobs), is_parallel=is_parallel)
         self._examine()
@@ -408,7 +429,7 @@ class _NightRunner:
 
         for is_parallel, group, ends_s in self._groups(until_s):
             jobs = schedule.fresh_seeds(
-                group, self._night.seed, ends_s, self._settings.runs_max, self._backlog
+                group, self._night.seed, ends_s, self._settings.runs_max, self._backlog, self._context.budget
             )
             for first in jobs:
                 self._search(itertools.chain([first], until_failure(jobs)), is_parallel=is_parallel)

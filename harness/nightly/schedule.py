@@ -12,6 +12,7 @@ from collections.abc import Iterator, Sequence
 
 from msgspec.structs import replace
 
+from splitbrain.harness.campaign.time_budget import TimeBudget
 from splitbrain.harness.config.seeds import Streams
 from splitbrain.harness.nightly.backlog import Backlog
 from splitbrain.harness.nightly.findings import SuiteCampaign
@@ -26,23 +27,32 @@ SHORT_S = 5.0  # the time limit of a short run outside the simulator
 #: A virtual suite begins with so many short runs. Their failures are much cheaper to shrink, measure and confirm.
 FIRST_SHORT_RUNS = 4
 LONG_EVERY = 8  # every eighth run of a suite has the suite's full time limit
+UNFIT_SEEDS_MAX = 20  # a later seed may be of a shorter kind
 
 Job = tuple[SuiteCampaign, Task]
 
 
 def fresh_seeds(
-    campaigns: Sequence[SuiteCampaign], seed: int, until_s: float, runs_max: int | None, backlog: Backlog
+    campaigns: Sequence[SuiteCampaign],
+    seed: int,
+    until_s: float,
+    runs_max: int | None,
+    backlog: Backlog,
+    budget: TimeBudget | None = None,
 ) -> Iterator[Job]:
     """Yield tasks until the monotonic time `until_s`, each for the suite that has used the least of its time share.
 
-    Every suite gets at least one seed, even after `until_s`, and at most `runs_max`.
+    Every suite gets at least one seed, even after `until_s`, and at most `runs_max`. The last runs are shortened to
+    fit the `budget`.
     """
+    budget = budget or TimeBudget()
+    unfit: Counter[str] = Counter()  # the seeds of each suite that did not fit
     seeds = {campaign: _seeds(campaign.suite, seed, runs_max, backlog) for campaign in campaigns}
     runs_started: Counter[str] = Counter()
 
     def wants_run(campaign: SuiteCampaign) -> bool:
         runs = runs_started[campaign.suite.name]
-        is_over = runs > 0 and time.monotonic() >= until_s
+        is_over = runs > 0 and (time.monotonic() >= until_s or unfit[campaign.suite.name] >= UNFIT_SEEDS_MAX)
         return not is_over and not campaign.is_given_up and (runs_max is None or runs < runs_max)
 
     def share_used(campaign: SuiteCampaign) -> tuple[bool, float, int]:
@@ -53,12 +63,14 @@ def fresh_seeds(
     while waiting := list(filter(wants_run, campaigns)):
         campaign = min(waiting, key=share_used)
         suite = campaign.suite
-        runs_started[suite.name] += 1
-        task = task_of(suite, is_long=runs_started[suite.name] % LONG_EVERY == 0)
-        yield (
-            campaign,
-            replace(task, seed=next(seeds[campaign]), covered_sites=campaign.tally.sites.covered()),
-        )
+        runs = runs_started[suite.name]
+        task = task_of(suite, is_long=(runs + 1) % LONG_EVERY == 0)
+        task = replace(task, seed=next(seeds[campaign]), covered_sites=campaign.tally.sites.covered())
+        if (fitted := budget.fitted(task, is_required=not runs)) is None:
+            unfit[suite.name] += 1
+        else:
+            runs_started[suite.name] += 1
+            yield campaign, fitted
 
 
 def _seeds(suite: Suite, root_seed: int, runs_max: int | None, backlog: Backlog) -> Iterator[int]:
@@ -76,18 +88,27 @@ def _seeds(suite: Suite, root_seed: int, runs_max: int | None, backlog: Backlog)
 
 
 def basic_checks(
-    campaigns: Sequence[SuiteCampaign], seed: int, until_s: float, backlog: Backlog
+    campaigns: Sequence[SuiteCampaign],
+    seed: int,
+    until_s: float,
+    backlog: Backlog,
+    budget: TimeBudget | None = None,
 ) -> Iterator[Job]:
-    """Yield the remaining checks of all suites in turn. Each suite gets its first even after `until_s`."""
-    queues = [_checks_of(campaign, seed, backlog) for campaign in campaigns]
+    """Yield the remaining checks of all suites in turn, if they fit the `budget`.
+
+    Each suite gets its first even after `until_s`.
+    """
+    budget = budget or TimeBudget()
+    queues = [checks_of(campaign, seed, backlog) for campaign in campaigns]
     for turn, tasks in enumerate(itertools.zip_longest(*queues)):
         for campaign, task in zip(campaigns, tasks, strict=True):
             is_first = turn == 0 and not campaign.tally.checklist.results
-            if task is not None and not campaign.is_given_up and (is_first or time.monotonic() < until_s):
+            is_wanted = not campaign.is_given_up and (is_first or time.monotonic() < until_s)
+            if task is not None and is_wanted and budget.fits(task):
                 yield campaign, task
 
 
-def _checks_of(campaign: SuiteCampaign, seed: int, backlog: Backlog) -> list[Task]:
+def checks_of(campaign: SuiteCampaign, seed: int, backlog: Backlog) -> list[Task]:
     """Return the checks that this shard has yet to run for a suite."""
     suite, checklist = campaign.suite, campaign.tally.checklist
     check_seed = int(Streams(seed).stream(f"{suite.stream_name}/basic").random() * SEED_MAX)
