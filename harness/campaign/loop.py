@@ -10,6 +10,7 @@ import contextlib
 import functools
 import itertools
 import math
+import sys
 import time
 from collections import Counter
 from collections.abc import Callable, Generator, Iterable, Iterator, Sequence
@@ -19,6 +20,7 @@ from typing import Protocol
 from msgspec.structs import replace
 
 from splitbrain.harness.campaign.tally import GIVEN_UP_AFTER, Tally
+from splitbrain.harness.campaign.time_budget import TimeBudget
 from splitbrain.harness.config.requirements import for_single_run
 from splitbrain.harness.process.interrupts import postponed
 from splitbrain.harness.subjects import run_task
@@ -73,8 +75,10 @@ class Campaign:
     until_s: float | None = None
     counted: Callable[[Result], Result] = lambda result: result
     tally: Tally = field(init=False)
+    _budget: TimeBudget = field(init=False)
 
     def __post_init__(self) -> None:
+        self._budget = TimeBudget(time.monotonic() + self.until_s if self.until_s else math.inf)
         prepared = self.task.prepared
         self.tally = Tally.of(prepared.config, prepared.explicit)
         if self.is_single_run:
@@ -96,10 +100,14 @@ class Campaign:
         checks = [
             task for task in self.tally.checklist.open(self.task) if only_check in ("", task.basic_check)
         ]
+        if warning := self._budget.new_warning(checks, self.task, getattr(workers, "jobs", 1)):
+            sys.stderr.write(f"{warning}\n")
+        tasks = self._budget.timed(self._budget.fitting(self._tasks(checks, seeds)))
         with contextlib.closing(
-            run_tasks(self._tasks(checks, seeds), workers, work=work, idle=idle, on_stored=on_stored)
+            run_tasks(tasks, workers, work=work, idle=idle, on_stored=on_stored)
         ) as results:
             for result in results:
+                self._budget.observe(result)
                 yield self.add(result)
 
     def add(self, result: Result) -> Result:
