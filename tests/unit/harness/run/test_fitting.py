@@ -83,6 +83,20 @@ def test_what_the_user_set_stays(of):
     assert (config.failover_s, config.time_limit_s, config.op_timeout_ms) == (20, 60, 1000)
 
 
+@pytest.mark.parametrize(
+    ("faults", "explicit", "restart_s"),
+    [
+        (("partition", "pause"), (), 0),
+        (("partition", "kill"), (), 60),
+        (("power-loss",), (), 60),
+        (("partition",), ("restart_s",), 60),
+    ],
+)
+def test_the_restart_time_counts_only_if_a_node_may_restart(of, faults, explicit, restart_s):
+    config = fitted(of("Slow", faults=faults, failover_s=1.0, restart_s=60.0), ["faults", *explicit])
+    assert (config.restart_s, config.time_limit_s) == (restart_s, 600 if restart_s else 60)
+
+
 def test_the_reference_raft_keeps_its_defaults():
     assert fitted(Config(cluster="local"), ()) == Config(cluster="local")
 
@@ -118,6 +132,7 @@ def test_calibration_does_not_add_up_the_latencies_of_its_keys():
 
     measuring = object.__new__(calibration._Calibration)
     measuring._uses_clients, measuring._is_answered = True, answer
+    measuring._op_timeout_ms = 1000
     measuring._ops, measuring._process_numbers = itertools.count(), itertools.count()
     measuring._plan = measuring._cluster = measuring._components = mock.Mock()
     measuring._components.system.client.return_value = mock.AsyncMock()
