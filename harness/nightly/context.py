@@ -115,10 +115,11 @@ class NightContext:
         """
         in_flight: dict[str, tuple[Owner, Task]] = {}
         overtime_s = max(OVERTIME_S_MIN, OVERTIME_SHARE * self.settings.budget_s)
+        abandon_s = max(self.budget.end_s, time.monotonic()) + overtime_s
 
         def idle() -> None:
             self.checkpoint()
-            if is_optional and self.budget.left_s < -overtime_s:
+            if is_optional and time.monotonic() > abandon_s:
                 raise _OutOfTimeError
 
         def tasks() -> Iterator[Task]:
