@@ -18,6 +18,7 @@ from splitbrain.harness.config.seeds import Streams
 from splitbrain.harness.config.situations import NO_FAULTS_CHECK, Situation
 from splitbrain.harness.config.system_profiles import CLOCK, DISK_ERROR, POWER_LOSS
 from splitbrain.harness.plan import storage
+from splitbrain.harness.plan.model import has_leader
 from splitbrain.harness.plan.replication import ReplicationFocus, has_rare_operations, why_no_failover
 from splitbrain.harness.plan.sweep import Sweep
 from splitbrain.nemesis.draws import log_uniform
@@ -78,8 +79,10 @@ FIRST_CHANGE_S = 4.0
 
 
 def _long_partition_s(config: Config, _seed: int) -> float:
-    if not config.cluster_kind.is_traced or has_rare_operations(config):
+    if has_rare_operations(config):
         return LONG_AT_FULL_RATE_S
+    if not config.cluster_kind.is_traced:  # real time is worth it only where either side might act alone
+        return LONG_AT_FULL_RATE_S if has_leader(config) else LONG_WITHOUT_FAILOVER_S
     return LONG_WITHOUT_FAILOVER_S if why_no_failover(config) else LONG_VIRTUAL_S
 
 

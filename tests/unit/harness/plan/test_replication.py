@@ -303,3 +303,9 @@ def test_only_the_changes_that_the_adapter_supports_are_drawn(sweep_of, line, ch
 def test_failpoints_hit_three_replicas_unless_the_size_may_matter(sweep_of, lines, options, nodes):
     kinds = [kind for kind in kinds_of(sweep_of(*lines, **options)) if kind.group == "storage" and kind.share]
     assert {kind.configure(kind.offsets[0]).nodes for kind in kinds} == {nodes}
+
+
+@pytest.mark.parametrize(("lines", "is_long"), [((), True), ((LEADS,), False)])
+def test_on_real_time_only_a_leaderless_system_gets_a_partition_of_minutes(sweep_of, lines, is_long):
+    (cut,) = sweep_of(*lines, cluster="local").for_basic_check("long-partition", 0).plan(0).faults
+    assert (cut.stop_ms - cut.start_ms > 90_000) == is_long
