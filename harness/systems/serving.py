@@ -21,6 +21,7 @@ standard output, `[number, response]`, in any order.
                                      no response; NODES in the order in which they are tried. Unless RETURNS is false,
                                      the client goes back to the first one after it was rejected there
     do CLIENT OPERATION KEY VALUE    {"type": ok, fail or info, "value": ..., "error": ..., "node": ...}
+    cpu                              [the clock, the CPU time of this process and its children], in seconds
     close CLIENT                     no response
     ran NUMBER OUTPUT FAILURE        no response; the result of a `Node.run`, which this process has requested with the
                                      line `[null, [NUMBER, NODE, ARGV, SECONDS]]`
@@ -30,8 +31,8 @@ The message of a programming error in the adapter has the form of `adapter_error
 For `splitbrain verify`:
 
     tap ADDRESS PORT                 open a proxy to that node (`wiretap`), and return the proxy's address
-    arm                              make the proxy drop the next response and cut its connection
-    stall                            the same, but leave the connection open
+    arm SPARED                       make the proxy pass so many responses, drop the next, and cut its connection
+    stall SPARED                     the same, but leave the connection open
     untap                            close the proxy
     seen                             statistics of the proxy and of the clients; see `Server._seen`
 
@@ -456,6 +457,8 @@ class Server:
             return
         if kind == "ran":
             self._commands.complete(*fields)
+        elif kind == "cpu":
+            self._write(json.dumps([number, [time.monotonic(), sum(os.times()[:4])]]))
         elif kind == "close":
             name = fields[0]
             client = self._clients.pop(name)
@@ -657,11 +660,11 @@ class Server:
         await self._wiretap.open(address, port)
         return ADDRESS
 
-    async def _arm(self) -> None:
-        self._wiretap.arm()
+    async def _arm(self, spared: int = 0) -> None:
+        self._wiretap.arm(spared=spared)
 
-    async def _stall(self) -> None:
-        self._wiretap.arm(stalls=True)
+    async def _stall(self, spared: int = 0) -> None:
+        self._wiretap.arm(stalls=True, spared=spared)
 
     async def _untap(self) -> None:
         self._wiretap.close()

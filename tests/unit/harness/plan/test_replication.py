@@ -333,3 +333,9 @@ def test_the_first_seeds_come_between_the_basic_checks(sweep_of, monkeypatch, se
 
     results = Campaign(Task(sweep_of(LEADS), 0)).run(range(seeds), work=work)
     assert "".join("c" if result.basic_check else str(result.seed) for result in results) == order
+
+
+@pytest.mark.parametrize(("lines", "is_long"), [((), True), ((LEADS,), False)])
+def test_on_real_time_only_a_leaderless_system_gets_a_partition_of_minutes(sweep_of, lines, is_long):
+    (cut,) = sweep_of(*lines, cluster="local").for_basic_check("long-partition", 0).plan(0).faults
+    assert (cut.stop_ms - cut.start_ms > 90_000) == is_long
