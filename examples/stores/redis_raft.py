@@ -1,13 +1,12 @@
-"""RedisRaft, a module that replicates Redis. Build it yourself; the directory `build` has it and redis-server.
+"""RedisRaft, a module that replicates Redis. Build it yourself; DIR has it and redis-server.
 
-splitbrain sweep --cluster virtual --system examples/stores/redis_raft.py:RedisRaft --system-option build=DIR
+splitbrain sweep --cluster virtual --system examples/stores/redis_raft.py:RedisRaft --binaries DIR
 """
 
 import json
 import socket
 import time
 from contextlib import closing
-from pathlib import Path
 
 import splitbrain
 from splitbrain.adapters import decode_value
@@ -71,19 +70,15 @@ class RedisRaft2020(splitbrain.System):
     """The versions of 2020, on Redis 6."""
 
     port = PORT
+    programs = ("redis-server", "redisraft.so")
     takes_payloads = removed_node_needs_wipe = True
     survives = ("power-loss",)
     sweep_workloads = ("register", "append")
     snapshot_patterns = ("Loading RDB produced by",)
 
-    build = "build"
     log_bytes = 64_000_000  # a longer log is replaced by a snapshot
     proxy = "no"  # whether followers forward commands
     option_values = {"log_bytes": [64_000_000, 2000], "proxy": ["no", "yes"]}
-
-    @property
-    def programs(self):
-        return [Path(self.build, "redis-server"), Path(self.build, "redisraft.so")]
 
     def start(self, node):
         server = ["redis-server", "--bind", node.address, "--protected-mode", "no", "--save", ""]

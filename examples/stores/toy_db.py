@@ -1,12 +1,11 @@
-"""toyDB, a SQL database on Raft. Build it yourself; the directory `build` has the program toydb.
+"""toyDB, a SQL database on Raft. Build it yourself; DIR has the program toydb.
 
-splitbrain sweep --cluster virtual --system examples/stores/toy_db.py:ToyDb --system-option build=DIR
+splitbrain sweep --cluster virtual --system examples/stores/toy_db.py:ToyDb --binaries DIR
 """
 
 import json
 import socket
 from contextlib import closing
-from pathlib import Path
 
 import splitbrain
 from splitbrain.adapters import Aborted, decode_value
@@ -84,14 +83,9 @@ class Connection:
 
 class ToyDb(splitbrain.System):
     port = PORT
+    programs = ("toydb",)
     takes_payloads = True
     survives = ("power-loss",)
-
-    build = "build"
-
-    @property
-    def programs(self):
-        return [Path(self.build, "toydb")]
 
     def files(self, node):
         addresses = enumerate(node.nodes.values(), 1)

@@ -201,6 +201,8 @@ def _prepare(order: Order) -> None:
         if (source := shutil.which(name, os.R_OK)) is None:
             sys.exit(f"the file {name} of `programs` is not on this node")
         shutil.copyfile(source, name)
+        if os.access(source, os.X_OK):  # Redis loads no module without that permission
+            Path(name).chmod(0o755)
     for name, text in order.files.items():
         Path(name).parent.mkdir(parents=True, exist_ok=True)
         Path(name).write_text(text, encoding="utf-8")

@@ -34,6 +34,7 @@ from splitbrain.harness.systems.adapters import db_api
 from splitbrain.harness.systems.capabilities import capability
 from splitbrain.harness.systems.external import ExternalDriver
 from splitbrain.harness.systems.tuning import tuned
+from splitbrain.nemesis.linux import programs
 from splitbrain.nemesis.linux.programs import GO_MARK, bypasses_libc
 
 NODE = Node("n2", "127.0.0.1", "/data", {"n1": "10.0.0.1", "n2": "127.0.0.1"})
@@ -300,12 +301,18 @@ def test_peers():
     assert NODE.peers(with_self=False) == "10.0.0.1"
 
 
-def test_a_shared_library_goes_beside_the_node(tmp_path):
+def test_a_shared_library_goes_beside_the_node_and_stays_executable(tmp_path, monkeypatch):
     files = [tmp_path / name for name in ("server", "module.so", "libx.so.1.2")]
     for file in files:
         file.touch(0o755)
     system = adapter(System, programs=files, start=lambda *_: ["server"])
-    assert driver(system).service.order(NODE).copies == ["module.so", "libx.so.1.2"]
+    order = driver(system).service.order(NODE)
+    assert order.copies == ["module.so", "libx.so.1.2"]
+    (tmp_path / "node").mkdir()
+    monkeypatch.chdir(tmp_path / "node")
+    monkeypatch.setenv("PATH", str(tmp_path))
+    programs._prepare(order)
+    assert os.access("module.so", os.X_OK)
 
 
 @pytest.mark.parametrize(
