@@ -59,6 +59,7 @@ nav:
       - adapters.md
       - systems.md
       - store.md
+      - sweep-rules.md
       - nightly-rules.md
       - history-rules.md
       - docker-rules.md

@@ -27,7 +27,8 @@ PAGES = (
 #: The guides that open with a transcript. `tests/e2e/test_guides.py` compares most with the real output, and
 #: `tests/system/test_cluster_docker.py` those that need containers.
 GUIDES = tuple(
-    f"docs/{name}.md" for name in ("how-a-test-works", "docker", "history-format", "nightly", "reproducing")
+    f"docs/{name}.md"
+    for name in ("how-a-test-works", "docker", "history-format", "sweeps", "nightly", "reproducing")
 )
 #: The extra or the package that a page tells its reader to install.
 INSTALLS = {

@@ -28,7 +28,8 @@ from splitbrain.harness.subjects.base import DISAGREEMENT, Result, Task, error_r
 from splitbrain.harness.subjects.stored_failures import StoredFailures
 
 STORED_MAX = 100  # run directories of one campaign; later failures are listed with their seeds
-#: Basic checks find the shallow bugs soonest, but one seed finds more than the last few of them.
+#: Basic checks find the shallow bugs soonest, but one seed finds more than the last few of them. On real time a seed
+#: takes as long as all of them, so they come first.
 CHECKS_PER_SEED = 3
 REPEATED_MAX = 2  # failures of each signature that run a second time, to check that they replay exactly
 
@@ -98,7 +99,7 @@ class Campaign:
         only_check: str = "",
         on_stored: OnStored = lambda _result: None,
     ) -> Generator[Result, None, None]:
-        """Run the remaining basic checks, or only one, between the first seeds. Count the results and yield them."""
+        """Run the remaining basic checks, or only one, and the seeds. Count the results and yield them."""
         checks = [
             task for task in self.tally.checklist.open(self.task) if only_check in ("", task.basic_check)
         ]
@@ -123,11 +124,12 @@ class Campaign:
 
     def _tasks(self, checks: Sequence[Task], seeds: Iterable[int]) -> Iterator[Task]:
         deadline_s = math.inf if self.until_s is None else time.monotonic() + self.until_s
+        checks_per_seed = CHECKS_PER_SEED if self.task.config.cluster_kind.is_traced else None
         timely_checks = itertools.takewhile(
             lambda _check: time.monotonic() < deadline_s and not self._is_stopped, checks
         )
         for number, seed in enumerate(seeds):
-            yield from itertools.islice(timely_checks, CHECKS_PER_SEED)
+            yield from itertools.islice(timely_checks, checks_per_seed)
             if self._is_stopped:
                 return
             # A resumed sweep first tries again.

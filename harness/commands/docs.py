@@ -22,7 +22,8 @@ GROUPS = {
         "recording convert own-workload own-model python coming-from"
     ),
     "Reference: interfaces": (
-        "glossary commands settings api adapters systems store nightly-rules history-rules docker-rules limits"
+        "glossary commands settings api adapters systems store sweep-rules nightly-rules history-rules "
+        "docker-rules limits"
     ),
     "Reference: checks and faults": (
         "verdicts workloads workload-options models transactions algorithms nemesis faults disks fault-plans "

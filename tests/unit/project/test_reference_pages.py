@@ -18,7 +18,7 @@ PAGES = {
     "docs/faults.md": catalogues.faults,
     "docs/raft-options.md": catalogues.raft_options,
     "docs/settings.md": catalogues.settings,
-    "docs/sweeps.md": catalogues.run_kinds,
+    "docs/sweep-rules.md": catalogues.run_kinds,
     "docs/verdicts.md": catalogues.unknown_codes,
     "docs/workload-options.md": catalogues.workloads,
 }

@@ -324,14 +324,22 @@ def test_replication_runs_follow_acknowledgements_unless_the_keys_are_planned(
     assert sweep_of(LEADS, line, **options).plan(0).follows_acknowledgements == follows
 
 
-@pytest.mark.parametrize(("seeds", "order"), [(3, "ccc0ccc1c2"), (1, "ccc0cccc"), (0, "ccccccc")])
-def test_the_first_seeds_come_between_the_basic_checks(sweep_of, monkeypatch, seeds, order):
+@pytest.mark.parametrize(
+    ("cluster", "seeds", "order"),
+    [
+        ("virtual", 3, "ccc0ccc1c2"),
+        ("virtual", 1, "ccc0cccc"),
+        ("virtual", 0, "ccccccc"),
+        ("local", 2, "ccccccc01"),
+    ],
+)
+def test_the_first_seeds_come_between_the_basic_checks(sweep_of, monkeypatch, cluster, seeds, order):
     monkeypatch.setattr(Prepared, "basic_checks", lambda _self: dict.fromkeys(ALL, ""))
 
     def work(task):
         return Result(task.seed, "valid", basic_check=task.basic_check)
 
-    results = Campaign(Task(sweep_of(LEADS), 0)).run(range(seeds), work=work)
+    results = Campaign(Task(sweep_of(LEADS, cluster=cluster), 0)).run(range(seeds), work=work)
     assert "".join("c" if result.basic_check else str(result.seed) for result in results) == order
 
 
