@@ -16,8 +16,9 @@ Terms
 and "statistical" on real time. If two checkers disagree about a run, which is an internal error, no new batch starts.
 
 Workers run the tasks, and only this process writes the corpus. No run starts after the time budget, or if it would end
-after it (`harness.campaign.time_budget`). The exceptions are that each saved plan runs once, and each suite gets one
-seed. If their runs are quick, each suite also gets one basic check, and the first new failures are shrunk.
+after it (`harness.campaign.time_budget`). The exceptions are that each saved plan runs once, and each suite without a
+failure gets one seed. If their runs are quick, each suite also gets one basic check, and the first new failures are
+shrunk.
 """
 
 from __future__ import annotations

@@ -43,7 +43,7 @@ def fresh_seeds(
     """Yield tasks until the monotonic time `until_s`, each for the suite that has used the least of its time share.
 
     Every suite gets at least one seed, even after `until_s`, and at most `runs_max`. The last runs are shortened to
-    fit the `budget`.
+    fit the `budget`. If a basic check has failed, the suite has its verdict, so its first seed must fit too.
     """
     budget = budget or TimeBudget()
     unfit: Counter[str] = Counter()  # the seeds of each suite that did not fit
@@ -52,7 +52,7 @@ def fresh_seeds(
 
     def wants_run(campaign: SuiteCampaign) -> bool:
         runs = runs_started[campaign.suite.name]
-        is_over = runs > 0 and (time.monotonic() >= until_s or unfit[campaign.suite.name] >= UNFIT_SEEDS_MAX)
+        is_over = (runs > 0 and time.monotonic() >= until_s) or unfit[campaign.suite.name] >= UNFIT_SEEDS_MAX
         return not is_over and not campaign.is_given_up and (runs_max is None or runs < runs_max)
 
     def share_used(campaign: SuiteCampaign) -> tuple[bool, float, int]:
@@ -66,7 +66,7 @@ def fresh_seeds(
         runs = runs_started[suite.name]
         task = task_of(suite, is_long=(runs + 1) % LONG_EVERY == 0)
         task = replace(task, seed=next(seeds[campaign]), covered_sites=campaign.tally.sites.covered())
-        if (fitted := budget.fitted(task, is_required=not runs)) is None:
+        if (fitted := budget.fitted(task, is_required=not (runs or campaign.tally.has_failure))) is None:
             unfit[suite.name] += 1
         else:
             runs_started[suite.name] += 1

@@ -1,5 +1,6 @@
 """Runs of real servers are fitted into the time that is left."""
 
+import math
 from types import SimpleNamespace
 
 import pytest
@@ -9,6 +10,10 @@ from splitbrain.harness.campaign import time_budget
 from splitbrain.harness.campaign.loop import Campaign
 from splitbrain.harness.campaign.time_budget import TimeBudget
 from splitbrain.harness.config import Config
+from splitbrain.harness.nightly import schedule
+from splitbrain.harness.nightly.backlog import Backlog
+from splitbrain.harness.nightly.findings import SuiteCampaign
+from splitbrain.harness.nightly.settings import Suite
 from splitbrain.harness.subjects.base import Task, error_result
 from splitbrain.harness.subjects.prepare import Prepared
 
@@ -81,3 +86,14 @@ def test_a_sweep_ends_within_its_time(clock):
 
     list(Campaign(task(), until_s=275).run(range(9), work=work))
     assert (limits_s, clock.now_s) == ([100, 100, 45], 275)
+
+
+@pytest.mark.parametrize(("has_failed", "limits_s"), [(False, [9]), (True, [])])
+def test_a_night_without_time_runs_a_seed_only_for_a_verdict(tmp_path, has_failed, limits_s):
+    campaign = SuiteCampaign(Suite("db", 1.0, CONFIG))
+    if has_failed:
+        campaign.add(
+            replace(passed(task()), valid="invalid", basic_check="restart", broken=("linearizable",))
+        )
+    jobs = schedule.fresh_seeds([campaign], 1, math.inf, None, Backlog(tmp_path), TimeBudget(1))
+    assert [run.draw().config.time_limit_s for _, run in jobs] == limits_s
