@@ -33,6 +33,7 @@ _ERROR_LINE = re.compile(
     r"(?i)error|exception|fatal|panic|\bcrit|caused by|\bfail|cannot|can't|could not|unable|invalid|unknown|"
     r"unrecognized|not defined|not found|no such|denied|already in use"
 )
+_NUMBERED_WORD = re.compile(r"\b\w*\d\w*")
 _FRAME = re.compile(r"\s+(?:at |File \"|\.\.\. \d|raise |/\S+:\d)")
 _USAGE = re.compile(r"(?i)\s*(?:usage\b|options:|flags:)")
 
@@ -40,10 +41,13 @@ _USAGE = re.compile(r"(?i)\s*(?:usage\b|options:|flags:)")
 def error_lines(output: Sequence[str]) -> list[str]:
     """Return the lines that report errors, each with its indented continuation, but without stack frames.
 
+    A line that differs from an earlier one only in its numbers is left out.
     Of too many, the first and the last are kept: a cause comes first in most logs, and last in a stack trace of Java.
 
     >>> error_lines(["up", "Error: no start", "  at Main", "Caused by: a file", "  /a.go:7", "  is bad", "bye"])
     ['Error: no start', 'Caused by: a file', 'is bad']
+    >>> error_lines(["12:01 failed: request 7F", "12:02 failed: request 80", "Usage:", "  -x  exit on error"])
+    ['12:01 failed: request 7F']
     """
     lines, is_in_error, is_in_usage = [], False, False
     for line in output:
@@ -56,7 +60,10 @@ def error_lines(output: Sequence[str]) -> list[str]:
         is_in_error = bool(_ERROR_LINE.search(line)) or (is_in_error and line[:1].isspace())
         if is_in_error and line.strip():
             lines.append(line.strip()[:ERROR_LINE_CHARS])
-    lines, half = list(dict.fromkeys(lines)), ERROR_LINES_MAX // 2
+    kinds: dict[str, str] = {}
+    for line in lines:
+        kinds.setdefault(_NUMBERED_WORD.sub("#", line), line)
+    lines, half = list(kinds.values()), ERROR_LINES_MAX // 2
     return lines if len(lines) <= ERROR_LINES_MAX else [*lines[:half], "...", *lines[-half:]]
 
 

@@ -117,6 +117,7 @@ def main(args: argparse.Namespace) -> int:
         with finished_afterwards(directory, cluster), interruptible(cluster.interrupt):
             cluster.run(verify)
         node_errors = commonest_exceptions(node.log for node in cluster.machines.nodes.values())
+        _print_logged_errors(cluster, findings, console)
     results = {finding.result for finding in findings}
     exit_code = EXIT_INVALID if "wrong" in results else EXIT_UNKNOWN if "unknown" in results else EXIT_VALID
     logs = str(directory / "nodes") if exit_code == EXIT_INVALID else None
@@ -181,6 +182,14 @@ def _log_directory(parent: Path, findings: list[Finding]) -> Iterator[Path]:
         if is_new_store:
             with contextlib.suppress(OSError):
                 parent.rmdir()
+
+
+def _print_logged_errors(cluster: RealCluster, findings: list[Finding], console: Console) -> None:
+    """If not even the first step works, the server's log usually says why."""
+    if findings and findings[0].result == "wrong" and findings[0].may_be_server:
+        quotes = (node.quoted_errors() for node in cluster.machines.nodes.values())
+        for line in next(filter(None, quotes), "").splitlines():
+            console.print_plain(line)
 
 
 def _print_capabilities(capabilities: list[Capability], console: Console) -> None:

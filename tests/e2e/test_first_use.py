@@ -84,3 +84,9 @@ def test_a_node_that_does_not_start_has_its_errors_quoted(run):
     done = run("NoStart", "--time-limit", 1, "--fault", "none")
     quoted = [line.strip(" |") for line in done.stderr.splitlines()[-3:]]
     assert quoted == ["errors in the log of n1:", "Error: bad setting", "quorum = 0"]
+
+
+@LONG
+def test_verify_quotes_the_log_if_no_write_works(cli, tmp_path):
+    done = cli("verify", f"{first_use.__file__}:WrongPassword", "--cluster", "virtual", cwd=tmp_path)
+    assert "errors in the log of n1:\n  login failed" in done.stdout

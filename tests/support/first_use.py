@@ -68,6 +68,9 @@ class Text(ReadsFirst):
 
 
 class WrongPassword(ReadsFirst):
+    def start(self, node):
+        return ["sh", "-c", 'printf "login failed\\na\\nb\\nc\\n"; exec "$@"', "sh", *super().start(node)]
+
     def find(self, db, key):
         raise RuntimeError("401 wrong password")
 
