@@ -34,6 +34,7 @@ from splitbrain.nemesis.target import HEALTHY, LinkRule, Ruleset
 TIMEOUT_S = 1.0  # of one operation, by default
 RETRY_S = 20.0  # how long an operation that must succeed is repeated
 PAUSE_S = 0.1  # between those attempts
+STOP_S = 0.3  # on a busy machine, some threads of a process still run for a moment after SIGSTOP
 CAS_TRIES = 5
 WRITE_REQUESTS_MAX = 5  # of one write, whose responses are dropped in turn
 TIMED_OUT = "timed out"  # the error of an operation without a response
@@ -458,6 +459,7 @@ class Verifier:
         for node in self._cluster.nodes:
             await self._cluster.pause(node)
         try:
+            await asyncio.sleep(STOP_S)
             yield
         finally:
             for node in self._cluster.nodes:

@@ -101,11 +101,14 @@ def measure(
     log: Log = lambda _line: None,
     present: Callable[[Execution], object] = lambda _run: None,
     rate_hz: float = 0.0,
+    *,
+    may_restart: bool = True,
 ) -> Measurement:
     """Start the plan's cluster, and measure those of the two times that its configuration does not give.
 
     `present` is called with each failed measurement that is stored as a run, to show it to the user. With
-    `rate_hz`, the load that the runs will send, the capacity is measured too.
+    `rate_hz`, the load that the runs will send, the capacity is measured too. Unless a fault `may_restart` a node, the
+    restart time is 0.
 
     Raises:
         NoFailoverError: the system did not fail over; the message names the stored run.
@@ -114,6 +117,7 @@ def measure(
     # If the first cluster does not survive the restart, the failover is measured on a second one.
     for _ in range(2):
         calibration = _Calibration(plan, components, adapter, log, rate_hz)
+        calibration.may_restart = may_restart
         try:
             failover_s, restart_s = calibration.run()
         except (SetupError, RefusedCall):
@@ -156,6 +160,7 @@ class _Calibration:
         self, plan: Plan, components: Components, adapter: System, log: Log, rate_hz: float = 0.0
     ) -> None:
         self.capacity: Capacity | None = None
+        self.may_restart = True
         self._rate_hz, self._op_timeout_ms = rate_hz, plan.config.op_timeout_ms
         self.failure, self.lacks_failover = "", False
         self.run_dir = store.create(Path(plan.config.store), plan)
@@ -356,7 +361,7 @@ class _Calibration:
         needs an operator, only one node is restarted, and the time lasts until it is ready.
         """
         cluster, limit_s = self._cluster, self._limit_s
-        if "kill" in self._adapter.inapplicable_faults:
+        if "kill" in self._adapter.inapplicable_faults or not self.may_restart:
             return 0.0
         killed_ns = cluster.now_ns()
         if not self._components.system.survives_total_outage:

@@ -270,17 +270,21 @@ def _measure(config: Config, log: Log) -> Measurement:
     )
     plan = plans.draw(replace(load, faults=(), liveness=False), 0)
 
+    may_restart = _may_restart(config)
     rate_hz = config.rate_hz if config.workload in PROMPT_WORKLOADS else 0.0
 
     def measure() -> Measurement:
         measuring = f"measuring how long {system.name} takes to"
         if config.failover_s is None:
             log(f"{measuring} fail over and to restart; --failover and --restart skip this")
-        elif config.restart_s is None:
+        elif config.restart_s is None and may_restart:
             log(f"{measuring} restart; --restart skips this")
-        return calibration.measure(plan, resolve(plan.config), adapter, log, present, rate_hz)
+        return calibration.measure(
+            plan, resolve(plan.config), adapter, log, present, rate_hz, may_restart=may_restart
+        )
 
-    return measurement_cache.get_or_measure(_cache_key(plan), measure, calibration.Measurement)
+    key = _cache_key(plan) + repr((may_restart, bool(rate_hz)))
+    return measurement_cache.get_or_measure(key, measure, calibration.Measurement)
 
 
 def _given_or(given: float | None, otherwise: float | None) -> float | None:
@@ -317,4 +321,4 @@ def _cache_key(plan: plans.Plan) -> str:
     names = ("system", "system_options", "cluster", "nodes", "hosts", "image", "binaries", "node_cpus", "failover_s",
              "restart_s", "keys", "require_failover", "concurrency")  # fmt: skip
     settings = [getattr(config, name) for name in names]
-    return repr((settings, config.workload in PROMPT_WORKLOADS, waives_failover(config), code_version(plan)))
+    return repr((settings, waives_failover(config), code_version(plan)))

@@ -61,7 +61,7 @@ def test_a_number_that_is_read_as_text(run):
 def test_a_slow_system_gets_a_lower_rate_and_a_longer_timeout(run, tmp_path):
     assert run("SlowWrites", "--time-limit", 5, "--fault", "pause").returncode == 0
     config = stored(tmp_path, "plan.json")["config"]
-    assert (config["op_timeout_ms"], config["rate_hz"] <= 15) == (3000, True)
+    assert (config["op_timeout_ms"], config["rate_hz"] <= 15, config["restart_s"]) == (3000, True, 0)
 
 
 @LONG

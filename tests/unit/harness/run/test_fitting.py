@@ -107,7 +107,7 @@ def test_times_are_measured_once_and_again_when_the_server_changes(of, tmp_path,
     monkeypatch.setattr(
         calibration,
         "measure",
-        lambda *_: measurements.append(1) or calibration.Measurement(Timing(2_700, 900)),
+        lambda *_, **_keywords: measurements.append(1) or calibration.Measurement(Timing(2_700, 900)),
     )
     configs = [fitted(of("Measured"), (), log=lambda _: None) for _ in range(2)]
     assert ([(config.failover_s, config.restart_s) for config in configs], measurements) == (
