@@ -66,7 +66,7 @@ def test_the_correct_server_passes_and_a_resumed_sweep_keeps_the_checklist(cli, 
 
 @pytest.mark.long
 def test_the_first_verdict_needs_no_calibration_and_replays(cli, tmp_path, monkeypatch):
-    def fail(*_arguments):
+    def fail(*_arguments, **_keywords):
         raise SetupError("no measurement")
 
     monkeypatch.setattr(calibration, "measure", fail)
