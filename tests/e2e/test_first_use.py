@@ -61,7 +61,7 @@ def test_a_number_that_is_read_as_text(run):
 def test_a_slow_system_gets_a_lower_rate_and_a_longer_timeout(run, tmp_path):
     assert run("SlowWrites", "--time-limit", 5, "--fault", "pause").returncode == 0
     config = stored(tmp_path, "plan.json")["config"]
-    assert (config["op_timeout_ms"], config["rate_hz"] <= 15) == (3000, True)
+    assert (config["op_timeout_ms"], config["rate_hz"] <= 15, config["restart_s"]) == (3000, True, 0)
 
 
 @LONG
@@ -84,3 +84,9 @@ def test_a_node_that_does_not_start_has_its_errors_quoted(run):
     done = run("NoStart", "--time-limit", 1, "--fault", "none")
     quoted = [line.strip(" |") for line in done.stderr.splitlines()[-3:]]
     assert quoted == ["errors in the log of n1:", "Error: bad setting", "quorum = 0"]
+
+
+@LONG
+def test_verify_quotes_the_log_if_no_write_works(cli, tmp_path):
+    done = cli("verify", f"{first_use.__file__}:WrongPassword", "--cluster", "virtual", cwd=tmp_path)
+    assert "errors in the log of n1:\n  login failed" in done.stdout
