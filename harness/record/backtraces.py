@@ -1,10 +1,10 @@
-"""Reads the backtrace that a native program prints when it crashes, so that the crash is named after its function."""
+"""Reads what a program prints when it crashes or panics, so that the failure is named after its function."""
 
 from __future__ import annotations
 
 import re
-from collections.abc import Sequence
-from itertools import dropwhile, filterfalse, takewhile
+from collections.abc import Iterator, Sequence
+from itertools import dropwhile, filterfalse, pairwise, takewhile
 
 _LINE_CHARS = 500  # bounds the backtracking of `_FRAME`
 #: A frame as printed by gdb and the sanitizers, by glog, and by glibc's `backtrace_symbols`.
@@ -16,6 +16,59 @@ _LIBRARY = re.compile(
     r"_*(GI_+)?(|\?\?|sigaction|restore_rt|killpg|pthread_kill\w*|raise|gsignal|abort|assert_\w+|libc_start_\w+"
     r"|start|start_thread|clone3?)$"
 )
+
+SOURCE_CHARS = 80
+_FILE = r"(?<![\w.+-])(?P<file>[\w.+-]+\.(?:[ch](?:c|h|pp|xx)?|go|rs|py|java|kt|scala|zig))"
+#: Before the message: `log.c:63: append: ` from glibc's `assert`, or `log.cc:63] ` from a logger.
+_PREFIX = re.compile(rf"{_FILE}:\d+(?:: (?P<function>[A-Za-z_].*): $)?")
+_CPP_NAME = re.compile(r"([\w:~]+)(?:<[^()]*>)?\(")
+_PYTHON_FRAME = re.compile(rf'\s*File "[^"]*?{_FILE}", line \d+, in (?P<function>\S+)')
+#: The frames that follow a panic. Each pattern is matched against two lines.
+_FOLLOWING_FRAMES = [
+    re.compile(pattern)
+    for pattern in (
+        rf"(?:\S*/)?(?P<function>\S+)\(.*\)\n\t\S*?{_FILE}:\d+",  # Go
+        rf"\s+\d+: (?P<function>.+?)(?:::h[0-9a-f]{{16}})?\n\s+at \S*?{_FILE}:\d+",  # Rust
+        rf"\s+at (?:\S*\.)?(?P<function>[\w$]+\.[\w$<>]+)\({_FILE}:\d+",  # Java
+        rf"\s+#\d+ 0x[0-9a-f]+ in (?P<function>[^\s(]+).*?{_FILE}:\d+",  # the sanitizers
+        rf".*==> {_FILE}:\d+ '(?P<function>.*)' is not true",  # Redis names the condition instead
+    )
+]
+#: The frames that only report a panic: those of runtimes, loggers and helpers for assertions.
+_REPORTER = re.compile(
+    r"^(runtime|log|zap|zapcore|logrus|zerolog)\.|^<?(std|core|alloc)::|^_*(rust|asan|interceptor)"
+    r"|(?i:panic|fatal|assert)\w*$|^(mem(cpy|move|set|cmp)|str(len|cpy|cmp)|free|operator)$"
+)
+
+
+def source_of_panic(before: Sequence[str], prefix: str, after: Sequence[str]) -> str:
+    """Return the file and the function of a panic or a failed assertion, without its line; "" if they are unknown.
+
+    `prefix` is what precedes the message in its line, and `before` and `after` are the lines around that.
+
+    >>> source_of_panic([], "db: src/log.c:63: append_entry: ", [])
+    'log.c: append_entry'
+    >>> source_of_panic(['  File "/srv/db.py", line 7, in vote', "    assert term"], "", [])
+    'db.py: vote'
+    """
+    for frame in _frames(before, prefix, after):
+        function = frame["function"] or ""
+        if frame.re is _PREFIX:
+            function = name[1] if (name := _CPP_NAME.search(function)) else function
+        elif _REPORTER.search(function):
+            continue
+        source = f"{frame['file']}: {function}" if function else frame["file"]
+        return re.sub(r"[\[\]]", "", source)[:SOURCE_CHARS]
+    return ""
+
+
+def _frames(before: Sequence[str], prefix: str, after: Sequence[str]) -> Iterator[re.Match[str]]:
+    """Yield the frames of a panic in any of the formats, innermost first."""
+    traceback = takewhile(lambda line: line.startswith(" "), reversed(before))
+    yield from filter(None, [_PREFIX.search(prefix[-_LINE_CHARS:])])
+    yield from filter(None, (_PYTHON_FRAME.match(line[:_LINE_CHARS]) for line in traceback))
+    for pair in pairwise(line[:_LINE_CHARS] for line in (*after, "")):
+        yield from filter(None, (pattern.match("\n".join(pair)) for pattern in _FOLLOWING_FRAMES))
 
 
 def failing_frames(output: Sequence[str]) -> list[str]:

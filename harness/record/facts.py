@@ -93,9 +93,11 @@ class LogMatch(NamedTuple):
 
     Attributes:
         message: the line from the start of the match; if it ends with a colon, also the next line.
-        lines: the line and those after it.
+        lines: the line and those after it, from the same incarnation.
         is_excused: the node's disk was failing or damaged, so it was right to stop.
         offset: of the line in the file.
+        preceding: the lines before it, from the same incarnation.
+        source: its file and function (`harness.record.backtraces.source_of_panic`).
     """
 
     node: str
@@ -104,6 +106,8 @@ class LogMatch(NamedTuple):
     lines: tuple[str, ...]
     is_excused: bool
     offset: int = 0
+    preceding: tuple[str, ...] = ()
+    source: str = ""
 
 
 @dataclass(slots=True)
@@ -283,3 +287,20 @@ class RunRecord:
     def crashes(self) -> list[str]:
         """The messages of the node exits that no injected fault explains."""
         return unexcused(self.exits)
+
+    def starts_s(self, node: str) -> list[float]:
+        """Return when each incarnation of a node began."""
+        return [event.at_s for event in self.events if (event.node, event.event) == (node, "started")]
+
+    def fatal_kill_ns(self, node: str, end_ns: int) -> int | None:
+        """Return when a fault killed a real node that was restarted before `end_ns`, but never ready again."""
+        starts_s = [start_s for start_s in self.starts_s(node) if start_s <= end_ns / 1e9]
+        restarts_s = [start_s for start_s in starts_s if start_s > 0]
+        successes = self.facts.restarts_by_node.get(node, len(restarts_s))
+        if successes >= len(restarts_s):
+            return None
+        ready_from_s, restart_s = [0.0, *restarts_s][successes : successes + 2]
+        kills_ns = (
+            fault.started_ns for fault in self.faults if node in fault.killed and fault.started_ns is not None
+        )
+        return min((at_ns for at_ns in kills_ns if ready_from_s <= at_ns / 1e9 <= restart_s), default=None)
