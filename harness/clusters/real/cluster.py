@@ -282,7 +282,7 @@ class RealCluster(RealTarget, OptionalFeatures):
                 self.events.time_of(match.node, match.offset),
                 match.node,
                 "panic",
-                {"line": match.message, "is_excused": match.is_excused},
+                {"line": match.message, "is_excused": match.is_excused, "line_number": match.line_number},
             )
             for match in (matches if isinstance(matches, list) else ())
         )

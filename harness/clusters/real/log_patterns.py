@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import contextlib
 import io
-import itertools
 import os
 import re
 from collections import Counter
@@ -18,13 +17,16 @@ from typing import BinaryIO
 from splitbrain.harness.clusters.logged_exceptions import commonest_exceptions
 from splitbrain.harness.clusters.real.node import RealNode
 from splitbrain.harness.config.credentials.masking import declare_public, mask
+from splitbrain.harness.record.backtraces import source_of_panic
 from splitbrain.harness.record.facts import LogMatch
 from splitbrain.nemesis.node_exits import excuse_of
 
 LINE_BYTES_MAX = 64 << 10  # a longer line is searched in pieces
 POLL_BYTES_MAX = 128 << 10  # `search_new` reads at most this much of each log, so as not to stall the clients
 SHOWN_CHARS = 300  # reported lines are cut to this length
-LINES_AFTER = 8  # the lines of context that are reported after a match
+LINES_BEFORE = LINES_AFTER = 8  # the lines of context that are reported with a match
+CONTEXT_BYTES = 8 << 10  # on each side of a match, in which its backtrace is looked for
+REPEATS_MAX = 200  # of one message in a search; later ones are not examined for another source
 #: For each node: the matches with one message, and the messages. Excused matches are counted separately.
 MATCHES_MAX = 10
 _NUMBER = re.compile(r"\b[a-f]*\d\w*|\d+")  # decimal or hexadecimal; messages may differ in these
@@ -85,6 +87,7 @@ class LogPatterns:
         """Yield the matches in `file`, which holds the node's log from the byte offset `base` on."""
         # By whether they are excused. Repeats of a panic that the user accepts must not hide another.
         counts: dict[bool, Counter[str]] = {True: Counter(), False: Counter()}
+        repeats: Counter[tuple[bool, str]] = Counter()
         for line_number, raw_line in self._candidates(file):
             line = raw_line.decode(errors="replace").rstrip("\r\n")
             match = next(filter(None, (pattern.search(line) for pattern in self._patterns)), None)
@@ -96,12 +99,17 @@ class LogPatterns:
                 # `shown` is the line around the match, and `message` is the line from the match on.
                 shown = masked[max(0, start - SHOWN_CHARS // 2) :][:SHOWN_CHARS]
                 message = masked[start:][:SHOWN_CHARS]
-                following = _peek(file)
+                repeats[repeat := (is_excused, _NUMBER.sub("", message))] += 1
+                if repeats[repeat] > REPEATS_MAX:
+                    continue
+                before, after = _context(self._nodes[node], offset, offset + len(raw_line))
                 if message.rstrip().endswith(":"):  # as in Rust, the message is on the next line
-                    message = f"{message.rstrip()} {next(filter(None, following), '').strip()}".rstrip()
-                counts[is_excused][kind := _NUMBER.sub("", message)] += 1
+                    message = f"{message.rstrip()} {next(filter(None, after), '').strip()}".rstrip()
+                source = source_of_panic(before, masked[:start], after)
+                counts[is_excused][kind := _NUMBER.sub("", message) + source] += 1
                 if counts[is_excused][kind] <= MATCHES_MAX:
-                    yield LogMatch(node, line_number, message, (shown, *following), is_excused, offset)
+                    lines, preceding = (shown, *after[:LINES_AFTER]), tuple(before[-LINES_BEFORE:])
+                    yield LogMatch(node, line_number, message, lines, is_excused, offset, preceding, source)
             if len(counts[False]) == MATCHES_MAX:  # enough unexcused matches
                 return
 
@@ -127,9 +135,22 @@ class LogPatterns:
         return excuse_of("panic", self._nodes[node].faults_at(offset)) is not None
 
 
-def _peek(file: BinaryIO) -> list[str]:
-    """Return the next lines without consuming them."""
-    offset = file.tell()
-    lines = list(itertools.islice(iter(lambda: file.readline(LINE_BYTES_MAX), b""), LINES_AFTER))
-    file.seek(offset)
-    return [mask(line.decode(errors="replace")).rstrip()[:SHOWN_CHARS] for line in lines]
+def _context(node: RealNode, start: int, end: int) -> tuple[list[str], list[str]]:
+    """Return the lines that the same incarnation logged before and after the one between these offsets."""
+    begins = [incarnation.log_offset for incarnation in node.incarnations]
+    first = max([0, start - CONTEXT_BYTES, *(begin for begin in begins if begin <= start)])
+    last = min([end + CONTEXT_BYTES, *(begin for begin in begins if begin >= end)])
+    with node.log.open("rb") as file:
+        file.seek(first)
+        before = file.read(start - first)
+        file.seek(end)
+        after = file.read(last - end)
+        if last not in begins:  # a line that is cut could hold a part of a secret, which masking would miss
+            after += file.readline(LINE_BYTES_MAX)
+    if first not in (0, *begins):
+        before = before.partition(b"\n")[2]
+    return _masked_lines(before), _masked_lines(after)
+
+
+def _masked_lines(data: bytes) -> list[str]:
+    return [mask(line.decode(errors="replace")).rstrip()[:SHOWN_CHARS] for line in data.splitlines()]
