@@ -91,6 +91,7 @@ class Plan(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unknown_field
             follow the first leader, and its clock waits for a slower cluster (`harness.run.plan_clock`).
         has_gradual_disk_errors: on real servers, whether a full disk stores the part of a write that fits, and a node
             runs on for a while after a failed sync. Older plans lack it.
+        ignores_startup_output: see `harness.clusters.real.poll_timer`. Plans up to release 0.8.0 lack it.
         has_deadlines: on real servers, whether a fault whose event does not come is injected without its aim. Plans up
             to release 0.8.0 lack it, and so do those with a user's fault plan.
     """
@@ -121,6 +122,7 @@ class Plan(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unknown_field
     is_recording: bool = False
     has_gradual_disk_errors: bool = False
     has_deadlines: bool = False
+    ignores_startup_output: bool = False
 
 
 class _StoredSettings(msgspec.Struct):
@@ -194,6 +196,7 @@ def draw(config: Config, seed: int | None = None) -> Plan:
         profile="" if config.cluster_kind.is_simulated else profile.name,
         cpu_model=cpu_model_of(config),
         follows_elections=_follows_elections(config),
+        ignores_startup_output=_follows_elections(config),
         majority_writes=liveness.unused_writes(config, workload, root_seed) if config.bare_majorities else (),
         has_gradual_disk_errors=not config.cluster_kind.is_simulated,
         has_deadlines=not config.cluster_kind.is_simulated

@@ -79,7 +79,11 @@ class Monitor:
         self._confirmed_leaders: set[str] = set()  # the nodes that led in their last two polls
         self._published_leader: str | None = None  # the leader that listeners were last told about
         self._is_sharded = False  # the healthy cluster had several leaders, and followers
-        self._poll_timer = PollTimer(events.has_output, turn_s(machines.plan.config))
+        self._poll_timer = PollTimer(
+            events.has_output,
+            turn_s(machines.plan.config),
+            ignores_startup_output=machines.plan.ignores_startup_output,
+        )
         self._polls_are_costly = machines.poll_s_min > 0
         self._log_follower: LogFollower | None = None
         self._tasks: dict[str, asyncio.Task[None]] = {}

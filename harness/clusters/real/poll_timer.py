@@ -15,9 +15,19 @@ BURST = 4  # polls that may follow each other without a pause
 
 
 class PollTimer:
-    """The timer of all nodes' polls. `has_output` has an event for each node, which is set when its log grows."""
+    """The timer of all nodes' polls. `has_output` has an event for each node, which is set when its log grows.
 
-    def __init__(self, has_output: Mapping[str, asyncio.Event], failover_s: float) -> None:
+    With `ignores_startup_output`, what a node logged before its first poll is no evidence that it logs its elections.
+    """
+
+    def __init__(
+        self,
+        has_output: Mapping[str, asyncio.Event],
+        failover_s: float,
+        *,
+        ignores_startup_output: bool = True,
+    ) -> None:
+        self._unpolled = set(has_output if ignores_startup_output else ())
         self._has_output, self._failover_s = has_output, failover_s
         self._interval_s = failover_s / POLLS_PER_FAILOVER
         self._allowed_at_s = dict.fromkeys(has_output, 0.0)
@@ -27,6 +37,9 @@ class PollTimer:
     async def wait(self, node: str, *, is_new_leader: bool) -> None:
         """Wait for the next poll of a node. That of a new leader comes soon, since it confirms the claim."""
         loop, has_output = asyncio.get_running_loop(), self._has_output[node]
+        if node in self._unpolled:
+            self._unpolled.remove(node)
+            has_output.clear()
         if is_new_leader:
             self._logs_elections = node in self._woken_by_output or has_output.is_set()
         is_relaxed = self._logs_elections and not is_new_leader
