@@ -104,14 +104,10 @@ def has_election(first_leaders: Mapping[str, int | None], events: Iterable[NodeE
 
 
 def of_simulation(events: Sequence[ClusterEvent]) -> Iterator[NodeEvent]:
-    """Convert what simulated nodes reported. The clock restarts when the cluster is ready; earlier events get 0."""
-    # The restart of the clock is the last place where time goes backwards.
-    first_after_ready = next(
-        (n for n in range(len(events) - 1, 0, -1) if events[n].at_ms < events[n - 1].at_ms), 0
-    )
-    for n, event in enumerate(events):
+    """Convert what simulated nodes reported."""
+    for event in events:
         fields = {name: value for name, value in event.details.items() if type(value) in (int, str, bool)}
-        yield NodeEvent(event.at_ms / 1000 if n >= first_after_ready else 0.0, event.node, event.kind, fields)
+        yield NodeEvent(event.at_ms / 1000, event.node, event.kind, fields)
 
 
 def merge(*sources: Iterable[NodeEvent]) -> list[NodeEvent]:

@@ -19,6 +19,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import dataclasses
 import math
 import re
 from collections import Counter
@@ -169,6 +170,14 @@ class Injector:
             self._cluster.subscribe(self._on_event)
         if isinstance(self._cluster, SiteTarget) and any(record.event.is_at_site for record in self.faults):
             self._cluster.watch_sites(self._reactor.on_visit)
+
+    async def open_cluster(self) -> None:
+        """Open the cluster. That restarts its clock, so the events of the startup are moved before time 0."""
+        loop, cluster = asyncio.get_running_loop(), self._cluster
+        old_zero_s = loop.time() - cluster.now_ns() / 1e9
+        await cluster.open()
+        shift_ms = round(1000 * (loop.time() - cluster.now_ns() / 1e9 - old_zero_s), 3)
+        self.events[:] = [dataclasses.replace(event, at_ms=event.at_ms - shift_ms) for event in self.events]
 
     def leave_out(self, nodes: Collection[str]) -> None:
         """Remove these nodes from the planned faults, and drop the faults that hit no other."""
