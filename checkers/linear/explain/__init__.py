@@ -42,6 +42,7 @@ from msgspec import structs
 
 from splitbrain.checkers.budget import now_s
 from splitbrain.checkers.history import READS, Operation
+from splitbrain.checkers.history.synonyms import REMOVALS
 from splitbrain.checkers.history.values import TRUE, Words, show
 from splitbrain.checkers.linear.explain.clashing_writes import clashing
 from splitbrain.checkers.linear.explain.weakening import between, first_impossible, weaken_selected
@@ -296,10 +297,8 @@ def stale_summary(reader: Operation, intervening: Operation | None) -> str:
     if intervening is None:
         return f"{observation}, which no client had written"
     verb = "seen" if intervening.f in READS else "written"
-    return (
-        f"{observation}, although process {intervening.process} had already {verb} {_value_after(intervening)} "
-        f"and no client wrote {value} again"
-    )
+    deed = "deleted the key" if intervening.f in REMOVALS else f"{verb} {_value_after(intervening)}"
+    return f"{observation}, although process {intervening.process} had already {deed} and no client wrote {value} again"
 
 
 def _value_after(operation: Operation) -> str:
@@ -483,13 +482,15 @@ def stale_lines(reader: Operation, writer: Operation | None, intervening: Operat
         )
     else:
         writer_id = f"[{writer.invoke_index}]"
+        kind = "delete" if writer.f in REMOVALS else f"write of {value}"
         lines.append(
-            f"  {writer_id} was the most recent write of {value}, and returned before {intervening_id} was called"
+            f"  {writer_id} was the most recent {kind}, and returned before {intervening_id} was called"
         )
     verb = "saw" if intervening.f in READS else "wrote"
+    deed = "deleted the key" if intervening.f in REMOVALS else f"{verb} {_value_after(intervening)}"
     return [
         *lines,
-        f"  {intervening_id} {verb} {_value_after(intervening)}, and returned before {reader_id} was called",
+        f"  {intervening_id} {deed}, and returned before {reader_id} was called",
     ]
 
 
