@@ -35,6 +35,10 @@ class Console(console.Console):
     def file(self, new_file: IO[str]) -> None:
         self._file = new_file
 
+    def on_broken_pipe(self) -> None:
+        """Let `cli.main` handle it. rich would exit with 1, the code of a violation."""
+        raise BrokenPipeError
+
     def print_plain(self, *lines: str) -> None:
         """Print lines as they are, without markup, highlighting or wrapping."""
         for line in lines:
