@@ -20,6 +20,9 @@ UNCLASSIFIED = "not linearizable"
 _UNNAMED_CRASH = re.compile(r"crash: (nothing$|## +# +in |@ +# |\S*\(\S*\) ?\[#\]$)")
 #: The anomaly of replicas that differ. Its wording depends on how many nodes are on each side.
 DIFFERENT_REPLICAS = re.compile(" (holds another state|hold other states) than ")
+ANOMALY_CHARS = 160
+#: The file and the function with which the anomaly of a panic ends, after release 0.8.0.
+_SOURCE = re.compile(r" \[[\w.+-]+\.[a-z]+(: [^\]]+)?\]$")
 #: The checks of real nodes that fail without any wrong operation, each with its rule.
 NODE_CHECKS = {
     "invariants": "A term must have at most one leader.",
@@ -44,8 +47,12 @@ class Failure:
         anomaly: the kind of violation, such as "stale read" (`harness.verdict.signature`); empty if unknown.
         check: the name of the check that found the failure.
         operations: `Op.index` of the invocations of the operations that prove the failure, in order.
-        cause_ns: when the first of these operations began, or else the last fault before the symptom; None if unknown.
+        cause_ns: when the first of these operations began, or the kill from which a node never came back, or else the
+            last fault before the symptom; None if unknown.
         reason: what is wrong, in one line.
+        nodes: the nodes that the check blames.
+        log_line: for a panic, its number among the lines of that node's log.
+        update: for replicas that differ, `Op.index` of the invocation that last updated the key.
     """
 
     key: Any
@@ -57,6 +64,9 @@ class Failure:
     operations: tuple[int, ...] = field(default=(), compare=False)
     cause_ns: int | None = field(default=None, compare=False)
     reason: str = field(default="", compare=False)
+    nodes: tuple[str, ...] = field(default=(), compare=False)
+    log_line: int | None = field(default=None, compare=False)
+    update: int | None = field(default=None, compare=False)
 
     @property
     def inside(self) -> bool:
@@ -93,17 +103,31 @@ def is_same_anomaly(first: str, second: str) -> bool:
         longer.startswith(f"{shorter} in ") or _UNNAMED_CRASH.match(shorter)
     ):
         return True
-    return names_anomaly(shorter, longer) or not {first, second}.isdisjoint({"", UNCLASSIFIED})
+    is_unnamed = not {first, second}.isdisjoint({"", UNCLASSIFIED})
+    return is_unnamed or names_anomaly(first, second) or names_anomaly(second, first)
+
+
+def with_source(anomaly: str, source: str) -> str:
+    """Add the file and the function to the anomaly of a panic. If there is no room, its message is cut."""
+    suffix = source and f" [{source}]"
+    return anomaly[: ANOMALY_CHARS - len(suffix)] + suffix
 
 
 def names_anomaly(saved: str, anomaly: str) -> bool:
-    """Whether `saved` is this anomaly, or its name up to release 0.6.0, which lacked a message on the next line.
+    """Whether `saved` is this anomaly, or its name in an earlier release.
+
+    Up to 0.8.0 a panic lacked its file and function, and up to 0.6.0 a message on the next line.
 
     >>> names_anomaly("n# holds another state than n#, n#", "n#, n# hold other states than n#")
     True
     >>> names_anomaly("panicked at log.rs:#:#:", "panicked at log.rs:#:#: gap")
     True
+    >>> [names_anomaly(saved, "panic: gap [log.go: add]") for saved in ("panic: gap", "panic: gap [log.go: cut]")]
+    [True, False]
     """
     if DIFFERENT_REPLICAS.search(saved) and DIFFERENT_REPLICAS.search(anomaly):
         return True
-    return saved == anomaly or (saved.endswith(":") and anomaly.startswith(f"{saved} "))
+    message = _SOURCE.sub("", anomaly)
+    if message != anomaly and len(anomaly) == ANOMALY_CHARS and not _SOURCE.search(saved):
+        saved = saved[: len(message)]
+    return saved in (anomaly, message) or (saved.endswith(":") and anomaly.startswith(f"{saved} "))

@@ -14,6 +14,9 @@ from splitbrain.harness.record.events import NEMESIS, Event
 from splitbrain.nemesis.plan.descriptions import FaultText, describe
 from splitbrain.nemesis.plan.faults import Fault
 
+#: The faults that end a node's process, by their names.
+KILLS = frozenset({"kill", "stop", "power-loss", "crash", "upgrade", "disk-damage"})
+
 
 class FaultJournal:
     """A reader of the history lines that splitbrain's nemesis records, which turns them into sentences.

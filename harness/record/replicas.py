@@ -30,6 +30,7 @@ from splitbrain.harness.record.replica_progress import Lag
 from splitbrain.harness.systems.base import Digest, Digests
 
 POSITIONS_MAX = 100
+EARLIER = " (earlier)"  # follows the name of a node, for a report of it that it has contradicted
 
 
 class Difference(NamedTuple):
@@ -79,7 +80,7 @@ class Replicas:
                 if self.is_broken or by_node[node] == digest:
                     continue
                 # The node contradicts itself. Keep its old digest as if another node had reported it.
-                by_node[f"{node} (earlier)"] = by_node[node]
+                by_node[node + EARLIER] = by_node[node]
             # Digests may be large, and most are equal, so equal ones share one object.
             by_node[node] = next((other for other in by_node.values() if other == digest), digest)
             if len(by_node) == 2:  # count a position once, at its second report

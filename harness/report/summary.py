@@ -60,7 +60,7 @@ def short(execution: Execution, failure: Failure, lines_max: int = LINES_MAX) ->
 
 def _lines(check: Check) -> list[str]:
     """Return the lines of a check as the screen shows them: one message, such as a traceback, may take several."""
-    return [line for message in report.check_lines(check) for line in message.split("\n")]
+    return [line for message in report.check_lines(check, has_timeline=True) for line in message.split("\n")]
 
 
 def _first_and_last(lines: list[str]) -> list[str]:

@@ -16,7 +16,7 @@ from splitbrain.harness.clusters.maelstrom.cluster import tracer_of
 from splitbrain.harness.config.own_code import MAELSTROM
 from splitbrain.harness.plan import Plan
 from splitbrain.harness.plan.components import resolve
-from splitbrain.harness.record import files, node_events, store
+from splitbrain.harness.record import files, node_events, node_logs, store
 from splitbrain.harness.record.failure import INVARIANT, Failure
 from splitbrain.harness.record.performed import performed, read_performance
 from splitbrain.harness.record.results import find_results
@@ -122,7 +122,13 @@ def stored_timeline(execution: Execution, wanted: Failure | None = None) -> str:
     ]
     ops = read_history(run_dir / files.HISTORY).lines
     return ClusterTimeline(
-        plan, ops, [failure], events, evidence, of_nodes=node_events.read(run_dir / files.EVENTS)
+        plan,
+        ops,
+        [failure],
+        events,
+        evidence,
+        of_nodes=node_events.read(run_dir / files.EVENTS),
+        logs=node_logs.read(run_dir),
     ).text()
 
 

@@ -5,6 +5,7 @@ The first failure gives the run its signature, the short text that identifies a 
 
 from __future__ import annotations
 
+import re
 from bisect import bisect_right
 from collections.abc import Iterator, Sequence
 from dataclasses import replace
@@ -12,10 +13,14 @@ from dataclasses import replace
 from splitbrain.checkers import Budget, Model, Op
 from splitbrain.harness.config import Config
 from splitbrain.harness.plan.components import resolve
-from splitbrain.harness.record.facts import FaultRecord, RunRecord
+from splitbrain.harness.plan.operations import keys_of
+from splitbrain.harness.record.facts import RunRecord
 from splitbrain.harness.record.failure import CRASH, INVARIANT, LIVENESS, Failure
+from splitbrain.harness.record.replicas import EARLIER
 from splitbrain.harness.systems.invariants import InvariantViolation
-from splitbrain.harness.verdict.checks import Check
+from splitbrain.harness.verdict.availability import is_read
+from splitbrain.harness.verdict.checks import Check, Finding
+from splitbrain.harness.verdict.findings import NodeCrashed, ReplicaBehind, ReplicasDiffer
 from splitbrain.harness.verdict.linearizable import (
     ModelCheck,
     actual_load_end_ns,
@@ -24,19 +29,19 @@ from splitbrain.harness.verdict.linearizable import (
     judge_run,
     model_failures,
 )
-from splitbrain.harness.verdict.signature import anomaly_of, by_relevance
+from splitbrain.harness.verdict.signature import anomaly_of, anomaly_of_panic, by_relevance
+from splitbrain.nemesis.plan.faults import Hold
 
 # How many states ("configurations") the linearizability search may visit for each key. The first limit is for the
 # thousands of candidates of a shrinker, the second for a stored history that is checked once.
 CONFIGURATIONS_MAX, STORED_CONFIGURATIONS_MAX = 3_000, 2_000_000
-#: The checks that fail at `RunRecord.violated_ns`. Others without a location fail at the end of the run.
-_TIMED_CHECKS = ("invariants", "logs", "replicas")
+_WORD = re.compile(r"[^\W_]+")
 
 
 def failures_of(checks: Sequence[Check], ops: Sequence[Op], record: RunRecord) -> tuple[Failure, ...]:
     """Return the failures of all checks that show a bug. The first is that of the run's signature."""
     return tuple(
-        _with_cause(failure, record.faults)
+        _with_cause(failure, ops, record)
         for check in by_relevance(checks)
         if check.shows_bug
         for failure in _of_check(check, ops, record)
@@ -44,43 +49,129 @@ def failures_of(checks: Sequence[Check], ops: Sequence[Op], record: RunRecord) -
 
 
 def _of_check(check: Check, ops: Sequence[Op], record: RunRecord) -> Iterator[Failure]:
-    yield from [check.failure] if check.failure else _outside_history(check, ops, record)
+    if check.failure:
+        yield check.failure
+    else:
+        for failure in _outside_history(check, ops, record):
+            yield replace(failure, index=bisect_right(ops, failure.time_ns, key=lambda op: op.time_ns))
     if isinstance(check, ModelCheck):
         yield from check.other_failures
 
 
-def _outside_history(check: Check, ops: Sequence[Op], record: RunRecord) -> Iterator[Failure]:
-    """Yield the failures of a check that names no operation."""
+def _outside_history(check: Check, ops: Sequence[Op], record: RunRecord) -> list[Failure]:
+    """Return the failures of a check that names no operation, without their indexes."""
     # By default the failure is at the end of the run, and is named after its check.
     time_ns = ops[-1].time_ns if ops else record.end_ns
-    what = check.name
-    if check.name == "harness":
-        # It shows a bug only if a node crashed, that is, exited without a fault as excuse.
-        crash_times_ns = (node_exit.at_ns for node_exit in record.exits if node_exit.excuse is None)
-        time_ns, what = next(crash_times_ns, time_ns), CRASH
-    elif check.name in _TIMED_CHECKS and record.violated_ns is not None:
+    if check.name == "invariants" and record.violated_ns is not None:
         time_ns = record.violated_ns
     elif check.name == LIVENESS and "deadline_s" in check.details:
         time_ns = min(time_ns, round(check.details["deadline_s"] * 1e9))
-    index = bisect_right(ops, time_ns, key=lambda op: op.time_ns)
-    failure = Failure(None, index, time_ns, what, anomaly_of(check), check.name)
-    invariants = [finding for finding in check.findings if isinstance(finding, InvariantViolation)]
-    for broken in invariants:
-        yield replace(
-            failure, what=INVARIANT + broken.invariant, anomaly=broken.anomaly(), reason=broken.headline()
+    # Of a message with a node's last output, the last line usually names the error.
+    first, *rest = next(iter(check.lines), "").strip().split("\n")
+    failure = Failure(
+        key=None,
+        index=0,
+        time_ns=time_ns,
+        what=CRASH if check.name == "harness" else check.name,  # that check shows no other bug
+        anomaly=anomaly_of(check),
+        check=check.name,
+        reason=f"{first} ... {rest[-1].strip()}" if rest else first,
+        nodes=tuple(check.details.get("nodes", ())),
+    )
+    if check.name == "property":  # the message of a server's assertion names its node
+        failure = replace(
+            failure, nodes=tuple(word for word in _WORD.findall(first) if word in record.nodes)[:1]
         )
-    if not invariants:
-        # Of a message with a node's last output, the last line usually names the error.
-        first, *rest = next(iter(check.lines), "").strip().split("\n")
-        yield replace(failure, reason=f"{first} ... {rest[-1].strip()}" if rest else first)
+    found = (
+        _of_panics(check, failure, record)
+        if check.name == "logs"
+        else (_of_finding(finding, failure, ops, record) for finding in check.findings)
+    )
+    by_anomaly: dict[str, Failure] = {}
+    for one in found:
+        by_anomaly.setdefault(one.anomaly, one)
+    return [*by_anomaly.values()] or [failure]
 
 
-def _with_cause(failure: Failure, faults: Sequence[FaultRecord]) -> Failure:
-    """Take the last fault before the failure as its cause, unless a fault overlaps the operations that prove it."""
+def _of_panics(check: Check, failure: Failure, record: RunRecord) -> Iterator[Failure]:
+    anomalies = (failure.anomaly, *check.details.get("other_anomalies", ()))
+    for match in () if isinstance(record.log_matches, str) else record.log_matches or ():
+        if not match.is_excused and (anomaly := anomaly_of_panic(match)) in anomalies:
+            times_s = (
+                event.at_s
+                for event in record.events
+                if (event.node, event.event, event.fields.get("line_number"))
+                == (match.node, "panic", match.line_number)
+            )
+            yield replace(
+                failure,
+                time_ns=max(0, round(next(times_s, failure.time_ns / 1e9) * 1e9)),
+                anomaly=anomaly,
+                reason=f"{match.node} logged: {match.message}{match.source and f' [{match.source}]'}",
+                nodes=(match.node,),
+                log_line=match.line_number,
+            )
+
+
+def _of_finding(finding: Finding, failure: Failure, ops: Sequence[Op], record: RunRecord) -> Failure:
+    """Complete a check's failure with what one of its findings knows."""
+    match finding:
+        case InvariantViolation():
+            what = INVARIANT + finding.invariant
+            return replace(failure, what=what, anomaly=finding.anomaly(), reason=finding.headline())
+        case NodeCrashed():
+            ended = next(
+                ended for ended in record.exits if ended.excuse is None and NodeCrashed.of(ended) == finding
+            )
+            verb = "could not restart" if ended.is_failed_restart else "crashed"
+            reason = f"{finding.node} {verb}: {finding.error}{finding.function and f' in {finding.function}'}"
+            return replace(
+                failure, time_ns=ended.at_ns, anomaly=finding.anomaly(), reason=reason, nodes=(finding.node,)
+            )
+        case ReplicasDiffer():
+            time_ns = round(finding.detected_s * 1e9)
+            nodes = tuple(dict.fromkeys(node.removesuffix(EARLIER) for node in finding.nodes))
+            return replace(
+                failure, time_ns=time_ns, nodes=nodes, update=_last_update(finding.parts, ops, time_ns)
+            )
+        case ReplicaBehind():
+            return replace(failure, nodes=(finding.node,))
+    return failure
+
+
+def _last_update(parts: Sequence[str], ops: Sequence[Op], end_ns: int) -> int | None:
+    """Return the last invocation that may have changed the first of these parts of a digest which names a key."""
+    pending: dict[int | str, Op] = {}
+    updates: list[Op] = []
+    for op in ops:
+        if op.type == "invoke" and op.time_ns <= end_ns and not is_read(op):
+            pending[op.process] = op
+        elif (invocation := pending.pop(op.process, None)) is not None and op.type != "fail":
+            updates.append(invocation)
+    by_key = {
+        key: op.index
+        for op in sorted([*updates, *pending.values()], key=lambda op: op.index)
+        for key in keys_of(op.f, op.key, op.value)
+    }
+    # An adapter may add a prefix to its keys, or a word such as "key".
+    words = (word for part in parts for word in (part, *reversed(_WORD.findall(part))))
+    return next((by_key[word] for word in words if word in by_key), None)
+
+
+def _with_cause(failure: Failure, ops: Sequence[Op], record: RunRecord) -> Failure:
+    """Set `cause_ns`, unless a fault overlaps the operations that prove the failure."""
+    if failure.update is not None:
+        return replace(failure, cause_ns=ops[failure.update].time_ns)
+    if failure.nodes and (kill_ns := record.fatal_kill_ns(failure.nodes[0], failure.time_ns)) is not None:
+        return replace(failure, cause_ns=kill_ns)
     earlier = [
         (fault.started_ns, failure.time_ns if fault.stopped_ns is None else fault.stopped_ns)
-        for fault in faults
-        if fault.started_ns is not None and fault.started_ns <= failure.time_ns
+        for fault in record.faults
+        if fault.started_ns is not None
+        and fault.started_ns <= failure.time_ns
+        and not (
+            failure.nodes and isinstance(fault.event.fault, Hold) and fault.reached.isdisjoint(failure.nodes)
+        )
     ]
     if not earlier or (failure.operations and any(stop_ns >= failure.start_ns for _, stop_ns in earlier)):
         return failure

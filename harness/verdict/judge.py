@@ -83,7 +83,7 @@ from splitbrain.harness.verdict.run_checks import (
     check_properties,
     refusal_check,
 )
-from splitbrain.harness.verdict.signature import normalize
+from splitbrain.harness.verdict.signature import anomaly_of_panic
 
 
 def judge(ops: Sequence[Op], config: Config, recorder: Recorder, record: RunRecord) -> tuple[Check, ...]:
@@ -345,7 +345,7 @@ def check_node_logs(record: RunRecord) -> tuple[Check, ...]:
             "logs",
             "invalid",
             (*lines, *exceptions),
-            anomaly_details(normalize(match.message) for match in findings),
+            anomaly_details(map(anomaly_of_panic, findings)) | {"preceding": list(first.preceding)},
         ),
     )
 

@@ -12,6 +12,8 @@ from splitbrain.harness.verdict.run_checks import refusal_check
 
 CHECK = "recovery"
 REMEDY = "if the system only needs more time, raise ready_timeout_s in its adapter"
+#: A restarted node that has had this many times as long as the whole cluster needed to start is not merely slow.
+STARTUPS_MAX = 5
 
 
 def check_recovery(record: RunRecord, never_succeeded: Collection[str] = ()) -> tuple[Check, ...]:
@@ -44,10 +46,22 @@ def check_recovery(record: RunRecord, never_succeeded: Collection[str] = ()) -> 
         errors = [recovery.operator_error]
     if (excused := _excused(errors, record, lines, [*unready])) is not None:
         return (excused,)
+    details = {"anomaly": anomaly, "nodes": [*unready] or _suspects(recovery)}
+    advice = next(filter(None, (_failed_restart(node, record) for node in unready)), REMEDY)
+    return (Check(CHECK, "invalid", (*lines, *recovery.stacks, advice), details),)
+
+
+def _failed_restart(node: str, record: RunRecord) -> str:
+    """Return a line on a node that has had ample time since its restart; else ""."""
+    starts_s = record.starts_s(node)
+    if record.fatal_kill_ns(node, record.end_ns) is None:
+        return ""
+    startup_s, waited_s = -starts_s[0], record.end_ns / 1e9 - starts_s[-1]
+    if waited_s < STARTUPS_MAX * startup_s:
+        return ""
     return (
-        Check(
-            CHECK, "invalid", (*lines, *recovery.stacks, REMEDY), {"anomaly": anomaly, "nodes": [*unready]}
-        ),
+        f"{node} was not ready in the {waited_s:.0f} s since its restart, although the new cluster needed only "
+        f"{startup_s:.1f} s; its output is in nodes/{node}.log"
     )
 
 
@@ -81,10 +95,13 @@ def _notes(recovery: Recovery, never_succeeded: Collection[str]) -> Iterator[str
         )
 
 
+def _suspects(recovery: Recovery) -> list[str]:
+    """The first node of a stuck majority was the leader, and any that has served in another one has recovered."""
+    return [node for node in recovery.stuck_majority[1:] if node not in recovery.served_in_majority]
+
+
 def _stuck_majority_lines(recovery: Recovery) -> list[str]:
-    """The first node of the majority was the leader, and any that has served in another one has recovered."""
-    nodes = recovery.stuck_majority
-    suspects = [node for node in nodes[1:] if node not in recovery.served_in_majority]
+    nodes, suspects = recovery.stuck_majority, _suspects(recovery)
     return [
         (
             f"{' or '.join(suspects)} did not recover: after all faults were healed, the majority "

@@ -131,7 +131,7 @@ def _latency(spans: Sequence[Span]) -> dict[str, float]:
     }
 
 
-def check_lines(check: Check) -> list[str]:
+def check_lines(check: Check, *, has_timeline: bool = False) -> list[str]:
     """Return the lines of a check, beginning with its verdict.
 
     >>> check_lines(Check("liveness", "invalid", ("no progress", "healthy: n1, n2")))
@@ -140,7 +140,7 @@ def check_lines(check: Check) -> list[str]:
     ['note: fault loss had no effect']
     """
     # Escape the text for a terminal (`one_message`) and for a CI runner (`disarmed`), so that neither interprets it.
-    lines = [disarmed(one_message(line)) for line in explanation(check)]
+    lines = [disarmed(one_message(line)) for line in explanation(check, has_timeline=has_timeline)]
     if not lines or lines[0].startswith(f"{check.valid}: "):
         return lines
     if check.valid == "valid":
@@ -263,8 +263,8 @@ def node_clock_lines(facts: Facts) -> list[str]:
     return lines
 
 
-def explanation(check: Check) -> list[str]:
-    """Return the lines of a check, with the events that preceded a violated invariant."""
+def explanation(check: Check, *, has_timeline: bool = False) -> list[str]:
+    """Return the lines of a check, with what preceded a violated invariant, or a panic unless a timeline shows that."""
     steps = [
         f"  {step}"
         for finding in check.findings
@@ -272,7 +272,8 @@ def explanation(check: Check) -> list[str]:
         for step in finding.preceding
     ]
     heading = ["preceding events:"] if steps else []
-    return [*check.lines[:1], *heading, *steps, *check.lines[1:]]
+    logged = [] if has_timeline else [f"| {line}" for line in check.details.get("preceding", ())]
+    return [*check.lines[:1], *heading, *steps, *logged, *check.lines[1:]]
 
 
 def text(result: Results, checks: Sequence[Check], timeline: Sequence[str] = ()) -> str:

@@ -5,6 +5,7 @@
     invariants: Leader Completeness (raft)
     property: at most one leader (test_election)
     harness: crash: assertion failed: log is corrupt (MyDb)
+    logs: Assertion `#' failed. [log.c: append_entry] (MyDb)
 
 A signature names the check, the kind of anomaly and the system. Campaigns group seeds by it, the regression corpus
 recognizes known failures by it, and shrinking preserves it. It is the same on every machine: it holds no path, address,
@@ -20,11 +21,17 @@ from typing import NamedTuple
 from splitbrain.checkers.verdict.words import meaning
 from splitbrain.harness.config.own_code import short
 from splitbrain.harness.errors import RefusedCall
-from splitbrain.harness.record.failure import DIFFERENT_REPLICAS, UNCLASSIFIED, Failure, is_same_failure
+from splitbrain.harness.record.facts import LogMatch
+from splitbrain.harness.record.failure import (
+    ANOMALY_CHARS,
+    DIFFERENT_REPLICAS,
+    UNCLASSIFIED,
+    Failure,
+    is_same_failure,
+    with_source,
+)
 from splitbrain.harness.systems.invariants import INVARIANTS
 from splitbrain.harness.verdict.checks import Check
-
-ANOMALY_CHARS = 160
 
 # How `describe` words a failed check.
 _OUTCOMES = {
@@ -175,6 +182,11 @@ def anomaly_of(check: Check) -> str:
         return UNCLASSIFIED
     # Fall back on the first text that the check has, or else on its verdict.
     return normalize(next(filter(None, (details.get("cause"), *evidence, *check.lines)), check.valid))
+
+
+def anomaly_of_panic(match: LogMatch) -> str:
+    """Name a panic by its message, its file and its function. Its line would change with every edit."""
+    return with_source(normalize(match.message), match.source)
 
 
 def normalize(text: str) -> str:

@@ -10,7 +10,7 @@ from __future__ import annotations
 
 import textwrap
 from collections import Counter, defaultdict
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass
 
 from splitbrain.checkers import Op
@@ -27,6 +27,7 @@ from splitbrain.harness.record.events import Event, Kind, merge
 from splitbrain.harness.record.failure import LIVENESS, Failure
 from splitbrain.harness.record.fault_events import fault_events
 from splitbrain.harness.record.node_events import NodeEvent
+from splitbrain.harness.record.node_logs import LogLine
 from splitbrain.harness.report.timeline import excerpt
 from splitbrain.harness.report.timeline.explanation import explain
 from splitbrain.harness.report.timeline.operations import describe_call, operation_events
@@ -51,6 +52,7 @@ class ClusterTimeline:
         crashes: a message for each crashed node.
         liveness: the outcome of the liveness phase; None if the run had none.
         of_nodes: the nodes' events as the run records them.
+        logs: the output of real nodes.
     """
 
     plan: Plan
@@ -62,6 +64,7 @@ class ClusterTimeline:
     crashes: Sequence[str] = ()
     liveness: LivenessRecord | None = None
     of_nodes: Sequence[NodeEvent] = ()
+    logs: Iterable[LogLine] = ()
 
     def text(self) -> str:
         """Return the content of story.txt."""
@@ -73,7 +76,7 @@ class ClusterTimeline:
         ]
         table = render(self.events())
         if self.violations and (
-            opening := excerpt.select(self.violations[0], self.ops, self.of_nodes).section()
+            opening := excerpt.select(self.violations[0], self.ops, self.of_nodes, logs=self.logs).section()
         ):
             table = [*opening, "In detail:", *table]
         lines = [*self._summary(), "", *table, "", "Failed checks:"]

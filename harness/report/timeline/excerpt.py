@@ -1,8 +1,8 @@
 """Selects the few events that lead from the cause of a failure to its symptom. Reports open with this excerpt.
 
-The operations that prove the failure (its proof) have the highest priority. The remaining rows go to context: first
-the crashes between those operations, then the faults that were active during one of them, then other faults and
-elections, and last the heals.
+The operations that prove the failure (its proof) have the highest priority. If a check blames a node instead, the proof
+is what happened to that node (`blamed_node`). The remaining rows go to context: first the crashes between those
+operations, then the faults that were active during one of them, then other faults and elections, and last the heals.
 
 "The interval" runs from the cause (`Failure.start_ns`) to the symptom, the event that reveals the failure
 (`Failure.time_ns`). The process of a client is an int; other lines of the history belong to the nemesis.
@@ -11,7 +11,8 @@ elections, and last the heals.
 from __future__ import annotations
 
 import contextlib
-from collections.abc import Iterable, Iterator, Sequence
+import sys
+from collections.abc import Collection, Iterable, Iterator, Sequence
 from pathlib import Path
 from typing import NamedTuple
 
@@ -21,22 +22,22 @@ from splitbrain.checkers.formats.unpack import open_lines
 from splitbrain.checkers.history import HistoryError, Op
 from splitbrain.checkers.verdict.words import counted
 from splitbrain.harness.config.own_code import short
-from splitbrain.harness.record import files, member_requests, node_events
+from splitbrain.harness.record import files, member_requests, node_events, node_logs
 from splitbrain.harness.record.events import NEMESIS, Event, Kind
 from splitbrain.harness.record.failure import CRASH, Failure
-from splitbrain.harness.record.fault_events import FaultJournal, event_id
+from splitbrain.harness.record.fault_events import KILLS, FaultJournal, event_id
+from splitbrain.harness.report.timeline import blamed_node
 from splitbrain.harness.report.timeline.operations import VIOLATION_MARK, describe_completion, process_name
 from splitbrain.harness.report.timeline.roles import STARTUP_S, NodeRoles
-from splitbrain.harness.report.timeline.text import HEADER, row
+from splitbrain.harness.report.timeline.text import HEADER, row, truncate
 
 TITLE = "From cause to symptom:"
 ROWS_MAX = 10
 CONTEXT_ROWS_MIN = 3  # for faults and leaders, however many operations there are
-VALUE_CHARS = 60
+VALUE_CHARS, REASON_CHARS = 60, 200
 #: If no fault begins in the interval, one that ended this long before is shown: the nodes may still be recovering.
 RECENT_NS = 250_000_000
 _RANK_CRASH, _RANK_ACTIVE_FAULT, _RANK_OTHER, _RANK_HEAL = range(4)
-_CRASHES = ("start-kill", "start-power-loss", "start-crash")
 BISECTION = "BISECT"  # the source of the rows that show the result of `splitbrain bisect`
 DETECTION = "FAILURE"  # the source of a symptom that is no operation
 
@@ -71,8 +72,21 @@ class _Ranked(NamedTuple):
     event: Event
 
 
+class _Fault(NamedTuple):
+    """A fault and the nodes that it hit. Its heal is missing if that came after the symptom."""
+
+    name: str
+    nodes: Collection[str]
+    injection: Event
+    heals: list[Event]
+
+
 def select(
-    failure: Failure, ops: Iterable[Op], of_nodes: Sequence[node_events.NodeEvent], rows_max: int = ROWS_MAX
+    failure: Failure,
+    ops: Iterable[Op],
+    of_nodes: Sequence[node_events.NodeEvent],
+    rows_max: int = ROWS_MAX,
+    logs: Iterable[node_logs.LogLine] = (),
 ) -> Excerpt:
     """Choose the events of a failure.
 
@@ -80,17 +94,24 @@ def select(
         failure: the failure.
         ops: the history, or at least its faults and the failure's operations.
         of_nodes: the nodes' events, which give their roles.
-        rows_max: the limit for all rows, including the one that counts omitted events.
+        rows_max: the limit for all rows, including the one that counts omitted events. Those on a blamed node exceed it
+            if they must.
+        logs: the output of real nodes.
     """
     history = list(ops)
-    symptom = (
-        "a node crashes" if failure.what == CRASH else f"the {short(failure.check)} check detects the failure"
-    )
-    proof = _operations(failure, history, NodeRoles(history, of_nodes)) or [
-        Event(failure.time_ns, DETECTION, symptom + VIOLATION_MARK)
-    ]
-    context = [*_faults(failure, history, [event.time_ns for event in proof]), *_leaders(failure, of_nodes)]
+    faults = _faults_before(failure.time_ns, history)
+    proof = _operations(failure, history, NodeRoles(history, of_nodes))
+    proof += [] if failure.operations and proof else [_symptom(failure)]
+    context = [*_ranked(failure, faults, [event.time_ns for event in proof]), *_leaders(failure, of_nodes)]
     context += _member_requests(failure, of_nodes, context)
+    anchor_ns = proof[0].time_ns
+    if failure.nodes:
+        kills = [
+            fault.injection for fault in faults if fault.name in KILLS and failure.nodes[0] in fault.nodes
+        ]
+        proof[:0] = blamed_node.rows(failure, kills, of_nodes, logs)
+        context = [ranked for ranked in context if ranked.event not in proof]
+        rows_max = max(rows_max, len(proof) + CONTEXT_ROWS_MIN + 1)
     total = len(proof) + len(context)
     event_rows = total if total <= rows_max else rows_max - 1  # one row is needed to count the omitted events
     proof_rows_max = max(2, event_rows - min(len(context), CONTEXT_ROWS_MIN))
@@ -99,7 +120,6 @@ def select(
         tail_rows = proof_rows_max - head_rows
         proof = [*proof[:head_rows], *proof[-tail_rows:]]
     # Fill the other rows with context: by rank, then nearest to the start of the proof.
-    anchor_ns = proof[0].time_ns
     context.sort(key=lambda ranked: (ranked.rank, abs(ranked.event.time_ns - anchor_ns)))
     events = [*(ranked.event for ranked in context[: event_rows - len(proof)]), *proof]
     return Excerpt(sorted(events, key=lambda event: event.time_ns), total - len(events))
@@ -113,7 +133,9 @@ def read(
     `inevitable_s` is the interval in which `splitbrain bisect` saw the failure become certain. Each end gets a row.
     """
     ops = _relevant_lines(run_dir / files.HISTORY, failure)
-    excerpt = select(failure, ops, node_events.read(run_dir / files.EVENTS), rows_max)
+    excerpt = select(
+        failure, ops, node_events.read(run_dir / files.EVENTS), rows_max, node_logs.read(run_dir)
+    )
     if inevitable_s is None:
         return excerpt
     rare_ns, certain_ns = (round(at_s * 1e9) for at_s in inevitable_s)
@@ -124,7 +146,7 @@ def read(
 
 def _relevant_lines(history: Path, failure: Failure) -> Iterator[Op]:
     """Yield the faults and the failure's operations without decoding the other lines, up to any damage."""
-    proof, last = {*failure.operations}, max((failure.index, *failure.operations))
+    proof, last = {*failure.operations, failure.update}, max((failure.index, *failure.operations))
     pending: set[int | str] = set()  # the processes with an operation of the proof in flight
     with contextlib.suppress(OSError, ValueError, HistoryError, RecursionError), open_lines(history) as lines:
         for index, line in enumerate(line for line in lines if not line.startswith(b'{"splitbrain"')):
@@ -139,10 +161,23 @@ def _relevant_lines(history: Path, failure: Failure) -> Iterator[Op]:
                     yield op
 
 
+def _symptom(failure: Failure) -> Event:
+    """Return the last row of a failure that no operation shows."""
+    if failure.nodes:
+        text = truncate(failure.reason, REASON_CHARS)
+    else:
+        text = (
+            "a node crashes"
+            if failure.what == CRASH
+            else f"the {short(failure.check)} check detects the failure"
+        )
+    return Event(failure.time_ns, DETECTION, text + VIOLATION_MARK)
+
+
 def _operations(failure: Failure, ops: Sequence[Op], roles: NodeRoles) -> list[Event]:
     """Return an event for each operation of the proof: at its completion, or at its invocation if indeterminate."""
     pending: dict[int | str, Op] = {}
-    proof, events = {*failure.operations}, []
+    proof, events = {*failure.operations, failure.update}, []
     for op in ops:
         if op.index in proof:
             pending[op.process] = op
@@ -157,46 +192,71 @@ def _operation(invocation: Op, completion: Op, failure: Failure, role: str = "")
     is_known = completion.type in ("ok", "fail")
     text = describe_completion(completion, invocation.value, VALUE_CHARS, role)
     span = f"[{invocation.index}..{completion.index if is_known else ''}]"
+    mark = VIOLATION_MARK if completion.index == failure.index else ""
+    if invocation.index == failure.update:
+        mark = "; the last update of that key"
     return Event(
-        (completion if is_known else invocation).time_ns,
+        min(
+            (completion if is_known else invocation).time_ns,
+            failure.time_ns if failure.inside else sys.maxsize,
+        ),
         process_name(invocation.process),
-        f"{span} {text}{VIOLATION_MARK if completion.index == failure.index else ''}",
+        f"{span} {text}{mark}",
         Kind.OPERATION,
     )
 
 
-def _faults(failure: Failure, ops: Sequence[Op], proof_ns: Sequence[int]) -> Iterator[_Ranked]:
-    """Yield the injections and heals of the faults that overlap the interval."""
+def _faults_before(end_ns: int, ops: Sequence[Op]) -> list[_Fault]:
     journal = FaultJournal()
-    by_fault: dict[str | None, list[Event]] = {}
-    crashes: list[Event] = []
+    faults: dict[str | None, _Fault] = {}
     for op in ops:
-        if not isinstance(op.process, int) and op.time_ns <= failure.time_ns:
-            text = journal.add(op.f, op.value)
-            if text:
-                by_fault.setdefault(event_id(op.value), []).append(Event(op.time_ns, NEMESIS, text))
-                if op.f in _CRASHES:
-                    crashes.append(by_fault[event_id(op.value)][0])
+        if not isinstance(op.process, int) and op.time_ns <= end_ns and (text := journal.add(op.f, op.value)):
+            event, fault_id = Event(op.time_ns, NEMESIS, text), event_id(op.value)
+            if fault_id in faults:
+                faults[fault_id].heals.append(event)
+            else:
+                hit = op.value.get("hit")
+                nodes = hit if isinstance(hit, list | tuple) else ()
+                faults[fault_id] = _Fault(op.f.removeprefix("start-"), nodes, event, [])
+    return [*faults.values()]
+
+
+def _ranked(failure: Failure, faults: Sequence[_Fault], proof_ns: Sequence[int]) -> Iterator[_Ranked]:
+    """Yield the injections and heals of the faults that overlap the interval."""
+    faults = [fault for fault in faults if _may_matter(fault, failure)]
+    crashes = [fault.injection for fault in faults if fault.name in KILLS]
     # The first crash after the last correct operation, and the last one before the symptom.
     last_correct_ns = max(sorted(proof_ns)[:-1], default=failure.start_ns)
     decisive = [crash for crash in crashes if crash.time_ns >= last_correct_ns][:1] + crashes[-1:]
-    has_new_fault = any(events[0].time_ns >= failure.start_ns for events in by_fault.values())
+    has_new_fault = any(fault.injection.time_ns >= failure.start_ns for fault in faults)
     earliest_ns = failure.start_ns - (0 if has_new_fault else RECENT_NS)
     # Without operations, the cause is merely the last fault. So go back to the start of any fault that overlaps it.
     if not failure.operations:
         starts_ns = (
             injection.time_ns
-            for injection, *heals in by_fault.values()
+            for _, _, injection, heals in faults
             if not heals or heals[0].time_ns >= earliest_ns
         )
         earliest_ns = min([earliest_ns, *starts_ns])
-    for injection, *heals in by_fault.values():
+    for name, nodes, injection, heals in faults:
         stop_ns = heals[0].time_ns if heals else failure.time_ns
         if stop_ns >= earliest_ns:
             is_active = any(injection.time_ns <= time_ns <= stop_ns for time_ns in proof_ns)
             rank = _RANK_ACTIVE_FAULT if is_active else _RANK_OTHER
             yield _Ranked(_RANK_CRASH if injection in decisive else rank, injection)
-            yield from (_Ranked(_RANK_HEAL, heal) for heal in heals)
+            if not (
+                name in KILLS and failure.nodes and failure.nodes[0] in nodes
+            ):  # else its restart has a row
+                yield from (_Ranked(_RANK_HEAL, heal) for heal in heals)
+
+
+def _may_matter(fault: _Fault, failure: Failure) -> bool:
+    """If a node is blamed, leave out the held threads of other nodes, and their faults after it was broken."""
+    if not failure.nodes or any(node in fault.nodes for node in failure.nodes):
+        return True
+    return fault.name != "hold" and (
+        failure.update is not None or fault.injection.time_ns <= failure.start_ns
+    )
 
 
 def _member_requests(
@@ -214,9 +274,9 @@ def _leaders(failure: Failure, of_nodes: Sequence[node_events.NodeEvent]) -> Ite
     """Yield the last election before the interval, and those in it."""
     leaders = (
         Event(
-            round(max(0.0, period.start_s) * 1e9),
+            round(period.start_s * 1e9),
             period.node,
-            ("is leader" if period.start_s < STARTUP_S else "becomes leader")
+            ("is leader" if period.start_s <= (STARTUP_S if period.is_polled else 0) else "becomes leader")
             + ("" if period.term is None else f" of term {period.term}"),
             Kind.ELECTION,
         )

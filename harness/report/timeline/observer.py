@@ -243,13 +243,11 @@ def _stored_node_events(events_file: Path) -> Iterator[Event]:
     for period in node_events.leaderships(events):
         term = "" if period.term is None else f" of term {period.term}"
         yield Event(
-            int(max(0, period.start_s) * 1e9), period.node, f"reports that it is leader{term}", Kind.ELECTION
+            round(period.start_s * 1e9), period.node, f"reports that it is leader{term}", Kind.ELECTION
         )
         # A period that ends with a new claim to lead needs no row for its end.
         if period.end is not None and period.end.event != "leader":
-            yield Event(
-                int(max(0, period.end.at_s) * 1e9), period.node, "no longer reports that it is leader"
-            )
+            yield Event(round(period.end.at_s * 1e9), period.node, "no longer reports that it is leader")
 
 
 def _summary(value: object) -> object:

@@ -7,6 +7,7 @@ from collections.abc import Collection, Iterable, Iterator
 from typing import Any
 
 from splitbrain.checkers.history import Op
+from splitbrain.checkers.history.values import show
 from splitbrain.harness.record.events import Event, Kind
 from splitbrain.harness.report.timeline.text import truncate
 
@@ -46,16 +47,18 @@ def describe_call(op: Op, value: Any) -> str:
 
     >>> describe_call(Op(0, 0, 0, "invoke", "txn"), [["r", "k1", None], ["append", "k2", 5]])
     'txn: read k1, append 5 to k2'
+    >>> describe_call(Op(0, 0, 0, "invoke", "cas", key="k1"), [1, "1"])
+    'cas k1 from 1 to "1"'
     """
     key = f" {op.key}" if op.key is not None else ""
     if op.f == "cas" and isinstance(value, list | tuple):
-        return f"cas{key} from {value[0]} to {value[1]}"
+        return f"cas{key} from {show(value[0])} to {show(value[1])}"
     steps = _micro_operations(value) if op.f == "txn" else None
     if steps is not None:
         return f"txn: {', '.join(steps)}"
     if op.f in ("add", "append", "enqueue") and key and value is not None:
-        return f"{op.f} {value} to{key}"
-    return f"{op.f}{key}" + (f"{' =' if key else ''} {value}" if value is not None else "")
+        return f"{op.f} {show(value)} to{key}"
+    return f"{op.f}{key}" + (f"{' =' if key else ''} {show(value)}" if value is not None else "")
 
 
 def _micro_operations(value: Any, *, with_results: bool = False) -> list[str] | None:
@@ -66,18 +69,14 @@ def _micro_operations(value: Any, *, with_results: bool = False) -> list[str] | 
     for part in value:
         match part:
             case ["r", key, value_read]:
-                steps.append(f"read {key}" + (f" -> {_result_text(value_read)}" if with_results else ""))
+                steps.append(f"read {key}" + (f" -> {show(value_read)}" if with_results else ""))
             case ["w", key, new]:
-                steps.append(f"write {key} = {new}")
+                steps.append(f"write {key} = {show(new)}")
             case ["append", key, new]:
-                steps.append(f"append {new} to {key}")
+                steps.append(f"append {show(new)} to {key}")
             case _:
                 return None
     return steps
-
-
-def _result_text(value: Any) -> str:
-    return "null" if value is None else str(value)
 
 
 def describe_completion(op: Op, argument: Any, value_chars: int = sys.maxsize, role: str = "") -> str:
@@ -97,7 +96,7 @@ def describe_completion(op: Op, argument: Any, value_chars: int = sys.maxsize, r
         result = (
             ""
             if argument is not None or (op.value is None and op.f not in READS)
-            else f" -> {truncate(_result_text(op.value), value_chars)}"
+            else f" -> {truncate(show(op.value), value_chars)}"
         )
         return f"ok:   {call_text}{result}{node}"
     if op.type == "invoke":

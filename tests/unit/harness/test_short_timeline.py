@@ -1,8 +1,21 @@
-"""The short timeline keeps the crash that lost a write, however many other faults surround it."""
+"""The short timeline keeps the cause of a failure, however many other faults surround it."""
+
+import pytest
 
 from splitbrain.checkers import Op
+from splitbrain.checkers.models import Register
+from splitbrain.harness.record.facts import FaultRecord, Recovery, RunRecord
 from splitbrain.harness.record.failure import Failure
+from splitbrain.harness.record.node_events import NodeEvent
+from splitbrain.harness.record.node_logs import LogLine
 from splitbrain.harness.report.timeline import excerpt
+from splitbrain.harness.verdict import recovery
+from splitbrain.harness.verdict.checks import Check
+from splitbrain.harness.verdict.failures import failures_of
+from splitbrain.harness.verdict.findings import ReplicasDiffer
+from splitbrain.harness.verdict.linearizable import check_model
+from splitbrain.nemesis.plan.faults import Kill
+from splitbrain.nemesis.plan.schedule import FaultEvent
 
 
 def test_the_kill_between_two_reads_outranks_the_faults_during_them():
@@ -41,3 +54,131 @@ def test_a_crash_shows_the_short_faults_during_a_long_one():
         ]
     events = excerpt.select(Failure(None, len(ops), 4 * 10**9, cause_ns=3 * 10**9), ops, ()).events
     assert {event.time_ns // 10**9 for event in events} >= {0, 1, 3}
+
+
+SECOND = 10**9
+
+
+def faults(*steps):
+    """The history of faults that are given as name, node, start and stop."""
+    lines = []
+    for number, (name, node, start_s, stop_s) in enumerate(steps):
+        details = {"event": str(number), "description": name, "hit": [node]}
+        site = {"node": node, "call": "rename(a, b)", "functions": ["save"], "held_ms": 0}
+        lines += [
+            (start_s, f"start-{name}", {"fault": name, "aim": "named", "nodes": [node]}),
+            (start_s, f"start-{name}", details | {"site": site}),
+            (stop_s, f"stop-{name}", details),
+        ]
+    lines.sort(key=lambda line: line[0])
+    return [
+        Op(index, round(at_s * SECOND), "nemesis", "info", f, None, value)
+        for index, (at_s, f, value) in enumerate(lines)
+    ]
+
+
+def restarts(*times_s):
+    return [
+        NodeEvent(at_s + delay_s, "n2", event)
+        for at_s in times_s
+        for delay_s, event in ((0, "killed"), (0.5, "started"))
+    ]
+
+
+def log(*lines):
+    return [LogLine(at_s, "n2", number, text) for number, (at_s, text) in enumerate(lines, 1)]
+
+
+def texts(failure, ops, events, logs=()):
+    return [event.text for event in excerpt.select(failure, ops, events, 4, logs).events]
+
+
+def blame(**fields):
+    return Failure(None, 999, 50 * SECOND, **{"what": "recovery", "reason": "why", "nodes": ("n2",)} | fields)
+
+
+def test_a_stuck_node_shows_the_kill_that_broke_it_its_last_one_and_its_complaint():
+    pauses = (("pause", "n1", second, second + 0.1) for second in range(10, 40))
+    ops = faults(("kill", "n2", 1, 1.5), ("kill", "n2", 3, 3.5), ("kill", "n2", 5, 5.5), *pauses)
+    noise = ((6 + second, f"{word} {second}") for second in range(20) for word in ("tick", "tock", "tack"))
+    logs = log((2, "old error"), (5.5, "starting"), (5.6, "cannot read the state"), *noise)
+    events = excerpt.select(blame(cause_ns=SECOND), ops, restarts(1, 3, 5), 4, logs).events
+    kill = "inject: n2 is killed before rename(a, b), in save"
+    assert [(event.time_ns / SECOND, event.text) for event in events] == [
+        (1, kill), (3, kill), (5, kill), (5.5, "restarts"), (5.6, "logs: cannot read the state"), (6, "logs: tock 0"),
+        (6, "logs: tack 0"), (50, "why   <== violation"),
+    ]  # fmt: skip
+
+
+def test_a_panic_shows_the_lines_of_its_incarnation_before_it_and_no_held_thread_of_another_node():
+    holds = (("hold", "n1", second, 60) for second in range(10, 40))
+    ops = faults(("kill", "n2", 1, 1.5), *holds, ("hold", "n2", 45, 46))
+    logs = log((0.5, "old"), (50, "truncated"), (50, "panic: gap"), (50, "goroutine 1"))
+    shown = texts(blame(what="logs", cause_ns=45 * SECOND, log_line=3), ops, restarts(1), logs)
+    assert [text.split(" before ")[0] for text in shown] == [
+        "inject: n2 is killed", "restarts", "inject: a thread of n2 is held", "heal: the thread of n2 continues",
+        "logs: truncated", "why   <== violation",
+    ]  # fmt: skip
+
+
+def test_a_restart_without_a_fault_shows_the_end_of_the_process():
+    assert texts(blame(), [], restarts(1))[:2] == ["is killed", "restarts"]
+
+
+def test_replicas_that_differ_show_the_last_update_of_the_key():
+    steps = [("write", "k1", "7", "ok"), ("delete", "k1", None, "ok"), ("write", "k1", 8, "fail"),
+             ("read", "k1", None, "ok"), ("write", "k11", 9, "ok")]  # fmt: skip
+    ops = [
+        Op(2 * number + step, number * SECOND, 0, kind, f, key, value)
+        for number, (f, key, value, outcome) in enumerate(steps)
+        for step, kind in enumerate(("invoke", outcome))
+    ]
+    check = Check.of(
+        "replicas", "invalid", [ReplicasDiffer(("n2 (earlier)",), ("n2",), "7", 9.0, ("clock", "/db/k1"))]
+    )
+    (failure,) = failures_of([check], ops, RunRecord())
+    assert (failure.nodes, failure.cause_ns, failure.time_ns) == (("n2",), SECOND, 9 * SECOND)
+    assert texts(failure, ops, ())[0] == "[2..3] ok:   delete k1; the last update of that key"
+
+
+@pytest.mark.parametrize(
+    ("ready_restarts", "end_s", "is_slow"), [(0, 30, False), (0, 4, True), (1, 30, True)]
+)
+def test_more_time_is_advised_only_for_a_node_that_may_be_slow(ready_restarts, end_s, is_slow):
+    kill = FaultRecord(
+        FaultEvent(id="a", start_ms=1000, stop_ms=1500, fault=Kill(aim="named", nodes=("n2",))),
+        started_ns=SECOND,
+        killed=("n2",),
+    )
+    record = RunRecord(
+        nodes=("n1", "n2", "n3"),
+        faults=[kill, FaultRecord(kill.event, started_ns=2 * SECOND)],
+        events=[NodeEvent(-1, "n2", "started"), *restarts(1)],
+        stored_facts={"restarts_by_node": {"n2": ready_restarts}},
+        recovery=Recovery(2, {"n2": "n2 is not ready"}),
+        end_ns=end_s * SECOND,
+    )
+    (check,) = recovery.check_recovery(record)
+    assert (recovery.REMEDY in check.lines) == is_slow
+    assert failures_of([check], [], record)[0].cause_ns == (1 + ready_restarts) * SECOND
+
+
+def test_a_stale_read_calls_a_delete_a_delete():
+    steps = [("write", "7"), ("delete", None), ("read", "7")]
+    ops = [
+        Op(
+            2 * number + step,
+            2 * number + step,
+            number,
+            kind,
+            f,
+            "k1",
+            value if f != "read" or step else None,
+        )
+        for number, (f, value) in enumerate(steps)
+        for step, kind in enumerate(("invoke", "ok"))
+    ]
+    check = check_model(ops, Register("register", delete=True))
+    assert "had already deleted the key" in check.failure.reason
+    assert "wrote null" not in " ".join(check.lines)
+    assert texts(check.failure, ops, ())[0] == '[0..1] ok:   write k1 = "7"'
