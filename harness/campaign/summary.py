@@ -39,13 +39,16 @@ class Summary:
         hints = [f"note: {hint}" for hint in self.exercise.hints]
         if self.valid == "invalid":  # the gaps matter only once the failure is fixed
             return [*self.checklist.overview(), *hints]
-        coverage = [*reach.tested_lines(self.exercise), *reach.brief_lines(self.exercise)]
+        coverage = [
+            *reach.tested_lines(self.exercise),
+            *reach.lines(self.exercise, is_campaign=True, is_brief=True),
+        ]
         return [*self.checklist.overview(), *coverage, *hints, *self._caveats(), *self._unknowns()]
 
     def details(self) -> list[str]:
         """Return the text for a stored report: each basic check, the statistics, and the gaps with their remedies."""
         versions = f"server version: {', '.join(self.server_versions)}" if self.server_versions else ""
-        coverage = [*reach.tested_lines(self.exercise), *reach.lines(self.exercise)]
+        coverage = [*reach.tested_lines(self.exercise), *reach.lines(self.exercise, is_campaign=True)]
         lines = (*self.checklist.lines(), versions, self.exercise.summary(), *coverage)
         return [*filter(None, lines), *self._caveats()]
 
@@ -68,6 +71,6 @@ class Summary:
             "untested": list(self.untested),
             "warnings": list(self.warnings),
             "exercised": msgspec.to_builtins(self.exercise),
-            "reach": reach.to_json(self.exercise),
+            "reach": reach.to_json(self.exercise, is_campaign=True),
             "server_versions": list(self.server_versions),
         }

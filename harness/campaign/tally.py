@@ -34,6 +34,7 @@ from splitbrain.harness.config.requirements import Requirements, fault_kinds
 from splitbrain.harness.errors import EXIT_CODES, EXIT_INTERNAL, Valid
 from splitbrain.harness.subjects.base import DISAGREEMENT, Result
 from splitbrain.harness.verdict.exercise import Exercise
+from splitbrain.nemesis.plan.composition import names_in
 
 GIVEN_UP_AFTER = 5  # seeds
 GIVEN_UP_ATTEMPTS = 20  # of one kind of operation in all seeds; fewer may fail by chance
@@ -119,8 +120,10 @@ class Tally:
     def of(cls, config: Config, stated: Collection[str]) -> Tally:
         """Create the tally for a campaign of a configuration in which the user set the settings `stated`."""
         required = Requirements.of_campaign(config, stated)
+        named = fault_kinds(config) if required.each_fault else ()
+        added = names_in(config.added_faults) if config.require_effect is not False else ()
         return cls(
-            required_faults=fault_kinds(config) if required.each_fault else (),
+            required_faults=tuple(dict.fromkeys((*named, *added))),
             requires_failover=required.failover,
         )
 

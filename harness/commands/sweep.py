@@ -29,6 +29,7 @@ from splitbrain.harness.commands.sweep_display import SweepDisplay
 from splitbrain.harness.config import Config, Resolved, flags, overlay, read_toml, seconds
 from splitbrain.harness.config.credentials.masking import mask
 from splitbrain.harness.config.credentials.settings import concealed
+from splitbrain.harness.config.requirements import with_added_faults
 from splitbrain.harness.config.seeds import seed_range
 from splitbrain.harness.config.situations import NO_FAULTS_CHECK
 from splitbrain.harness.errors import ConfigError, CutShort, Interrupted, RefusedCall, SplitbrainError
@@ -270,7 +271,7 @@ def _validated(header: Header) -> Header:
     prepared = header.prepared
     if prepared.draws_faults:  # those always fit the other settings
         prepared = prepared.with_settings(faults=())
-    plan = replace(prepared, variation="none").plan(header.first)
+    plan = replace(prepared, config=with_added_faults(prepared.config), variation="none").plan(header.first)
     subject_of(plan.config).validate(plan)
     return replace(header, code_version=code_version(plan))
 

@@ -146,7 +146,11 @@ def command_of(
 
 def _run_values(config: Config, pinned: Collection[str]) -> dict[str, Any]:
     """Return the settings that a `run` command must spell out, with their values."""
-    names = {*changed_settings(config), *pinned} - {"seed", "store"}
+    names = {*changed_settings(config), *pinned} - {
+        "seed",
+        "store",
+        "added_faults",
+    }  # `faults` has those of a seed
     if config.failover_s is not None or config.restart_s is not None:
         names.update(name for name in FITTED if name != "liveness_bound_s" or config.liveness)
     if "system" in names:  # a system may have its own default faults, so always spell out the faults

@@ -148,6 +148,7 @@ class Config(msgspec.Struct, metaclass=_ConfigMeta, frozen=True, dict=True, forb
         fields: what errors and results mean, as in `splitbrain check --field`: `absent=`, `mismatch=` or `assume=`.
         leaderless: whether the system has no leader, although its adapter has `leads`.
         stop_after_faults: whether the load ends once all faults are over and the system has served for a while.
+        added_faults: kinds of fault to inject beside `faults` or their defaults. A sweep keeps all its kinds of run.
     """
 
     cluster: str = "sim"
@@ -215,6 +216,7 @@ class Config(msgspec.Struct, metaclass=_ConfigMeta, frozen=True, dict=True, forb
     fields: tuple[str, ...] = ()
     leaderless: bool = False
     stop_after_faults: bool = False
+    added_faults: tuple[str, ...] = ()
 
     def replace(self, **changes: Any) -> Self:
         """Return a copy with these settings changed. They count as set explicitly, as do the original's keywords.

@@ -14,7 +14,7 @@ Throughout, `explicit` holds the names of the settings that the user gave.
 
 from __future__ import annotations
 
-from collections.abc import Collection
+from collections.abc import Collection, Iterable
 from dataclasses import dataclass
 
 import msgspec
@@ -37,6 +37,13 @@ def fault_kinds(config: Config) -> tuple[str, ...]:
     ('kill', 'partition', 'pause')
     """
     return names_in(config.faults)
+
+
+def with_added_faults(config: Config, added: Iterable[str] | None = None) -> Config:
+    """Make `Config.added_faults`, or some of them, part of the faults that are drawn."""
+    added = config.added_faults if added is None else added
+    new = (name for name in dict.fromkeys(added) if name not in config.faults)
+    return msgspec.structs.replace(config, faults=(*config.faults, *new))
 
 
 @dataclass(frozen=True, slots=True)
@@ -96,9 +103,10 @@ def for_single_run(config: Config, explicit: Collection[str] = (), *, has_fault_
     """
     if config.require_effect is not None:
         return config
-    is_composed = any("(" in fault for fault in config.faults)
+    named = with_added_faults(config)
+    is_composed = any("(" in fault for fault in named.faults)
     # Without random faults, the user may still have listed faults in a file, the fault plan.
-    is_required = (_names_faults(config, explicit) and not is_composed) if config.faults else has_fault_plan
+    is_required = (_names_faults(named, explicit) and not is_composed) if named.faults else has_fault_plan
     return msgspec.structs.replace(config, require_effect=is_required or None)
 
 

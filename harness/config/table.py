@@ -277,7 +277,11 @@ GROUPS: Mapping[str, tuple[Setting, ...]] = {
             help="the faults to inject: a name from `splitbrain faults`, or `none`; repeatable. any(A,B) injects "
             "both, and they may overlap; mix(A,B) injects one at a time; phases(A,B) injects A in the first "
             "half of the run and B in the second. A:ROLE aims at a role or node, and A:ROLE/ROLE at the links "
-            "between two",
+            "between two. They replace the defaults, and most of a sweep's kinds of run; see --add-fault",
+        ),
+        Setting(
+            "added_faults", "--add-fault", "NAME",
+            help="inject this fault beside the default ones; repeatable. A sweep keeps all its kinds of run",
         ),
         Setting(
             "fault_interval_s", "--fault-interval", "TIME", limits=(0.001, 86_400),

@@ -28,7 +28,7 @@ from splitbrain.harness.reproduce.evidence import CONFIDENCE, Evidence
 from splitbrain.harness.reproduce.forms import FormName
 from splitbrain.harness.reproduce.trials import Kind
 from splitbrain.harness.subjects.base import Result, reason_in
-from splitbrain.harness.verdict.reach import TOO_FEW_SEEDS
+from splitbrain.harness.verdict.gaps import TOO_FEW_SEEDS
 
 PROBLEMS_MAX = 100
 

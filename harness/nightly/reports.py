@@ -327,9 +327,9 @@ def _coverage(campaign: SuiteCampaign) -> list[str]:
     config, heading = campaign.suite.config, f"`{campaign.suite.name}`:"
     if not campaign.tally.exercise.profile:
         return [f"{heading} {_escaped('; '.join(lines))}", ""] if lines else []
-    lines.append("each flag above is also a setting of the suite; for more seeds, raise the budget")
+    lines.append("each flag above is also a setting of a suite, and a separate sweep is another suite")
     heading += f" workload {_code_span(short(config.workload))} on cluster `{config.cluster}`"
-    return [heading, "", *(f"- {_escaped(line)}" for line in lines), ""]
+    return [heading, "", *(f"{'  ' * line.startswith(' ')}- {_escaped(line.strip())}" for line in lines), ""]
 
 
 def _unknown_runs(campaign: SuiteCampaign) -> Iterator[str]:

@@ -51,9 +51,11 @@ from splitbrain.harness.subjects.circumstances import with_circumstances
 from splitbrain.harness.subjects.coverage import Observer
 from splitbrain.harness.subjects.settings import rerun_command
 from splitbrain.harness.subjects.stored_failures import note_stored
-from splitbrain.harness.verdict import exercise, reach
+from splitbrain.harness.subjects.variation import NARROWING_SETTINGS, cause_of_skip
+from splitbrain.harness.verdict import exercise
 from splitbrain.harness.verdict.checks import Check
 from splitbrain.harness.verdict.failures import failures_of
+from splitbrain.harness.verdict.gaps import TOO_FEW_SEEDS
 from splitbrain.harness.verdict.signature import Signature
 
 
@@ -214,14 +216,28 @@ def _with_command(result: Result, plan: Plan, task: Task) -> Result:
 
 def _with_kinds(result: Result, task: Task) -> Result:
     """Add the kind of run that a seed of a search was, and the kinds that it leaves out."""
-    if result.exercise is None or task.plan is not None or task.prepared.variation != "search":
+    if result.exercise is None or task.plan is not None or task.basic_check:
         return result
-    kinds = kinds_of_seeds(task.prepared.sweep())
+    if task.prepared.variation != "search":
+        reason = (
+            "--swarm is given" if task.prepared.variation == "swarm" else "all seeds have the same settings"
+        )
+        return replace(
+            result, exercise=replace(result.exercise, narrowed_by=reason * bool(result.exercise.profile))
+        )
+    sweep = task.prepared.sweep()
+    kinds = kinds_of_seeds(sweep)
     seeds = {kind.name: 1 for kind in kinds if kind.has(task.seed)}
-    left_out = {
-        kind.name: kind.why_skipped or reach.TOO_FEW_SEEDS for kind in kinds if kind.name not in seeds
-    }
-    return replace(result, exercise=replace(result.exercise, kinds=seeds, left_out=left_out))
+    left_out = {kind.name: kind.why_skipped or TOO_FEW_SEEDS for kind in kinds if kind.name not in seeds}
+    skipped = {kind.why_skipped: kind.name for kind in kinds if kind.why_skipped}
+    figures = replace(
+        result.exercise,
+        kinds=seeds,
+        left_out=left_out,
+        left_out_causes={reason: cause_of_skip(name, sweep) for reason, name in skipped.items()},
+        narrowed_by=sweep.why_chosen(*NARROWING_SETTINGS) if result.exercise.profile else "",
+    )
+    return replace(result, exercise=figures)
 
 
 def _run_simulated(plan: Plan, task: Task) -> Result:

@@ -26,9 +26,11 @@ from splitbrain.harness.config.requirements import (
     fault_kinds,
     for_campaign,
     for_single_run,
+    with_added_faults,
     with_failover_decided,
 )
 from splitbrain.harness.config.seeds import fresh_seed
+from splitbrain.harness.errors import ConfigError
 from splitbrain.harness.subjects.settings import validate_config
 from splitbrain.nemesis.plan.fault_base import name_of
 from splitbrain.nemesis.plan.kinds import KINDS
@@ -119,12 +121,12 @@ class Prepared(msgspec.Struct, frozen=True):
             return config
         from splitbrain.harness.plan.run_kinds import configure_seed  # noqa: PLC0415 - see the module
         from splitbrain.harness.plan.swarm import swarmed  # noqa: PLC0415
+        from splitbrain.harness.subjects.variation import with_faults_for_seed  # noqa: PLC0415
 
-        return (
-            swarmed(config, seed, self.explicit)
-            if self.variation == "swarm"
-            else configure_seed(self.sweep(), seed)
-        )
+        if self.variation == "swarm":
+            return with_added_faults(swarmed(config, seed, self.explicit))
+        config = configure_seed(self.sweep(), seed)
+        return with_faults_for_seed(config, self.sweep(), seed) if config.added_faults else config
 
     def sweep(self) -> Sweep:
         """Return these settings as the input of a search."""
@@ -194,7 +196,7 @@ def prepare(
         config = with_first_workload(config, explicit)
     # A draft is validated only to learn its nodes: its caller may yet add what it lacks, such as a fault's trigger.
     if purpose != "draft" or config.cluster_kind.names_nodes:
-        config = validate_config(config)
+        config = replace(validate_config(with_added_faults(config)), faults=config.faults)
     prepared = Prepared(config, explicit, variation, purpose, fault_plan)
     sources: dict[str, Source] = {
         name: "given" if name in explicit else "implied" for name in (*changed_settings(config), *explicit)
@@ -225,28 +227,41 @@ def _steps(request: Prepared, times: Times, log: Callable[[str], object]) -> Ite
     # This precedes fitting, after which the default faults would look like the user's choice.
     if request.purpose == "run":
         yield "requirements", (config := for_single_run(config, explicit))
+    is_fitted = False
     if not config.is_scenario and not request.draws_faults:
         from splitbrain.harness.subjects import fitting  # noqa: PLC0415 - see the module
 
-        if fitting.applies_to(config):
+        if is_fitted := fitting.applies_to(config):
             yield "system", (config := fitting.with_system_defaults(config, explicit, log))
-            if times == "measured" or (times == "declared" and request.purpose != "draft"):
-                fitting.reject_unused_upgrade(config)
-            if times != "ignored":
-                yield (
-                    "system",
-                    (config := fitting.with_declared_times(config, will_measure=times == "measured")),
-                )
-                if times == "measured":
-                    if request.purpose == "campaign":  # it chooses its kinds of run by the result
-                        yield "measured", (config := fitting.with_leader_observed(config, explicit, log))
-                    yield "measured", (config := fitting.with_measured_times(config, explicit, log))
-                yield "scaled", (config := fitting.scale_to_times(config, explicit))
+    if request.variation == "none" or config.scenario is not None:  # otherwise each seed adds them
+        yield "implied", (config := with_added_faults(config))
+    for source, timed in _timing_steps(replace(request, config=config), times, log) if is_fitted else ():
+        yield source, (config := timed)
     if request.purpose == "run":
         yield "requirements", with_failover_decided(config)
 
 
+def _timing_steps(
+    request: Prepared, times: Times, log: Callable[[str], object]
+) -> Iterator[tuple[Source, Config]]:
+    from splitbrain.harness.subjects import fitting  # noqa: PLC0415 - see the module
+
+    config, explicit = request.config, request.explicit
+    if times == "measured" or (times == "declared" and request.purpose != "draft"):
+        fitting.reject_unused_upgrade(with_added_faults(config))
+    if times == "ignored":
+        return
+    yield "system", (config := fitting.with_declared_times(config, will_measure=times == "measured"))
+    if times == "measured":
+        if request.purpose == "campaign":  # it chooses its kinds of run by the result
+            yield "measured", (config := fitting.with_leader_observed(config, explicit, log))
+        yield "measured", (config := fitting.with_measured_times(config, explicit, log))
+    yield "scaled", fitting.scale_to_times(config, explicit)
+
+
 def _for_fault_plan(config: Config, file: Path) -> Config:
+    if config.added_faults:
+        raise ConfigError(f"--add-fault cannot extend the fault plan {file}; add the fault to that file")
     if config.require_effect is None:
         config = replace(config, require_effect=True)
     # A scenario reads the file itself, once its nodes are known.

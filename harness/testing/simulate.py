@@ -42,7 +42,7 @@ from splitbrain.harness.subjects.prepare import Prepared, prepare
 from splitbrain.harness.subjects.scenario import ScenarioSubject
 from splitbrain.harness.subjects.scenario_failure import SHRINK_S
 from splitbrain.harness.subjects.settings import Declaration, configure
-from splitbrain.harness.verdict import reach
+from splitbrain.harness.verdict import gaps
 
 if TYPE_CHECKING:
     from splitbrain.harness.systems.contract import System
@@ -252,7 +252,11 @@ def _run_campaign(prepared: Prepared, seeds: int, work: Work) -> Campaign:
     for _ in campaign.run(seeds_to_run, work=work):
         test_session.on_progress(campaign.tally.seeds, len(seeds_to_run))
     if (tally := campaign.tally).valid == "valid":
-        test_session.limits = (*tally.exercise.disk_limits, *reach.fallbacks(tally.exercise.refused_calls))
+        refused = gaps.of_refused_calls(tally.exercise.refused_calls)
+        test_session.limits = (
+            *tally.exercise.disk_limits,
+            *(f"not tested: {gap.description}" for gap in refused),
+        )
         for warning in tally.warnings:
             warnings.warn(warning, WeakPassWarning, stacklevel=1)
     return campaign

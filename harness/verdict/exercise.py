@@ -15,13 +15,14 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Mapping, Sequence
+from enum import StrEnum
 from itertools import islice
 
 import msgspec
 
 from splitbrain.checkers.verdict.words import counted
 from splitbrain.harness.verdict.checks import Check
-from splitbrain.nemesis.sites import SITES_MAX, SiteFaults, added
+from splitbrain.nemesis.sites import KILL, POWER_LOSS, SITES_MAX, SiteFaults, added, can_inject
 
 CHECK = "exercised"
 #: If the failover time is unknown, a few faults may all happen to be too short for one. So a missing failover is
@@ -35,6 +36,15 @@ FIXED_PRIMARY_NOTE = (
     "FAILOVER WAS NOT TESTED: no node took over from a paused leader, so the primary is assumed to be fixed. If it "
     "is, set failover_s = 0 in the adapter or give --failover 0; if it should fail over, give --require-failover"
 )
+
+
+class Cause(StrEnum):
+    """What would close a gap. With `SEEDS`, a sweep with the default settings reaches it in time."""
+
+    SEEDS = "seeds"
+    SETTING = "setting"
+    ADAPTER = "adapter"
+    CLUSTER = "cluster"
 
 
 class Exercise(msgspec.Struct, frozen=True, omit_defaults=True):
@@ -56,7 +66,7 @@ class Exercise(msgspec.Struct, frozen=True, omit_defaults=True):
         services: each service of a deployment, with the number of faults that affected it or its traffic.
         site_faults: the faults of each kind at each site.
         profile: the profile of real servers, with the reason for it.
-        gaps: what no run on real servers has tried, each with its remedy; see `harness.verdict.reach`.
+        gaps: what no run on real servers has tried, each with its remedy; see `harness.verdict.gaps`.
         situations: for a replicated system, how often each `harness.config.situations.Situation` arose.
         armed, fired: by description, how many faults waited for an event, and how many of those were injected.
         unaimed: likewise, how many were injected at their deadline, because the event had not come.
@@ -71,6 +81,10 @@ class Exercise(msgspec.Struct, frozen=True, omit_defaults=True):
         successes: on real servers, the number of `ok` operations of each kind.
         isolated_errors: see the function of that name in `harness.verdict.request_gaps`.
         switches: for each of those kinds of operation, the setting that turns it off, if there is one.
+        causes, left_out_causes: the cause of each of the `gaps`, and of each reason in `left_out`.
+        narrowed_by: the setting that keeps a campaign from choosing its faults, if there is one.
+        awaited: for each description in `armed`, the fault and the event in words.
+        sweep_workloads: those of the `workloads` that a sweep draws.
     """
 
     failover_s: float | None = None
@@ -105,12 +119,22 @@ class Exercise(msgspec.Struct, frozen=True, omit_defaults=True):
     unaimed: dict[str, int] = {}
     isolated_errors: dict[str, dict[str, int]] = {}
     switches: dict[str, str] = {}
+    causes: dict[str, Cause] = {}
+    left_out_causes: dict[str, Cause] = {}
+    narrowed_by: str = ""
+    awaited: dict[str, tuple[str, str]] = {}
+    sweep_workloads: tuple[str, ...] = ()
 
     def __add__(self, other: Exercise) -> Exercise:
         changes = [count for count in (self.leader_changes, other.leader_changes) if count is not None]
-        gaps = self.gaps | other.gaps
-        if self.profile and other.profile:
-            gaps = {name: gaps[name] for name in self.gaps if name in other.gaps}
+        # A run that did not aim at a gap cannot see its obstacle, so any other cause overrides `SEEDS`.
+        sources = {
+            name: self
+            if name not in other.gaps or self.causes.get(name, Cause.SEEDS) != Cause.SEEDS
+            else other
+            for name in self.gaps | other.gaps
+            if not (self.profile and other.profile) or (name in self.gaps and name in other.gaps)
+        }
         kinds = _summed(self.kinds, other.kinds)
         return Exercise(
             kinds=kinds,
@@ -127,7 +151,12 @@ class Exercise(msgspec.Struct, frozen=True, omit_defaults=True):
             },
             site_faults=added(self.site_faults, other.site_faults),
             profile=self.profile or other.profile,
-            gaps=gaps,
+            gaps={name: source.gaps[name] for name, source in sources.items()},
+            causes={name: source.causes[name] for name, source in sources.items() if name in source.causes},
+            left_out_causes=self.left_out_causes | other.left_out_causes,
+            narrowed_by=self.narrowed_by or other.narrowed_by,
+            awaited=self.awaited | other.awaited,
+            sweep_workloads=self.sweep_workloads or other.sweep_workloads,
             refused_calls=sorted({*self.refused_calls, *other.refused_calls}),
             disk_limits=tuple(sorted({*self.disk_limits, *other.disk_limits})),
             failover_s=self.failover_s if other.failover_s is None else other.failover_s,
@@ -153,6 +182,15 @@ class Exercise(msgspec.Struct, frozen=True, omit_defaults=True):
             outage_s=self.outage_s + other.outage_s,
             longest_outage_s=max(self.longest_outage_s, other.longest_outage_s),
         )
+
+    def crashed_sites(self) -> tuple[int, int]:
+        """Return the number of sites at which a node was crashed, and of those at which it could be."""
+        sites = [counts for site, counts in self.site_faults.items() if can_inject(KILL, site)]
+        return sum(KILL in counts or POWER_LOSS in counts for counts in sites), len(sites)
+
+    def never_fired(self) -> dict[str, int]:
+        """Return the entries of `armed` of which no fault was injected."""
+        return {name: count for name, count in self.armed.items() if not self.fired.get(name)}
 
     def failover_gap(self) -> str:
         """Return a message if the faults should have caused a failover but tested none; else ""."""
@@ -236,4 +274,4 @@ def _summed(one: dict[str, int], other: dict[str, int]) -> dict[str, int]:
 
 def of_checks(checks: Sequence[Check]) -> Exercise | None:
     """Return the figures among the checks of a run; None for a run without clients, such as a scenario."""
-    return next((Exercise(**check.details) for check in checks if check.name == CHECK), None)
+    return next((msgspec.convert(check.details, Exercise) for check in checks if check.name == CHECK), None)

@@ -16,12 +16,12 @@ from splitbrain.harness.record.facts import RunRecord, triggered_ids
 from splitbrain.harness.record.node_events import has_election
 from splitbrain.harness.record.refused_calls import without_probes
 from splitbrain.harness.systems import payloads
-from splitbrain.harness.systems.capabilities import PAYLOADS
+from splitbrain.harness.systems.capabilities import KILLS, PAYLOADS, TOTAL_OUTAGES
 from splitbrain.harness.systems.tuning import system_of
-from splitbrain.harness.verdict import reach
+from splitbrain.harness.verdict import gaps
 from splitbrain.harness.verdict.availability import Availability
 from splitbrain.harness.verdict.disk import limits_of_run
-from splitbrain.harness.verdict.exercise import FIXED_PRIMARY_NOTE, Exercise
+from splitbrain.harness.verdict.exercise import FIXED_PRIMARY_NOTE, Cause, Exercise
 from splitbrain.harness.verdict.request_gaps import isolated_errors, operation_gaps, switches
 from splitbrain.harness.verdict.situations import count_situations
 from splitbrain.nemesis.node_exits import count_excused
@@ -39,6 +39,10 @@ _MAIN_FAULTS: dict[str, tuple[type, ...]] = {
     POWER_LOSS: (faults.PowerLoss,),
     DISK_ERROR: (faults.Disk,),
 }
+#: The events for which a fault can wait, as far as their names do not say it.
+_EVENTS = {"leader": "an election", "candidate": "a candidacy", "started": "a restart"}
+
+_Gaps = dict[str, tuple[Cause, str]]  # with their causes and remedies
 
 
 def exercise_of(ops: Sequence[Op], config: Config, record: RunRecord, availability: Availability) -> Exercise:
@@ -48,19 +52,18 @@ def exercise_of(ops: Sequence[Op], config: Config, record: RunRecord, availabili
         op.node for op in ops if op.node is not None and (op.type == "ok" or op.error == "mismatch")
     )
     concurrent, contending = _pairs(ops, load_ns)
-    situations, gaps = (
-        {},
-        _untried_faults(config, record) | _other_gaps(config, record) if record.profile else {},
-    )
+    situations = {}
+    untried = _untried_faults(config, record) | _other_gaps(config, record) if record.profile else {}
     workloads, errors = {}, {}
     if record.profile and not record.is_test_driven:
-        gaps |= operation_gaps(ops, config)
+        untried |= operation_gaps(ops, config)
         errors = isolated_errors(ops, config)
         workloads = {name: int(name == config.workload) for name in system_of(config).contracts}
     if record.profile and replication.is_replicated(config):
         situations = count_situations(ops, record, config.op_timeout_ms)
-        gaps |= _replication_gaps(config, record, situations)
-    armed = _armed_faults(record) if record.profile else {}
+        untried |= _replication_gaps(config, record, situations)
+    waiting = _waiting_faults(record) if record.profile else {}
+    armed = {fault_id: description for fault_id, (description, _) in waiting.items()}
     return Exercise(
         # A user's test may end during any fault, so even a fault that is long enough need not cause a failover.
         failover_s=None if record.is_test_driven and config.failover_s else config.failover_s,
@@ -74,8 +77,11 @@ def exercise_of(ops: Sequence[Op], config: Config, record: RunRecord, availabili
         sites=record.sites,
         site_faults=record.site_faults,
         profile=f"{record.profile.name}, because {record.profile.reason}" if record.profile else "",
-        gaps=gaps,
+        gaps={name: remedy for name, (_, remedy) in untried.items()},
+        causes={name: cause for name, (cause, _) in untried.items()},
         workloads=workloads,
+        sweep_workloads=tuple(system_of(config).sweep_workloads) if workloads else (),
+        awaited=dict(waiting.values()),
         successes=dict(Counter(op.f for op in ops if op.type == "ok")) if record.profile else {},
         isolated_errors=errors,
         switches=switches(config, errors),
@@ -107,105 +113,128 @@ def _restarts(record: RunRecord) -> int:
     return sum(min(count, observed.get(node, count)) for node, count in kills.items())
 
 
-def _untried_faults(config: Config, record: RunRecord) -> dict[str, str]:
-    """Return the main kinds of fault that apply to the system but were not injected, each with its remedy."""
-    system = system_of(config)
+def _by_sweep(flag: str) -> tuple[Cause, str]:
+    """Return the cause and the remedy of a gap that a sweep closes by itself, and one run with this flag."""
+    return Cause.SEEDS, f"{gaps.DEFAULT_SWEEP}; a single run takes {flag}"
+
+
+def _by_fault(name: str, config: Config) -> tuple[Cause, str]:
+    return _by_sweep("a longer --time-limit" if name in config.faults else f"--add-fault {name}")
+
+
+def _by_clock_fault(config: Config) -> tuple[Cause, str]:
+    """A system may assume bounded clocks, so no sweep changes them by itself."""
+    if CLOCK in (*config.faults, *config.added_faults):
+        return _by_fault(CLOCK, config)
+    return Cause.SETTING, f"if the system must survive that, give --add-fault {CLOCK}"
+
+
+def _untried_faults(config: Config, record: RunRecord) -> _Gaps:
+    """Return the main kinds of fault that apply to the system but were not injected."""
+    system, untried = system_of(config), {}
     injected = [fault.event.fault for fault in record.faults if fault.started_ns is not None]
-    remedies = {}
     for name, fault_types in _MAIN_FAULTS.items():
         flag = TIMED_DISK_FAULTS.get(name, name)
         applies = flag not in system.inapplicable_faults and len(record.nodes) >= kind(flag).nodes_min
-        if applies and not any(isinstance(fault, fault_types) for fault in injected):
-            remedies[name] = "a longer --time-limit" if flag in config.faults else f"--fault {flag}"
-            if name in TIMED_DISK_FAULTS and name not in system.survives and flag not in config.faults:
-                remedies[name] += ", or the default faults with `survives` in the adapter"
-    return remedies
+        if not applies or any(isinstance(fault, fault_types) for fault in injected):
+            continue
+        if name == CLOCK:
+            untried[name] = _by_clock_fault(config)
+        elif name in TIMED_DISK_FAULTS and name not in system.survives and flag not in config.faults:
+            untried[name] = Cause.ADAPTER, system.why_no(name)
+        elif name == "kill" and not system.persists_data:
+            untried[name] = Cause.ADAPTER, system.why_no(KILLS)
+        else:
+            untried[name] = _by_fault(flag, config)
+    return untried
 
 
-def _other_gaps(config: Config, record: RunRecord) -> dict[str, str]:
-    gaps = {}
-    if not record.site_faults and config.cluster_kind.is_traced:
-        gaps[reach.FAILPOINTS] = (
-            "raise --time-limit" if "failpoint" in config.faults else "add --fault failpoint"
+def _other_gaps(config: Config, record: RunRecord) -> _Gaps:
+    system, untried = system_of(config), {}
+    if not record.site_faults:
+        is_traced = config.cluster_kind.is_traced
+        untried[gaps.FAILPOINTS] = (
+            _by_fault("failpoint", config) if is_traced else (Cause.CLUSTER, gaps.ON_VIRTUAL)
         )
-    elif not record.site_faults:
-        gaps[reach.FAILPOINTS] = "sweep with --cluster virtual, or add --fault failpoint there"
     if config.workload in payloads.WORKLOADS and not config.payload_bytes:
-        takes_payloads = system_of(config).payload_bytes_max
-        gaps[reach.PAYLOADS] = (
-            "sweep more seeds, or give --payload-bytes"
-            if takes_payloads
-            else system_of(config).why_no(PAYLOADS)
+        untried[gaps.PAYLOADS] = (
+            _by_sweep("--payload-bytes")
+            if system.payload_bytes_max
+            else (Cause.ADAPTER, system.why_no(PAYLOADS))
         )
     if not record.has_rewritten_files:
-        gaps[reach.REWRITES] = (
-            "list low thresholds in the adapter's `option_values`, or raise --payload-bytes"
+        untried[gaps.REWRITES] = (
+            _by_sweep("a low threshold as --system-option")
+            if system.option_values
+            else (Cause.ADAPTER, "if the system compacts, list a low threshold in `option_values`")
         )
-    return gaps
+    return untried
 
 
-def _replication_gaps(config: Config, record: RunRecord, situations: Mapping[str, int]) -> dict[str, str]:
-    system, gaps = system_of(config), {}
+def _replication_gaps(config: Config, record: RunRecord, situations: Mapping[str, int]) -> _Gaps:
+    system = system_of(config)
     assert system.service is not None, "a replicated system runs on real nodes"
     has_failover = not replication.why_no_failover(config) and not record.facts.is_leaderless
+    untried: _Gaps = {}
     if not system.service.tells_digests:
-        gaps[reach.DIGESTS] = "`digests` in the adapter would find a node that diverges or stays behind"
+        untried[gaps.DIGESTS] = Cause.ADAPTER, "define `digests`"
     if not system.service.has_leader:
-        gaps[reach.LEADS] = "if the system has one, define `leads` in the adapter"
+        untried[gaps.LEADS] = Cause.ADAPTER, "if the system has one, define `leads`"
     elif has_failover and all(term is None for term in record.facts.first_leaders.values()):
-        gaps[reach.TERMS] = "return the term from `leads`, to find two leaders of one term"
+        untried[gaps.TERMS] = Cause.ADAPTER, "return the term from `leads`, to find two leaders of one term"
     if has_failover and system.service.member_traits is not None:
-        gaps |= _member_gaps(system.service.member_traits, situations)
-    can_restart = system.persists_data and "kill" not in system.inapplicable_faults
+        untried |= _member_gaps(system.service.member_traits, config, situations)
+    outage = _by_fault("kill-all", config)
+    if not system.survives_total_outage:
+        outage = Cause.ADAPTER, system.why_no(TOTAL_OUTAGES)
+    majorities = _by_sweep("--bare-majorities")
+    if config.bare_majorities:
+        majorities = (
+            Cause.ADAPTER if record.facts.assumes_shards else Cause.SEEDS,
+            "that needs three undamaged nodes, no shards, and unconditional writes that succeed in some majority",
+        )
+    clock = (Cause.SEEDS, gaps.DEFAULT_SWEEP) if CLOCK in system.survives else _by_clock_fault(config)
+    lacking = system.inapplicable_faults
     for situation, applies, remedy in (
-        (Situation.DEPOSED_LEADER, has_failover, "--fault succession"),
-        (Situation.FULL_RESTART, can_restart, "--fault kill-all"),
-        (Situation.LONG_PARTITION, "partition" not in system.inapplicable_faults, "--fault-length 60s"),
+        (Situation.DEPOSED_LEADER, has_failover, _by_fault("succession", config)),
+        (Situation.FULL_RESTART, system.persists_data and "kill" not in lacking, outage),
+        (Situation.LONG_PARTITION, "partition" not in lacking, _by_sweep("--fault-length 60s")),
         (
             Situation.BARE_MAJORITIES,
-            replication.serves_with_majority(config),
-            "--bare-majorities",
+            config.bare_majorities or replication.serves_with_majority(config),
+            majorities,
         ),
+        (Situation.LEADER_CLOCK, has_failover and CLOCK not in lacking, clock),
     ):
         if applies and not situations[situation]:
-            gaps[situation.value] = f"sweep with the default faults, or give {remedy}"
-    if can_restart and not system.survives_total_outage and not situations[Situation.FULL_RESTART]:
-        gaps[Situation.FULL_RESTART.value] = (
-            "that needs an operator, so define `recover_from_total_outage` in the adapter"
-        )
-    if has_failover and not situations[Situation.LEADER_CLOCK] and CLOCK not in system.inapplicable_faults:
-        gaps[Situation.LEADER_CLOCK.value] = (
-            'the basic checks do that with "clock" in the adapter\'s `survives`, or with --fault clock'
-        )
-    if config.bare_majorities and not situations[Situation.BARE_MAJORITIES]:
-        gaps[Situation.BARE_MAJORITIES.value] = (
-            "that needs three undamaged nodes, no shards, and unconditional writes that succeed in some majority"
-        )
-    return gaps
+            untried[situation.value] = remedy
+    return untried
 
 
-def _member_gaps(traits: MemberTraits, situations: Mapping[str, int]) -> dict[str, str]:
-    remedy = (
-        "sweep more seeds with the default faults, or give --fault {}; `splitbrain verify` shows any refusal"
-    )
-    remedies = {
-        Situation.MEMBER_REMOVED.value: traits.why_no_changes or remedy.format("membership"),
-        Situation.LEADER_TRANSFER.value: traits.why_no_transfers or remedy.format("transfer"),
+def _member_gaps(traits: MemberTraits, config: Config, situations: Mapping[str, int]) -> _Gaps:
+    def by_request(why_not: str, fault: str) -> tuple[Cause, str]:
+        return (Cause.ADAPTER, why_not) if why_not else _by_fault(fault, config)
+
+    untried = {
+        Situation.MEMBER_REMOVED.value: by_request(traits.why_no_changes, "membership"),
+        Situation.LEADER_TRANSFER.value: by_request(traits.why_no_transfers, "transfer"),
         Situation.SNAPSHOT_INTERRUPTED.value: (
-            "--fault snapshot-interrupted needs a low threshold, a log line at the start of a transfer that matches "
-            "`snapshot_patterns`, and a later one that matches `snapshot_end_patterns`"
+            Cause.ADAPTER,
+            (
+                "that needs a low threshold in `option_values`, a log line at the start of a transfer that matches "
+                "`snapshot_patterns`, and a later one that matches `snapshot_end_patterns`"
+            ),
         ),
     }
     if not traits.why_no_changes:
-        remedies |= {
-            Situation.MEMBER_ADDED.value: remedy.format("membership"),
-            reach.WIPES: traits.why_no_wipes,
-        }
-    return {name: text for name, text in remedies.items() if text and not situations.get(name)}
+        untried[Situation.MEMBER_ADDED.value] = _by_fault("membership", config)
+        if traits.why_no_wipes:
+            untried[gaps.WIPES] = Cause.ADAPTER, traits.why_no_wipes
+    return {name: remedy for name, remedy in untried.items() if not situations.get(name)}
 
 
-def _armed_faults(record: RunRecord) -> dict[str, str]:
-    """Describe the reactive faults that were armed, by their ids."""
+def _waiting_faults(record: RunRecord) -> dict[str, tuple[str, tuple[str, str]]]:
+    """Return an item of `Exercise.awaited` for the id of each reactive fault that was armed."""
     return {
         fault.event.id: _describe_armed(fault.event.fault, fault.event.when)
         for fault in record.faults
@@ -217,12 +246,15 @@ def _count_among(descriptions: Mapping[str, str], ids: Collection[str]) -> dict[
     return dict(Counter(text for name, text in descriptions.items() if name in ids))
 
 
-def _describe_armed(fault: faults.Fault, when: Trigger) -> str:
-    name = faults.name_of(fault) + (" of all nodes" if getattr(fault, "aim", "") == "all" else "")
+def _describe_armed(fault: faults.Fault, when: Trigger) -> tuple[str, tuple[str, str]]:
+    kind_name, is_total = faults.name_of(fault), getattr(fault, "aim", "") == "all"
+    name, noun = (f"{kind_name} of all nodes", f"{kind_name}-all") if is_total else (kind_name, kind_name)
     if when.on != "site":
-        return f"{name} on the event `{when.on}`"
+        event = f"the event `{when.on}`"
+        return f"{name} on {event}", (noun, _EVENTS.get(when.on, event))
     call = {("file",): "file change", ("sync",): "sync"}.get(when.effects, "system call")  # type: ignore[arg-type]
-    return f"{name} at a {'rare ' if when.rare else ''}{call}{' of a restart' if when.recovering else ''}"
+    event = f"a {'rare ' if when.rare else ''}{call}{' of a restart' if when.recovering else ''}"
+    return f"{name} at {event}", (noun, event)
 
 
 def _fault_kinds_by_service(record: RunRecord) -> dict[str, list[str]]:

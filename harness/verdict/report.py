@@ -183,7 +183,7 @@ def confirmed_fault_lines(result: Results) -> list[str]:
 
 
 def coverage(result: Results, checks: Sequence[Check], *, is_brief: bool = False) -> list[str]:
-    """Return lines on what was tested. The brief form has no statistics, and no remedies for the gaps."""
+    """Return lines on what was tested. The brief form has no statistics, and only the first gaps."""
     version, figures = result.facts.server_version, exercise.of_checks(checks)
     version_changes = ", ".join(
         f"{change.node} to {change.version} at {change.at_s:.1f} s"
@@ -193,7 +193,6 @@ def coverage(result: Results, checks: Sequence[Check], *, is_brief: bool = False
     roles = ", ".join(f"{node} {role}" for node, role in result.facts.roles.items())
     jobs = ", ".join(result.facts.finished_jobs)
     restarts = ", ".join(f"{node}={count}" for node, count in result.facts.restarts_by_policy.items())
-    reach_lines = reach.brief_lines if is_brief else reach.lines
     lines = [  # an entry that does not apply is falsy, and is dropped below
         version and f"server version: {version}",
         version_changes and f"version changes: {version_changes}",
@@ -201,7 +200,7 @@ def coverage(result: Results, checks: Sequence[Check], *, is_brief: bool = False
         jobs and f"finished as one-shot jobs: {jobs}",
         restarts and f"restarts by a restart policy: {restarts}",
         figures and not is_brief and figures.summary(),
-        *(reach_lines(figures) if result.valid is not False else ()),
+        *(reach.lines(figures, is_brief=is_brief) if result.valid is not False else ()),
         *node_clock_lines(result.facts),
         *exactness(result.facts),
         result.valid is not True and result.facts.date_advice,

@@ -13,30 +13,38 @@ from splitbrain.harness.config import Config
 from splitbrain.harness.plan.requests import OPTIONAL_OPERATIONS, why_not_sent
 from splitbrain.harness.systems.contract import UNSUPPORTED
 from splitbrain.harness.systems.tuning import system_of
-from splitbrain.harness.verdict import reach
-from splitbrain.harness.verdict.exercise import MANY_ERRORS, commonest
+from splitbrain.harness.verdict import gaps
+from splitbrain.harness.verdict.exercise import MANY_ERRORS, Cause, commonest
 from splitbrain.harness.verdict.signature import normalize
 
-_GAPS = {"delete": reach.DELETES, SCAN: reach.SCANS}
+_GAPS = {"delete": gaps.DELETES, SCAN: gaps.SCANS}
 
 
-def operation_gaps(ops: Sequence[Op], config: Config) -> dict[str, str]:
-    """Return a remedy for deletes and for scans, unless one succeeded or the system has no registers."""
+def operation_gaps(ops: Sequence[Op], config: Config) -> dict[str, tuple[Cause, str]]:
+    """Return a cause and a remedy for deletes and scans, unless one succeeded or the system has no registers."""
     if "register" not in system_of(config).contracts:
         return {}
     succeeded = {op.f for op in ops if op.type == "ok"}
     return {gap: _remedy(ops, config, f) for f, gap in _GAPS.items() if f not in succeeded}
 
 
-def _remedy(ops: Sequence[Op], config: Config, f: str) -> str:
-    if config.workload != "register":
-        return system_of(config).why_not_offered("register", f) or "sweep the workload register"
-    errors = {op.error for op in ops if op.f == f}
+def _remedy(ops: Sequence[Op], config: Config, f: str) -> tuple[Cause, str]:
+    why_not_offered = system_of(config).why_not_offered("register", f)
+    errors = {op.error for op in ops if op.f == f and config.workload == "register"}
     if UNSUPPORTED in errors:
-        return f"the adapter's `{f}` is not implemented" + (", or returns no mapping" if f == SCAN else "")
+        return Cause.ADAPTER, f"the adapter's `{f}` is not implemented" + ", or returns no mapping" * (
+            f == SCAN
+        )
     if errors:
-        return "none succeeded, so look at their errors in the history"
-    return why_not_sent(config, f) or f"sweep, or give --option {f}=true"
+        return Cause.SEEDS, "none succeeded, so look at their errors in the history"
+    if why_not_offered:
+        return Cause.ADAPTER, why_not_offered
+    if config.workload != "register":
+        is_drawn = "register" in system_of(config).sweep_workloads
+        return Cause.SEEDS if is_drawn else Cause.SETTING, "give --workload register in a separate sweep"
+    if why := why_not_sent(config, f):
+        return Cause.SETTING, why
+    return Cause.SEEDS, f"{gaps.DEFAULT_SWEEP}; a single run takes --option {f}=true"
 
 
 def isolated_errors(ops: Sequence[Op], config: Config) -> dict[str, dict[str, int]]:

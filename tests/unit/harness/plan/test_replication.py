@@ -17,7 +17,7 @@ from splitbrain.harness.subjects import settings
 from splitbrain.harness.subjects.base import Result, Task
 from splitbrain.harness.subjects.cluster import _with_kinds
 from splitbrain.harness.subjects.prepare import prepare
-from splitbrain.harness.verdict import reach
+from splitbrain.harness.verdict import gaps, reach
 from splitbrain.harness.verdict.exercise import Exercise
 from splitbrain.nemesis.plan.faults import Kill, Partition, PowerLoss
 from splitbrain.nemesis.plan.kinds import DEFAULT_MIX
@@ -109,8 +109,8 @@ def test_the_reach_names_each_kind_that_no_seed_has_run(sweep_of):
     found = reach.to_json(first + second)
     assert found["kinds"] == {"leader-changes": 1, "crashes": 1}
     assert not found["kinds"].keys() & found["left_out"].keys()
-    assert found["left_out"]["retries"] == reach.TOO_FEW_SEEDS
-    assert any("`survives`" in line and "disk-errors" in line for line in reach.lines(first + second))
+    assert found["left_out"]["retries"] == gaps.TOO_FEW_SEEDS
+    assert any("needs your adapter" in line and "disk-errors" in line for line in reach.lines(first + second))
 
 
 def test_a_swarm_adds_no_fault_to_those_that_the_user_named():

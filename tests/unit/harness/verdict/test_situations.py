@@ -112,10 +112,10 @@ def test_the_reach_lists_a_fault_only_if_it_fired_in_no_run():
     other = Exercise(
         profile="p", armed={"kill": 1, "pause": 1}, fired={"pause": 1}, service_faults={"api": ["stop"]}
     )
-    assert reach.lines(one + other)[1:] == [
-        "armed, but never fired: kill (3 times)",
-        "faults by service: api (kill, stop), db (none)",
-    ]
+    assert reach.to_json(one + other)["never_fired"] == {"kill": 3}
+    services, _, gap = reach.lines(one + other)[1:]
+    assert services == "faults by service: api (kill, stop), db (none)"
+    assert "3 kill faults were not injected" in gap
 
 
 @pytest.mark.parametrize(("at_s", "node", "counts"), [(6, "n1", True), (4, "n1", False), (6, "n2", False)])
