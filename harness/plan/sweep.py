@@ -9,7 +9,7 @@ from functools import cached_property
 from msgspec.structs import replace
 
 from splitbrain.harness.config import Config
-from splitbrain.harness.config.requirements import draws_failpoints, fault_kinds
+from splitbrain.harness.config.requirements import draws_failpoints, fault_kinds, with_added_faults
 from splitbrain.harness.config.system_profiles import CLOCK
 from splitbrain.harness.config.table import SETTINGS
 from splitbrain.harness.plan import replication
@@ -86,7 +86,11 @@ class Sweep:
         if self.config.spared:
             return "some nodes are spared"
         adapter_faults = self.system.service.faults if self.system.service is not None else {}
-        families = {family_of(name) for name in fault_kinds(self.config) if name not in adapter_faults}
+        families = {
+            family_of(name)
+            for name in fault_kinds(with_added_faults(self.config))
+            if name not in adapter_faults
+        }
         if "succession" in families:
             families.add("partition")
         if CLOCK in self.system.survives and "faults" not in self.explicit:
