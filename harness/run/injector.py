@@ -171,11 +171,11 @@ class Injector:
         if isinstance(self._cluster, SiteTarget) and any(record.event.is_at_site for record in self.faults):
             self._cluster.watch_sites(self._reactor.on_visit)
 
-    async def open_cluster(self) -> None:
+    async def follow_startup(self, open_cluster: Callable[[], Awaitable[None]]) -> None:
         """Open the cluster. That restarts its clock, so the events of the startup are moved before time 0."""
         loop, cluster = asyncio.get_running_loop(), self._cluster
         old_zero_s = loop.time() - cluster.now_ns() / 1e9
-        await cluster.open()
+        await open_cluster()
         shift_ms = round(1000 * (loop.time() - cluster.now_ns() / 1e9 - old_zero_s), 3)
         self.events[:] = [dataclasses.replace(event, at_ms=event.at_ms - shift_ms) for event in self.events]
 

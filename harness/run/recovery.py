@@ -241,7 +241,9 @@ class FinalPhase:
     async def _pause(self) -> None:
         plan = self._run.plan
         if plan.final:
-            with waiting(self._announce, "the end of the --recovery pause", plan.config.recovery_s):
+            with waiting(
+                self._announce, "the cluster to calm down before the final reads", plan.config.recovery_s
+            ):
                 await asyncio.sleep(plan.config.recovery_s)
 
     async def _settle(self) -> bool:

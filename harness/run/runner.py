@@ -182,7 +182,7 @@ class _Runner:
         if isinstance(self._progress, Announcer):
             cluster.announce_waits(self._progress.announce)
         with waiting(self._announce, "the nodes to start"):
-            await self._injector.open_cluster()
+            await self._injector.follow_startup(cluster.open)
         run.client_nodes = tuple(cluster.client_nodes)
         if self._plan.is_recording:
             run.client_nodes = await self._injector.in_recorded_roles(run.client_nodes)
