@@ -16,10 +16,10 @@ import textwrap
 import traceback
 from collections.abc import Sequence
 from pathlib import Path
-from typing import Any, NoReturn
+from typing import Any, NoReturn, cast
 
 import splitbrain
-from splitbrain.harness.commands import COMMANDS, COMMON_OPTIONS, GROUPS, NOT_BEGUN, completion, load
+from splitbrain.harness.commands import COMMANDS, COMMON_OPTIONS, GROUPS, NOT_BEGUN, OTHERS, completion, load
 from splitbrain.harness.commands.terminal import EscapingStream, discard_output, escaped_output, write_error
 from splitbrain.harness.errors import EXIT_BAD_INPUT, EXIT_INTERNAL, EXIT_UNKNOWN, SplitbrainError
 from splitbrain.harness.process import out_of_memory
@@ -87,6 +87,23 @@ class _Parser(argparse.ArgumentParser):
         self._words = args or ()
         return super().parse_known_args(args, namespace)
 
+    def parse_args(self, args: Any = None, namespace: Any = None) -> Any:
+        """Parse as argparse does, but let the command reject unknown arguments, so that it names its own help."""
+        parsed, unknown = self.parse_known_args(args, namespace)
+        if unknown:
+            self._command_of(parsed).error(f"unrecognized arguments: {' '.join(unknown)}")
+        return parsed
+
+    def _command_of(self, parsed: argparse.Namespace) -> _Parser:
+        """Return the parser of the innermost command that was given."""
+        for action in self._actions:
+            if isinstance(action.choices, dict) and (
+                command := action.choices.get(getattr(parsed, action.dest, ""))
+            ):
+                command._words = self._words  # noqa: SLF001 - of the same class
+                return cast("_Parser", command)._command_of(parsed)  # noqa: SLF001
+        return self
+
     def error(self, message: str) -> NoReturn:
         from splitbrain.harness.config.credentials.masking import register_arguments  # noqa: PLC0415 - only for a mistake
 
@@ -106,7 +123,9 @@ def parser(names: Sequence[str] = tuple(COMMANDS)) -> argparse.ArgumentParser:
     top = _Parser(
         prog="splitbrain",
         usage="%(prog)s COMMAND [OPTION ...]",
-        description=DESCRIPTION + "".join(map(_group_help, GROUPS)),
+        description=DESCRIPTION
+        + "".join(map(_group_help, GROUPS))
+        + f"\nother commands: {', '.join(OTHERS)}\n",
         epilog=textwrap.fill(
             f"`splitbrain COMMAND -h` lists the common options, and --help all. {EXIT_CODES_HELP}", HELP_WIDTH
         ),

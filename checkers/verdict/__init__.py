@@ -21,7 +21,7 @@ from splitbrain.checkers.verdict.strength import ReadCounts
 from splitbrain.checkers.verdict.text import one_line
 from splitbrain.checkers.verdict.unchecked import Unchecked
 from splitbrain.checkers.verdict.unknown import INCONCLUSIVE
-from splitbrain.checkers.verdict.words import counted, definitions, notation
+from splitbrain.checkers.verdict.words import counted, definitions, notation, with_model
 
 if TYPE_CHECKING:
     import networkx as nx
@@ -285,19 +285,21 @@ class Verdict(Judged):
                 f"{subject}, {operations}{checked_suffix}" if self.operations or not self.cause else subject
             )
         # With a model, for example "linearizable with model register: 10 operations on 2 keys".
-        checked_with = f"checker {self.checker}" if self._is_isolation_violation else f"model {self.model}"
+        checked_with = (
+            f"with checker {self.checker}" if self._is_isolation_violation else with_model(self.model)
+        )
         if self.valid == "valid" and self.checker == "sequential":
             subject = "sequentially consistent"
         # The transaction checkers, whose algorithm is "dependency graph", name the consistency model as the subject.
         if self.valid != "invalid" and (
             self.algorithm == "dependency graph" or (self.valid, self.checker) == ("valid", "rw-register")
         ):
-            subject, checked_with = f"satisfies {self.model}", f"checker {self.checker}"
+            subject, checked_with = f"satisfies {self.model}", f"with checker {self.checker}"
         if self.valid == "unknown":
             name = self.model if self.algorithm == "dependency graph" else self.checker
             subject = f"{'linearizability' if name == 'linearizable' else name} check was inconclusive"
         keys = f" on {self.keys} keys" if self.keys > 1 else ""
-        return f"{subject} with {checked_with}: {operations}{keys}{checked_suffix}"
+        return f"{subject} {checked_with}: {operations}{keys}{checked_suffix}"
 
     def _lines(self) -> list[str]:
         names = self.named_anomalies[:_ANOMALIES_SHOWN]

@@ -100,6 +100,15 @@ def counted(count: int, noun: str, plural: str | None = None) -> str:
     return f"{count} {noun if count == 1 else plural or f'{noun}s'}"
 
 
+def with_model(name: str) -> str:
+    """Name the model of a verdict. That of most runs is called after etcd, whatever the database is."""
+    return (
+        f"as a register with compare-and-set (model {name})"
+        if name == "etcd-register"
+        else f"with model {name}"
+    )
+
+
 def meaning(checker: str, anomaly: str, *, with_suffix: bool = True) -> str:
     """Return the definition of a checker's anomaly, or "" if its name is self-explanatory.
 

@@ -52,15 +52,24 @@ class Checklist:
     def __init__(self) -> None:
         self.results: dict[str, Result] = {}
         self._why_skipped: dict[str, str] = {}
+        self._why_no_failover = ""
+        self._lengths_s: dict[str, float] = {}  # of the load of each check that can run
 
     def open(self, template: Task) -> list[Task]:
         """Decide which checks apply to a campaign, and return a task for each that has no result yet."""
         prepared = template.prepared
         self._why_skipped = prepared.basic_checks()
-        return [
-            replace(template, prepared=prepared.for_basic_check(name, template.seed), basic_check=name)
+        self._why_no_failover = prepared.sweep().why_no_failover() if self._why_skipped else ""
+        checks = {
+            name: prepared.for_basic_check(name, template.seed)
             for name, why in self._why_skipped.items()
-            if not why and name not in self.results
+            if not why
+        }
+        self._lengths_s = {name: check.config.time_limit_s for name, check in checks.items()}
+        return [
+            replace(template, prepared=check, basic_check=name)
+            for name, check in checks.items()
+            if name not in self.results
         ]
 
     def skip(self, name: str, why: str) -> None:
@@ -70,6 +79,20 @@ class Checklist:
     def entries(self) -> list[Entry]:
         """Return the outcomes of all checks."""
         return [*map(self.entry, self._why_skipped)]
+
+    def applicable(self) -> list[Entry]:
+        """Like `entries`, but without the checks of a leader if the system has no failover."""
+        return [
+            entry
+            for entry in self.entries()
+            if (entry.status, entry.reason) != ("skipped", self._why_no_failover)
+        ]
+
+    def estimated_s(self) -> float:
+        """Extrapolate the time that all checks need from those that have run; 0 if none has."""
+        done_s = sum(self._lengths_s.get(name, 0.0) for name in self.results)
+        wall_s = sum(result.wall_seconds for result in self.results.values())
+        return done_s and wall_s * sum(self._lengths_s.values()) / done_s
 
     def count(self, verdict: Valid) -> int:
         """Return how many checks have this verdict. One that only tested too little has none."""
@@ -110,10 +133,10 @@ class Checklist:
     def overview(self) -> Iterator[str]:
         """Yield one line, which names the checks that did not pass; nothing if the campaign has no checks."""
         names: dict[Status, list[str]] = {}
-        for entry in self.entries():
+        for entry in (entries := self.applicable()):
             names.setdefault(entry.status, []).append(entry.name)
         if names:
-            passed = f"basic checks: {len(names.pop('passed', ()))} of {len(self._why_skipped)} passed"
+            passed = f"basic checks: {len(names.pop('passed', ()))} of {len(entries)} passed"
             yield "; ".join([passed, *(f"{status}: {', '.join(group)}" for status, group in names.items())])
 
     def lines(self) -> Iterator[str]:

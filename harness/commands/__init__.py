@@ -25,7 +25,6 @@ GROUPS: Mapping[str, Mapping[str, str]] = {
     "check a history": {
         "check": "check histories, including those of Jepsen, Elle and Porcupine",
         "report": "write the HTML report of a run or a history",
-        "plot": "plot the latency, throughput and faults of a run (SVG)",
     },
     "reproduce a failure": {
         "replay": "repeat a stored run, or reproduce a saved failure",
@@ -36,7 +35,6 @@ GROUPS: Mapping[str, Mapping[str, str]] = {
     "manage results": {
         "store": "list, prune, export and verify stored runs",
         "serve": "browse runs, failures and nightly results",
-        "failures": "keep `nightly` failures in git, so later CI jobs recheck them",
     },
     "list what is available": {
         "systems": "list the databases that have an adapter",
@@ -45,22 +43,27 @@ GROUPS: Mapping[str, Mapping[str, str]] = {
         "bugs": "list the bugs that can be seeded into the built-in Raft store",
         "docs": "list the pages of the manual, or print one",
     },
-    "set up and measure": {
+    "set up": {
         "doctor": "show which clusters and faults this machine supports",
-        "images": "build the images for --cluster docker",
-        "hunt": "measure how quickly `sweep` finds each seeded bug",
     },
+}
+#: Commands that `--help` lists only by name.
+OTHERS: Mapping[str, str] = {
+    "plot": "plot the latency, throughput and faults of a run (SVG)",
+    "images": "build the images for --cluster docker",
+    "failures": "keep `nightly` failures in git, so later CI jobs recheck them",
+    "hunt": "measure how quickly `sweep` finds each seeded bug",
 }
 #: Commands that work, but that `--help` does not list. `doctor` reports what `warmup` does.
 HIDDEN: Mapping[str, str] = {"warmup": "report whether the faster, compiled checkers are installed"}
 COMMANDS: Mapping[str, str] = {
-    name: summary for group in (*GROUPS.values(), HIDDEN) for name, summary in group.items()
+    name: summary for group in (*GROUPS.values(), OTHERS, HIDDEN) for name, summary in group.items()
 }
 
 #: The options that `-h` shows, for each command whose `--help` is longer than a screen.
 COMMON_OPTIONS: Mapping[str, str] = {
     "run": "--system --cluster --nodes --workload --fault --time-limit --rate --seed --config --json",
-    "sweep": "--system --system-option --cluster --nodes --workload --fault --seeds --until --jobs --config --json",
+    "sweep": "--system --system-option --cluster --nodes --workload --fault --seeds --budget --jobs --config --json",
     "sim run": "--seeds --seed --fault --time-limit --watch --jobs --json",
     "maelstrom": "--workload --bin --node-count --rate --time-limit --nemesis --latency --test-count --seed",
     "verify": "--cluster --nodes --system-option --binaries --image --file --json",

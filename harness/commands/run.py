@@ -43,7 +43,7 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
     """Add the examples, and the flags of all settings."""
     parser.description = f"{parser.description}\n\n{EXAMPLES}"
     parser.formatter_class = argparse.RawDescriptionHelpFormatter
-    flags.add_run_flags(parser)
+    flags.add_run_flags(parser, hidden=("basic_checks",))
     add_verbose_flag(parser, shows_sources=True)
     parser.add_argument(
         "--json", action="store_true", help="print one JSON object as the last line of standard output"
@@ -151,7 +151,7 @@ def print_conclusion(
     console.print_verdict(
         verdict,
         f"{results.ops} ops: {results.ok} ok, {results.fail} fail, {results.info} info (outcome unknown); "
-        f"{counted(results.faults, 'fault')}; {times.format(results.sim_seconds, results.wall_seconds)}",
+        f"{report.fault_count(results)}; {times.format(results.sim_seconds, results.wall_seconds)}",
     )
     if results.verdict == "invalid" and results.signature:
         console.print_plain(

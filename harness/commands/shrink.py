@@ -145,9 +145,12 @@ class _Display:
             end = "the search was interrupted. The smallest run so far is kept, and can be shrunk further"
         if reduction.execution is not None and original.config.repeatability == "statistical":
             end += f". The shrunk run reproduced the failure on try {search.tries} of at most {max_tries}"
+        size, performed = _size(reduction.plan), execution.results.ops
+        if performed > len(reduction.plan.ops) + len(reduction.plan.final) and not original.config.scenario:
+            size += f" ({counted(performed, 'operation')} with those after the load)"
         self.print(f"\n{reduction.story}")
         self.print(
-            f"the plan was shrunk from {_size(original)} to {_size(reduction.plan)} in "
+            f"the plan was shrunk from {_size(original)} to {size} in "
             f"{counted(search.attempts, 'attempt')} ({search.seconds:.1f} s); {end}"
         )
         for line in exactness(execution.results.facts):

@@ -76,7 +76,8 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
         help="number of worker processes; 0 means one for each core (default 1)",
     )
     add(
-        "--keep-going",
+        "--no-fail-fast",
+        dest="keep_going",
         action="store_true",
         help="run all seeds even after a failure, and explain one failure of each kind",
     )
@@ -91,12 +92,16 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
         ),
     )
     add(
-        "--budget",
+        "--shrink-time",
+        dest="budget",
         type=durations.in_seconds,
         default=SHRINK_S,
         metavar="TIME",
         help=f"CPU time to shrink the faults of a failing seed (default {SHRINK_S:g}s)",
     )
+    # The names up to release 0.8.0, which mean something else to other commands.
+    add("--keep-going", action="store_true", help=argparse.SUPPRESS)
+    add("--budget", type=durations.in_seconds, default=SHRINK_S, help=argparse.SUPPRESS)
     rows = (row for name, row in SCENARIO_SETTINGS.items() if name not in ("scenario", "seed"))
     flags.add_flags(run, rows, {"faults": ("as in the test's decorator", "else none"), "time_limit_s": None})
     add("--json", action="store_true", help="print one JSON object as the last line of standard output")
@@ -166,7 +171,9 @@ def _validate(args: argparse.Namespace) -> None:
     if args.jobs < 0:
         raise ConfigError(f"jobs is {args.jobs}; give a number of processes, or 0 for one for each core")
     if not 0 <= args.budget <= SCENARIO_S_MAX:
-        raise ConfigError(f"budget is {args.budget:g}; give a number of seconds from 0 to {SCENARIO_S_MAX:g}")
+        raise ConfigError(
+            f"shrink time is {args.budget:g}; give a number of seconds from 0 to {SCENARIO_S_MAX:g}"
+        )
 
 
 def _seeds(args: argparse.Namespace, by_default: int) -> range:

@@ -42,11 +42,11 @@ from splitbrain.harness.subjects.prepare import Prepared, Variation, prepare
 from splitbrain.harness.verdict.checks import Check
 
 SEEDS_DEFAULT = "0:100"
-SEEDS_UNTIL = f"0:{10**9}"  # the practically endless range of a sweep with --until
+SEEDS_UNTIL = f"0:{10**9}"  # the practically endless range of a sweep with --budget
 UNTIL_UNKNOWN_S = 60.0  # the time limit for resuming such a sweep, if its results file has none
 UNTIL_UNKNOWN_NOTE = (
     f"the results file does not say how long the sweep was to run; it continues for {UNTIL_UNKNOWN_S:g} "
-    "seconds, or for the time given by --until"
+    "seconds, or for the time given by --budget"
 )
 ACCEPTED_RUNS_KEPT = 2  # for each entry; more would use up the limit on stored runs
 GUIDED_NOTE = "--guided is ignored; the default search finds bugs as quickly"
@@ -83,7 +83,8 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
             f"99 (default {SEEDS_DEFAULT})"
         ),
     )
-    add("--until", metavar="TIME", help="start no run after this time, as in 90s, 10m, 2h")
+    add("--budget", metavar="TIME", help="start no run after this time, as in 90s, 10m, 2h")
+    add("--until", help=argparse.SUPPRESS)  # the name of --budget up to release 0.8.0
     add(
         "--jobs",
         type=int,
@@ -105,17 +106,13 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
             "kinds of fault"
         ),
     )
-    add(
-        "--guided",
-        action="store_true",
-        help="ignored; kept for compatibility",
-    )
+    add("--guided", action="store_true", help=argparse.SUPPRESS)
     add(
         "--resume",
         type=Path,
         metavar="FILE",
         help="continue the sweep that wrote this results file, with the same settings and seeds; "
-        "with --until 0, only print its summary",
+        "with --budget 0, only print its summary",
     )
     add(
         "--dask",
@@ -126,7 +123,8 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
 
 def main(args: argparse.Namespace) -> int:
     """Sweep until the seeds or the time are used up."""
-    until_s = None if args.until is None else seconds(args.until, "--until", allows_zero=bool(args.resume))
+    flag, budget = _budget_of(args)
+    until_s = None if budget is None else seconds(budget, flag, allows_zero=bool(args.resume))
     pool.job_count(args.jobs)  # reject a bad --jobs before the results file is created
     console = Console(stderr=args.json)
     if args.guided:
@@ -145,7 +143,7 @@ def main(args: argparse.Namespace) -> int:
             until_s = _stored_until_s(file.header, console)
         # Real clusters run one at a time by default. Otherwise timeouts would reflect the machine's load.
         jobs = pool.job_count(args.jobs, None if file.header.config.cluster_kind.is_parallel else 1)
-        # Queue no seed ahead on real servers: it would start even after --until, and aim at sites already covered.
+        # Queue no seed ahead on real servers: it would start even after --budget, and aim at sites already covered.
         queued = 1 if file.header.config.cluster_kind.is_simulated else 0
         workers: Workers = pool.local_workers(jobs, queued=queued)
         if args.dask:
@@ -166,6 +164,11 @@ def main(args: argparse.Namespace) -> int:
         if args.json:
             sys.stdout.write(json.dumps(display.to_json() | {"results_file": str(file.path)}) + "\n")
     return display.tally.exit_code
+
+
+def _budget_of(args: argparse.Namespace) -> tuple[str, str | None]:
+    """Return the flag of the time limit as the user spelled it, and its value."""
+    return ("--until", args.until) if args.budget is None else ("--budget", args.budget)
 
 
 def _accept_sources(args: argparse.Namespace) -> tuple[str, ...]:
@@ -196,8 +199,9 @@ def _next_step(
         resume_command += ["--dask", args.dask]
     if args.jobs is not None:
         resume_command += ["--jobs", str(args.jobs)]
-    if args.resume is not None and args.until is not None and until_s:  # the results file lacks this value
-        resume_command += ["--until", args.until]
+    flag, budget = _budget_of(args)
+    if args.resume is not None and budget is not None and until_s:  # the results file lacks this value
+        resume_command += [flag, budget]
     if tally.is_interrupted:
         return f"interrupted; resume with: {shell_command(*resume_command)}"
     if run_dir := display.first_stored_failure():
@@ -246,7 +250,7 @@ def _open_results_file(
     default_seeds = (
         SEEDS_DEFAULT if config.scenario is None else f"0:{settings.load_test(config.scenario.test).seeds}"
     )
-    first, last = seed_range(args.seeds or (default_seeds if args.until is None else SEEDS_UNTIL))
+    first, last = seed_range(args.seeds or (default_seeds if until_s is None else SEEDS_UNTIL))
     variation: Variation = "swarm" if args.swarm else "none" if args.as_stated else "search"
     # A measurement can take minutes, so the first basic check comes before it.
     prepared = prepare(resolved, "campaign", variation=variation, times="declared", log=lambda _note: None)

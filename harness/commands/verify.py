@@ -9,6 +9,7 @@ from __future__ import annotations
 import argparse
 import contextlib
 import json
+import os
 import sys
 import tempfile
 from collections.abc import Iterator
@@ -17,6 +18,8 @@ from pathlib import Path
 
 from rich.markup import escape
 
+from splitbrain.checkers.formats.stores import SUFFIXES, without_compression
+from splitbrain.checkers.verdict.text import shell_command
 from splitbrain.harness import clusters
 from splitbrain.harness.clusters.logged_exceptions import commonest_exceptions
 from splitbrain.harness.clusters.node_files import finished_afterwards
@@ -31,7 +34,7 @@ from splitbrain.harness.config.resolve import resolve
 from splitbrain.harness.config.table import DEPLOYMENT_SETTINGS, SETTINGS
 from splitbrain.harness.errors import EXIT_INVALID, EXIT_UNKNOWN, EXIT_VALID, ConfigError, SplitbrainError
 from splitbrain.harness.process.interrupts import interruptible
-from splitbrain.harness.record import store
+from splitbrain.harness.record import files, store
 from splitbrain.harness.run.settling import declared_settle_s
 from splitbrain.harness.subjects.prepare import prepare
 from splitbrain.harness.systems import adapter_errors
@@ -61,8 +64,17 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
     add("--json", action="store_true", help="print one JSON object as the last line of standard output")
 
 
+def _reject_history(name: str) -> None:
+    """Unlike `Path`, `os.path` accepts a name of any length."""
+    is_history = os.path.isfile(name) and without_compression(name).endswith(SUFFIXES)  # noqa: PTH113
+    if is_history or os.path.isfile(Path(name, files.PLAN)):  # noqa: PTH113
+        check = shell_command("splitbrain", "check", name)
+        raise ConfigError(f"`verify` tests an adapter, and {name} is a history; to check that, run `{check}`")
+
+
 def main(args: argparse.Namespace) -> int:
     """Start the system, and print the result of each check as it arrives."""
+    _reject_history(args.system)
     config, explicit = resolve(None, flags.options_of(args), defaults=DEFAULTS)
     config = clusters.with_nodes(config)
     system = system_of(config)

@@ -36,8 +36,8 @@ FITTED = ("time_limit_s", "fault_interval_s", "ops_per_key", "op_timeout_ms", "l
 def add_run_flags(parser: argparse.ArgumentParser, *, hidden: Collection[str] = ()) -> None:
     """Add `--config` and the flags of a run, in groups.
 
-    The flags of `hidden` settings are left out of the help. They are still parsed, so that the command can explain why
-    it does not accept them.
+    The flags of `hidden` settings are left out of the help. They are still parsed, for earlier releases' commands,
+    or so that the command can explain why it does not accept them.
     """
     parser.usage = "%(prog)s [OPTION ...]"
     parser.add_argument(

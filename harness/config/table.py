@@ -305,11 +305,6 @@ GROUPS: Mapping[str, tuple[Setting, ...]] = {
             "means no failover (default: from the adapter, or measured)",
         ),
         Setting(
-            "assume_fixed_primary", "--assume-fixed-primary",
-            help="with --failover 0: the verdict is unknown if the nodes hold an election. This is set when no "
-            "failover is declared and none can be measured",
-        ),
-        Setting(
             "leaderless", "--leaderless",
             help="test the system as one without a leader. This is set if the adapter's `leads` is true on every "
             "node at the start of a sweep, or when the recovery times are measured",
@@ -350,10 +345,6 @@ GROUPS: Mapping[str, tuple[Setting, ...]] = {
             "drops them after a failed fsync, and syncs each directory separately; `ext4` does the first two, and "
             "`ordered` none of these",
         ),
-        Setting(
-            "covered_sites", "--covered-sites", "CODE",
-            help="the sites that failpoints take last; a sweep puts this code into the command that reruns a seed",
-        ),
     ),
     "checks": (
         Setting(
@@ -383,10 +374,6 @@ GROUPS: Mapping[str, tuple[Setting, ...]] = {
             help="after the final reads, require a write to succeed with each node in a bare majority",
         ),
         Setting(
-            "stop_after_faults", "--stop-after-faults",
-            help="end the load before its time limit, once all faults are over and the system has served for a while",
-        ),
-        Setting(
             "basic_checks", "--basic-checks",
             help="open a sweep or nightly suite of replicated servers with short checks of textbook situations "
             "(default: those that the faults allow)",
@@ -399,6 +386,21 @@ GROUPS: Mapping[str, tuple[Setting, ...]] = {
             "online", "--online",
             help="check the history during the run, and stop at the first violation; needs a register workload with "
             "--unique-values and --option cas=false",
+        ),
+    ),
+    "set by sweeps": (
+        Setting(
+            "covered_sites", "--covered-sites", "CODE",
+            help="the sites that failpoints take last; a sweep puts this code into the command that reruns a seed",
+        ),
+        Setting(
+            "assume_fixed_primary", "--assume-fixed-primary",
+            help="with --failover 0: the verdict is unknown if the nodes hold an election. This is set when no "
+            "failover is declared and none can be measured",
+        ),
+        Setting(
+            "stop_after_faults", "--stop-after-faults",
+            help="end the load before its time limit, once all faults are over and the system has served for a while",
         ),
     ),
     "built-in Raft store only": (

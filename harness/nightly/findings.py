@@ -11,9 +11,11 @@ and those that a killed process leaves behind must not say "valid".
 
 from __future__ import annotations
 
+import math
 from collections import Counter
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, field
+from pathlib import Path
 from typing import Literal, NamedTuple
 
 from splitbrain.checkers.verdict.words import counted
@@ -23,6 +25,7 @@ from splitbrain.harness.config.requirements import Requirements
 from splitbrain.harness.errors import RefusedCall, Valid
 from splitbrain.harness.nightly import quotas
 from splitbrain.harness.nightly.settings import Suite
+from splitbrain.harness.record.results import find_results
 from splitbrain.harness.reproduce.corpus import Saved
 from splitbrain.harness.reproduce.evidence import CONFIDENCE, Evidence
 from splitbrain.harness.reproduce.forms import FormName
@@ -181,14 +184,20 @@ class Finding:
         return f"{self.status} ({self.versions})" if self.versions else self.status
 
     @property
+    def _replays_exactly(self) -> bool:
+        """Whether its cluster is deterministic, or a second run of its plan had the same history."""
+        if self.saved is not None and self.saved.plan.config.repeats_itself:
+            return True
+        results = find_results(Path(self.run_dir)) if self.run_dir else None
+        return results is not None and bool(results.facts.is_exact)
+
+    @property
     def status(self) -> str:
         """Its state in words, with the evidence."""
         evidence = self.evidence
-        rate = (
-            f"; reproduced in {evidence.reproduced} of {evidence.trials} trials (reruns with varied timing)"
-            if evidence.trials
-            else ""
-        )
+        reruns = f"{evidence.reproduced} of {counted(evidence.trials, 'rerun')}"
+        rate = "; replays exactly" * self._replays_exactly
+        rate += f"; with varied timing it recurred in {reruns}" * bool(evidence.trials)
         text = {
             "new": f"new{rate}",
             "known": f"still fails{rate}",
@@ -232,13 +241,17 @@ class SuiteCampaign:
 
     def left_out(self) -> Iterator[str]:
         """Describe what a pass of the suite does not cover."""
-        checks = self.tally.checklist.entries()
-        outcomes = {
-            "not run": "did not run",
-            "not reached": "did not reach the situation",
-            "skipped": "were skipped",
-        }
-        for status, outcome in outcomes.items():
+        checklist = self.tally.checklist
+        checks = checklist.applicable()
+        if unrun := [check.name for check in checks if check.status == "not run"]:
+            ended = (
+                "the suite stopped" if self.tally.is_interrupted or self.is_given_up else "the budget ended"
+            )
+            ran = len(checklist.results)
+            minutes = math.ceil(checklist.estimated_s() / 60)
+            need = f"; all need about {counted(minutes, 'minute')}" if minutes else ""
+            yield f"{ended} after {ran} of {ran + len(unrun)} basic checks{need} (not run: {', '.join(unrun)})"
+        for status, outcome in (("not reached", "did not reach the situation"), ("skipped", "could not run")):
             if names := [check.name for check in checks if check.status == status]:
                 yield f"{len(names)} of {len(checks)} basic checks {outcome} ({', '.join(names)})"
         if kinds := sum(why == TOO_FEW_SEEDS for why in self.tally.exercise.left_out.values()):

@@ -55,7 +55,12 @@ def settings_of(directories: Sequence[Path], file: Path | None, budget: str) -> 
     ]
     if names and file is None and (config := _read_suites(directories[0].resolve().parent, names, budget)):
         return config
-    return settings.read(file or settings.default_file(), budget=budget, saved_names=names)
+    path = file or settings.default_file()
+    if file is None and not path.exists():
+        raise ConfigError(
+            "confirm rechecks failures that nightly saved, and found no suites here; give --config"
+        )
+    return settings.read(path, budget=budget, saved_names=names)
 
 
 def missing_suite(directory: Path, name: str) -> str:

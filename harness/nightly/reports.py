@@ -125,7 +125,7 @@ def unwritable(folder: Path, error: OSError) -> SetupError:
 
 def markdown(night: Night) -> str:
     """Return the text of `summary.md`."""
-    checks = [check for campaign in night.campaigns for check in campaign.tally.checklist.entries()]
+    checks = [check for campaign in night.campaigns for check in campaign.tally.checklist.applicable()]
     unrun = sum(check.status == "not run" for check in checks)
     gap = f", without {unrun} of its {len(checks)} basic checks" if unrun else ""
     lines = [f"# {_HEADLINES[night.valid]}: nightly run of {night.day}{gap}", "", _headline(night), ""]

@@ -34,8 +34,8 @@ POINTS_MAX = 20_000
 #: The colour and the legend of each outcome.
 OUTCOMES: Mapping[str, tuple[str, str]] = {
     "ok": (OK_COLOUR, "ok"),
-    "info": (INFO_COLOUR, "unknown"),
-    "fail": (FAIL_COLOUR, "failed"),
+    "info": (INFO_COLOUR, "info"),
+    "fail": (FAIL_COLOUR, "fail"),
 }
 WIDTH, LEFT, RIGHT = 1180.0, 170.0, 20.0  # in pixels: the image, and its margins
 #: The heights of a fault's row, of the title, and of the space between the charts.

@@ -11,6 +11,7 @@ from collections.abc import Iterator, Sequence
 from dataclasses import replace
 
 from splitbrain.checkers import Budget, Model, Op
+from splitbrain.checkers.verdict.words import with_model
 from splitbrain.harness.config import Config
 from splitbrain.harness.plan.components import resolve
 from splitbrain.harness.plan.operations import keys_of
@@ -124,7 +125,8 @@ def _of_finding(finding: Finding, failure: Failure, ops: Sequence[Op], record: R
                 ended for ended in record.exits if ended.excuse is None and NodeCrashed.of(ended) == finding
             )
             verb = "could not restart" if ended.is_failed_restart else "crashed"
-            reason = f"{finding.node} {verb}: {finding.error}{finding.function and f' in {finding.function}'}"
+            separator = ":" if finding.function or finding.error == ended.signal else "; last output:"
+            reason = f"{finding.node} {verb}{separator} {finding.error}{finding.function and f' in {finding.function}'}"
             return replace(
                 failure, time_ns=ended.at_ns, anomaly=finding.anomaly(), reason=reason, nodes=(finding.node,)
             )
@@ -182,7 +184,7 @@ def evidence_of(failure: Failure) -> tuple[str, ...]:
     """Describe one of a model's `other_failures`; the lines of its check prove only the first."""
     cited = ", ".join(f"[{index}]" for index in failure.operations)
     return (
-        f"invalid: not linearizable ({failure.anomaly}) with model {failure.what}",
+        f"invalid: not linearizable ({failure.anomaly}) {with_model(failure.what)}",
         f"  {failure.reason}",
         f"  the operations invoked at the history indexes {cited} have no valid order",
     )

@@ -70,7 +70,14 @@ from splitbrain.harness.verdict.findings import (
     ReplicasDiffer,
 )
 from splitbrain.harness.verdict.hints import hints_for
-from splitbrain.harness.verdict.linearizable import check_model, checker_failure, crashed, details, judge_run
+from splitbrain.harness.verdict.linearizable import (
+    ModelCheck,
+    check_model,
+    checker_failure,
+    crashed,
+    details,
+    judge_run,
+)
 from splitbrain.harness.verdict.members import check_members
 from splitbrain.harness.verdict.proofs import find_proof
 from splitbrain.harness.verdict.recovery import REMEDY, check_recovery
@@ -199,7 +206,17 @@ def check_workload(
         # An unrequested check is explained only if it has a problem, and no earlier check found a violation.
         is_shown = is_requested or (check.valid != "valid" and merged(checks) != "invalid")
         checks.append(check if is_shown else replace(check, lines=()))
-    return tuple(checks)
+    return tuple(_with_refusals(check, ops) if isinstance(check, ModelCheck) else check for check in checks)
+
+
+def _with_refusals(check: Check, ops: Sequence[Op]) -> Check:
+    """Explain why a model has checked fewer operations than the run had."""
+    refused = sum(op.type == "fail" and op.error != "mismatch" for op in ops)
+    total = sum(op.type == "invoke" and isinstance(op.process, int) for op in ops)
+    if not refused or check.details.get("operations") != total - refused:
+        return check
+    others = f"the other {refused} were" if refused > 1 else "the other one was"
+    return replace(check, lines=(f"{check.lines[0]} (of {total}; {others} refused)", *check.lines[1:]))
 
 
 def check_with(

@@ -23,7 +23,7 @@ from splitbrain.harness.plan import Plan
 from splitbrain.harness.process.workflow_commands import disarmed
 from splitbrain.harness.record import files
 from splitbrain.harness.record.cluster_facts import Facts
-from splitbrain.harness.record.facts import RunRecord
+from splitbrain.harness.record.facts import BARE_MAJORITY, RunRecord
 from splitbrain.harness.record.recorder import Recorder
 from splitbrain.harness.record.results import Results, StoredFault
 from splitbrain.harness.systems.invariants import InvariantViolation
@@ -37,8 +37,10 @@ from splitbrain.nemesis.plan.descriptions import (
     describe_proof,
     describe_trigger,
 )
+from splitbrain.nemesis.plan.schedule import reactive_id
 
 FAULTS_LISTED = 60
+STEPS_BESIDE_TIMELINE = 3  # of those before a violated invariant
 #: How the report names each backend that injects latency.
 _SHAPERS = {"netem": "tc netem", "nfqueue": "NFQUEUE (this kernel has no netem)"}
 
@@ -163,6 +165,25 @@ def lines_in_run(check: Check, verdict: Valid) -> list[str]:
     return lines
 
 
+def fault_count(result: Results) -> str:
+    """Say how many faults were injected, and why any of the planned ones were not."""
+    events = [event for event in result.fault_events if event.kind != BARE_MAJORITY]
+    armed = {event.id for event in events if event.is_armed}
+    triggered = {reactive_id(event.id) for event in events if event.start_s is not None}
+    planned = [event for event in events if reactive_id(event.id) not in armed]
+    reasons = Counter(
+        "waited for an event that did not come" if event.is_armed else "did not fit into the run"
+        for event in planned
+        if (event.id not in triggered if event.is_armed else event.start_s is None)
+    )
+    if not reasons:
+        return counted(result.faults, "fault")
+    injected = len(planned) - reasons.total()
+    times = f", {result.faults} times in all" * (len(events) - len(planned) > len(armed & triggered))
+    why = ", ".join(f"{count} {reason}" for reason, count in reasons.items())
+    return f"{injected} of {counted(len(planned), 'planned fault')} injected{times} ({why})"
+
+
 def confirmed_fault_lines(result: Results) -> list[str]:
     """For a real cluster: how many faults of each kind a probe proved, and what injects network faults."""
     backend = result.facts.network_backend
@@ -263,12 +284,12 @@ def node_clock_lines(facts: Facts) -> list[str]:
 
 
 def explanation(check: Check, *, has_timeline: bool = False) -> list[str]:
-    """Return the lines of a check, with what preceded a violated invariant, or a panic unless a timeline shows that."""
+    """Return the lines of a check, with what preceded a violated invariant or a panic; less of it beside a timeline."""
     steps = [
         f"  {step}"
         for finding in check.findings
         if isinstance(finding, InvariantViolation)
-        for step in finding.preceding
+        for step in finding.preceding[-STEPS_BESIDE_TIMELINE if has_timeline else 0 :]
     ]
     heading = ["preceding events:"] if steps else []
     logged = [] if has_timeline else [f"| {line}" for line in check.details.get("preceding", ())]

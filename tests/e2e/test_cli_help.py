@@ -13,7 +13,7 @@ import pytest
 
 from splitbrain.harness import systems
 from splitbrain.harness.cli import parser
-from splitbrain.harness.commands import COMMANDS, COMMON_OPTIONS, GROUPS, HIDDEN
+from splitbrain.harness.commands import COMMANDS, COMMON_OPTIONS, GROUPS, HIDDEN, OTHERS
 from splitbrain.nemesis.plan.families import FAMILIES
 from splitbrain.nemesis.plan.kinds import BASIC_NAMES, KINDS
 from tests.support.reference.catalogues import subcommands
@@ -56,7 +56,10 @@ def test_every_short_help_fits_a_screen_and_every_long_help_is_complete(monkeypa
 
 def test_each_command_is_listed_once_in_a_group_within_80_columns(cli):
     text = cli("--help").stdout
-    assert re.findall(r"^    (\w+) ", text, re.MULTILINE) == [name for name in COMMANDS if name not in HIDDEN]
+    assert re.findall(r"^    (\w+) ", text, re.MULTILINE) == [
+        name for name in COMMANDS if name not in (*HIDDEN, *OTHERS)
+    ]
+    assert f"other commands: {', '.join(OTHERS)}" in text
     assert all(f"\n{group}:\n" in text for group in GROUPS)
     assert max(map(len, text.partition("options:")[0].splitlines())) < 80
 
@@ -82,6 +85,8 @@ def test_the_options_of_run_are_grouped_and_do_not_list_every_fault(cli):
         ("maelstrom --bin x --latency 1s", "latency", 1000),
         ("shrink x --budget-s 2m", "budget_s", 120),
         ("sim run x --time-limit 2m", "time_limit_s", 120),
+        ("sim run x --shrink-time 2m", "budget", 120),
+        ("sim run x --budget 2m", "budget", 120),
     ],
 )
 def test_a_duration_takes_a_unit_and_a_bare_number_keeps_its_own(words, name, value):
@@ -95,6 +100,9 @@ def test_a_duration_takes_a_unit_and_a_bare_number_keeps_its_own(words, name, va
         ("run --time-limit s", "'s' is not a duration"),
         ("run --op-timeout 0.5ms", "not a whole number of milliseconds"),
         ("run --op-timeout infs", "not a whole number of milliseconds"),
+        ("sweep --unheard-of", "see splitbrain sweep --help"),
+        ("sim run x --unheard-of", "see splitbrain sim run --help"),
+        ("confirm", "found no suites here"),
         ("swep", "did you mean 'sweep'?"),
         ("run --bug stale-reed", "did you mean 'stale-read'?"),
         ("run --fault partion", "did you mean 'partition'?"),
@@ -193,3 +201,36 @@ def test_docs_lists_every_page_in_the_groups_of_the_readme(cli):
     table = (ROOT / "README.md").read_text().partition("| | pages |")[2]
     in_readme = re.findall(r"^\| (\w.*?) \||docs/([\w-]+)\.md", table, re.MULTILINE)
     assert re.findall(r"^(\w.*):$|^  (\S+)", result.stdout, re.MULTILINE) == in_readme
+
+
+def test_a_visible_flag_has_one_meaning():
+    commands = {}
+    for command in parsers(parser()):
+        for action in command._actions:
+            for flag in action.option_strings if action.help != argparse.SUPPRESS else ():
+                commands.setdefault(flag, set()).add(command.prog.removeprefix("splitbrain "))
+    assert commands["--until"] == {"replay"}
+    assert commands["--keep-going"] == {"run", "sweep"}
+    assert commands["--budget"] == {"sweep", "nightly", "confirm", "shrink", "bisect", "hunt"}
+    assert (commands["--basic-checks"], "--guided" in commands) == ({"sweep"}, False)
+
+
+@pytest.mark.parametrize("flag", ["--no-fail-fast", "--keep-going"])
+def test_sim_run_takes_both_spellings(flag):
+    assert parser(["sim"]).parse_args(["sim", "run", "x", flag]).keep_going
+
+
+@pytest.mark.parametrize("flag", ["--budget", "--until"])
+def test_a_sweep_takes_both_spellings_of_its_budget(cli, tmp_path, flag, inline_workers):
+    del inline_workers
+    done = cli(
+        "sweep", flag, "1ms", "--as-stated", "--time-limit", 0.1, "--fault", "none", "--json", cwd=tmp_path
+    )
+    assert done.json["seeds"] < 20
+    assert flag in cli("sweep", flag, "soon", cwd=tmp_path).stderr
+
+
+def test_verify_sends_a_history_to_check(cli, tmp_path):
+    (tmp_path / "history.jsonl").touch()
+    done = cli("verify", "history.jsonl", cwd=tmp_path)
+    assert (done.returncode, "splitbrain check history.jsonl" in done.stderr) == (254, True)

@@ -275,7 +275,7 @@ def test_the_page_of_a_crash_says_so_and_offers_to_shrink_it(stale, tmp_path):
     (run_dir / "results.json").write_text(json.dumps(results | {"valid": "unknown", "failures": [crash]}))
     (run_dir / "bisect.json").write_text('{"symptom_s": 1e308}')  # a damaged one is ignored
     text = page.save(run_dir).read_text()
-    assert re.search(r"FAILURE +n\d crashed: .*boom.*<== violation", first_screen(run_dir))
+    assert re.search(r"FAILURE +n\d crashed.*boom.*<== violation", first_screen(run_dir))
     assert "splitbrain shrink " in text
 
 

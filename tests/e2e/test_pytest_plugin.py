@@ -98,7 +98,7 @@ def test_a_failing_seed_is_told_kept_and_run_first(tmp_path):
     assert re.search(r"FAULT +inject: .* killed", said)
     assert "n1          prints: listening" in said
     assert "enough for this failure" in said
-    assert re.search(r"invalid: not linearizable \([a-z, ]+\) with model etcd-register", said)
+    assert re.search(r"invalid: not linearizable \([a-z, ]+\) as a register .*etcd-register", said)
     kept = dict(reversed(line.split(" ", 1)) for line in read(tmp_path) if not line.startswith("#"))
     assert kept.keys() == {
         f"test_store.py::{name}" for name in ("test_a_value_survives", "test_later", "test_model")

@@ -116,7 +116,7 @@ def test_a_page_is_whole_by_itself_and_can_be_explored(run_dir, tmp_path):
         tab.tell("document.getElementById('canvas').scrollIntoView()")
         told = hovered(tab, box)
         assert "called" in told, told
-        assert "ok" in told or "effect" in told or "rejected" in told, told
+        assert "ok" in told or "effect" in told or "outcome unknown" in told, told
         tab.tell("[...document.querySelectorAll('a.op')].pop().click()")
         assert "previous on this key: " in tab.tell("document.getElementById('chosen').textContent")
 

@@ -30,6 +30,7 @@ from splitbrain.harness.report.page import charts, evidence, lamport, logs
 from splitbrain.harness.report.page.source import EVENT_US, Source
 from splitbrain.harness.report.page.timeline import payload
 from splitbrain.harness.report.timeline.excerpt import Excerpt
+from splitbrain.harness.report.timeline.explanation import broken_promise
 from splitbrain.harness.report.timeline.operations import VIOLATION_MARK
 from splitbrain.harness.report.timeline.text import truncate
 from splitbrain.nemesis.plan.descriptions import describe_proof, describe_trigger
@@ -56,7 +57,7 @@ POLICY = "; ".join(
 )
 VERDICTS = {
     "valid": "No check found a violation.",
-    "invalid": "No correct system could have behaved like this.",
+    "invalid": "A check found a violation.",
     "unknown": "The result is inconclusive, and is not a pass.",
     "running": "The run is still going or was interrupted, so it has a history but no verdict.",
 }
@@ -135,6 +136,10 @@ def _parts(run: Source, details: Mapping[int, evidence.OperationDetails]) -> Ite
 
 def _head(run: Source) -> Iterator[str]:
     lead = VERDICTS[run.verdict]
+    if run.verdict == "invalid" and (failed := next((name for name, _ in run.checks(valid=False)), None)):
+        lead = escape(
+            broken_promise(run.failure.check, run.failure.anomaly) if run.failure else broken_promise(failed)
+        )
     if run.is_changed:
         lead = CHANGED.format(f"<code>{escape(files.command('check', run.path))}</code>")
     yield (
@@ -290,9 +295,9 @@ def _charts(run: Source) -> Iterator[str]:
         yield (
             '<section><h2>Latency, throughput and responses</h2><figure class="drawn wide">'
             f"{charts.draw(run.operations.slots, run.bands, run.end_us / 1e6)}</figure>"
-            '<p class="key"><i class="ok"></i> ok <i class="refused"></i> rejected: a condition was not met '
-            '<i class="unknown"></i> indeterminate: it may have taken effect '
-            '<i class="failed"></i> failed</p></section>'
+            '<p class="key"><i class="ok"></i> ok <i class="refused"></i> fail: mismatch, a condition was not met '
+            '<i class="unknown"></i> info: outcome unknown '
+            '<i class="failed"></i> fail: no effect</p></section>'
         )
 
 

@@ -21,7 +21,7 @@ from splitbrain.harness.systems.invariants import INVARIANTS, InvariantViolation
 _SPAN = re.compile(r"\[(\d+)\.\.\d*\]")  # `[12..15]`, or `[12..]` without a completion
 _MENTION = re.compile(r"\[(\d+)(\.\.\d*)?\]")  # the same, or `[12]`
 NAME_CHARS = 40  # a longer description of an operation is not put into a link
-_STATUSES = {"ok": "", "info": "indeterminate", "mismatch": "rejected"}
+_STATUSES = {"ok": "", "info": "info: outcome unknown", "mismatch": "fail: mismatch"}
 CAUSE_HINT = ", which only ["  # identifies a hint that names the possible cause of a violation (`checkers.judge.hints`)
 
 

@@ -212,8 +212,8 @@ class Source:
             return
         yield "operations", f"{results.ops:,}"
         yield "ok", f"{results.ok:,}"
-        yield "failed", f"{results.fail:,}"
-        yield "indeterminate", f"{results.info:,}"
+        yield "fail", f"{results.fail:,}"
+        yield "info (outcome unknown)", f"{results.info:,}"
         if results.faults or results.run_dir:
             yield "faults injected", f"{results.faults:,}"
         if self.is_timed:

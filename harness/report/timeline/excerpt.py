@@ -2,7 +2,8 @@
 
 The operations that prove the failure (its proof) have the highest priority. If a check blames a node instead, the proof
 is what happened to that node (`blamed_node`). The remaining rows go to context: first the crashes between those
-operations, then the faults that were active during one of them, then other faults and elections, and last the heals.
+operations, then the faults that were active during one of them or hit the node that failed, then other faults and
+elections, and last the heals.
 
 "The interval" runs from the cause (`Failure.start_ns`) to the symptom, the event that reveals the failure
 (`Failure.time_ns`). The process of a client is an int; other lines of the history belong to the nemesis.
@@ -11,6 +12,7 @@ operations, then the faults that were active during one of them, then other faul
 from __future__ import annotations
 
 import contextlib
+import re
 import sys
 from collections.abc import Collection, Iterable, Iterator, Sequence
 from pathlib import Path
@@ -24,7 +26,7 @@ from splitbrain.checkers.verdict.words import counted
 from splitbrain.harness.config.own_code import short
 from splitbrain.harness.record import files, member_requests, node_events, node_logs
 from splitbrain.harness.record.events import NEMESIS, Event, Kind
-from splitbrain.harness.record.failure import CRASH, Failure
+from splitbrain.harness.record.failure import CRASH, INVARIANT, Failure
 from splitbrain.harness.record.fault_events import KILLS, FaultJournal, event_id
 from splitbrain.harness.report.timeline import blamed_node
 from splitbrain.harness.report.timeline.operations import VIOLATION_MARK, describe_completion, process_name
@@ -37,7 +39,11 @@ CONTEXT_ROWS_MIN = 3  # for faults and leaders, however many operations there ar
 VALUE_CHARS, REASON_CHARS = 60, 200
 #: If no fault begins in the interval, one that ended this long before is shown: the nodes may still be recovering.
 RECENT_NS = 250_000_000
-_RANK_CRASH, _RANK_ACTIVE_FAULT, _RANK_OTHER, _RANK_HEAL = range(4)
+INVARIANT_LEAD_NS = 2_000_000_000
+#: A fault rises one rank above `_RANK_OTHER` if it was active during the proof, and one if it took out a suspect node.
+_RANK_CRASH, _RANK_LAST_ELECTION, _RANK_OTHER, _RANK_HEAL = 0, 1, 3, 4
+_OUTAGES = KILLS | {"partition", "pause", "hold", "disk"}
+_WORD = re.compile(r"\w+")
 BISECTION = "BISECT"  # the source of the rows that show the result of `splitbrain bisect`
 DETECTION = "FAILURE"  # the source of a symptom that is no operation
 
@@ -102,9 +108,12 @@ def select(
     faults = _faults_before(failure.time_ns, history)
     proof = _operations(failure, history, NodeRoles(history, of_nodes))
     proof += [] if failure.operations and proof else [_symptom(failure)]
-    context = [*_ranked(failure, faults, [event.time_ns for event in proof]), *_leaders(failure, of_nodes)]
+    context = [
+        *_ranked(failure, faults, history, [event.time_ns for event in proof]),
+        *_leaders(failure, of_nodes),
+    ]
     context += _member_requests(failure, of_nodes, context)
-    anchor_ns = proof[0].time_ns
+    anchors_ns = [event.time_ns for event in proof]
     if failure.nodes:
         kills = [
             fault.injection for fault in faults if fault.name in KILLS and failure.nodes[0] in fault.nodes
@@ -119,8 +128,10 @@ def select(
         head_rows = proof_rows_max // 2
         tail_rows = proof_rows_max - head_rows
         proof = [*proof[:head_rows], *proof[-tail_rows:]]
-    # Fill the other rows with context: by rank, then nearest to the start of the proof.
-    context.sort(key=lambda ranked: (ranked.rank, abs(ranked.event.time_ns - anchor_ns)))
+    # Fill the other rows with context: by rank, then nearest to an operation of the proof, or to the symptom.
+    context.sort(
+        key=lambda ranked: (ranked.rank, min(abs(ranked.event.time_ns - at_ns) for at_ns in anchors_ns))
+    )
     events = [*(ranked.event for ranked in context[: event_rows - len(proof)]), *proof]
     return Excerpt(sorted(events, key=lambda event: event.time_ns), total - len(events))
 
@@ -221,33 +232,44 @@ def _faults_before(end_ns: int, ops: Sequence[Op]) -> list[_Fault]:
     return [*faults.values()]
 
 
-def _ranked(failure: Failure, faults: Sequence[_Fault], proof_ns: Sequence[int]) -> Iterator[_Ranked]:
+def _ranked(
+    failure: Failure, faults: Sequence[_Fault], ops: Sequence[Op], proof_ns: Sequence[int]
+) -> Iterator[_Ranked]:
     """Yield the injections and heals of the faults that overlap the interval."""
     faults = [fault for fault in faults if _may_matter(fault, failure)]
     crashes = [fault.injection for fault in faults if fault.name in KILLS]
     # The first crash after the last correct operation, and the last one before the symptom.
     last_correct_ns = max(sorted(proof_ns)[:-1], default=failure.start_ns)
     decisive = [crash for crash in crashes if crash.time_ns >= last_correct_ns][:1] + crashes[-1:]
-    has_new_fault = any(fault.injection.time_ns >= failure.start_ns for fault in faults)
-    earliest_ns = failure.start_ns - (0 if has_new_fault else RECENT_NS)
-    # Without operations, the cause is merely the last fault. So go back to the start of any fault that overlaps it.
-    if not failure.operations:
-        starts_ns = (
-            injection.time_ns
-            for _, _, injection, heals in faults
-            if not heals or heals[0].time_ns >= earliest_ns
-        )
-        earliest_ns = min([earliest_ns, *starts_ns])
+    earliest_ns = _earliest_ns(failure, faults)
+    # The node that gave the wrong answer, or else those that the reason names.
+    suspects = {op.node for op in ops if op.index == failure.index and failure.operations}
+    suspects = suspects or {*failure.nodes, *_WORD.findall(failure.reason)}
+    moments_ns = [*proof_ns, *(op.time_ns for op in ops if op.index in failure.operations)]
     for name, nodes, injection, heals in faults:
         stop_ns = heals[0].time_ns if heals else failure.time_ns
-        if stop_ns >= earliest_ns:
-            is_active = any(injection.time_ns <= time_ns <= stop_ns for time_ns in proof_ns)
-            rank = _RANK_ACTIVE_FAULT if is_active else _RANK_OTHER
+        if stop_ns >= earliest_ns or (failure.check == "recovery" and injection in decisive):
+            is_active = any(injection.time_ns <= time_ns <= stop_ns for time_ns in moments_ns)
+            hits_suspect = name in _OUTAGES and not suspects.isdisjoint(nodes)
+            rank = _RANK_OTHER - is_active - hits_suspect
             yield _Ranked(_RANK_CRASH if injection in decisive else rank, injection)
-            if not (
-                name in KILLS and failure.nodes and failure.nodes[0] in nodes
-            ):  # else its restart has a row
-                yield from (_Ranked(_RANK_HEAL, heal) for heal in heals)
+            is_restart_shown = name in KILLS and failure.nodes and failure.nodes[0] in nodes
+            yield from (_Ranked(_RANK_HEAL, heal) for heal in heals if not is_restart_shown)
+
+
+def _earliest_ns(failure: Failure, faults: Sequence[_Fault]) -> int:
+    """Return the time before which a fault must have ended to be left out."""
+    has_new_fault = any(fault.injection.time_ns >= failure.start_ns for fault in faults)
+    earliest_ns = failure.start_ns - (0 if has_new_fault else RECENT_NS)
+    if failure.operations:
+        return earliest_ns
+    # Without operations, the cause is merely the last fault. So go back to the start of any fault that overlaps it.
+    starts_ns = (
+        injection.time_ns for _, _, injection, heals in faults if not heals or heals[0].time_ns >= earliest_ns
+    )
+    # The logs of nodes may diverge some elections before that breaks an invariant.
+    lead_ns = INVARIANT_LEAD_NS if failure.what.startswith(INVARIANT) else 0
+    return min([earliest_ns, failure.time_ns - lead_ns, *starts_ns])
 
 
 def _may_matter(fault: _Fault, failure: Failure) -> bool:
@@ -284,4 +306,9 @@ def _leaders(failure: Failure, of_nodes: Sequence[node_events.NodeEvent]) -> Ite
     )
     elections = [event for event in leaders if event.time_ns <= failure.time_ns]
     earlier = sum(event.time_ns <= failure.start_ns for event in elections)
-    return (_Ranked(_RANK_OTHER, event) for event in elections[max(0, earlier - 1) :])
+    # Without the last election, the roles in the rows of operations would seem wrong.
+    last_rank = _RANK_LAST_ELECTION if failure.operations and earlier < len(elections) else _RANK_OTHER
+    return (
+        _Ranked(last_rank if event is elections[-1] else _RANK_OTHER, event)
+        for event in elections[max(0, earlier - 1) :]
+    )

@@ -112,6 +112,19 @@ NO_CRASH = (
     "No injected fault ended this node: it crashed by itself. A correct program survives whatever "
     "its network, disk and peers do."
 )
+_RULES = {
+    "harness": "A node must not crash, unless a fault explains that.",
+    "property": "Every assertion must hold.",
+    "members": "A removal that was accepted must take effect.",
+    LIVENESS: "A healthy majority must serve its clients.",
+}
+_ISOLATION = "name its model: --option model=NAME for a run, or --consistency-models for `check`"
+#: How to test a weaker guarantee than that of a check.
+_WEAKER = {
+    "linearizable": "set is_eventually_consistent = True in its adapter, or give `check` --checker sequential",
+    "list-append": _ISOLATION,
+    "rw-register": _ISOLATION,
+}
 
 
 def explain(violation: Failure, liveness: LivenessRecord | None) -> str:
@@ -127,6 +140,18 @@ def explain(violation: Failure, liveness: LivenessRecord | None) -> str:
     guarantee = _guarantee(violation.check, violation.anomaly)
     reason = violation.reason.rstrip(".")
     return f"{reason[0].upper()}{reason[1:]}. {guarantee}" if reason else guarantee
+
+
+def broken_promise(check: str, anomaly: str = "") -> str:
+    """Name the guarantee of a failed check, and how to declare a weaker one if there is any."""
+    if check == "invariants" and anomaly in INVARIANTS:
+        return f"An invariant of Raft was violated: {INVARIANTS[anomaly].rule}."
+    if rule := _RULES.get(check) or NODE_CHECKS.get(check):
+        return rule
+    if check not in GUARANTEES and not check.startswith("linearizable"):
+        return f"The check {short(check)} found a violation."
+    weaker = _WEAKER.get(check)
+    return _guarantee(check, anomaly) + (f" If the system promises less, {weaker}." if weaker else "")
 
 
 def _guarantee(check: str, anomaly: str) -> str:

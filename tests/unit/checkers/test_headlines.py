@@ -80,7 +80,7 @@ def test_a_merged_verdict_leads_with_its_first_failure():
 def test_a_run_names_the_anomaly_of_its_signature(tmp_path):
     config = splitbrain.Config(bug="follower-stale-read", time_limit_s=3, faults=())
     run = splitbrain.run(failing_plan(config), store_in=tmp_path)
-    assert "invalid: not linearizable (stale read) with model etcd-register" in run.report
+    assert "invalid: not linearizable (stale read) as a register with compare-and-set" in run.report
 
 
 def test_an_unknown_verdict_is_plain_data_with_resolvable_type_hints():

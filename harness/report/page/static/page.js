@@ -32,7 +32,7 @@
   const count = ops.call.length;
   const end = Math.max(run.end, 1);
   const OUTCOMES = ["ok", "refused", "failed", "unknown"];
-  const OUTCOME_TEXTS = ["ok", "rejected: a condition was not met", "failed: it had no effect", "indeterminate: it may have taken effect"];
+  const OUTCOME_TEXTS = ["ok", "fail: mismatch; no effect", "fail: no effect", "info: outcome unknown"];
 
   // -- lanes: a client keeps its lane when it continues as a new process --------------------------------------------
   const laneOfProcess = run.packed && new Map(run.packed);
@@ -151,17 +151,24 @@
   // -- drawing ------------------------------------------------------------------------------------------------------
   let pendingFrame = 0;
   const requestDraw = () => { pendingFrame ||= requestAnimationFrame(() => { pendingFrame = 0; draw(); }); };
-  const briefText = (i) => operationText(i).replace(/"/g, "");
   /** Return undefined for a value that was truncated. */
   const parseJson = (json) => { try { return JSON.parse(json); } catch { return undefined; } };
-  const describeStep = ([f, key, argument]) => `${f} ${key}${argument === null ? "" : ` ${JSON.stringify(argument)}`}`;
-  const operationText = (i) => {
+  /** The words are those of `describe_call` in `timeline/operations.py`. A box has no room for the key. */
+  const describeStep = ([f, key, value], isDone) => {
+    const text = JSON.stringify(value);
+    if (f === "r") return `read ${key}${isDone ? ` \u2192 ${text}` : ""}`;
+    return f === "w" ? `write ${key} = ${text}` : `${f} ${text} to ${key}`;
+  };
+  const operationText = (i, key = "") => {
     const f = words[ops.f[i]], argument = words[ops.asked[i]], answer = words[ops.answer[i]];
     const pair = f === "cas" && parseJson(argument), steps = f === "txn" && (parseJson(answer) || parseJson(argument));
-    if (Array.isArray(pair) && pair.length === 2 && !answer) return `cas ${pair.map((item) => JSON.stringify(item)).join(" to ")}`;
+    const call = key ? `${f} ${key}` : f, result = answer ? ` \u2192 ${answer}` : "";
+    if (Array.isArray(pair) && pair.length === 2 && !answer)
+      return `${call}${key && " from"} ${pair.map((item) => JSON.stringify(item)).join(" to ")}`;
     if (Array.isArray(steps) && steps.every((item) => Array.isArray(item) && item.length === 3))
-      return steps.map(describeStep).join(", ") + (answer && !parseJson(answer) ? ` \u2192 ${answer}` : "");
-    return f + (argument ? ` ${argument}` : "") + (answer ? ` \u2192 ${answer}` : "");
+      return steps.map((step) => describeStep(step, ops.outcome[i] === 0 && (!answer || parseJson(answer)))).join(", ") + (parseJson(answer) ? "" : result);
+    if (key && argument && ["add", "append", "enqueue"].includes(f)) return `${f} ${argument} to ${key}${result}`;
+    return call + (argument ? `${key && " ="} ${argument}` : "") + result;
   };
   const formatTime = (t, digits) => (run.event ? `event ${Math.round(t / run.event)}` : `${(t / 1e6).toFixed(digits)} s`);
 
@@ -330,7 +337,7 @@
         ctx.globalAlpha = ops.took[i] < 0 ? 0.35 : 1;
         ctx.fillRect(start, y + 2, barWidth > 4 ? barWidth - 1 : barWidth, LANE_HEIGHT - 5);
         ctx.globalAlpha = 1;
-        if (barWidth > 22) drawLabel(briefText(i), start + 3, y + LANE_HEIGHT / 2, barWidth - 6, colours.paper);
+        if (barWidth > 22) drawLabel(operationText(i), start + 3, y + LANE_HEIGHT / 2, barWidth - 6, colours.paper);
       };
       for (let n = firstVisible(lane); n < indexes.length && ops.call[indexes[n]] <= viewEnd; n++) drawOperation(indexes[n]);
       unfinishedInLane[lane].forEach((i) => ops.call[i] < viewStart - longestInLane[lane] && drawOperation(i));
@@ -344,7 +351,7 @@
       ctx.strokeRect(a - 1, y + 1, barWidth + 1, LANE_HEIGHT - 3);
       ctx.lineWidth = 1;
       if (barWidth <= 22 && i !== selected) {
-        const caption = briefText(i).slice(0, 24), room = ctx.measureText(caption).width + 5;
+        const caption = operationText(i).slice(0, 24), room = ctx.measureText(caption).width + 5;
         const at = a + barWidth + 2 + room > width ? a - room - 2 : a + barWidth + 2;
         ctx.fillStyle = colours.paper;
         ctx.globalAlpha = 0.85;
@@ -398,13 +405,13 @@
     const latency = run.event ? "" : ` (${(ops.took[i] / 1000).toFixed(3)} ms)`;
     const completion = ops.took[i] < 0 ? "never returned" : `returned at ${formatTime(ops.call[i] + ops.took[i], 6)}${latency}`;
     const lines = [
-      `${operationText(i)}${key ? ` on key ${unquote(key)}` : ""}`,
+      operationText(i, key && unquote(key)),
       `called at ${formatTime(ops.call[i], 6)}, ${completion}`,
       OUTCOME_TEXTS[ops.outcome[i]] + (error && error !== "mismatch" ? ` (${error})` : ""),
       `process ${ops.process[i]}${node ? `, via ${node}` : ""}, [${ops.from[i]}]`,
     ];
     const previous = key || keys.length === 1 ? previousOnKey(i) : -1;
-    if (previous >= 0) lines.push(`previous on this key: ${briefText(previous).slice(0, 60)} (process ${ops.process[previous]})`);
+    if (previous >= 0) lines.push(`previous on this key: ${operationText(previous).slice(0, 60)} (process ${ops.process[previous]})`);
     return lines.join("\n");
   }
   /** Of the successful operations on the same key that completed before this one began, return the last to begin; or -1. */
