@@ -18,6 +18,7 @@ _LIBRARY = re.compile(
 )
 
 SOURCE_CHARS = 80
+_GAP_LINES_MAX = 6  # before a frame; a later one belongs to another message
 _FILE = r"(?<![\w.+-])(?P<file>[\w.+-]+\.(?:[ch](?:c|h|pp|xx)?|go|rs|py|java|kt|scala|zig))"
 #: Before the message: `log.c:63: append: ` from glibc's `assert`, or `log.cc:63] ` from a logger.
 _PREFIX = re.compile(rf"{_FILE}:\d+(?:: (?P<function>[A-Za-z_].*): $)?")
@@ -67,8 +68,12 @@ def _frames(before: Sequence[str], prefix: str, after: Sequence[str]) -> Iterato
     traceback = takewhile(lambda line: line.startswith(" "), reversed(before))
     yield from filter(None, [_PREFIX.search(prefix[-_LINE_CHARS:])])
     yield from filter(None, (_PYTHON_FRAME.match(line[:_LINE_CHARS]) for line in traceback))
+    distance = 0
     for pair in pairwise(line[:_LINE_CHARS] for line in (*after, "")):
-        yield from filter(None, (pattern.match("\n".join(pair)) for pattern in _FOLLOWING_FRAMES))
+        frames = [*filter(None, (pattern.match("\n".join(pair)) for pattern in _FOLLOWING_FRAMES))]
+        yield from frames
+        if (distance := 0 if frames else distance + 1) > _GAP_LINES_MAX:
+            return
 
 
 def failing_frames(output: Sequence[str]) -> list[str]:

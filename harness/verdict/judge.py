@@ -71,7 +71,6 @@ from splitbrain.harness.verdict.findings import (
 )
 from splitbrain.harness.verdict.hints import hints_for
 from splitbrain.harness.verdict.linearizable import (
-    ModelCheck,
     check_model,
     checker_failure,
     crashed,
@@ -187,17 +186,16 @@ def check_workload(
     checks, strict, fields = [], components.config.strict, components.config.fields
     if components.model is not None:
         load_end_ns = int(components.config.time_limit_s * 1e9)
-        checks.append(
-            check_model(
-                ops,
-                components.model,
-                confirm=confirm,
-                load_end_ns=load_end_ns,
-                strict=strict,
-                fields=fields,
-                recovery_s=components.config.recovery_s,
-            )
+        check = check_model(
+            ops,
+            components.model,
+            confirm=confirm,
+            load_end_ns=load_end_ns,
+            strict=strict,
+            fields=fields,
+            recovery_s=components.config.recovery_s,
         )
+        checks.append(_with_refusals(check, ops))
     for call in components.checkers:
         is_requested = call.name in components.requested  # by the workload or the user
         if not is_requested and all(op.revision is None for op in ops):
@@ -206,14 +204,14 @@ def check_workload(
         # An unrequested check is explained only if it has a problem, and no earlier check found a violation.
         is_shown = is_requested or (check.valid != "valid" and merged(checks) != "invalid")
         checks.append(check if is_shown else replace(check, lines=()))
-    return tuple(_with_refusals(check, ops) if isinstance(check, ModelCheck) else check for check in checks)
+    return tuple(checks)
 
 
 def _with_refusals(check: Check, ops: Sequence[Op]) -> Check:
     """Explain why a model has checked fewer operations than the run had."""
     refused = sum(op.type == "fail" and op.error != "mismatch" for op in ops)
     total = sum(op.type == "invoke" and isinstance(op.process, int) for op in ops)
-    if not refused or check.details.get("operations") != total - refused:
+    if not (refused and check.lines) or check.details.get("operations") != total - refused:
         return check
     others = f"the other {refused} were" if refused > 1 else "the other one was"
     return replace(check, lines=(f"{check.lines[0]} (of {total}; {others} refused)", *check.lines[1:]))

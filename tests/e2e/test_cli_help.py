@@ -102,7 +102,6 @@ def test_a_duration_takes_a_unit_and_a_bare_number_keeps_its_own(words, name, va
         ("run --op-timeout infs", "not a whole number of milliseconds"),
         ("sweep --unheard-of", "see splitbrain sweep --help"),
         ("sim run x --unheard-of", "see splitbrain sim run --help"),
-        ("confirm", "found no suites here"),
         ("swep", "did you mean 'sweep'?"),
         ("run --bug stale-reed", "did you mean 'stale-read'?"),
         ("run --fault partion", "did you mean 'partition'?"),
@@ -234,3 +233,8 @@ def test_verify_sends_a_history_to_check(cli, tmp_path):
     (tmp_path / "history.jsonl").touch()
     done = cli("verify", "history.jsonl", cwd=tmp_path)
     assert (done.returncode, "splitbrain check history.jsonl" in done.stderr) == (254, True)
+
+
+def test_confirm_says_what_it_is_for_where_there_are_no_suites(cli, tmp_path):
+    done = cli("confirm", cwd=tmp_path)
+    assert (done.returncode, "found no suites here" in done.stderr) == (254, True)

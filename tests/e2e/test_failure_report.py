@@ -264,7 +264,7 @@ def test_a_traceback_keeps_its_lines_and_its_exception(cli, tmp_path):
     assert re.search(r"(?m)^  \| +KeyError: 'boom'$", done.stdout)
     assert "\\u000a" not in done.stdout
     assert re.fullmatch(
-        r"n0 exited .* KeyError: 'boom'", read_results((tmp_path / "store/latest").resolve()).failure.reason
+        r"n0 crashed.* KeyError: 'boom'", read_results((tmp_path / "store/latest").resolve()).failure.reason
     )
 
 
@@ -275,7 +275,7 @@ def test_the_page_of_a_crash_says_so_and_offers_to_shrink_it(stale, tmp_path):
     (run_dir / "results.json").write_text(json.dumps(results | {"valid": "unknown", "failures": [crash]}))
     (run_dir / "bisect.json").write_text('{"symptom_s": 1e308}')  # a damaged one is ignored
     text = page.save(run_dir).read_text()
-    assert re.search(r"FAILURE +n\d crashed.*boom.*<== violation", first_screen(run_dir))
+    assert "a node crashes" in first_screen(run_dir)
     assert "splitbrain shrink " in text
 
 

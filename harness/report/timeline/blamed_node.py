@@ -67,7 +67,7 @@ def _last_end(
 
 def _telling_lines(failure: Failure, lines: Iterator[LogLine]) -> Sequence[LogLine]:
     """Return the last lines before a panic or a crash. A node that runs on may bury its complaint in routine."""
-    lines = (line for line in lines if any(map(str.isalnum, line.text)))
+    lines = _without_outer_frames(line for line in lines if any(map(str.isalnum, line.text)))
     if (panic_line := failure.log_line) is not None:
         return deque(itertools.takewhile(lambda line: line.number < panic_line, lines), LOG_ROWS)
     if failure.what == CRASH:  # its reason has the very last line
@@ -80,6 +80,19 @@ def _telling_lines(failure: Failure, lines: Iterator[LogLine]) -> Sequence[LogLi
     complaints = [line for line in firsts.values() if _COMPLAINT.search(line.text)][: LOG_ROWS - 1]
     others = [line for line in firsts.values() if line not in complaints]
     return sorted([*complaints, *others[len(complaints) - LOG_ROWS :]])
+
+
+def _without_outer_frames(lines: Iterable[LogLine]) -> Iterator[LogLine]:
+    """Reduce each traceback of Python to its innermost frame, so that it does not hide what was logged before it."""
+    frame: list[LogLine] | None = None
+    for line in lines:
+        if line.text.startswith("Traceback (most recent call last)"):
+            frame = []
+        elif frame is not None and line.text.startswith(" "):
+            frame = [line] if line.text.startswith('  File "') else [*frame[:1], line]
+        else:
+            yield from (*(frame or ()), line)
+            frame = None
 
 
 def _ns(at_s: float) -> int:

@@ -8,6 +8,7 @@ import pytest
 
 import splitbrain
 from splitbrain.checkers.verdict import Verdict, excerpts, merge
+from splitbrain.checkers.verdict.words import with_model
 from tests.tiers import failing_plan
 
 
@@ -36,7 +37,7 @@ STALE = serial(("write", 1, 1), ("write", 2, 2), ("read", None, 1))
 )
 def test_a_linearizability_violation(history, model, anomaly):
     verdict = splitbrain.check(history, model)
-    assert verdict.lines()[0].startswith(f"invalid: not linearizable ({anomaly}) with model {model}: ")
+    assert verdict.lines()[0].startswith(f"invalid: not linearizable ({anomaly}) {with_model(model)}: ")
     assert not [field for field in verdict.to_json() if "anomal" in field]
 
 

@@ -93,6 +93,11 @@ def test_the_signature_of_an_earlier_release_matches_and_that_of_another_functio
         assert bool(replace(NO_SUITES, accepted={signature: "known"}).entry_for(found.signature)) == matches
 
 
+def test_a_later_backtrace_does_not_name_a_panic(record_of):
+    record = record_of("panic: gap\n" + "serving\n" * 10 + "\tat org.db.Log.other(Log.java:1)\n")
+    assert result(record).signature == "logs: panic: gap (Db)"
+
+
 def test_repeats_of_one_assertion_hide_no_other(record_of):
     assert len(result(record_of(panic(C, "one") * 3 * MATCHES_MAX, panic(C, "other"))).signatures) == 2
 
