@@ -52,7 +52,8 @@ class Failure:
         reason: what is wrong, in one line.
         nodes: the nodes that the check blames.
         log_line: for a panic, its number among the lines of that node's log.
-        update: for replicas that differ, `Op.index` of the invocation that last updated the key.
+        update: `Op.index` of the last update of a key in which replicas differ, or of the last successful one in a
+            cluster that stopped serving.
     """
 
     key: Any

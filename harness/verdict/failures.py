@@ -21,6 +21,7 @@ from splitbrain.harness.record.replicas import EARLIER
 from splitbrain.harness.systems.invariants import InvariantViolation
 from splitbrain.harness.verdict.availability import is_read
 from splitbrain.harness.verdict.checks import Check, Finding
+from splitbrain.harness.verdict.effect import spans_of
 from splitbrain.harness.verdict.findings import NodeCrashed, ReplicaBehind, ReplicasDiffer
 from splitbrain.harness.verdict.linearizable import (
     ModelCheck,
@@ -83,6 +84,10 @@ def _outside_history(check: Check, ops: Sequence[Op], record: RunRecord) -> list
         failure = replace(
             failure, nodes=tuple(word for word in _WORD.findall(first) if word in record.nodes)[:1]
         )
+    if (
+        check.name == "recovery" and not failure.nodes
+    ):  # the cluster has made no progress since its last update
+        failure = replace(failure, update=_last_success(ops))
     found = (
         _of_panics(check, failure, record)
         if check.name == "logs"
@@ -139,6 +144,13 @@ def _of_finding(finding: Finding, failure: Failure, ops: Sequence[Op], record: R
         case ReplicaBehind():
             return replace(failure, nodes=(finding.node,))
     return failure
+
+
+def _last_success(ops: Sequence[Op]) -> int | None:
+    """Return the invocation of the update that was acknowledged last."""
+    updates = (span for span in spans_of(ops) if span.outcome == "ok" and not is_read(ops[span.invoke_index]))
+    last = max(updates, key=lambda span: span.completed_ns, default=None)
+    return None if last is None else last.invoke_index
 
 
 def _last_update(parts: Sequence[str], ops: Sequence[Op], end_ns: int) -> int | None:

@@ -174,7 +174,7 @@ def _relevant_lines(history: Path, failure: Failure) -> Iterator[Op]:
 
 def _symptom(failure: Failure) -> Event:
     """Return the last row of a failure that no operation shows."""
-    if failure.nodes:
+    if failure.nodes or failure.check == "recovery":
         text = truncate(failure.reason, REASON_CHARS)
     else:
         text = (
@@ -205,7 +205,7 @@ def _operation(invocation: Op, completion: Op, failure: Failure, role: str = "")
     span = f"[{invocation.index}..{completion.index if is_known else ''}]"
     mark = VIOLATION_MARK if completion.index == failure.index else ""
     if invocation.index == failure.update:
-        mark = "; the last update of that key"
+        mark = "; the last update of that key" if failure.nodes else "; the last update that succeeded"
     return Event(
         min(
             (completion if is_known else invocation).time_ns,

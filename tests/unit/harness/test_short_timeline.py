@@ -1,5 +1,6 @@
 """The short timeline keeps the cause of a failure, however many other faults surround it."""
 
+import msgspec
 import pytest
 
 from splitbrain.checkers import Op
@@ -182,3 +183,16 @@ def test_a_stale_read_calls_a_delete_a_delete():
     assert "had already deleted the key" in check.failure.reason
     assert "wrote null" not in " ".join(check.lines)
     assert texts(check.failure, ops, ())[0] == '[0..1] ok:   write k1 = "7"'
+
+
+def test_a_cluster_that_stopped_serving_shows_its_last_success_and_the_fault_that_followed():
+    later = (("kill", "n1", second, second + 0.5) for second in range(10, 40))
+    write = [Op(0, 0, 0, kind, "write", "k1", 7) for kind in ("invoke", "ok")]
+    ops = [*write, *faults(("pause", "n3", 1, 2), *later)]
+    ops = [msgspec.structs.replace(op, index=index) for index, op in enumerate(ops)]
+    record = RunRecord(recovery=Recovery(2, {}, write_error="timed out"))
+    (failure,) = failures_of(recovery.check_recovery(record), ops, record)
+    first, second, *_, last = (event.text for event in excerpt.select(failure, ops, (), 6).events)
+    assert first.endswith("the last update that succeeded")
+    assert second.startswith("inject: n3 is paused")
+    assert "timed out" in last
