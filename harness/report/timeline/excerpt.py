@@ -100,8 +100,8 @@ def select(
         failure: the failure.
         ops: the history, or at least its faults and the failure's operations.
         of_nodes: the nodes' events, which give their roles.
-        rows_max: the limit for all rows, including the one that counts omitted events. Those on a blamed node exceed it
-            if they must.
+        rows_max: the limit for all rows, including the one that counts omitted events. Those on a blamed node or a last
+            update may exceed it.
         logs: the output of real nodes.
     """
     history = list(ops)
@@ -120,6 +120,7 @@ def select(
         ]
         proof[:0] = blamed_node.rows(failure, kills, of_nodes, logs)
         context = [ranked for ranked in context if ranked.event not in proof]
+    if failure.nodes or failure.update is not None:
         rows_max = max(rows_max, len(proof) + CONTEXT_ROWS_MIN + 1)
     total = len(proof) + len(context)
     event_rows = total if total <= rows_max else rows_max - 1  # one row is needed to count the omitted events
