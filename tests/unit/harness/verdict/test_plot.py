@@ -56,7 +56,7 @@ def test_points_stand_where_they_belong_and_shades_cover_their_faults():
         "to the end"
     )
     texts = [text.text for text in root.iter(f"{SVG}text")]
-    assert {"partition-leader", "kill", "ok: 2", "unknown: 1", "failed: 1"} <= set(texts)
+    assert {"partition-leader", "kill", "ok: 2", "info: 1", "fail: 1"} <= set(texts)
     assert any("<n1 | n2> (proved)" in title.text for title in root.iter(f"{SVG}title"))
 
 
