@@ -36,8 +36,8 @@ FITTED = ("time_limit_s", "fault_interval_s", "ops_per_key", "op_timeout_ms", "l
 def add_run_flags(parser: argparse.ArgumentParser, *, hidden: Collection[str] = ()) -> None:
     """Add `--config` and the flags of a run, in groups.
 
-    The flags of `hidden` settings are left out of the help. They are still parsed, so that the command can explain why
-    it does not accept them.
+    The flags of `hidden` settings are left out of the help. They are still parsed, for earlier releases' commands,
+    or so that the command can explain why it does not accept them.
     """
     parser.usage = "%(prog)s [OPTION ...]"
     parser.add_argument(
@@ -146,7 +146,11 @@ def command_of(
 
 def _run_values(config: Config, pinned: Collection[str]) -> dict[str, Any]:
     """Return the settings that a `run` command must spell out, with their values."""
-    names = {*changed_settings(config), *pinned} - {"seed", "store"}
+    names = {*changed_settings(config), *pinned} - {
+        "seed",
+        "store",
+        "added_faults",
+    }  # `faults` has those of a seed
     if config.failover_s is not None or config.restart_s is not None:
         names.update(name for name in FITTED if name != "liveness_bound_s" or config.liveness)
     if "system" in names:  # a system may have its own default faults, so always spell out the faults

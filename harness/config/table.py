@@ -277,7 +277,11 @@ GROUPS: Mapping[str, tuple[Setting, ...]] = {
             help="the faults to inject: a name from `splitbrain faults`, or `none`; repeatable. any(A,B) injects "
             "both, and they may overlap; mix(A,B) injects one at a time; phases(A,B) injects A in the first "
             "half of the run and B in the second. A:ROLE aims at a role or node, and A:ROLE/ROLE at the links "
-            "between two",
+            "between two. They replace the defaults, and most of a sweep's kinds of run; see --add-fault",
+        ),
+        Setting(
+            "added_faults", "--add-fault", "NAME",
+            help="inject this fault beside the default ones; repeatable. A sweep keeps all its kinds of run",
         ),
         Setting(
             "fault_interval_s", "--fault-interval", "TIME", limits=(0.001, 86_400),
@@ -299,11 +303,6 @@ GROUPS: Mapping[str, tuple[Setting, ...]] = {
             "failover_s", "--failover", "TIME", limits=(0, 3600),
             help="the time that the system needs to replace a failed leader, used to choose how long faults last; 0 "
             "means no failover (default: from the adapter, or measured)",
-        ),
-        Setting(
-            "assume_fixed_primary", "--assume-fixed-primary",
-            help="with --failover 0: the verdict is unknown if the nodes hold an election. This is set when no "
-            "failover is declared and none can be measured",
         ),
         Setting(
             "leaderless", "--leaderless",
@@ -346,10 +345,6 @@ GROUPS: Mapping[str, tuple[Setting, ...]] = {
             "drops them after a failed fsync, and syncs each directory separately; `ext4` does the first two, and "
             "`ordered` none of these",
         ),
-        Setting(
-            "covered_sites", "--covered-sites", "CODE",
-            help="the sites that failpoints take last; a sweep puts this code into the command that reruns a seed",
-        ),
     ),
     "checks": (
         Setting(
@@ -379,10 +374,6 @@ GROUPS: Mapping[str, tuple[Setting, ...]] = {
             help="after the final reads, require a write to succeed with each node in a bare majority",
         ),
         Setting(
-            "stop_after_faults", "--stop-after-faults",
-            help="end the load before its time limit, once all faults are over and the system has served for a while",
-        ),
-        Setting(
             "basic_checks", "--basic-checks",
             help="open a sweep or nightly suite of replicated servers with short checks of textbook situations "
             "(default: those that the faults allow)",
@@ -395,6 +386,21 @@ GROUPS: Mapping[str, tuple[Setting, ...]] = {
             "online", "--online",
             help="check the history during the run, and stop at the first violation; needs a register workload with "
             "--unique-values and --option cas=false",
+        ),
+    ),
+    "set by sweeps": (
+        Setting(
+            "covered_sites", "--covered-sites", "CODE",
+            help="the sites that failpoints take last; a sweep puts this code into the command that reruns a seed",
+        ),
+        Setting(
+            "assume_fixed_primary", "--assume-fixed-primary",
+            help="with --failover 0: the verdict is unknown if the nodes hold an election. This is set when no "
+            "failover is declared and none can be measured",
+        ),
+        Setting(
+            "stop_after_faults", "--stop-after-faults",
+            help="end the load before its time limit, once all faults are over and the system has served for a while",
         ),
     ),
     "built-in Raft store only": (

@@ -70,7 +70,13 @@ from splitbrain.harness.verdict.findings import (
     ReplicasDiffer,
 )
 from splitbrain.harness.verdict.hints import hints_for
-from splitbrain.harness.verdict.linearizable import check_model, checker_failure, crashed, details, judge_run
+from splitbrain.harness.verdict.linearizable import (
+    check_model,
+    checker_failure,
+    crashed,
+    details,
+    judge_run,
+)
 from splitbrain.harness.verdict.members import check_members
 from splitbrain.harness.verdict.proofs import find_proof
 from splitbrain.harness.verdict.recovery import REMEDY, check_recovery
@@ -83,7 +89,7 @@ from splitbrain.harness.verdict.run_checks import (
     check_properties,
     refusal_check,
 )
-from splitbrain.harness.verdict.signature import normalize
+from splitbrain.harness.verdict.signature import anomaly_of_panic
 
 
 def judge(ops: Sequence[Op], config: Config, recorder: Recorder, record: RunRecord) -> tuple[Check, ...]:
@@ -182,17 +188,16 @@ def check_workload(
     checks, strict, fields = [], components.config.strict, components.config.fields
     if components.model is not None:
         load_end_ns = int(components.config.time_limit_s * 1e9)
-        checks.append(
-            check_model(
-                ops,
-                components.model,
-                confirm=confirm,
-                load_end_ns=load_end_ns,
-                strict=strict,
-                fields=fields,
-                recovery_s=components.config.recovery_s,
-            )
+        check = check_model(
+            ops,
+            components.model,
+            confirm=confirm,
+            load_end_ns=load_end_ns,
+            strict=strict,
+            fields=fields,
+            recovery_s=components.config.recovery_s,
         )
+        checks.append(_with_refusals(check, ops))
     for call in components.checkers:
         is_requested = call.name in components.requested  # by the workload or the user
         if not is_requested and all(op.revision is None for op in ops):
@@ -202,6 +207,16 @@ def check_workload(
         is_shown = is_requested or (check.valid != "valid" and merged(checks) != "invalid")
         checks.append(check if is_shown else replace(check, lines=()))
     return tuple(checks)
+
+
+def _with_refusals(check: Check, ops: Sequence[Op]) -> Check:
+    """Explain why a model has checked fewer operations than the run had."""
+    refused = sum(op.type == "fail" and op.error != "mismatch" for op in ops)
+    total = sum(op.type == "invoke" and isinstance(op.process, int) for op in ops)
+    if not (refused and check.lines) or check.details.get("operations") != total - refused:
+        return check
+    others = f"the other {refused} were" if refused > 1 else "the other one was"
+    return replace(check, lines=(f"{check.lines[0]} (of {total}; {others} refused)", *check.lines[1:]))
 
 
 def check_with(
@@ -347,7 +362,7 @@ def check_node_logs(record: RunRecord) -> tuple[Check, ...]:
             "logs",
             "invalid",
             (*lines, *exceptions),
-            anomaly_details(normalize(match.message) for match in findings),
+            anomaly_details(map(anomaly_of_panic, findings)) | {"preceding": list(first.preceding)},
         ),
     )
 

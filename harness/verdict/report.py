@@ -23,7 +23,7 @@ from splitbrain.harness.plan import Plan
 from splitbrain.harness.process.workflow_commands import disarmed
 from splitbrain.harness.record import files
 from splitbrain.harness.record.cluster_facts import Facts
-from splitbrain.harness.record.facts import RunRecord
+from splitbrain.harness.record.facts import BARE_MAJORITY, RunRecord
 from splitbrain.harness.record.recorder import Recorder
 from splitbrain.harness.record.results import Results, StoredFault
 from splitbrain.harness.systems.invariants import InvariantViolation
@@ -37,8 +37,10 @@ from splitbrain.nemesis.plan.descriptions import (
     describe_proof,
     describe_trigger,
 )
+from splitbrain.nemesis.plan.schedule import reactive_id
 
 FAULTS_LISTED = 60
+STEPS_BESIDE_TIMELINE = 3  # of those before a violated invariant
 #: How the report names each backend that injects latency.
 _SHAPERS = {"netem": "tc netem", "nfqueue": "NFQUEUE (this kernel has no netem)"}
 
@@ -131,7 +133,7 @@ def _latency(spans: Sequence[Span]) -> dict[str, float]:
     }
 
 
-def check_lines(check: Check) -> list[str]:
+def check_lines(check: Check, *, has_timeline: bool = False) -> list[str]:
     """Return the lines of a check, beginning with its verdict.
 
     >>> check_lines(Check("liveness", "invalid", ("no progress", "healthy: n1, n2")))
@@ -140,7 +142,7 @@ def check_lines(check: Check) -> list[str]:
     ['note: fault loss had no effect']
     """
     # Escape the text for a terminal (`one_message`) and for a CI runner (`disarmed`), so that neither interprets it.
-    lines = [disarmed(one_message(line)) for line in explanation(check)]
+    lines = [disarmed(one_message(line)) for line in explanation(check, has_timeline=has_timeline)]
     if not lines or lines[0].startswith(f"{check.valid}: "):
         return lines
     if check.valid == "valid":
@@ -163,6 +165,25 @@ def lines_in_run(check: Check, verdict: Valid) -> list[str]:
     return lines
 
 
+def fault_count(result: Results) -> str:
+    """Say how many faults were injected, and why any of the planned ones were not."""
+    events = [event for event in result.fault_events if event.kind != BARE_MAJORITY]
+    armed = {event.id for event in events if event.is_armed}
+    triggered = {reactive_id(event.id) for event in events if event.start_s is not None}
+    planned = [event for event in events if reactive_id(event.id) not in armed]
+    reasons = Counter(
+        "waited for an event that did not come" if event.is_armed else "did not fit into the run"
+        for event in planned
+        if (event.id not in triggered if event.is_armed else event.start_s is None)
+    )
+    if not reasons:
+        return counted(result.faults, "fault")
+    injected = len(planned) - reasons.total()
+    times = f", {result.faults} times in all" * (len(events) - len(planned) > len(armed & triggered))
+    why = ", ".join(f"{count} {reason}" for reason, count in reasons.items())
+    return f"{injected} of {counted(len(planned), 'planned fault')} injected{times} ({why})"
+
+
 def confirmed_fault_lines(result: Results) -> list[str]:
     """For a real cluster: how many faults of each kind a probe proved, and what injects network faults."""
     backend = result.facts.network_backend
@@ -183,7 +204,7 @@ def confirmed_fault_lines(result: Results) -> list[str]:
 
 
 def coverage(result: Results, checks: Sequence[Check], *, is_brief: bool = False) -> list[str]:
-    """Return lines on what was tested. The brief form has no statistics, and no remedies for the gaps."""
+    """Return lines on what was tested. The brief form has no statistics, and only the first gaps."""
     version, figures = result.facts.server_version, exercise.of_checks(checks)
     version_changes = ", ".join(
         f"{change.node} to {change.version} at {change.at_s:.1f} s"
@@ -193,7 +214,6 @@ def coverage(result: Results, checks: Sequence[Check], *, is_brief: bool = False
     roles = ", ".join(f"{node} {role}" for node, role in result.facts.roles.items())
     jobs = ", ".join(result.facts.finished_jobs)
     restarts = ", ".join(f"{node}={count}" for node, count in result.facts.restarts_by_policy.items())
-    reach_lines = reach.brief_lines if is_brief else reach.lines
     lines = [  # an entry that does not apply is falsy, and is dropped below
         version and f"server version: {version}",
         version_changes and f"version changes: {version_changes}",
@@ -201,7 +221,7 @@ def coverage(result: Results, checks: Sequence[Check], *, is_brief: bool = False
         jobs and f"finished as one-shot jobs: {jobs}",
         restarts and f"restarts by a restart policy: {restarts}",
         figures and not is_brief and figures.summary(),
-        *(reach_lines(figures) if result.valid is not False else ()),
+        *(reach.lines(figures, is_brief=is_brief) if result.valid is not False else ()),
         *node_clock_lines(result.facts),
         *exactness(result.facts),
         result.valid is not True and result.facts.date_advice,
@@ -263,16 +283,17 @@ def node_clock_lines(facts: Facts) -> list[str]:
     return lines
 
 
-def explanation(check: Check) -> list[str]:
-    """Return the lines of a check, with the events that preceded a violated invariant."""
+def explanation(check: Check, *, has_timeline: bool = False) -> list[str]:
+    """Return the lines of a check, with what preceded a violated invariant or a panic; less of it beside a timeline."""
     steps = [
         f"  {step}"
         for finding in check.findings
         if isinstance(finding, InvariantViolation)
-        for step in finding.preceding
+        for step in finding.preceding[-STEPS_BESIDE_TIMELINE if has_timeline else 0 :]
     ]
     heading = ["preceding events:"] if steps else []
-    return [*check.lines[:1], *heading, *steps, *check.lines[1:]]
+    logged = [] if has_timeline else [f"| {line}" for line in check.details.get("preceding", ())]
+    return [*check.lines[:1], *heading, *steps, *logged, *check.lines[1:]]
 
 
 def text(result: Results, checks: Sequence[Check], timeline: Sequence[str] = ()) -> str:

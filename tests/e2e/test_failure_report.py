@@ -264,7 +264,7 @@ def test_a_traceback_keeps_its_lines_and_its_exception(cli, tmp_path):
     assert re.search(r"(?m)^  \| +KeyError: 'boom'$", done.stdout)
     assert "\\u000a" not in done.stdout
     assert re.fullmatch(
-        r"n0 exited .* KeyError: 'boom'", read_results((tmp_path / "store/latest").resolve()).failure.reason
+        r"n0 crashed.* KeyError: 'boom'", read_results((tmp_path / "store/latest").resolve()).failure.reason
     )
 
 

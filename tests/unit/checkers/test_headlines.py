@@ -8,6 +8,7 @@ import pytest
 
 import splitbrain
 from splitbrain.checkers.verdict import Verdict, excerpts, merge
+from splitbrain.checkers.verdict.words import with_model
 from tests.tiers import failing_plan
 
 
@@ -36,7 +37,7 @@ STALE = serial(("write", 1, 1), ("write", 2, 2), ("read", None, 1))
 )
 def test_a_linearizability_violation(history, model, anomaly):
     verdict = splitbrain.check(history, model)
-    assert verdict.lines()[0].startswith(f"invalid: not linearizable ({anomaly}) with model {model}: ")
+    assert verdict.lines()[0].startswith(f"invalid: not linearizable ({anomaly}) {with_model(model)}: ")
     assert not [field for field in verdict.to_json() if "anomal" in field]
 
 
@@ -80,7 +81,7 @@ def test_a_merged_verdict_leads_with_its_first_failure():
 def test_a_run_names_the_anomaly_of_its_signature(tmp_path):
     config = splitbrain.Config(bug="follower-stale-read", time_limit_s=3, faults=())
     run = splitbrain.run(failing_plan(config), store_in=tmp_path)
-    assert "invalid: not linearizable (stale read) with model etcd-register" in run.report
+    assert "invalid: not linearizable (stale read) as a register with compare-and-set" in run.report
 
 
 def test_an_unknown_verdict_is_plain_data_with_resolvable_type_hints():
