@@ -39,7 +39,7 @@ INSTALLS = {
 #: Options that are appended to keep a command short; the last occurrence of an option wins.
 SHORTER = {
     "sweep --cluster virtual --system pysyncobj": "--jobs 1",  # it needs all its seeds, and stops by itself
-    "sweep --until": "--until 2s --jobs 1",
+    "sweep --budget": "--budget 2s --jobs 1",
     "sweep --": "--seeds 0:2 --time-limit 20 --jobs 1",
     "nightly": "--budget 10s --jobs 1",
     "--cluster ": "--time-limit 30",

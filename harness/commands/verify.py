@@ -76,8 +76,7 @@ def _reject_history(name: str) -> None:
 
 def main(args: argparse.Namespace) -> int:
     """Start the system, and print the result of each check as it arrives."""
-    if args.system:
-        _reject_history(args.system)
+    _reject_history(args.system)
     config, explicit = _settings(args)
     config = clusters.with_nodes(config)
     system = system_of(config)

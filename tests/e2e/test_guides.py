@@ -65,6 +65,11 @@ def test_histories_are_checked_as_shown(follow, tmp_path, page):
         follow(transcript, manual.exit_code(transcript.command))
 
 
+@pytest.mark.integration
+def test_a_sweep_fails_as_shown(follow):
+    follow(manual.transcripts("docs/sweeps.md")[0], 1, "--jobs", 1, any_numbers=True)
+
+
 @pytest.mark.long
 def test_a_failure_is_replayed_and_shrunk_as_shown(follow, limit_shrinking):
     limit_shrinking(attempts=2_000)

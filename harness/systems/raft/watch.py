@@ -120,6 +120,10 @@ class InvariantWatch:
         self._nodes[node.name] = node
         self._promises.listen(node.name, node.host.storage)
 
+    def forget_node(self, name: str) -> None:
+        """Leave a node that could not start out of the checks of other nodes."""
+        del self._nodes[name]
+
     def note_restored_snapshot(self, name: str, index: int) -> None:
         """Note that a node has restored a snapshot. Its state is compared only after it has applied another entry.
 
@@ -216,7 +220,11 @@ def watched(node_class: type[Node], watch: InvariantWatch) -> type[Node]:
             self.machine.node = self  # for `Digested.apply`
             self._disk_monitor = DiskMonitor(self)
             watch.register_node(self)
-            super().start()
+            try:
+                super().start()
+            finally:
+                if not hasattr(self, "core"):  # it refuses to load a damaged disk
+                    watch.forget_node(self.name)
 
         def _restore(self, snapshot: Snapshot) -> None:
             super()._restore(snapshot)

@@ -169,7 +169,7 @@ def test_a_run_scales_with_the_failover_and_most_leaders_can_commit(sweep_of):
     assert (slow.config.time_limit_s, len(slow.ops)) == (4 * quick.config.time_limit_s, len(quick.ops))
     plans = map(sweep_of(LEADS).plan, range(18))
     cuts = [event.when for plan in plans for event in plan.faults if isinstance(event.fault, Partition)]
-    delays_ms = [when.delay_ms for when in cuts if when and when.until_next]
+    delays_ms = [when.delay_ms for when in cuts if when and when.until_next and when.on == "leader"]
     assert min(delays_ms) == 0
     assert sum(delay_ms >= 500 for delay_ms in delays_ms) > len(delays_ms) / 2
 

@@ -30,3 +30,10 @@ def test_a_lease_of_an_earlier_term_must_have_ended_by_the_clock_of_its_node(old
     violation = check_sole_lease(new.core, [old, new])
     assert (violation and violation.invariant) == ("Sole Lease" if is_broken else None)
     assert old.core.now_us == 0, "a look changes nothing"
+
+
+@pytest.mark.long
+def test_a_node_that_cannot_load_its_disk_breaks_no_check_of_the_others(cli, tmp_path):
+    done = cli("sweep", "--seeds", 12, "--add-fault", "bit-flip", "--jobs", 1, cwd=tmp_path)
+    assert "12 seeds" in done.stdout
+    assert "AttributeError" not in done.stdout
