@@ -14,6 +14,7 @@ from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, initialize, invariant, rule, run_state_machine_as_test
 from msgspec.structs import replace
 
+from splitbrain.harness.campaign import time_budget
 from splitbrain.harness.nightly import (
     context,
     examination,
@@ -76,7 +77,7 @@ class Project:
         patch.setattr(tested_code, "digest", lambda *_: repr(sorted(self.bugs)))
         patch.setattr(night, "checkout_commit", lambda _: None)
         patch.setitem(recheck.MEASURED_TIMES, False, 1)
-        for module in (context, examination, night, schedule):
+        for module in (context, examination, night, schedule, time_budget):
             patch.setattr(module, "time", SimpleNamespace(monotonic=lambda: self.now_s))
 
     def _spend(self, seconds):
