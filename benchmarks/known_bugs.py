@@ -5,6 +5,8 @@ Debian's redis-server, etcd-server, mariadb-server, galera-4, rsync and lsof; th
 12's etcd 3.4.23. The virtual rows need its beanstalkd, nats-server 2.9.10 and zookeeper 3.8.0; for the
 control of the latter, put the jars of Debian's libzookeeper-java 3.9.6 into DIR/zookeeper.
 The rows with power losses need the extra `fuse`, and those of raftkv a C compiler. Mnesia needs erlang-mnesia.
+The rows of RedisRaft and toyDB take your own build of a commit from DIR/builds/PROJECT-COMMIT; their adapters say what
+it must contain.
 
 The hunt, and etcd as a correct system, need programs of Debian's unstable suite: etcd and nats-server in DIR/newest,
 and the demos of go-dqlite and go-cowsql on the PATH; their adapters need a C compiler.
@@ -127,7 +129,23 @@ DESIGN_BUGS = {
     "forget-promise": "Paxos",
 }
 WITH_DISK_ERRORS, WITHOUT_DISK_ERRORS = "failpoint-disk-error", "^(?!.*failpoint-disk-error)"
+
+
+def built(project: str, commit: str, adapter: str) -> Subject:
+    return Subject(
+        f"{VIRTUAL}examples/stores/{adapter} --nodes 3 --binaries {{DIR}}/builds/{project}-{commit}"
+    )
+
+
 ROWS = {
+    "redisraft-empty-log-page": Row(
+        "node not ready",
+        built("redisraft", "ade4aa8", "redis_raft.py:RedisRaft"),
+        logged="Failed to read log file header",
+    ),
+    "toydb-forwarded-request": Row(
+        "client request from other node", built("toydb", "0f42c9f", "toy_db.py:ToyDb")
+    ),
     "turso-checkpoint": Row("could not be opened", TURSO, command=WITHOUT_DISK_ERRORS),
     "turso-failed-commit": Row("linearizable", TURSO, command=WITH_DISK_ERRORS),
     "duckdb-early-read": Row(

@@ -24,6 +24,7 @@ FROM_PYPI = {
     "beanstalkd": "greenstalk",
 }
 FROM_CONDA = {"vault": "vault=2.0.1", "postgresql": "postgresql=18.6", "minio": "minio-server=2025.01.20"}
+FROM_SOURCE = ("redisraft", "toydb")
 PROGRAMS = {"beanstalkd": "beanstalkd", "cowsql": "cowsql-demo"} | dict.fromkeys(FROM_CONDA, "micromamba")
 
 
@@ -106,6 +107,10 @@ def test_a_finding_replays_in_another_directory(command, tmp_path, monkeypatch, 
         subprocess.run([*create, FROM_CONDA[system]], check=True, timeout=600)
         monkeypatch.setenv("PATH", str(tmp_path / "server/bin"), prepend=os.pathsep)
     checkout = shutil.copytree(ROOT / "examples", tmp_path / "checkout/examples").parent
+    if system in FROM_SOURCE:
+        if not (ROOT / "build" / system).exists():
+            pytest.skip(f"no build of {system}; see examples/splitbrain.toml")
+        (checkout / "build").symlink_to(ROOT / "build")
     done = subprocess.run(
         [sys.executable, "-m", *command.split()], cwd=checkout, capture_output=True, text=True, check=False
     )
