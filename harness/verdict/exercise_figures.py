@@ -40,7 +40,13 @@ _MAIN_FAULTS: dict[str, tuple[type, ...]] = {
     DISK_ERROR: (faults.Disk,),
 }
 #: The events for which a fault can wait, as far as their names do not say it.
-_EVENTS = {"leader": "an election", "candidate": "a candidacy", "started": "a restart"}
+_EVENTS = {
+    "leader": "an election",
+    "candidate": "a candidacy",
+    "started": "a restart",
+    "acknowledged": "an acknowledgement",
+    "activity": "an acknowledgement or a log line",
+}
 
 _Gaps = dict[str, tuple[Cause, str]]  # with their causes and remedies
 

@@ -113,6 +113,8 @@ _EVENTS: Mapping[str, tuple[str, str, str]] = {
     "member-removed": ("a node's removal is committed", "member removed", "members removed"),
     "member-adding": ("a node's addition is requested", "addition requested", "additions requested"),
     "leader-transferring": ("a transfer of leadership is requested", "transfer requested", "transfers requested"),
+    "acknowledged": ("a node acknowledges an update", "acknowledgement", "acknowledgements"),
+    "activity": ("a node acknowledges an update or logs", "sign of activity", "signs of activity"),
     "joint": (
         "a node enters a joint configuration", "transition to joint consensus",
         "transitions to joint consensus",

@@ -296,6 +296,7 @@ def test_draw_plan_draws_the_operations_and_faults_of_run(system):
 @pytest.mark.parametrize("name", ["nodes", "faults", "time_limit_s", "liveness_bound_s"])
 def test_a_keyword_that_repeats_an_unworkable_default_is_fitted(name):
     given = {"system": "subjects.py:Single", "cluster": "local", "rate_hz": 1, "seed": 1, "liveness": True}
+    given["restart_s"] = 50.0  # no fault restarts this node, so only a given time counts
     with pytest.warns(DeprecationWarning, match=name):
         plan = splitbrain.draw_plan(Config(**given, **{name: SETTINGS[name].default}))
     assert plan == splitbrain.draw_plan(Config(**given))

@@ -233,16 +233,19 @@ def test_numbers_that_no_float_holds(file, stored_plan):
 
 def run_init(name, directory):
     return init.main(
-        argparse.Namespace(name=name, directory=directory, compose=None, port=None, embedded=False)
+        argparse.Namespace(
+            name=name, directory=directory, compose=None, port=None, embedded=False, image=None, protocol=None
+        )
     )
 
 
 @pytest.mark.parametrize("name", ["My-DB", "a__1_", "x" * init.NAME_CHARS_MAX])
 def test_init_writes_valid_files(name, tmp_path):
     assert run_init(name, tmp_path) == 0
-    ((suite, options),) = tomllib.loads(next(tmp_path.glob("*.toml")).read_text())["suites"].items()
-    module, class_name = options["system"].split(":")
-    assert nightly._NAME.fullmatch(suite)
+    settings = next(tmp_path.glob("*.toml"))
+    module, class_name = tomllib.loads(settings.read_text())["system"].split(":")
+    (suite,) = nightly.read(settings).suites
+    assert nightly._NAME.fullmatch(suite.name)
     assert ast.parse((tmp_path / f"test_{module}").read_text()).body
     assert ast.parse((tmp_path / module).read_text()).body[-1].name == class_name
 
