@@ -161,7 +161,7 @@ def test_commands_that_are_printed_can_be_pasted(cli, made, tmp_path, limit_shri
     for action in ("show", "verify"):
         assert printed("store", action, bad) == [["splitbrain", "check", str(bad)]]
     mine = tmp_path / "my db"
-    assert printed("init", "mydb", "--directory", mine) == [["splitbrain", "verify", f"{mine}/mydb.py:Mydb"]]
+    assert printed("init", "mydb", "--directory", mine) == [["splitbrain", "verify", f"{mine}/mydb.toml"]]
 
 
 def test_damage_is_found_and_named(cli, store):
