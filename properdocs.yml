@@ -29,6 +29,7 @@ nav:
       - embedded.md
       - applications.md
       - docker.md
+      - external.md
       - own-client.md
       - simulator.md
       - maelstrom.md

@@ -162,11 +162,22 @@ class Verifier:
         elif not self._settle_s and not has_no_quorum and self._system.node_count != 1:
             checks.append(self._check_stale_reads)
         without_writes = (self._check_reads, self._check_leaders)
+        is_external = machines.plan.config.cluster_kind.is_external
+        with_faults = (
+            self._check_timeouts,
+            self._check_late_responses,
+            self._check_convergence,
+            self._check_stale_reads,
+        )
+        checks = [check for check in checks if not (is_external and check in with_faults)]
         for check in checks:
             if self._can_write or check in without_writes:
                 yield await check(self.probe)
         if not self._can_write:
             yield Finding("the remaining steps", "unknown", "they need a write that can be read back")
+        elif is_external:
+            why = "they need a node to be paused or cut off; verify the adapter on a cluster that splitbrain starts"
+            yield Finding("timeouts, late responses and stale reads", "unknown", why)
 
     # -- operations -----------------------------------------------------------------------------------------------
 
@@ -380,7 +391,9 @@ class Verifier:
     async def _check_retries(self, probe: Probe) -> Finding:
         what = "the driver does not retry writes"
         node = (await self._leader_first())[0]
-        proxy_address = await self._clients.ask("tap", self._clients.node(node)[1], self._system.port)
+        proxy_address = await self._clients.ask(
+            "tap", self._clients.node(node)[1], self._cluster.machines.client_port(node)
+        )
         if not isinstance(proxy_address, str):
             return Finding(what, "unknown", f"no proxy could listen: {proxy_address['error']}")
         try:

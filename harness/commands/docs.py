@@ -14,7 +14,7 @@ from splitbrain.harness.errors import ConfigError, SetupError, unknown_name
 GROUPS = {
     "Start here": "how-a-test-works install tutorial clusters own-system",
     "Guides: what to test": (
-        "embedded applications docker own-client simulator maelstrom first-system history-format "
+        "embedded applications docker external own-client simulator maelstrom first-system history-format "
         "other-formats"
     ),
     "Guides: how to": (

@@ -129,6 +129,10 @@ def main(args: argparse.Namespace) -> int:
 def _requested_faults(args: argparse.Namespace) -> list[str]:
     """Validate `--cluster` and `--fault`, and return the requested kinds of fault."""
     for name in args.clusters or ():
+        if cluster_kind(name).is_external:
+            raise ConfigError(
+                f"cluster {name!r} needs nothing of this machine; test its nodes with `splitbrain verify`"
+            )
         if cluster_kind(name).needs_hosts and not args.hosts:
             raise ConfigError(f"cluster {name!r} needs hosts; give each with --node user@host")
     for name in args.faults or ():
@@ -174,7 +178,7 @@ def examine(args: argparse.Namespace) -> dict[str, ClusterReport]:
     return {
         name: _report(name, config)
         for name, kind in CLUSTER_KINDS.items()
-        if (args.hosts if kind.needs_hosts else name in (args.clusters or CLUSTERS))
+        if not kind.is_external and (args.hosts if kind.needs_hosts else name in (args.clusters or CLUSTERS))
     }
 
 

@@ -25,7 +25,7 @@ EXIT_S = 1.0  # for a removed node to exit, if it does
 async def check_members(cluster: RealCluster) -> AsyncIterator[Finding]:
     """Test the methods that the adapter has, if this cluster could have their faults."""
     traits, config = cluster.member_traits, cluster.machines.plan.config
-    if traits is None or config.compose_file or len(cluster.nodes) < 3:
+    if traits is None or config.compose_file or config.cluster_kind.is_external or len(cluster.nodes) < 3:
         return
     if not traits.why_no_transfers:
         yield await _check_transfer(cluster)

@@ -20,11 +20,17 @@ from rich.markup import escape
 
 from splitbrain.checkers.formats import unpack
 from splitbrain.checkers.verdict.text import one_line, one_message
+from splitbrain.harness.clusters import left_running
 from splitbrain.harness.commands.console import Console
 from splitbrain.harness.commands.progress import ProgressLine, RunProgress
 from splitbrain.harness.commands.recording import new_run
-from splitbrain.harness.commands.run import add_verbose_flag, print_conclusion
-from splitbrain.harness.config import flags
+from splitbrain.harness.commands.run import (
+    add_leave_running_flag,
+    add_node_flag,
+    add_verbose_flag,
+    print_conclusion,
+)
+from splitbrain.harness.config import addresses, flags
 from splitbrain.harness.config.credentials import masking
 from splitbrain.harness.config.paths import from_here
 from splitbrain.harness.config.table import SETTINGS
@@ -85,6 +91,8 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
         "directory given in its plan.json)",
     )  # fmt: skip
     flags.add_flags(parser, [SETTINGS["system_options"], SETTINGS["image"]], {})
+    add_node_flag(parser)
+    add_leave_running_flag(parser)
     add_verbose_flag(parser)
     add("--json", action="store_true", help="print one JSON object as the last line of standard output")
 
@@ -93,7 +101,11 @@ def main(args: argparse.Namespace) -> int:
     """Replay and compare; the exit code is the verdict's, or 255 for nondeterminism within one version."""
     source: Path = unpack.stored(args.run_dir)  # the path itself, or its compressed version
     _check_arguments(source, args)
+    addresses.permit(args.hosts or ())
     replays, notes = _forms_of(source, args)
+    if args.leave_running:
+        replays = replays[-1:]  # the exact form of a saved failure has no containers
+        left_running.check(replays[0].plan)
     console = Console(stderr=args.json)
     results = []
     for replay in replays:
@@ -146,6 +158,8 @@ def _forms_of(source: Path, args: argparse.Namespace) -> tuple[list[Replay], lis
         if not (source / files.FAILURE).exists() or (suite := relocation.find_suite(source)) is None:
             raise
     replays, notes = prepare(saved=relocation.read_in_suite(source, suite))
+    if suite.config.cluster_kind.is_external:
+        return replays, [*notes, f"the nodes of the suite {suite.name} were used"]
     return replays, [*notes, f"its saved files are gone, so those of the suite {suite.name} were used"]
 
 
@@ -169,7 +183,7 @@ def _replay(
         subject.original_sha256 = original.sha256
     with ProgressLine(console, may_redraw=plan.debugged_node is None) as progress:  # gdb needs the terminal
         directory = Path(args.store) if args.store else default_store
-        execution = _run(replay, directory, progress, subject, original.compare, is_verbose=args.verbose)
+        execution = _run(replay, directory, progress, subject, original.compare, args)
     identical = original.is_identical
     outcome = replay.outcome(is_identical=bool(identical))
     if args.verbose or not is_explained:
@@ -218,25 +232,30 @@ def _run(
     progress: ProgressLine,
     subject: Subject,
     on_first: Callable[[Execution], None],
-    *,
-    is_verbose: bool,
+    args: argparse.Namespace,
 ) -> Execution:
     """Make the tries, and return the most relevant run.
 
     `on_first` gets the first run as soon as it ends, because a later try may delete its directory.
     """
+    kept_nodes: list[str] = []  # how to reach those of the first try that failed
 
     def execute(plan: Plan) -> Execution:
-        with new_run(directory, plan) as run_dir:
+        may_keep = args.leave_running and not kept_nodes
+        with new_run(directory, plan) as run_dir, left_running.deferred(is_on=may_keep) as nodes:
             prefix = f"try {replay.tries} of {replay.tries_max}: " if replay.tries > 1 else ""
             execution = subject.execute(plan, run_dir, RunProgress(progress, plan, prefix))
+            nodes.is_kept = execution.results.verdict == "invalid"
+        kept_nodes.extend(nodes.lines)
+        for line in nodes.lines:
+            progress.announce(line)
         if replay.tries == 1:
             on_first(execution)
         return execution
 
     for result in replay.run(execute):
         is_only_try = replay.tries_max <= 1 or (replay.tries == 1 and replay.reproduced)
-        if is_verbose and not is_only_try:
+        if args.verbose and not is_only_try:
             finding = describe(result.signature) if result.is_failure else result.reason
             outcome = ", ".join(filter(None, (str(result.valid), one_line(finding))))
             progress.announce(f"try {replay.tries} of {replay.tries_max}: {outcome}")

@@ -12,6 +12,7 @@ from rich.markup import escape
 
 from splitbrain.checkers.verdict.text import one_line
 from splitbrain.checkers.verdict.words import counted
+from splitbrain.harness.clusters import left_running
 from splitbrain.harness.commands.console import Console
 from splitbrain.harness.commands.progress import ProgressLine, RunProgress
 from splitbrain.harness.commands.recording import new_run
@@ -23,7 +24,7 @@ from splitbrain.harness.record import files
 from splitbrain.harness.report import summary
 from splitbrain.harness.run.execute import Execution
 from splitbrain.harness.subjects import settings, single_run, subject_of
-from splitbrain.harness.subjects.prepare import prepare
+from splitbrain.harness.subjects.prepare import CONCURRENCY_ONLY, prepare
 from splitbrain.harness.verdict import report
 from splitbrain.harness.verdict.signature import describe_and_quote
 
@@ -44,6 +45,11 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
     parser.description = f"{parser.description}\n\n{EXAMPLES}"
     parser.formatter_class = argparse.RawDescriptionHelpFormatter
     flags.add_run_flags(parser, hidden=("basic_checks",))
+    add_leave_running_flag(parser)
+    # Earlier releases accepted these abbreviations of --leaderless.
+    parser.add_argument(
+        "--le", "--lea", dest="leaderless", action="store_const", const=True, help=argparse.SUPPRESS
+    )
     add_verbose_flag(parser, shows_sources=True)
     parser.add_argument(
         "--json", action="store_true", help="print one JSON object as the last line of standard output"
@@ -54,11 +60,17 @@ def main(args: argparse.Namespace) -> int:
     """Load, plan, run, check, report."""
     plan, rerun_command, is_seed_random = plan_of(args)
     plan = single_run.validate_plan(plan)
+    if args.leave_running:
+        left_running.check(plan)
     with new_run(Path(plan.config.store), plan) as run_dir:
         console = Console(stderr=args.json)
         console.print(_headline(plan), highlight=False, soft_wrap=True)
-        execution = run_with_progress(plan, run_dir, console, rerun_command=rerun_command)
+        with left_running.deferred(is_on=args.leave_running) as nodes:
+            execution = run_with_progress(plan, run_dir, console, rerun_command=rerun_command)
+            nodes.is_kept = execution.results.verdict == "invalid"
         print_summary(execution, console, is_verbose=args.verbose, is_seed_random=is_seed_random)
+        if nodes.lines:
+            console.print_plain(*nodes.lines)
         if args.json:
             fields = execution.results.summary()
             fields["explanation"] = [line for check in execution.checks for line in report.explanation(check)]
@@ -107,6 +119,24 @@ def run_with_progress(plan: Plan, run_dir: Path, console: Console, *, rerun_comm
     return execution
 
 
+def add_leave_running_flag(parser: argparse.ArgumentParser) -> None:
+    parser.add_argument(
+        "--leave-running",
+        action="store_true",
+        help="on docker and compose: after a failure, heal the faults and keep the nodes; `doctor --heal` removes them",
+    )
+
+
+def add_node_flag(parser: argparse.ArgumentParser) -> None:
+    parser.add_argument(
+        "--node",
+        dest="hosts",
+        action="append",
+        metavar="HOST[:PORT]",
+        help="for a run on an external cluster, name each of its nodes again to permit requests to it",
+    )
+
+
 def add_verbose_flag(parser: argparse.ArgumentParser, *, shows_sources: bool = False) -> None:
     sources = ", and the source of each changed setting" if shows_sources else ""
     parser.add_argument(
@@ -153,6 +183,8 @@ def print_conclusion(
         f"{results.ops} ops: {results.ok} ok, {results.fail} fail, {results.info} info (outcome unknown); "
         f"{report.fault_count(results)}; {times.format(results.sim_seconds, results.wall_seconds)}",
     )
+    if execution.plan.config.cluster_kind.is_external and not execution.plan.faults:
+        console.print_plain(CONCURRENCY_ONLY)
     if results.verdict == "invalid" and results.signature:
         console.print_plain(
             f"failure: {one_line(describe_and_quote(results.signature, is_brief=not is_verbose))}"

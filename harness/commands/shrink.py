@@ -18,7 +18,8 @@ from splitbrain.checkers.verdict.words import counted
 from splitbrain.harness import plan as plans
 from splitbrain.harness.commands.console import Console
 from splitbrain.harness.commands.recording import kept, new_run
-from splitbrain.harness.config import durations
+from splitbrain.harness.commands.run import add_node_flag
+from splitbrain.harness.config import addresses, durations
 from splitbrain.harness.errors import EXIT_CODES, ConfigError
 from splitbrain.harness.plan import Plan
 from splitbrain.harness.record import files, links, store
@@ -45,6 +46,7 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
         help="how often to try each smaller run on real nodes, where timing varies (default 3)",
     )  # fmt: skip
     add("--store", metavar="DIR", help="where the shrunk run is stored (default: next to the original run)")
+    add_node_flag(parser)
     add("--json", action="store_true", help="print one JSON object as the last line of standard output")
 
 
@@ -54,6 +56,7 @@ def main(args: argparse.Namespace) -> int:
         raise ConfigError(f"budget is {args.budget_s:g}; give a number of seconds above 0")
     if args.tries < 1:
         raise ConfigError(f"tries is {args.tries}; give a number of at least 1")
+    addresses.permit(args.hosts or ())
     plan = _read_plan(args.run_dir)
     run_dir = args.run_dir.resolve()  # `store/latest` changes during the search
     # The shrunk run goes beside the original, except that no run belongs into the folder of saved failures.

@@ -29,6 +29,8 @@ class ClusterKind:
         is_parallel: concurrent runs do not disturb each other.
         names_nodes: the nodes take their names from `Config.hosts`, instead of n1, n2 and so on.
         needs_hosts: `Config.hosts` is required even to inspect the cluster.
+        is_external: the nodes were not started for the run, and hold other data. The harness has no control over them.
+        can_leave_running: the nodes can outlive the command.
     """
 
     name: str
@@ -40,6 +42,8 @@ class ClusterKind:
     is_parallel: bool = False
     names_nodes: bool = False
     needs_hosts: bool = False
+    is_external: bool = False
+    can_leave_running: bool = False
 
     @property
     def has_virtual_time(self) -> bool:
@@ -57,9 +61,16 @@ CLUSTER_KINDS = {
             "sim", ("depth", "stop_when_broken"), is_simulated=True, is_deterministic=True, is_parallel=True
         ),
         ClusterKind("local", (*_PROGRAM_SETTINGS, *_RESOURCE_SETTINGS), programs="machine"),
-        ClusterKind("docker", (*_PROGRAM_SETTINGS, *_RESOURCE_SETTINGS, "image"), programs="mounted"),
+        ClusterKind(
+            "docker",
+            (*_PROGRAM_SETTINGS, *_RESOURCE_SETTINGS, "image"),
+            programs="mounted",
+            can_leave_running=True,
+        ),
         ClusterKind("ssh", (*_PROGRAM_SETTINGS, "hosts"), programs="remote", needs_hosts=True),
-        ClusterKind("compose", ("hosts", "compose_file", "bare_majorities"), names_nodes=True),
+        ClusterKind(
+            "compose", ("hosts", "compose_file", "bare_majorities"), names_nodes=True, can_leave_running=True
+        ),
         ClusterKind(
             "virtual",
             (
@@ -76,6 +87,7 @@ CLUSTER_KINDS = {
             is_traced=True,
             is_parallel=True,
         ),
+        ClusterKind("external", ("hosts",), needs_hosts=True, is_external=True),
     )
 }
 

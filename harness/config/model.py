@@ -133,7 +133,7 @@ class Config(msgspec.Struct, metaclass=_ConfigMeta, frozen=True, dict=True, forb
         date: on `virtual`, the wall clock at the start (`harness.config.dates`); None for 2023-11-14.
         node_cpus, node_memory_mb: the resource limits of each node, on `local` and `docker`; None for no limit.
         hosts: for the cluster `ssh`, one `[user@]host[:port][=address]` for each node; for `compose`, the service or
-            container of each node.
+            container of each node; for `external`, its `host[:port]`.
         compose_file: the Compose file to start, or several to merge; on the cluster `compose`, None if the containers
             are already running.
         ssh_key: the private key file for the hosts; None to use the SSH agent and the default keys.

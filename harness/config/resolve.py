@@ -16,7 +16,7 @@ from typing import Any, NamedTuple
 
 from msgspec.structs import asdict, replace
 
-from splitbrain.harness.config import dates
+from splitbrain.harness.config import addresses, dates
 from splitbrain.harness.config.model import Config, ScenarioConfig, explicit_settings
 from splitbrain.harness.config.own_code import MAELSTROM, absolute, short
 from splitbrain.harness.config.paths import anchored, with_absolute_paths
@@ -97,7 +97,7 @@ def load(file: Path | None, options: Mapping[str, Any], *, beside: Path | None =
 
 def resolve_object(config: Config) -> Resolved:
     """Resolve a `Config` that a program built. Limits are not enforced; the caller warns of `validation.mistakes`."""
-    explicit, config = explicit_settings(config), located(config)
+    explicit, config = explicit_settings(config), _with_hosts_permitted(located(config))
     return Resolved(config if "nodes" in explicit else _with_node_count(config), explicit)
 
 
@@ -141,7 +141,13 @@ def _without_none(values: Mapping[str, Any]) -> dict[str, Any]:
 
 
 def _build(values: Mapping[str, Any]) -> Config:
-    return validate(located(_with_node_count(convert(values, Config))))
+    return _with_hosts_permitted(validate(located(_with_node_count(convert(values, Config)))))
+
+
+def _with_hosts_permitted(config: Config) -> Config:
+    if config.cluster_kind.is_external:
+        addresses.permit(config.hosts)
+    return config
 
 
 def _with_node_count(config: Config) -> Config:

@@ -188,7 +188,8 @@ GROUPS: Mapping[str, tuple[Setting, ...]] = {
         Setting(
             "hosts", "--node", "[USER@]HOST[:PORT][=ADDRESS]", owner="machine",
             help="a node's host, or its Compose service or running container; repeatable. Add =ADDRESS if the other "
-            "nodes reach the host at an address other than its ssh address",
+            "nodes reach the host at an address other than its ssh address. On external, HOST[:PORT] is where it "
+            "serves clients",
         ),
         Setting(
             "compose_file", "--file", "FILE", path="file", owner="system",

@@ -117,7 +117,9 @@ class Suite(msgspec.Struct, frozen=True):
             }
             values["system_options"] = drawn | today.system_options
         kinds = (saved.cluster_kind, today.cluster_kind)
-        if saved.cluster != today.cluster and any(kind.is_simulated or kind.names_nodes for kind in kinds):
+        if saved.cluster != today.cluster and any(
+            kind.is_simulated or kind.names_nodes or kind.is_external for kind in kinds
+        ):
             # The plan's faults and node names may exist only on its saved kind of cluster, so it stays on that kind.
             values |= {name: getattr(saved, name) for kind in kinds for name in ("cluster", *kind.settings)}
         config = replace(with_secrets_of(paths.with_files_of(saved, today), today), **values)

@@ -6,7 +6,7 @@ Rules
        the settings alone, so a seed has the same kind on every machine.
     2. A group gives its turns to the entries of its round, in order.
     3. Each row that concerns the system either runs or has a reason why it is left out.
-    4. In the simulator, for Maelstrom nodes and for a user's test, all seeds are of one kind.
+    4. In the simulator, on an external cluster, for Maelstrom nodes and for a user's test, all seeds are of one kind.
 
 >>> kinds = kinds_of(Sweep(Config(cluster="local", nodes=1)))
 >>> [(kind.name, kind.why_skipped) for kind in kinds][0]
@@ -109,6 +109,8 @@ def configure_check(sweep: Sweep, name: str, seed: int) -> Config:
 def configure_seed(sweep: Sweep, seed: int) -> Config:
     """Return the settings of a seed."""
     config = sweep.config
+    if config.cluster_kind.is_external:
+        return requests.with_optional_operations(config)
     if _has_one_kind(config):
         return config if config.scenario is not None else search.varied(config, seed, sweep.explicit)
     group, turn, entry = _Dealer(sweep).deal(seed)
@@ -129,6 +131,7 @@ def _has_one_kind(config: Config) -> bool:
     return (
         config.scenario is not None
         or config.cluster_kind.is_simulated
+        or config.cluster_kind.is_external
         or not profile_of(config).fits_recovery_times
     )
 

@@ -255,7 +255,8 @@ def destinations(config: Config) -> list[str]:
     An image or a Compose file needs a kind that has that setting. Other servers need a kind that runs local programs.
     """
     needed_setting = "compose_file" if config.compose_file else "image" if config.image is not None else None
-    if config.is_scenario or (config.cluster_kind.names_nodes and needed_setting is None):
+    own_kind = config.cluster_kind
+    if config.is_scenario or own_kind.is_external or (own_kind.names_nodes and needed_setting is None):
         return []
     return [
         name

@@ -55,6 +55,7 @@ CALIBRATION_OPS = 100  # operations in the plan with which times are measured
 RATE_SHARE = 0.5  # a fitted rate is at most this share of the capacity
 #: The workloads whose capacity is measured. The operations of others wait on purpose, as for a lock or a message.
 PROMPT_WORKLOADS = ("register", "causal", "set", "set-full", "counter", "append", "wr", "bank")
+EXTERNAL_RATE_HZ = 10.0  # the default on a cluster that has other users
 FIXED_LENGTHS = 3  # a run lasts at least this many times `fault_length_s` for each disruptive kind
 
 
@@ -148,7 +149,8 @@ def with_system_defaults(config: Config, explicit: Collection[str], log: Log) ->
         if declared_s == 0 or (declared_s is None and not system.service.has_leader):
             config = replace(config, failover_s=0.0)
     if "rate_hz" not in explicit:
-        config = replace(config, rate_hz=min(config.rate_hz, profile_of(config).rate_hz_max))
+        rate_hz_max = EXTERNAL_RATE_HZ if config.cluster_kind.is_external else profile_of(config).rate_hz_max
+        config = replace(config, rate_hz=min(config.rate_hz, rate_hz_max))
     return _with_applicable_faults(config, explicit, log)
 
 
@@ -159,6 +161,8 @@ def _with_applicable_faults(config: Config, explicit: Collection[str], log: Log)
     """
     if config.faults != DEFAULT_FAULTS or "faults" in explicit:
         return config
+    if config.cluster_kind.is_external:
+        return replace(config, faults=())
     system = system_of(config)
     why_inapplicable = dict(system.inapplicable_faults)
     if not system.persists_data:
@@ -249,7 +253,9 @@ def _with_capacity(config: Config, measured: Measurement, explicit: Collection[s
 
 
 def _can_measure(config: Config) -> bool:
-    return system_of(config).adapter is not None and bool(_all_kinds(config))
+    """A measurement kills nodes, and saturates them."""
+    is_own_cluster = not config.cluster_kind.is_external
+    return is_own_cluster and system_of(config).adapter is not None and bool(_all_kinds(config))
 
 
 def _measure(config: Config, log: Log) -> Measurement:

@@ -50,6 +50,9 @@ Variation = Literal["none", "swarm", "search"]
 Times = Literal["measured", "declared", "ignored"]
 Source = Literal["given", "implied", "system", "measured", "scaled", "requirements", "fault plan"]
 
+CONCURRENCY_ONLY = (
+    "note: without a fault, this tests concurrency only; see docs/external.md for faults of your own"
+)
 SOURCE_TEXTS: dict[Source, str] = {
     "given": "given",
     "implied": "implied by the command or by another setting",
@@ -123,6 +126,8 @@ class Prepared(msgspec.Struct, frozen=True):
         from splitbrain.harness.plan.swarm import swarmed  # noqa: PLC0415
         from splitbrain.harness.subjects.variation import with_faults_for_seed  # noqa: PLC0415
 
+        if config.cluster_kind.is_external:  # it gets only the faults and the load that the user chose
+            return with_added_faults(configure_seed(self.sweep(), seed))
         if self.variation == "swarm":
             return with_added_faults(swarmed(config, seed, self.explicit))
         config = configure_seed(self.sweep(), seed)
@@ -206,6 +211,12 @@ def prepare(
         config = changed
     for note in _substitute_notes(config):
         log(note)
+    if (
+        purpose == "campaign"
+        and config.cluster_kind.is_external
+        and not (config.faults or config.added_faults)
+    ):
+        log(CONCURRENCY_ONLY)
     return replace(prepared, config=config, sources=sources)
 
 

@@ -257,6 +257,8 @@ class System(OldAttributeNames):
         option_values: for some of the adapter's options, the values from which each seed of a sweep draws one.
         survives: the further faults under which the system stays correct: `"power-loss"`, `"disk-error"`, and
             `"clock"` for steps of the wall clock. Sweeps inject those.
+        external_prefix: set by splitbrain on `--cluster external`, and otherwise "". The keys that operations get
+            already start with it, and so must the name of anything else that the adapter creates.
         persists_data: whether the nodes keep their data on disk. If not, the default faults and the basic checks kill
             no node.
         serves_with_majority: whether any bare majority of the nodes can serve clients. Set it to False if the system
@@ -329,6 +331,7 @@ class System(OldAttributeNames):
     sweep_workloads: Sequence[str] = ()
     reuses_versions: bool = False
     atomic_scans: bool = False
+    external_prefix: str = ""
 
     # The names that `inapplicable_faults`, `bypasses_libc` and `status_timeout_s` had up to release 0.4.0.
     unfelt: Mapping[str, str]
@@ -376,6 +379,12 @@ class System(OldAttributeNames):
         """Set up a new cluster whose nodes are running: for example, join them or create a table.
 
         It is called with the first node, before any client connects, and is retried until it returns without raising.
+        """
+
+    def form_external(self, node: Node) -> Any:
+        """Replace `form` on `--cluster external`: create what this run needs, with `external_prefix` in its name.
+
+        It is called with each node in turn, before any client connects, until one call returns without raising.
         """
 
     def recover_from_total_outage(self, node: Node) -> Any:

@@ -1,9 +1,10 @@
-"""The process in which an adapter's clients run: `python -m splitbrain.harness.systems.serving SYSTEM [KEYS]`.
+"""The process in which an adapter's clients run: `python -m splitbrain.harness.systems.serving SYSTEM [KEYS [PORTS]]`.
 
 An *adapter* is a subclass of `System` that describes a database; a *driver* here is that database's client library.
 This process runs in the nodes' network, so that any driver reaches them, and performs all of the adapter's requests.
 SYSTEM is the system's name, or a JSON list of that name, its options, and the names of the secret options. KEYS is a
-prefix for every key, which hides what earlier runs have left in the database. The harness's end of the protocol is
+prefix for every key, which hides what earlier runs have left in the database. PORTS is given only for an
+external cluster, and has the port of each node as JSON. The harness's end of the protocol is
 `harness.clusters.real.clients`; "the harness" is the main splitbrain process, which starts this one.
 
 Protocol: one line of JSON for each request on standard input, `[number, kind, ...]`, and one for each response on
@@ -49,6 +50,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import contextvars
+import copy
 import functools
 import hashlib
 import inspect
@@ -180,15 +182,23 @@ def run_blocking(work: Coroutine[Any, Any, None], loop: asyncio.AbstractEventLoo
         _thread.loop = None
 
 
+def on_external_node(system: System, port: int, prefix: str) -> System:
+    """Return a copy of the adapter for the nodes of an external cluster that have this port."""
+    system = copy.copy(system)
+    system.port, system.external_prefix = port, prefix
+    return system
+
+
 class Client:
     """Performs operations through the adapter, and classifies their outcomes by the table in `contract`.
 
     The first of `nodes` is the client's home. When a node rejects an operation, the client moves to the next one. If
     `returns` is true, it goes back home after `RETURN_S`, so that a node that was down is tested again. It does not go
-    back while its connection holds a lock or a lease. `keys` is the prefix for all keys.
+    back while its connection holds a lock or a lease. `keys` is the prefix for all keys. `node_systems` replace
+    `system` for some nodes, by name.
     """
 
-    def __init__(
+    def __init__(  # noqa: PLR0913 - the fields of the request `open`
         self,
         system: System,
         nodes: Sequence[Node],
@@ -199,7 +209,9 @@ class Client:
         *,
         returns: bool = True,
         payload_bytes: int = 0,
+        node_systems: Mapping[str, System] | None = None,
     ) -> None:
+        self._node_systems = node_systems or {}
         self._payloads = Payloads(workload, payload_bytes)
         self._key_prefix = keys
         self._home_first = list(nodes)
@@ -265,6 +277,7 @@ class Client:
 
     async def _open(self, node: Node) -> None:
         if not self._is_open:
+            self._system = self._node_systems.get(node.name, self._system)
             self._connection = await call(self.threads, self._system.connect, node, self._timeout_s)
             self._is_open = True
 
@@ -400,17 +413,26 @@ class Server:
     """Dispatches the requests of the protocol to the adapter and its clients, and writes the responses to `answers`.
 
     `keys` is the prefix for all keys. `program` replaces the adapter's client methods if it has a `client_command`.
+    `node_systems` has the adapter for each node of an external cluster, by name.
     """
 
     def __init__(
-        self, system: System, answers: TextIO, keys: str = "", program: ProgramAdapter | None = None
+        self,
+        system: System,
+        answers: TextIO,
+        keys: str = "",
+        program: ProgramAdapter | None = None,
+        node_systems: Mapping[str, System] | None = None,
     ) -> None:
+        self._node_systems = node_systems or {}
         self._key_prefix = keys
         self._program = program
         self._unchecked_program = program  # None once `_check_program` has started to check it
         # The client program finds the leader, unless the adapter overrides `leads`.
-        self._leads = program.leads if program and type(system).leads is System.leads else system.leads
-        self._has_async_polls = any(map(inspect.iscoroutinefunction, (self._leads, system.digests)))
+        self._program_leads = program.leads if program and type(system).leads is System.leads else None
+        self._has_async_polls = any(
+            map(inspect.iscoroutinefunction, (self._program_leads or system.leads, system.digests))
+        )
         self._system = system
         self._loop, self._receiving = asyncio.get_running_loop(), threading.Lock()
         self._answers, self._writing = answers, threading.Lock()
@@ -452,6 +474,7 @@ class Server:
                 workload,
                 settings,
                 self._key_prefix,
+                node_systems=None if self._program else self._node_systems,
                 **dict(zip(("returns", "payload_bytes"), optional, strict=False)),
             )
             return
@@ -510,6 +533,9 @@ class Server:
             line = json.dumps([number, {"type": "info", "error": text}])
         self._write(line)
 
+    def _system_of(self, node: str) -> System:
+        return self._node_systems.get(node, self._system)
+
     def _failure(self, error: BaseException, method: str) -> dict[str, Any]:
         return {"error": self._errors.of_call(error, self._system, method)}
 
@@ -560,7 +586,9 @@ class Server:
         try:
             if not self._is_formed:
                 await self._form(node)
-            leads = await call(self._poll_threads, self._leads, node)
+            leads = await call(
+                self._poll_threads, self._program_leads or self._system_of(node.name).leads, node
+            )
         except Exception as error:  # noqa: BLE001 - it is not ready
             return self._failure(error, "leads" if self._is_formed else "form")
         if leads is False or leads is None:
@@ -571,7 +599,10 @@ class Server:
         async with self._forming:
             await self._check_program(node)
             if not self._is_formed:
-                await call(self._poll_threads, self._system.form, first_node_of(node))
+                if self._node_systems:
+                    await call(self._poll_threads, self._system_of(node.name).form_external, node)
+                else:
+                    await call(self._poll_threads, self._system.form, first_node_of(node))
                 self._is_formed = True
 
     async def _check_program(self, node: Node) -> None:
@@ -594,7 +625,11 @@ class Server:
 
     async def _version(self, node: Node) -> dict[str, Any]:
         try:
-            return {"version": mask(str(await call(self._poll_threads, self._system.server_version, node)))}
+            return {
+                "version": mask(
+                    str(await call(self._poll_threads, self._system_of(node.name).server_version, node))
+                )
+            }
         except (Exception, SystemExit) as error:  # noqa: BLE001 - a run needs no version
             return self._failure(error, "server_version")
 
@@ -613,7 +648,9 @@ class Server:
             return {"error": "TimeoutError: an earlier call has not returned"}
         self._fault_calls_in_flight.add(fault_and_node)
         try:
-            method = functools.partial(faults_of(self._system)[name].bound(self._system, step), **arguments)
+            method = functools.partial(
+                faults_of(self._system)[name].bound(self._system_of(node[0]), step), **arguments
+            )
             return {"result": bool(await call(self._fault_threads, method, Node(*node)))}
         except (Exception, SystemExit) as error:  # noqa: BLE001 - the nemesis decides what that means
             return self._failure(error, name if step == "inject" else f"{name}.{step}")
@@ -643,7 +680,7 @@ class Server:
     async def _voters(self, fields: list[Any]) -> dict[str, Any]:
         node = Node(*fields)
         try:
-            voters = list(await call(self._poll_threads, self._system.voters, node))  # type: ignore[attr-defined]
+            voters = list(await call(self._poll_threads, self._system_of(node.name).voters, node))  # type: ignore[attr-defined]
         except (Exception, SystemExit) as error:  # noqa: BLE001 - it is not ready
             return self._failure(error, "voters")
         if not all(isinstance(name, str) and name in node.nodes for name in voters):
@@ -676,7 +713,11 @@ class Server:
             "cut": self._wiretap.cut,
             "hanging": self._closing_count,
             "connections": {name: client.identity for name, client in self._clients.copy().items()},
-            "sockets": 0 if self._program else sockets_to(self._system.port),
+            "sockets": 0
+            if self._program
+            else sum(
+                map(sockets_to, {system.port for system in (self._system, *self._node_systems.values())})
+            ),
         }
 
 
@@ -794,10 +835,14 @@ def first_node_of(node: Node) -> Node:
 
 
 async def serve(
-    system: System, answers: TextIO, keys: str = "", program: ProgramAdapter | None = None
+    system: System,
+    answers: TextIO,
+    keys: str = "",
+    program: ProgramAdapter | None = None,
+    node_systems: Mapping[str, System] | None = None,
 ) -> None:
     """Handle requests until standard input is closed."""
-    server, loop = Server(system, answers, keys, program), asyncio.get_running_loop()
+    server, loop = Server(system, answers, keys, program, node_systems), asyncio.get_running_loop()
     ended = asyncio.Event()
 
     def read() -> None:
@@ -817,15 +862,19 @@ def main() -> None:
     """Serve on a copy of standard output, and redirect all other output to standard error."""
     answers = os.fdopen(os.dup(1), "w", encoding="utf-8")
     os.dup2(2, 1)
-    asyncio.run(_main(sys.argv[1], answers, *sys.argv[2:3]))
+    asyncio.run(_main(sys.argv[1], answers, *sys.argv[2:4]))
 
 
-async def _main(system_argument: str, answers: TextIO, keys: str = "") -> None:
-    """Load the adapter and serve it. `system_argument` and `keys` are SYSTEM and KEYS of the command line."""
+async def _main(system_argument: str, answers: TextIO, keys: str = "", ports: str = "{}") -> None:
+    """Load the adapter and serve it. The strings are SYSTEM, KEYS and PORTS of the command line."""
     try:
         system = load_adapter(system_argument)
+        node_ports: dict[str, int] = json.loads(ports)
+        by_port = {port: on_external_node(system, port, keys) for port in node_ports.values()}
+        node_systems = {node: by_port[port] for node, port in node_ports.items()}
+        system = next(iter(node_systems.values()), system)
         command = client_command_of(system, system_argument)
-        await serve(system, answers, keys, ProgramAdapter(system, command) if command else None)
+        await serve(system, answers, keys, ProgramAdapter(system, command) if command else None, node_systems)
     except SplitbrainError as error:
         _exit_with(str(error))
     finally:

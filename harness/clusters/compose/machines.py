@@ -27,6 +27,7 @@ from typing import Any, TypeVar
 
 from docker.models.containers import Container
 
+from splitbrain.harness.clusters import left_running
 from splitbrain.harness.clusters.compose import isolation
 from splitbrain.harness.clusters.compose.bind_copies import BindCopies
 from splitbrain.harness.clusters.compose.builds import built_images
@@ -294,11 +295,25 @@ class ComposeMachines(Machines):
                 self._helpers.remove()
             finally:
                 if self._project is not None:
-                    self._project.remove(self._client)
-                elif self._deployed is not None:
-                    restore(self._client, self._deployed.ids, self.backend)
-                # This comes last, because until now `provider.sweep` needs the `IDS` file in it.
-                shutil.rmtree(self._scratch, ignore_errors=True)
+                    left_running.remove_or_defer(self._remove_project, self._endpoints)
+                else:
+                    if self._deployed is not None:
+                        restore(self._client, self._deployed.ids, self.backend)
+                    # This comes last, because until now `provider.sweep` needs the `IDS` file in it.
+                    shutil.rmtree(self._scratch, ignore_errors=True)
+
+    def _remove_project(self) -> None:
+        assert self._project is not None, "the run has a Compose file"
+        with contextlib.closing(self._client):  # a closed client reconnects for a deferred removal
+            self._project.remove(self._client)
+        shutil.rmtree(self._scratch, ignore_errors=True)
+
+    def _endpoints(self) -> dict[str, tuple[str, str]]:
+        addresses = self._deployed.addresses if self._deployed else {}
+        return {
+            node: (f"{address}:{self.client_port(node)}", str(self._deployed_nodes.container(node).name))
+            for node, address in addresses.items()
+        }
 
     async def dial(self, node: str) -> Connection:
         if self._clients is not None:

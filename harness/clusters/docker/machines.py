@@ -22,6 +22,7 @@ from collections.abc import Callable, Sequence
 from pathlib import Path, PurePosixPath
 from typing import Any, TypeVar
 
+from splitbrain.harness.clusters import left_running
 from splitbrain.harness.clusters.base import LOAD_BALANCER
 from splitbrain.harness.clusters.docker import client_container, images, system_image
 from splitbrain.harness.clusters.docker import node as docker_node
@@ -209,12 +210,21 @@ class DockerMachines(Machines):
                 self._fetch_kept_files()
         finally:
             self.fuse.close()
-            if self._scratch is not None:
-                shutil.rmtree(self._scratch, ignore_errors=True)
-            try:
-                self._containers.remove()
-            finally:
-                self._client.close()
+            with contextlib.closing(self._client):  # a closed client reconnects for a deferred removal
+                left_running.remove_or_defer(self._remove_containers, self._endpoints)
+
+    def _remove_containers(self) -> None:
+        if self._scratch is not None:
+            shutil.rmtree(self._scratch, ignore_errors=True)
+        with contextlib.closing(self._client):
+            self._containers.remove()
+
+    def _endpoints(self) -> dict[str, tuple[str, str]]:
+        return {
+            node: (f"{self._addresses[node]}:{self.client_port(node)}", f"{self._containers.name}-{node}")
+            for node in self._names
+            if node in self._addresses
+        }
 
     def _fetch_kept_files(self) -> None:
         """Copy into the run directory the files that match the adapter's `keep` patterns, and if wanted all data."""

@@ -174,7 +174,7 @@ class AdapterAccess(NodeAccess):
         # An empty error means that the status poll succeeded, so it must be the port check that failed.
         why = (
             self.clients.errors.get(nodes[0], "it was not asked")
-            or f"TCP port {self._service.client_port} is closed"
+            or f"TCP port {self._machines.client_port(nodes[0])} is closed"
         )
         if self.operator_error:
             why += f"; `recover_from_total_outage` failed: {self.operator_error}"

@@ -164,6 +164,11 @@ class Machines(ABC):
         """Return the addresses by which nodes and clients know the nodes."""
         return {name: self._addresses[name] for name in self._names}
 
+    def client_port(self, node: str) -> int:
+        """Return the port on which a node serves clients."""
+        del node
+        return self.service.client_port
+
     def client_command(self, argv: Sequence[str]) -> Sequence[str]:
         """Wrap a command line, so that it runs where the nodes' addresses can be reached."""
         return argv

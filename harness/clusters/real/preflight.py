@@ -59,7 +59,7 @@ def check(plan: Plan, system: Driver) -> None:
             f"nodes is {len(plan.nodes)}, but the system {system.name} runs on exactly {count}; give --nodes {count}",
             setting="nodes",
         )
-    if not 0 < service.client_port < 1 << 16:
+    if not (0 < service.client_port < 1 << 16 or config.cluster_kind.is_external):  # there --node has ports
         raise ConfigError(
             f"the system {system.name} has no port; set the port on which nodes accept clients: port = 7878"
         )

@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 import contextlib
+import functools
 import itertools
+import ssl
 from collections.abc import Mapping, Sequence
 from typing import Any
 
@@ -54,6 +56,8 @@ class Etcd(Coordination, Guarded, System):
         snapshot_count: the number of entries between two snapshots, and from etcd 3.5.14 on also of those kept
             after one; 0 for etcd's defaults.
         has_experimental_flags: false from etcd 3.7 on, where the second of these settings has another name.
+        etcd_user, etcd_password: the login on an external cluster that has authentication.
+        tls_ca_file: turns on TLS to an external cluster, and has the certificates to trust.
     """
 
     port = 2379
@@ -74,6 +78,9 @@ class Etcd(Coordination, Guarded, System):
     serializable = False
     snapshot_count = 0
     has_experimental_flags = True
+    etcd_user = ""
+    etcd_password = ""
+    tls_ca_file = ""
     option_values: Mapping[str, Sequence[Any]] = {"snapshot_count": (0, 5, 5, 30)}
 
     @derived
@@ -122,13 +129,17 @@ class Etcd(Coordination, Guarded, System):
 
     def leads(self, node: Node) -> int | bool:
         """Return the Raft term if the member is the leader, and otherwise False."""
-        status = _POLLS.poll(
-            node.address, self.status_timeout_s, lambda etcd: etcd.call("maintenance/status")
-        )
+        if self.external_prefix:
+            with contextlib.closing(self._gateway(node, self.status_timeout_s)) as gateway:
+                status = gateway.call("maintenance/status")
+        else:
+            status = _POLLS.poll(
+                node.address, self.status_timeout_s, lambda etcd: etcd.call("maintenance/status")
+            )
         return int(status["raftTerm"]) if status["leader"] == status["header"]["member_id"] else False
 
     def server_version(self, node: Node) -> str:
-        return str(Gateway(node.address, 2379, self.status_timeout_s).call("maintenance/status")["version"])
+        return str(self._gateway(node, self.status_timeout_s).call("maintenance/status")["version"])
 
     def digests(self, node: Node) -> dict[int, Any]:
         """Return the member's own keys at its current revision, and at the latest checkpoint revision."""
@@ -141,7 +152,18 @@ class Etcd(Coordination, Guarded, System):
         return digests
 
     def connect(self, node: Node, timeout_s: float) -> Gateway:
-        return Gateway(node.address, 2379, timeout_s)
+        return self._gateway(node, timeout_s)
+
+    def _gateway(self, node: Node, timeout_s: float) -> Gateway:
+        if not self.external_prefix:
+            return Gateway(node.address, 2379, timeout_s)
+        tls = _tls_context(self.tls_ca_file) if self.tls_ca_file else None
+        headers = {}
+        if self.etcd_user:
+            with contextlib.closing(Gateway(node.address, self.port, timeout_s, tls=tls)) as etcd:
+                login = etcd.call("auth/authenticate", name=self.etcd_user, password=self.etcd_password)
+            headers["Authorization"] = login["token"]
+        return Gateway(node.address, self.port, timeout_s, headers, tls)
 
     def read(self, etcd: Gateway, key: str) -> Any:
         response = etcd.call("kv/range", key=json_base64(key), serializable=self.serializable)
@@ -174,7 +196,7 @@ class Etcd(Coordination, Guarded, System):
     @fault(choices={"keep": (0, 10, 100)}, removes=False)
     def compact(self, node: Node, keep: int) -> None:
         """All but the last 0 to 100 revisions are discarded."""
-        etcd = _admin(node.address)
+        etcd = self._gateway(node, ADMIN_TIMEOUT_S)
         # Any read reports the current revision. Compact at least up to 2, because the probe asks for revision 1.
         revision = int(etcd.call("kv/range", key=json_base64(""))["header"]["revision"])
         etcd.call("kv/compaction", revision=max(2, revision - keep), physical=True)
@@ -182,7 +204,9 @@ class Etcd(Coordination, Guarded, System):
     @compact.probe
     def is_compacted(self, node: Node, keep: int) -> bool:  # noqa: ARG002 - a probe takes the fault's arguments
         try:
-            _admin(node.address).call("kv/range", key=json_base64(""), revision=1, serializable=True)
+            self._gateway(node, ADMIN_TIMEOUT_S).call(
+                "kv/range", key=json_base64(""), revision=1, serializable=True
+            )
         except BadStatus as error:
             if "compacted" in str(error):
                 return True
@@ -192,7 +216,7 @@ class Etcd(Coordination, Guarded, System):
     @fault(removes=False)
     def defragment(self, node: Node) -> None:
         """A member rewrites its database file."""
-        _admin(node.address).call("maintenance/defragment")
+        self._gateway(node, ADMIN_TIMEOUT_S).call("maintenance/defragment")
 
     @fault(nodes_min=3, wipes=True)
     def replace_member(self, node: Node) -> None:
@@ -230,9 +254,14 @@ class Etcd(Coordination, Guarded, System):
 
     def voters(self, node: Node) -> list[str]:
         """Identify the members by their addresses, since one that has never started has no name."""
-        members = Gateway(node.address, 2379, self.status_timeout_s).call("cluster/member/list")["members"]
+        members = self._gateway(node, self.status_timeout_s).call("cluster/member/list")["members"]
         urls = {url for member in members if not member.get("isLearner") for url in member["peerURLs"]}
         return [name for name, address in node.nodes.items() if f"http://{address}:2380" in urls]
+
+
+@functools.cache
+def _tls_context(ca_file: str) -> ssl.SSLContext:
+    return ssl.create_default_context(cafile=ca_file)
 
 
 def _cluster_flag(node: Node, absent: Sequence[str] = ()) -> str:

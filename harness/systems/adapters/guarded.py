@@ -150,7 +150,7 @@ class OneKey:
 
     @_update
     def next_id(self, db: Any, key: str) -> Any:
-        counter_key = f"ids/{key}"
+        counter_key = f"{key}/ids" if getattr(self, "external_prefix", "") else f"ids/{key}"
 
         def make(values: Values) -> tuple[Values, int]:
             new_id = (values[counter_key] or 0) + 1

@@ -23,6 +23,8 @@ class MySQL(SqlSystem):
 
     Attributes:
         isolation: the isolation level, as SQL names it.
+        role, password, database: the login on an external cluster. The run's table is created in that database.
+        tls_ca_file: turns on TLS to an external cluster, and has the certificates to trust.
     """
 
     port = 3306
@@ -35,6 +37,10 @@ class MySQL(SqlSystem):
     node_count = 1
     ready_timeout_s = 180.0
     isolation = "serializable"
+    role = "test"
+    password = ""
+    database = "test"
+    tls_ca_file = ""
     create_sql = "create table if not exists kv.kv (k varchar(100) primary key, v text) engine=InnoDB"
     select_sql = "select v from kv.kv where k = ?"
     upsert_sql = UPSERT + "values(v)"
@@ -91,17 +97,21 @@ class MySQL(SqlSystem):
             return str(execute(db, "select version()").fetchone()[0])
 
     def connect(self, node: Node, timeout_s: float) -> Any:
+        login: dict[str, Any] = {"user": "test", "ssl_disabled": True}
+        if self.external_prefix:
+            login = {"user": self.role, "password": self.password, "database": self.database}
+            if self.tls_ca_file:
+                login |= {"ssl_ca": self.tls_ca_file, "ssl_verify_cert": True, "ssl_verify_identity": True}
         return pymysql.connect(
             host=node.address,
             port=self.port,
-            user="test",
             autocommit=True,
             client_flag=CLIENT.FOUND_ROWS,  # a cas that writes the value it found has matched
             init_command=f"set session transaction isolation level {self.isolation}",
-            ssl_disabled=True,
             connect_timeout=timeout_s,
             read_timeout=timeout_s,
             write_timeout=timeout_s,
+            **login,
         )
 
     def is_conflict(self, error: Exception) -> bool:

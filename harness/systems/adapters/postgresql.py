@@ -17,6 +17,7 @@ class PostgreSQL(Sql):
     Attributes:
         isolation: the isolation level, as SQL names it.
         servers: the servers that clients accept, as libpq's `target_session_attrs`; "read-write" is the primary.
+        role, database: the login on an external cluster. libpq reads a password and TLS settings from its variables.
         max_wal_mb: for one server, the size of the log that triggers a checkpoint, at least 2; 0 for the default.
     """
 
@@ -33,6 +34,8 @@ class PostgreSQL(Sql):
     serves_with_majority = False  # it needs the primary
     isolation = "serializable"
     servers = "read-write"
+    role = "postgres"
+    database = "postgres"
     max_wal_mb = 0
     option_values: Mapping[str, Sequence[Any]] = {"max_wal_mb": (0, 2)}
 
@@ -61,15 +64,20 @@ class PostgreSQL(Sql):
 
     def leads(self, node: Node) -> bool:
         """Return whether the node is the primary; a standby is always "in recovery"."""
-        with open_connection(node.address, self.port, self.status_timeout_s) as db:
+        with self._open_connection(node, self.status_timeout_s) as db:
             return db.execute("select pg_is_in_recovery()").fetchone() == (False,)
 
     def server_version(self, node: Node) -> str:
-        with open_connection(node.address, self.port, self.status_timeout_s) as db:
+        with self._open_connection(node, self.status_timeout_s) as db:
             return str(db.info.parameter_status("server_version"))
 
     def connect(self, node: Node, timeout_s: float) -> Db:
-        return open_connection(node.address, self.port, timeout_s, self.isolation, self.servers)
+        return self._open_connection(node, timeout_s, self.isolation, self.servers)
+
+    def _open_connection(self, node: Node, timeout_s: float, isolation: str = "", servers: str = "any") -> Db:
+        # A cluster that we start has only the defaults, and a subclass may use these names for something else.
+        login = (self.role, self.database) if self.external_prefix else ()
+        return open_connection(node.address, self.port, timeout_s, isolation, servers, *login)
 
 
 class RepeatableRead(PostgreSQL):

@@ -15,12 +15,16 @@ SENTINEL_PORT = 26379
 
 
 class Redis(RedisSystem):
-    """A primary that the sentinels know as "main". Clients ask their node's sentinel for it, as documented."""
+    """A primary that the sentinels know as "main". Clients ask their node's sentinel for it, as documented.
+
+    On an external cluster no sentinel is asked, since it may name any address. Clients use the node that is primary.
+    """
 
     takes_payloads = True
     log_patterns = (*PANICS, r"=== ASSERTION FAILED", r"crashed by signal", r"Guru Meditation")
     packages = ("redis-server",)
     server = "redis-server"
+    password = ""
 
     def files(self, node: Node) -> dict[str, str]:
         common_settings = f"bind {node.address}\nprotected-mode no\n"
@@ -54,13 +58,28 @@ class Redis(RedisSystem):
 
     def leads(self, node: Node) -> bool:
         """Return whether the node is the primary."""
-        return _POLLS.poll(node.address, self.status_timeout_s, lambda db: bool(db.role()[0] == b"master"))
+        if self.external_prefix:
+            with super().connect(node, self.status_timeout_s) as db:
+                return _is_primary(db)
+        return _POLLS.poll(node.address, self.status_timeout_s, _is_primary)
 
     def server_version(self, node: Node) -> str:
-        info: Any = connection_to(node.address, self.status_timeout_s).info("server")
+        timeout_s = self.status_timeout_s
+        db = (
+            super().connect(node, timeout_s)
+            if self.external_prefix
+            else connection_to(node.address, timeout_s)
+        )
+        info: Any = db.info("server")
         return str(info.get("valkey_version") or info["redis_version"])
 
     def connect(self, node: Node, timeout_s: float) -> redis.Redis:
+        if self.external_prefix:
+            db: redis.Redis = super().connect(node, timeout_s)
+            if not _is_primary(db):
+                db.close()
+                raise Refused(f"{node.name} is a replica")
+            return db
         with connection_to(node.address, timeout_s, SENTINEL_PORT) as sentinel:
             primary: Any = sentinel.sentinel_get_master_addr_by_name("main")
         return connection_to(primary[0], timeout_s)
@@ -71,6 +90,11 @@ class Valkey(Redis):
 
     packages = ("valkey-server",)
     server = "valkey-server"
+
+
+def _is_primary(db: redis.Redis) -> bool:
+    role: Any = db.role()
+    return bool(role[0] == b"master")
 
 
 _POLLS = PollConnections(connection_to)

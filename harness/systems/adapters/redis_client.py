@@ -18,7 +18,7 @@ NO_HANDSHAKE: dict[str, Any] = {
 
 
 def connection_to(
-    address: str, timeout_s: float, port: int = 6379, password: str | None = None
+    address: str, timeout_s: float, port: int = 6379, password: str | None = None, tls_ca_file: str = ""
 ) -> redis.Redis:
     """Connect to a server, with the driver's retries turned off."""
     no_retries = redis.retry.Retry(redis.backoff.NoBackoff(), 0)
@@ -29,5 +29,8 @@ def connection_to(
         socket_timeout=timeout_s,
         retry=no_retries,
         single_connection_client=True,
+        ssl=bool(tls_ca_file),
+        ssl_ca_certs=tls_ca_file or None,
+        ssl_check_hostname=True,
         **NO_HANDSHAKE,
     )

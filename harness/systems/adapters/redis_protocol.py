@@ -24,10 +24,12 @@ class RedisSystem(System):
 
     Attributes:
         password: for AUTH.
+        tls_ca_file: turns on TLS, and has the certificates to trust.
     """
 
     port = 6379
     password: str | None = None
+    tls_ca_file = ""
 
     def __init_subclass__(cls, **keywords: Any) -> None:
         super().__init_subclass__(**keywords)
@@ -37,7 +39,9 @@ class RedisSystem(System):
 
     def connect(self, node: Node, timeout_s: float) -> Any:
         """Connect to the node's `port`."""
-        return _client_module().connection_to(node.address, timeout_s, self.port, self.password)
+        return _client_module().connection_to(
+            node.address, timeout_s, self.port, self.password, self.tls_ca_file
+        )
 
     def read(self, db: Any, key: str) -> Any:
         return decode_value(db.get(key))
@@ -78,7 +82,7 @@ class RedisSystem(System):
         return decode_value(db.get(key))
 
     def next_id(self, db: Any, key: str) -> Any:
-        return db.incrby(f"ids/{key}", 1)
+        return db.incrby(f"{key}/ids" if self.external_prefix else f"ids/{key}", 1)
 
 
 def _client_module() -> Any:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import json
+import re
 from collections.abc import Iterator
 from typing import Any, NamedTuple
 
@@ -16,6 +17,8 @@ _AFTER_ALL_KEYS = "zzzz"  # in any collation, since a prefix is followed by digi
 _IN_TRANSACTION = "is_in_transaction"  # a key of `client_state`
 ROLLBACK_STATES = ("40001", "40P01")  # a serialization failure, and a deadlock
 SETUP_TIMEOUT_S = 10.0
+#: The table's name in a statement. On an external cluster it gets the prefix of the run.
+TABLE = re.compile(r"\b(?:kv\.)?kv\b", re.IGNORECASE)
 
 
 class _Result(NamedTuple):
@@ -162,6 +165,10 @@ class SqlSystem(SqlTable, System):
         with contextlib.closing(self.connect(node, SETUP_TIMEOUT_S)) as db:
             self._run_sql(db, self.create_sql)
 
+    def form_external(self, node: Node) -> Any:
+        """Create the run's own table."""
+        SqlSystem.form(self, node)  # a subclass's `form` may set up the whole cluster
+
     def query(self, db: Any, statement: str, *values: Any) -> list[Any]:
         """Run a statement of your own, with `?` for each value, and return its rows."""
         return self._run_sql(db, statement, *values).rows
@@ -210,6 +217,8 @@ class SqlSystem(SqlTable, System):
         return count == 1
 
     def _run_sql(self, db: Any, statement: str, *values: Any) -> _Result:
+        if self.external_prefix:
+            statement = TABLE.sub(f"{self.external_prefix}kv", statement)
         must_commit = not (
             client_state().get(_IN_TRANSACTION) or self._has_known_driver or db_api.is_autocommit(db)
         )

@@ -12,6 +12,7 @@ import contextlib
 import os
 import subprocess
 import sys
+from collections.abc import Sequence
 from multiprocessing import util
 
 _SCRIPT = 'read -r said; [ "$said" = done ] || exec "$@"'
@@ -30,16 +31,26 @@ def start() -> None:
     """Start the watcher, once; call it before creating anything that would outlive this process."""
     if _Watcher.process is not None:
         return
-    argv = ["sh", "-c", _SCRIPT, "sb-watcher", sys.executable, "-m", _MODULE]
     with contextlib.suppress(OSError):  # without a watcher, `doctor --heal` still cleans up
-        _Watcher.process = subprocess.Popen(  # noqa: S603 - our own command line
-            argv,
-            stdin=subprocess.PIPE,
-            stdout=subprocess.DEVNULL,
-            stderr=subprocess.DEVNULL,
-            start_new_session=True,
-        )
+        _Watcher.process = guard([sys.executable, "-m", _MODULE])
     util.Finalize(None, _dismiss, exitpriority=0)  # `multiprocessing` workers do not run `atexit` handlers
+
+
+def guard(command: Sequence[str], *, shows_errors: bool = False) -> subprocess.Popen[bytes]:
+    """Start a shell that runs the command when its input closes, unless `dismiss` is called first."""
+    return subprocess.Popen(  # noqa: S603 - our own command line
+        ["sh", "-c", _SCRIPT, "sb-watcher", *command],  # noqa: S607 - any shell will do
+        stdin=subprocess.PIPE,
+        stdout=subprocess.DEVNULL,
+        stderr=None if shows_errors else subprocess.DEVNULL,
+        start_new_session=True,
+    )
+
+
+def dismiss(process: subprocess.Popen[bytes]) -> None:
+    """Tell a `guard` to exit without running its command."""
+    with contextlib.suppress(OSError, subprocess.TimeoutExpired):
+        process.communicate(b"done\n", timeout=END_TIMEOUT_S)
 
 
 def request_cleanup() -> None:
@@ -50,10 +61,8 @@ def request_cleanup() -> None:
 def _dismiss() -> None:
     """Tell the watcher to exit without cleaning up, unless a cleanup was requested."""
     process, _Watcher.process = _Watcher.process, None
-    if process is None or _Watcher.is_needed:
-        return
-    with contextlib.suppress(OSError, subprocess.TimeoutExpired):
-        process.communicate(b"done\n", timeout=END_TIMEOUT_S)
+    if process is not None and not _Watcher.is_needed:
+        dismiss(process)
 
 
 def _forget() -> None:

@@ -1,0 +1,97 @@
+"""Checks and creates `--cluster external`; a `harness.clusters.registry.Provider`."""
+
+from __future__ import annotations
+
+from collections.abc import Collection
+from pathlib import Path
+
+from splitbrain.harness.clusters.abilities import Examination
+from splitbrain.harness.clusters.deployment_secrets import register_inherited_secrets
+from splitbrain.harness.clusters.external.cluster import ExternalCluster, ExternalMachines, endpoints_of
+from splitbrain.harness.config import Config, addresses
+from splitbrain.harness.errors import ConfigError
+from splitbrain.harness.plan import Plan
+from splitbrain.harness.systems import adapters
+from splitbrain.harness.systems.adapters.sql_table import TABLE, SqlSystem
+from splitbrain.harness.systems.base import Driver
+from splitbrain.harness.systems.contract import System
+from splitbrain.harness.systems.tuning import system_of
+from splitbrain.nemesis.plan.faults import Custom
+from splitbrain.nemesis.plan.schedule import kind_of
+
+MANUAL = "see docs/external.md"
+#: The built-in adapters that contact only the given addresses, and keep all data under the run's prefix.
+CONFINED_ADAPTERS = ("cockroachdb", "etcd", "mysql", "postgresql", "redis")
+
+
+def abilities_for(plan: Plan) -> Collection[str]:
+    """Return the one capability of this kind. A built-in fault gets its own error here, with the alternative."""
+    stopping_faults = _stopping_faults(plan)
+    for event in plan.faults:
+        if not isinstance(event.fault, Custom):
+            raise ConfigError(
+                f"fault {kind_of(event)!r} is built in, and cluster 'external' has no control over its nodes; write "
+                f"the fault as a method of your adapter, {MANUAL}"
+            )
+        if event.fault.name in stopping_faults:
+            raise ConfigError(
+                f"fault {event.fault.name!r} has stops=True or wipes=True, and cluster 'external' cannot stop a node; "
+                f"stop it in the fault's method, and start it in the undo method, {MANUAL}"
+            )
+    return ("custom",)
+
+
+def _stopping_faults(plan: Plan) -> list[str]:
+    """Return the adapter's faults that need the harness to stop a node."""
+    service = system_of(plan.config).service
+    return [name for name, method in service.faults.items() if method.traits.stops] if service else []
+
+
+def check(plan: Plan) -> None:
+    """Raise `ConfigError` unless the user has named the nodes, and the adapter can keep to its own data."""
+    config = plan.config
+    if len(config.hosts) != len(plan.nodes):
+        count = f"{len(plan.nodes)} nodes" if config.hosts else "nodes"
+        raise ConfigError(f"cluster 'external' needs {count}; give each with --node HOST[:PORT]")
+    adapter = _confined_adapter(system_of(config))
+    endpoints = endpoints_of(config.hosts, adapter.port)
+    if len(set(endpoints.values())) < len(endpoints):
+        raise ConfigError(f"the nodes {', '.join(config.hosts)} repeat an address; give each once")
+    if adapter.client_command and len({port for _, port in endpoints.values()}) > 1:
+        raise ConfigError(
+            f"the nodes {', '.join(config.hosts)} differ in their ports, but a client program knows only one; give "
+            "all nodes the same port"
+        )
+    addresses.require_permitted(config.hosts)
+
+
+def _confined_adapter(system: Driver) -> System:
+    adapter = system.adapter
+    modules = (base.__module__.rpartition(".") for base in type(adapter).__mro__)
+    built_in = {module for package, _, module in modules if package == adapters.__name__}
+    if adapter is None or built_in - adapters.SHARED - set(CONFINED_ADAPTERS):
+        raise ConfigError(
+            f"the system {system.name} needs a cluster of its own, so it cannot run on cluster 'external'; give one of "
+            f"{', '.join(CONFINED_ADAPTERS)}, or an adapter on a base class, {MANUAL}"
+        )
+    if isinstance(adapter, SqlSystem) and not TABLE.search(adapter.create_sql):
+        raise ConfigError(
+            f"create_sql of the system {system.name} is {adapter.create_sql!r}; call the table kv, which cluster "
+            "'external' replaces by a table of the run's own"
+        )
+    return adapter
+
+
+def examine(config: Config) -> Examination:
+    """Return the faults that work here, without contacting any node."""
+    del config
+    return Examination(None, {"custom": "requests"}, {})
+
+
+def create(plan: Plan, system: Driver, run_dir: Path | None) -> ExternalCluster:
+    """Create the cluster of one run."""
+    assert system.service is not None, "the registry has checked the driver"
+    assert run_dir is not None, "real nodes need a directory"
+    check(plan)  # not every rerun of a stored plan is validated first
+    register_inherited_secrets()  # a driver may read its password from a variable, such as PGPASSWORD
+    return ExternalCluster(ExternalMachines(plan, system, run_dir))

@@ -1,0 +1,85 @@
+"""`--leave-running`: the nodes of a failed run outlive the command, until `doctor --heal` removes them."""
+
+import json
+import re
+import subprocess
+import sys
+import urllib.request
+
+import pytest
+
+from splitbrain.harness.clusters.docker import images
+
+pytestmark = [pytest.mark.system, pytest.mark.long, pytest.mark.exclusive, pytest.mark.timeout(300)]
+
+#: A web server is the node, and the adapter decides the verdict: with `lies`, its reads invent a value.
+ADAPTER = """
+import splitbrain
+
+class Web(splitbrain.System):
+    port, lies, values = 8000, True, {}
+
+    def start(self, node):
+        return ["python3", "-m", "http.server", "8000"]
+
+    def connect(self, node, timeout_s):
+        return None
+
+    def read(self, db, key):
+        return 99 if self.lies else self.values.get(key)
+
+    def write(self, db, key, value):
+        self.values[key] = value
+"""
+FLAGS = (
+    "--system",
+    "web.py:Web",
+    "--time-limit",
+    "2",
+    "--recovery",
+    "0.2",
+    "--fault",
+    "none",
+    "--leave-running",
+)
+
+
+def splitbrain(*arguments, cwd):
+    command = [sys.executable, "-m", "splitbrain", *arguments]
+    return subprocess.run(command, cwd=cwd, capture_output=True, text=True, check=False, timeout=120)
+
+
+def assert_left_and_removed(result, engine, cwd):
+    output = result.stdout + result.stderr
+    assert result.returncode == 1, output
+    ((address, name),) = re.findall(r" at (\S+): docker exec -it (\S+) sh", output)
+    try:
+        with urllib.request.build_opener(urllib.request.ProxyHandler({})).open(
+            f"http://{address}/", timeout=5
+        ) as response:
+            assert response.status == 200
+    finally:
+        splitbrain(*re.search(r"remove them: splitbrain (.*)", output)[1].split(), cwd=cwd)
+    assert not engine.containers.list(all=True, filters={"name": name})
+
+
+@pytest.fixture(params=["docker", "compose"])
+def cluster_flags(request, engine, tmp_path):
+    (tmp_path / "web.py").write_text(ADAPTER)
+    if request.param == "docker":
+        return ("--cluster", "docker", "--nodes", "1")
+    service = {"image": images.node_image(), "command": ["python3", "-m", "http.server", "8000"]}
+    (tmp_path / "compose.yaml").write_text(json.dumps({"version": "2.4", "services": {"web": service}}))
+    return ("--cluster", "compose", "--file", "compose.yaml")
+
+
+def test_only_a_failed_run_or_replay_is_left_running(cluster_flags, engine, tmp_path):
+    assert_left_and_removed(splitbrain("run", *cluster_flags, *FLAGS, cwd=tmp_path), engine, tmp_path)
+    assert_left_and_removed(
+        splitbrain("replay", "store/latest", "--leave-running", cwd=tmp_path), engine, tmp_path
+    )
+    before = {container.id for container in engine.containers.list(all=True)}
+    passed = splitbrain("run", *cluster_flags, *FLAGS, "--system-option", "lies=false", cwd=tmp_path)
+    assert passed.returncode != 1, passed.stdout
+    assert "left running" not in passed.stdout
+    assert {container.id for container in engine.containers.list(all=True)} <= before
