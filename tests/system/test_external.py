@@ -349,8 +349,10 @@ def test_a_failed_undo_names_the_command_that_undoes_it(replicated_redis, cli, t
 def certificate(servers):
     """Return the files of a self-signed certificate for loopback, and of its key."""
     file, key = servers.directory / "cert.pem", servers.directory / "key.pem"
-    request = f"req -x509 -newkey rsa:2048 -nodes -subj /CN=test -addext subjectAltName=IP:{LOCAL} -out {file} -keyout {key}"
-    subprocess.run([program("openssl"), *request.split()], check=True, capture_output=True)
+    request = f"req -x509 -newkey rsa:2048 -nodes -subj /CN=test -addext subjectAltName=IP:{LOCAL}"
+    subprocess.run(
+        [program("openssl"), *request.split(), "-out", file, "-keyout", key], check=True, capture_output=True
+    )
     return file, key
 
 

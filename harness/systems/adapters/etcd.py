@@ -161,7 +161,9 @@ class Etcd(Coordination, Guarded, System):
         headers = {}
         if self.etcd_user:
             with contextlib.closing(Gateway(node.address, self.port, timeout_s, tls=tls)) as etcd:
-                login = etcd.call("auth/authenticate", name=self.etcd_user, password=self.etcd_password)
+                login = etcd.ask(
+                    "POST", "/v3/auth/authenticate", {"name": self.etcd_user, "password": self.etcd_password}
+                )
             headers["Authorization"] = login["token"]
         return Gateway(node.address, self.port, timeout_s, headers, tls)
 

@@ -72,3 +72,5 @@ class MyPostgreSQL(Faults, PostgreSQL):
 
 class ReplicaReads(Faults, RedisSystem):
     """Each client reads from its own node."""
+
+    ready_timeout_s = 20.0
