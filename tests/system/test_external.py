@@ -387,7 +387,7 @@ def test_etcd_with_tls_and_a_password(servers, certificate, cli, tmp_path, monke
         f"--key-file={key} --bcrypt-cost=4",
     )
     with contextlib.closing(Gateway(LOCAL, port, 5, tls=ssl.create_default_context(cafile=file))) as db:
-        wait_for(lambda: db.call("auth/user/add", name="root", password=PASSWORD))
+        wait_for(lambda: db.ask("POST", "/v3/auth/user/add", {"name": "root", "password": PASSWORD}), 8)
         db.call("auth/user/grant", user="root", role="root")
         db.call("auth/enable")
     options = ["etcd_user=root", "etcd_password=env:LOGIN", f"tls_ca_file={file}"]
