@@ -76,6 +76,8 @@ def check(plan: Plan) -> None:
     require_variables(config)
     system = system_of(config)
     _check_driver(config, system)
+    if config.cluster_kind.is_external:  # its reasons come first: the general ones advise another cluster
+        provider_of(config.cluster).check(plan)
     _check_abilities(plan, system)
     if not is_simulated:
         from splitbrain.harness.clusters.real import preflight  # noqa: PLC0415 - slow to load

@@ -15,6 +15,7 @@ from splitbrain.harness.systems import adapters
 from splitbrain.harness.systems.adapters.sql_table import TABLE, SqlSystem
 from splitbrain.harness.systems.base import Driver
 from splitbrain.harness.systems.contract import System
+from splitbrain.harness.systems.custom_faults import faults_of
 from splitbrain.harness.systems.tuning import system_of
 from splitbrain.nemesis.plan.faults import Custom
 from splitbrain.nemesis.plan.schedule import kind_of
@@ -25,8 +26,13 @@ CONFINED_ADAPTERS = ("cockroachdb", "etcd", "mysql", "postgresql", "redis")
 
 
 def abilities_for(plan: Plan) -> Collection[str]:
-    """Return the one capability of this kind. A built-in fault gets its own error here, with the alternative."""
-    stopping_faults = _stopping_faults(plan)
+    """Return the one capability of this kind."""
+    del plan
+    return ("custom",)
+
+
+def _check_faults(plan: Plan, adapter: System) -> None:
+    stopping_faults = [name for name, method in faults_of(adapter).items() if method.traits.stops]
     for event in plan.faults:
         if not isinstance(event.fault, Custom):
             raise ConfigError(
@@ -38,13 +44,6 @@ def abilities_for(plan: Plan) -> Collection[str]:
                 f"fault {event.fault.name!r} has stops=True or wipes=True, and cluster 'external' cannot stop a node; "
                 f"stop it in the fault's method, and start it in the undo method, {MANUAL}"
             )
-    return ("custom",)
-
-
-def _stopping_faults(plan: Plan) -> list[str]:
-    """Return the adapter's faults that need the harness to stop a node."""
-    service = system_of(plan.config).service
-    return [name for name, method in service.faults.items() if method.traits.stops] if service else []
 
 
 def check(plan: Plan) -> None:
@@ -54,6 +53,7 @@ def check(plan: Plan) -> None:
         count = f"{len(plan.nodes)} nodes" if config.hosts else "nodes"
         raise ConfigError(f"cluster 'external' needs {count}; give each with --node HOST[:PORT]")
     adapter = _confined_adapter(system_of(config))
+    _check_faults(plan, adapter)
     endpoints = endpoints_of(config.hosts, adapter.port)
     if len(set(endpoints.values())) < len(endpoints):
         raise ConfigError(f"the nodes {', '.join(config.hosts)} repeat an address; give each once")
