@@ -382,11 +382,15 @@ _LEASES = _leader_changes(
 )
 TIMEOUTS_ROUND = (
     _LEASES,
-    _long_runs(name="long-partitions", title="a partition of up to five minutes", focus=_LONG_RUN),
+    _long_runs(
+        name="long-partitions",
+        title="a partition of up to two and a half minutes, or five without a failover",
+        focus=_LONG_RUN,
+    ),
     _LEASES,
     _long_runs(
         name="long-outages",
-        title="a minority is down for up to three minutes",
+        title="a minority is down for up to 90 s, or three minutes without a failover",
         families=("kill",),
         focus=replace(_LONG_RUN, fault="kill-minority", fault_share=0.5, restarts=4, via="nodes"),
     ),
