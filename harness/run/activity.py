@@ -1,4 +1,4 @@
-"""What the nodes of a run have just done, as far as it shows without knowing the system.
+"""Tracks the latest activity of the nodes, as far as it shows without knowing the system.
 
 The load (`following_load`) and reactive faults both follow it.
 """

@@ -9,7 +9,7 @@ Rules
     2. An update keeps its unused key, or takes one that its node has just returned in a read. So it hides no loss.
     3. Operations prefer a node that has just changed (`activity`), and avoid one that has just refused their kind.
     4. The last idle client of a node only reads, since writes to a deposed leader hang.
-    5. Most keys whose only update was refused get no final read.
+    5. Most keys whose only update was refused at once get no final read.
 
 Times are in failovers.
 """
@@ -61,9 +61,7 @@ class FollowingLoad(PlannedLoad):
         self._prefixes = Prefixes()
         self._acknowledged: list[str] = []  # the keys of updates, in the order of their acknowledgements
         self._doubted: deque[str] = deque(maxlen=RECENT)
-        self._pending: dict[
-            int, tuple[str, int]
-        ] = {}  # by worker: the key of its update, and when that began
+        self._pending: dict[int, tuple[str, int]] = {}  # by worker: its update's key and start
         self._updated_ns: dict[str, int] = {}  # by key: when an update last began or was acknowledged
         self._latest_reads: dict[str, _Read] = {}  # by node
         self._refused_ns: dict[tuple[str, bool], int] = {}  # by node, and whether it refused a read
@@ -158,11 +156,12 @@ class FollowingLoad(PlannedLoad):
             self._latest_reads[node] = _Read(op.key, worker.value, began_ns)
         if op.is_read:
             return outcome
+        was_in_doubt = op.key in self._in_doubt(now_ns)  # a deposed leader may refuse what is committed later
         del self._pending[op.worker]
         if outcome == "ok":
             self._acknowledged.append(op.key)
             self._updated_ns[op.key] = now_ns
-        elif outcome != "fail" or chance(self._random, CHECKED_REFUSAL_SHARE):
+        elif outcome != "fail" or was_in_doubt or chance(self._random, CHECKED_REFUSAL_SHARE):
             self._doubted.append(op.key)
         else:
             self._refusals[op.key] += 1

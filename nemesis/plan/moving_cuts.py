@@ -52,13 +52,13 @@ def _window(
     hops_max, one_way_share = pick(random, HOPS_MAX), pick(random, ONE_WAY_SHARES)
     for turn in range(1, TURNS + 1):
         order, follows_logs = shuffled(random, nodes), chance(random, log_share)
+        skip = integer(random, 0, 1 if follows_logs else skips_max)
+        hops = 0.0 if chance(random, AT_ONCE_SHARE) else uniform(random, 0, hops_max)
         when = Trigger(
             on="activity" if follows_logs else "acknowledged",
             turn=turn,
-            skip=integer(random, 0, 1 if follows_logs else skips_max),
-            delay_ms=0.0
-            if chance(random, AT_ONCE_SHARE)
-            else round(hop_ms * uniform(random, 0, hops_max), 1),
+            skip=skip,
+            delay_ms=round(hops * hop_ms, 1),
             hold_ms=round(CUT_MAX * failover_ms, 1),
             until_next=True,
         )

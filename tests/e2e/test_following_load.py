@@ -58,7 +58,13 @@ def test_reads_follow_updates_and_the_stored_plan_replays_without_choices(tmp_pa
             unread.add(op.key)
     assert asked[True] > asked[False] > 0
     assert overwritten
-    assert unread <= {op.key for op in first.plan.final}
+    began_ns, slow_updates = {}, set()
+    for op in load:
+        if op.type == "invoke":
+            began_ns[op.process] = op.time_ns
+        elif op.f != "read" and op.time_ns - began_ns[op.process] > 0.2e9:
+            slow_updates.add(op.key)
+    assert unread | slow_updates <= {op.key for op in first.plan.final}
 
     stored = plans.read(first.run_dir / store.PLAN, allow_code=True)
     assert not stored.follows_acknowledgements
