@@ -123,7 +123,7 @@ def add_leave_running_flag(parser: argparse.ArgumentParser) -> None:
     parser.add_argument(
         "--leave-running",
         action="store_true",
-        help="on docker and compose: after a failure, heal the faults and keep the nodes; `doctor --heal` removes them",
+        help="on docker and compose, keep the nodes of a failed run until `doctor --heal`",
     )
 
 
@@ -133,7 +133,7 @@ def add_node_flag(parser: argparse.ArgumentParser) -> None:
         dest="hosts",
         action="append",
         metavar="HOST[:PORT]",
-        help="for a run on an external cluster, name each of its nodes again to permit requests to it",
+        help="permit requests to a node of an external cluster",
     )
 
 

@@ -75,7 +75,7 @@ def test_a_network_fault_counts_only_if_it_met_traffic(run):
     results = run("Declared", "healthy", *OWN, *(f"--fault={name}" for name in (*idle, *used)))
     assert results["valid"] == "unknown"
     assert {event["kind"] for event in results["fault_events"] if event["proof"] == "proved"} == set(used)
-    assert "no fault reached worker" in results["report"]
+    assert "no fault reached worker" in Path(results["run_dir"], "report.txt").read_text()
 
 
 @pytest.mark.integration
