@@ -136,7 +136,7 @@ def files(page):
         case "own-workload":
             found["mine.py"] = "\n".join(python)
         case "own-system" | "docker":
-            found["mydb.py"] = blocks("docs/own-system.md", "python")[0]
+            found["mydb.py"] = files("docs/own-system.md")["mydb.py"]
         case "simulator":
             found["test_values.py"] = python[0]
         case "own-model":

@@ -34,7 +34,7 @@ class Forgetful(Correct):
     ("system", "code"), cases([("Correct", 0), ("Forgetful", 1)], default=[("Correct", 0)])
 )
 def test_the_pytest_example(tmp_path, seed, system, code):
-    example = manual.blocks("docs/own-system.md", "python")[1]
+    (example,) = (block for block in manual.blocks("docs/own-system.md", "python") if "def test_" in block)
     example = example.replace('MyDb, cluster="local"', f'{system}, cluster="virtual"')
     (tmp_path / "test_example.py").write_text(SYSTEMS + example)
     done = subprocess.run(
