@@ -136,7 +136,8 @@ def files(page):
         case "own-workload":
             found["mine.py"] = "\n".join(python)
         case "own-system" | "docker":
-            found["mydb.py"] = files("docs/own-system.md")["mydb.py"]
+            examples = blocks("docs/own-system.md", "python")
+            found["mydb.py"] = next(block for block in examples if block.startswith("# mydb.py"))
         case "simulator":
             found["test_values.py"] = python[0]
         case "own-model":
