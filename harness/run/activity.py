@@ -28,13 +28,13 @@ class Activity:
 
     def on_event(self, event: ClusterEvent) -> None:
         if event.kind in CHANGES:
-            self.on_return([event.node])
+            self.note_change([event.node])
 
-    def on_return(self, nodes: Iterable[str]) -> None:
+    def note_change(self, nodes: Iterable[str]) -> None:
         self.changed_ns |= dict.fromkeys(nodes, self._now_ns())
 
     def on_output(self, node: str) -> None:
-        self.on_return([node])
+        self.note_change([node])
         for listener in self.listeners:
             listener(ClusterEvent("activity", node, self._now_ns() / 1e6))
 

@@ -28,14 +28,20 @@ class RunContext:
     """
 
     def __init__(
-        self, plan: Plan, cluster: Cluster, components: Components, recorder: Recorder, record: RunRecord
+        self,
+        plan: Plan,
+        cluster: Cluster,
+        components: Components,
+        recorder: Recorder,
+        record: RunRecord,
+        activity: Activity,
     ) -> None:
         self.plan = plan
         self.cluster = cluster
         self.components = components
         self.recorder = recorder
         self.record = record
-        self.activity = Activity(cluster.now_ns)
+        self.activity = activity
         self.clock = PlanClock(cluster.now_ns)
         self.sleep_until = self.clock.sleep_until
         self.limit_ns = int(plan.config.time_limit_s * 1e9)

@@ -112,6 +112,7 @@ class Injector:
 
     Attributes:
         nemesis: applies the faults to the cluster.
+        activity: what the nodes have just done.
         faults: one record for each planned fault, then one for each time that a reactive fault was triggered.
         site_guide: counts the faults at each site.
         problems: error messages, which keep the run from being valid.
@@ -148,7 +149,7 @@ class Injector:
         self.events: list[ClusterEvent] = []
         self.leader_changes: int | None = None
         self._leader: str | None = None
-        self._activity = Activity(cluster.now_ns)
+        self.activity = Activity(cluster.now_ns)
         self._replay_targets = Roles(cluster.nodes)
         self._on_leader_change: list[Callable[[], None]] = []
         self._pending_proofs: dict[str, PendingProof] = {}  # of the active faults, by event ID
@@ -166,15 +167,14 @@ class Injector:
     async def _last_leader(self) -> str | None:
         return self._leader
 
-    def listen(self, activity: Activity | None = None) -> None:
+    def listen(self) -> None:
         """Subscribe to the cluster's events, and keep `activity` up to date; call it before the nodes start."""
-        self._activity = activity or self._activity
         if isinstance(self._cluster, EventTarget):
             self._cluster.subscribe(self._on_event)
         if isinstance(self._cluster, OutputTarget):
-            self._cluster.watch_output(self._activity.on_output)
+            self._cluster.watch_output(self.activity.on_output)
         if any(record.event.when and record.event.when.on in ACTIVITY for record in self.faults):
-            self._activity.listeners.append(self._reactor.on_event)
+            self.activity.listeners.append(self._reactor.on_event)
         if isinstance(self._cluster, SiteTarget) and any(record.event.is_at_site for record in self.faults):
             self._cluster.watch_sites(self._reactor.on_visit)
 
@@ -426,7 +426,7 @@ class Injector:
         self._note_errors(healed.errors)
         if record.started_ns is not None:
             record.stopped_ns = self._cluster.now_ns()
-            self._activity.on_return(record.cut_off)
+            self.activity.note_change(record.cut_off)
         if proof is not None:
             await self._finish_proof(record, proof)
         value = {"event": record.event.id, "description": healed.description}
@@ -480,7 +480,7 @@ class Injector:
             self._leader = event.node
             while is_change and self._on_leader_change:
                 self._on_leader_change.pop()()
-        self._activity.on_event(event)
+        self.activity.on_event(event)
         self._reactor.on_event(event)
 
     def _count_events(self, start_ns: int, stop_ns: int) -> dict[str, int]:

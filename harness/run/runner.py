@@ -39,7 +39,7 @@ from splitbrain.harness.record import node_events
 from splitbrain.harness.record.facts import EarlyStop, FaultRecord, RunRecord
 from splitbrain.harness.record.node_events import NodeEvent
 from splitbrain.harness.record.recorder import Recorder
-from splitbrain.harness.run import fault_aftermath, work_limit
+from splitbrain.harness.run import fault_aftermath
 from splitbrain.harness.run.conducted_load import ConductedLoad, Conductor
 from splitbrain.harness.run.context import RunContext
 from splitbrain.harness.run.following_load import FollowingLoad
@@ -50,6 +50,7 @@ from splitbrain.harness.run.majorities import probe_majorities
 from splitbrain.harness.run.opening import Opening
 from splitbrain.harness.run.progress import Announcer, Progress, waiting
 from splitbrain.harness.run.recovery import FAILED_RUN_READS_S, FinalPhase, check_liveness, wait_under_load
+from splitbrain.harness.run.work_limit import WorkLimit
 from splitbrain.harness.run.worker import Worker
 from splitbrain.harness.systems.base import Driver
 from splitbrain.harness.verdict import election_safety
@@ -116,7 +117,7 @@ def run(
         follows_elections=plan.follows_elections,
     )
     # `adapted` gives a cluster class that was written for an older release the current interface.
-    context = RunContext(plan, adapted(cluster), components, recorder, record)
+    context = RunContext(plan, adapted(cluster), components, recorder, record, injector.activity)
     _Runner(context, injector, load, progress, poll_history).run()
     return record
 
@@ -140,6 +141,7 @@ class _Runner:
         self._poll_history = poll_history
         self._liveness = run.plan.liveness
         self._violation = ""  # the first that was found during the load
+        self._work_limit = WorkLimit(run.cluster)
         is_real_time = not run.plan.config.cluster_kind.has_virtual_time
         self._announce = progress.announce if is_real_time and isinstance(progress, Announcer) else None
         self._final_phase = FinalPhase(run, self._announce)
@@ -180,7 +182,7 @@ class _Runner:
 
     async def _main(self) -> None:
         run, cluster = self._run, self._cluster
-        self._injector.listen(run.activity)
+        self._injector.listen()
         if isinstance(self._progress, Announcer):
             cluster.announce_waits(self._progress.announce)
         with waiting(self._announce, "the nodes to start"):
@@ -316,6 +318,8 @@ class _Runner:
     async def _look_for_violation(self) -> None:
         in_history = self._poll_history() if self._poll_history else ""
         self._violation = self._violation or self._run.fatal_crash() or in_history or await self._poll_nodes()
+        if not self._violation:
+            self._work_limit.note_healthy()
 
     @property
     def _continues_after_violation(self) -> bool:
@@ -329,8 +333,8 @@ class _Runner:
             return max(load_end_ns, cluster.now_ns()) / 1e9 + AFTERMATH_S + FAILED_RUN_READS_S
 
         if self._plan.config.cluster_kind.is_traced and self._plan.profile:
-            await work_limit.wait_until_exceeded(
-                cluster, lambda: bool(self._violation), self._look_for_violation, end_s
+            await self._work_limit.wait_until_exceeded(
+                lambda: bool(self._violation), self._look_for_violation, end_s
             )
             stop = record.early_stop or EarlyStop(cluster.now_ns() // 1_000_000, self._violation)
             record.early_stop = stop._replace(is_abandoned=True)

@@ -208,17 +208,22 @@ def _tenure(moment: str, random: Random, link_delay: float) -> float:
     return uniform(random, *COMMIT_TENURE)
 
 
+def windows(span_ms: float, failover_ms: float) -> Iterator[tuple[float, float]]:
+    """Yield the start and the end of each window."""
+    count = max(1, round(span_ms / (WINDOW * failover_ms)))
+    length_ms = span_ms / count
+    for window in range(count):
+        yield window * length_ms + min(WINDOW_GAP * failover_ms, length_ms / 10), (window + 1) * length_ms
+
+
 def _script(
     actions: Sequence[Action], sequences: Sequence[Sequence[str]] = SEQUENCES, *, has_slow_links: bool = True
 ) -> DrawSteps:
     """Return a script whose turns are dealt these actions."""
 
     def draw(nodes: Nodes, random: Random, span_ms: float, failover_ms: float) -> Iterator[Step]:
-        count = max(1, round(span_ms / (WINDOW * failover_ms)))
-        length_ms, dealt = span_ms / count, deck(random, actions)
-        for window in range(count):
-            start_ms = window * length_ms + min(WINDOW_GAP * failover_ms, length_ms / 10)
-            stop_ms = (window + 1) * length_ms
+        dealt = deck(random, actions)
+        for start_ms, stop_ms in windows(span_ms, failover_ms):
             link_delay = log_uniform(random, *LINK_DELAY)
             distance = Latency(aim="all", nodes=tuple(nodes), delay_ms=round(link_delay * failover_ms, 1))
             if has_slow_links:

@@ -13,7 +13,7 @@ from collections.abc import Iterator
 from random import Random
 
 from splitbrain.nemesis.draws import chance, integer, log_uniform, pick, shuffled, uniform
-from splitbrain.nemesis.plan.failovers import CUT_MAX, WINDOW, WINDOW_GAP, Step
+from splitbrain.nemesis.plan.failovers import CUT_MAX, Step, windows
 from splitbrain.nemesis.plan.faults import Hearing, Latency, Partition
 from splitbrain.nemesis.plan.grudges import majority
 from splitbrain.nemesis.plan.trigger import Trigger
@@ -33,11 +33,8 @@ ONE_WAY: tuple[Hearing, ...] = ("deaf", "mute")
 
 def draw(nodes: Nodes, random: Random, span_ms: float, failover_ms: float) -> Iterator[Step]:
     """Yield the steps of one window after another."""
-    count = max(1, round(span_ms / (WINDOW * failover_ms)))
-    length_ms = span_ms / count
-    for window in range(count):
-        start_ms = window * length_ms + min(WINDOW_GAP * failover_ms, length_ms / 10)
-        yield from _window(nodes, random, start_ms, (window + 1) * length_ms, failover_ms)
+    for start_ms, stop_ms in windows(span_ms, failover_ms):
+        yield from _window(nodes, random, start_ms, stop_ms, failover_ms)
 
 
 def _window(

@@ -18,10 +18,12 @@ SERVER = """
 import socket, sys, threading, time
 
 def reconnect():
-    time.sleep(1)
+    time.sleep(3 if sys.argv[2] == "retries" else 1)
     print("panic: lost a peer", flush=True)
-    while sys.argv[2] == "loops":
+    while sys.argv[2] != "rests":
         socket.socket().connect_ex((sys.argv[1], 7001))
+        if sys.argv[2] == "retries":
+            time.sleep(0.02)
 
 threading.Thread(target=reconnect).start()
 door = socket.create_server((sys.argv[1], 7000))
@@ -43,28 +45,38 @@ class Db(splitbrain.System):
 """
 
 
+@pytest.fixture
+def run_until_panic(tmp_path, monkeypatch):
+    monkeypatch.setattr(work_limit, "WORK_MIN", 2_000)
+    (tmp_path / "db.py").write_text(ADAPTER.format(python=sys.executable, server=SERVER))
+
+    def run(afterwards, **settings):
+        settings |= {"cluster": "virtual", "faults": (), "rate_hz": 10.0}
+        config = Config(
+            system=f"{tmp_path}/db.py:Db",
+            system_options={"afterwards": afterwards},
+            store=str(tmp_path),
+            **settings,
+        )
+        result = run_task(Task(prepare(Resolved(config, tuple(settings)), "campaign"), 0))
+        results = read_results(Path(result.run_dir))
+        assert (result.valid, result.signatures) == ("invalid", ("logs: panic: lost a peer (Db)",))
+        assert (results.facts.is_exact, results.interrupted) == (True, False)
+        return result
+
+    return run
+
+
 @pytest.mark.parametrize(
     ("afterwards", "keep_going"),
     [("loops", False), pytest.param("loops", True, marks=pytest.mark.long), ("rests", True)],
 )
-def test_a_run_ends_if_its_server_loops_after_a_panic(tmp_path, monkeypatch, afterwards, keep_going):
-    monkeypatch.setattr(work_limit, "WORK_MIN", 2_000)
-    (tmp_path / "db.py").write_text(ADAPTER.format(python=sys.executable, server=SERVER))
-    settings = {
-        "cluster": "virtual",
-        "faults": (),
-        "rate_hz": 10.0,
-        "time_limit_s": 4.0,
-        "keep_going": keep_going,
-    }
-    config = Config(
-        system=f"{tmp_path}/db.py:Db",
-        system_options={"afterwards": afterwards},
-        store=str(tmp_path),
-        **settings,
-    )
-    result = run_task(Task(prepare(Resolved(config, tuple(settings)), "campaign"), 0))
-    results = read_results(Path(result.run_dir))
-    assert (result.valid, result.signatures) == ("invalid", ("logs: panic: lost a peer (Db)",))
-    assert (results.facts.is_exact, results.interrupted) == (True, False)
-    assert (results.sim_seconds < 2, result.is_cut_short) == (afterwards == "loops",) * 2
+def test_a_run_ends_if_its_server_loops_after_a_panic(run_until_panic, afterwards, keep_going):
+    result = run_until_panic(afterwards, time_limit_s=4.0, keep_going=keep_going)
+    assert (result.sim_seconds < 2, result.is_cut_short) == (afterwards == "loops",) * 2
+
+
+def test_a_panic_after_the_load_ends_a_run_that_has_no_burst_of_work(run_until_panic):
+    result = run_until_panic("retries", time_limit_s=2.0, recovery_s=30.0)
+    assert result.is_cut_short
+    assert result.sim_seconds < 20

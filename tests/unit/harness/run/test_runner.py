@@ -12,6 +12,7 @@ from splitbrain.harness.config import Config
 from splitbrain.harness.plan.components import resolve
 from splitbrain.harness.record.facts import RunRecord
 from splitbrain.harness.run import runner
+from splitbrain.harness.run.activity import Activity
 from splitbrain.harness.run.context import RunContext
 from splitbrain.harness.run.in_memory import run_in_memory
 from splitbrain.harness.run.injector import Injector
@@ -145,7 +146,14 @@ def test_the_first_read_of_a_workload_that_only_adds_gets_the_whole_time_to_succ
         plan = replace(plans.draw(config, seed=1), reads_every_node=True)
         cluster = make_cluster(plan, systems.by_name("raft"))
         return FinalPhase(
-            RunContext(plan, cluster, resolve(config), MemoryRecorder(cluster.now_ns), RunRecord())
+            RunContext(
+                plan,
+                cluster,
+                resolve(config),
+                MemoryRecorder(cluster.now_ns),
+                RunRecord(),
+                Activity(cluster.now_ns),
+            )
         )
 
     assert not before_any_operation("set").never_worked("read")
