@@ -22,15 +22,13 @@ from msgspec.structs import replace
 from splitbrain.harness.campaign.tally import GIVEN_UP_AFTER, Tally
 from splitbrain.harness.campaign.time_budget import TimeBudget
 from splitbrain.harness.config.requirements import for_single_run
+from splitbrain.harness.config.situations import OPENING_CHECKS, OPENING_SEEDS
 from splitbrain.harness.process.interrupts import postponed
 from splitbrain.harness.subjects import run_task
 from splitbrain.harness.subjects.base import DISAGREEMENT, Result, Task, error_result
 from splitbrain.harness.subjects.stored_failures import StoredFailures
 
 STORED_MAX = 100  # run directories of one campaign; later failures are listed with their seeds
-#: Basic checks find the shallow bugs soonest, but one seed finds more than the last few of them. On real time a seed
-#: takes as long as all of them, so they come first.
-CHECKS_PER_SEED = 3
 REPEATED_MAX = 2  # failures of each signature that run a second time, to check that they replay exactly
 
 Work = Callable[[Task], Result]
@@ -67,7 +65,7 @@ class Campaign:
             once `STORED_MAX` runs are stored.
         is_single_run: the user asked for one particular seed, so the rules for many seeds do not apply.
         stops_at_failure: start no run after one has failed. Seeds start in order, so the lowest failing one is found.
-        until_s: start no seed after this many seconds. Unless it is 0, the basic checks leave time for at least one.
+        until_s: start no seed after this many seconds. Unless it is 0, at least one seed runs.
         counted: returns a result as the tally is to count it, such as without its accepted bugs.
         tally: the results so far, and their verdict.
     """
@@ -105,7 +103,7 @@ class Campaign:
         ]
         if warning := self._budget.new_warning(checks, self.task, getattr(workers, "jobs", 1)):
             sys.stderr.write(f"{warning}\n")
-        tasks = self._budget.timed(self._budget.fitting(self._tasks(checks, seeds)))
+        tasks = self._budget.timed(self._tasks(checks, seeds))
         with contextlib.closing(
             run_tasks(tasks, workers, work=work, idle=idle, on_stored=on_stored)
         ) as results:
@@ -122,28 +120,41 @@ class Campaign:
     def _is_stopped(self) -> bool:
         return self.stops_at_failure and self.tally.has_failure
 
+    @property
+    def _has_time(self) -> bool:
+        return self.until_s != 0 and self._budget.left_s > 0
+
     def _tasks(self, checks: Sequence[Task], seeds: Iterable[int]) -> Iterator[Task]:
-        deadline_s = math.inf if self.until_s is None else time.monotonic() + self.until_s
-        checks_per_seed = CHECKS_PER_SEED if self.task.config.cluster_kind.is_traced else None
-        timely_checks = itertools.takewhile(
-            lambda _check: time.monotonic() < deadline_s and not self._is_stopped, checks
+        """Yield the tasks that fit the budget. On real time a seed takes as long as all checks, so they come first."""
+        timely_checks = (
+            check for check in checks if self._has_time and not self._is_stopped and self._budget.fits(check)
         )
+        timely_seeds = self._seed_tasks(seeds)
+        if self.task.config.cluster_kind.is_traced:
+            yield from itertools.islice(timely_checks, OPENING_CHECKS)
+            yield from itertools.islice(timely_seeds, OPENING_SEEDS)
+        yield from timely_checks
+        yield from timely_seeds
+
+    def _seed_tasks(self, seeds: Iterable[int]) -> Iterator[Task]:
         for number, seed in enumerate(seeds):
-            yield from itertools.islice(timely_checks, checks_per_seed)
+            is_required = number == 0 and self.until_s != 0
             if self._is_stopped:
                 return
             # A resumed sweep first tries again.
             if number >= GIVEN_UP_AFTER and self.tally.give_up_if_futile():
                 return
-            if time.monotonic() >= deadline_s and (number or not checks or self.until_s == 0):
+            if not (is_required or self._has_time):
                 return
-            yield replace(
+            task = replace(
                 self.task,
                 seed=seed,
                 keep=self.task.keep and self.tally.stored < STORED_MAX,
                 covered_sites=self.tally.sites.covered(),
             )
-        yield from timely_checks
+            if (fitted := self._budget.fitted(task, is_required=is_required)) is None:
+                return
+            yield fitted
 
 
 def run_tasks(

@@ -26,6 +26,7 @@ from msgspec.structs import replace
 
 from splitbrain.harness.config import Config
 from splitbrain.harness.config.seeds import Streams
+from splitbrain.harness.config.situations import OPENING_SEEDS
 from splitbrain.harness.plan import replication, requests, run_table, search, storage
 from splitbrain.harness.plan.focus import PERIOD, ROUND
 from splitbrain.harness.plan.model import profile_of
@@ -178,8 +179,13 @@ class _Dealer:
             Group.MEMBERS: runnable(run_table.MEMBERS_ROUND),
         }
         counts = {group: count for group, count in _seeds_per_pass(sweep).items() if self._rounds[group]}
-        # Spread each group's seeds evenly over the pass.
-        slots = [(turn / count, group) for group, count in counts.items() for turn in range(count)]
+        # Spread each group's seeds evenly over the pass, which on virtual time opens with replication.
+        head_starts = {Group.REPLICATION: OPENING_SEEDS - 1} if sweep.config.cluster_kind.is_traced else {}
+        slots = [
+            ((turn - head_starts.get(group, 0)) / count, group)
+            for group, count in counts.items()
+            for turn in range(count)
+        ]
         self._order = [group for _, group in sorted(slots, key=lambda slot: slot[0])]
         passes = (math.lcm(len(self._rounds[group]), count) // count for group, count in counts.items())
         self.cycle = len(self._order) * math.lcm(*passes)

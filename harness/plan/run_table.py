@@ -301,6 +301,7 @@ _CONTENTION = _quorums(
         bare_majorities=True,
     ),
 )
+#: The first three entries find the most bugs, and every kind comes before the further variants.
 REPLICATION_ROUND = (
     _LOGS,
     replace(_LOGS, focus=replace(_CUTS, via="nodes", has_low_thresholds=True)),
@@ -315,14 +316,6 @@ REPLICATION_ROUND = (
         families=("kill",),
         focus=replace(_CUTS, fault="succession-restart", nodes=(3, 3, 5)),
     ),
-    replace(_LOGS, focus=replace(_CUTS, nodes=(5, 5, 3))),
-    _LOGS,
-    _leader_changes(
-        name="stale-leaders",
-        title="a leader is paused or delayed, and does not notice that it was replaced",
-        families=("pause",),
-        focus=replace(_CUTS, fault="succession-unnoticed", nodes=(3, 3, 3, 5), ops_per_failover=20),
-    ),
     _virtual_leader_changes(
         name="retries",
         title="responses to committed writes are lost, and a majority restarts before the clients can retry",
@@ -336,6 +329,14 @@ REPLICATION_ROUND = (
         title="a candidate gets its votes only after the other nodes have elected a leader",
         focus=replace(_CUTS, fault="succession-late-vote"),
     ),
+    _leader_changes(
+        name="stale-leaders",
+        title="a leader is paused or delayed, and does not notice that it was replaced",
+        families=("pause",),
+        focus=replace(_CUTS, fault="succession-unnoticed", nodes=(3, 3, 3, 5), ops_per_failover=20),
+    ),
+    replace(_LOGS, focus=replace(_CUTS, nodes=(5, 5, 3))),
+    _LOGS,
     _CONTENTION,
     _quorums(
         name="changing-quorums",

@@ -10,6 +10,7 @@ from splitbrain import System
 from splitbrain.harness import cli
 from splitbrain.harness.campaign.loop import Campaign
 from splitbrain.harness.campaign.tally import Tally
+from splitbrain.harness.campaign.time_budget import TimeBudget
 from splitbrain.harness.commands import run
 from splitbrain.harness.errors import ConfigError
 from splitbrain.harness.plan import run_kinds, run_table
@@ -106,7 +107,7 @@ def test_a_seed_has_the_fault_of_its_kind(sweep_of):
 
 def test_the_reach_names_each_kind_that_no_seed_has_run(sweep_of):
     sweep, result = sweep_of(LEADS), Result(0, "valid", exercise=Exercise(profile="database"))
-    first, second = (_with_kinds(result, Task(sweep, seed)).exercise for seed in (0, 1))
+    first, second = (_with_kinds(result, Task(sweep, seed)).exercise for seed in (0, 3))
     found = reach.to_json(first + second)
     assert found["kinds"] == {"leader-changes": 1, "crashes": 1}
     assert not found["kinds"].keys() & found["left_out"].keys()
@@ -327,8 +328,8 @@ def test_replication_runs_follow_acknowledgements_unless_the_keys_are_planned(
 @pytest.mark.parametrize(
     ("cluster", "seeds", "order"),
     [
-        ("virtual", 3, "ccc0ccc1c2"),
-        ("virtual", 1, "ccc0cccc"),
+        ("virtual", 4, "ccccc012cc3"),
+        ("virtual", 1, "ccccc0cc"),
         ("virtual", 0, "ccccccc"),
         ("local", 2, "ccccccc01"),
     ],
@@ -341,6 +342,21 @@ def test_the_first_seeds_come_between_the_basic_checks(sweep_of, monkeypatch, cl
 
     results = Campaign(Task(sweep_of(LEADS, cluster=cluster), 0)).run(range(seeds), work=work)
     assert "".join("c" if result.basic_check else str(result.seed) for result in results) == order
+
+
+def test_the_last_basic_checks_run_although_no_further_seed_fits_the_budget(sweep_of, monkeypatch):
+    monkeypatch.setattr(Prepared, "basic_checks", lambda _self: dict.fromkeys(ALL, ""))
+    monkeypatch.setattr(TimeBudget, "seconds_of", lambda _self, task: 0 if task.basic_check else 7200)
+    results = Campaign(Task(sweep_of(LEADS, time_limit_s=9), 0), until_s=3600).run(
+        range(9), work=lambda task: Result(task.seed, "valid", basic_check=task.basic_check)
+    )
+    assert "".join("c" if result.basic_check else str(result.seed) for result in results) == "ccccc0cc"
+
+
+def test_a_virtual_sweep_opens_with_replication_and_has_each_such_kind_in_its_first_pass(sweep_of):
+    kinds = [kind for kind in sweep_of(LEADS).kinds() if kind.group == "replication"]
+    assert {0, 1, 2} <= {seed for kind in kinds for seed in kind.offsets}
+    assert max(kind.offsets[0] for kind in kinds) < 16
 
 
 @pytest.mark.parametrize(("lines", "is_long"), [((), True), ((LEADS,), False)])
