@@ -11,6 +11,19 @@ Rules
     5. A wiped node starts once a request to add it may have taken effect. If the system keeps refusing, it starts
        anyway, since the system may be waiting for it.
     6. A step leaves at least `VOTERS_MIN` voters: a leader's only peer may never learn that the leader has left.
+
+States
+    Each node begins as UNCERTAIN, and is UNCERTAIN again once it has returned.
+
+    UNCERTAIN --removal accepted--> REMOVED --killed for a wipe--> STOPPED
+        ^                              |                              |
+        |                       asked to add it                 wiped (rule 3)
+        |                              v                              v
+        +-------seen to vote------- JOINING <--started (rule 5)---- WIPED
+
+    UNCERTAIN --asked to add it--> JOINING    if it is missing from the voters (rule 2), and needs no wipe
+    JOINING --removal accepted--> REMOVED
+            --removal of unknown outcome--> UNCERTAIN
 """
 
 from __future__ import annotations
