@@ -1,5 +1,6 @@
 """Faults as immutable values, for plans written in Python; docs/fault-plans.md lists them all."""
 
+from splitbrain.nemesis.plan.events import FaultEvent
 from splitbrain.nemesis.plan.faults import (
     ClockDrift,
     ClockSkew,
@@ -26,7 +27,6 @@ from splitbrain.nemesis.plan.faults import (
     Stop,
     Upgrade,
 )
-from splitbrain.nemesis.plan.schedule import FaultEvent
 from splitbrain.nemesis.plan.trigger import Trigger
 
 __all__ = [

@@ -38,10 +38,10 @@ from splitbrain.nemesis.live.aspects import Aspect
 from splitbrain.nemesis.live.custom import CustomDriver
 from splitbrain.nemesis.live.member_steps import MemberSteps
 from splitbrain.nemesis.live.membership import MembershipDriver
+from splitbrain.nemesis.plan.events import FaultEvent
 from splitbrain.nemesis.plan.faults import FaultError, Partition, Stop, name_of, wants_leader, wants_members
 from splitbrain.nemesis.plan.impacts import Impact, Now, resolve
 from splitbrain.nemesis.plan.rules import compose
-from splitbrain.nemesis.plan.schedule import FaultEvent
 from splitbrain.nemesis.target import (
     HEALTHY,
     CustomTarget,

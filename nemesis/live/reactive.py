@@ -35,8 +35,8 @@ import msgspec
 
 from splitbrain.nemesis.live.census import Census
 from splitbrain.nemesis.live.site_guide import SiteGuide, kind_at_site
+from splitbrain.nemesis.plan.events import UNAIMED, FaultEvent
 from splitbrain.nemesis.plan.faults import Hold, Partition
-from splitbrain.nemesis.plan.schedule import UNAIMED, FaultEvent
 from splitbrain.nemesis.plan.trigger import Trigger
 from splitbrain.nemesis.sites import HOLD, KILL, Visit, can_inject
 from splitbrain.nemesis.target import ClusterEvent

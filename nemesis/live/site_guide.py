@@ -6,9 +6,9 @@ import functools
 from collections import Counter
 
 from splitbrain.nemesis.live.site_names import SiteNames
+from splitbrain.nemesis.plan.events import FaultEvent
 from splitbrain.nemesis.plan.failpoints import HOLDS_MS
 from splitbrain.nemesis.plan.faults import Hold, name_of
-from splitbrain.nemesis.plan.schedule import FaultEvent
 from splitbrain.nemesis.site_filter import SiteFilter
 from splitbrain.nemesis.sites import LONG_HOLD, SITES_MAX, SiteFaults, Visit
 

@@ -6,6 +6,7 @@ from collections.abc import Sequence
 
 from msgspec.structs import replace
 
+from splitbrain.nemesis.plan.events import FaultEvent, Plan
 from splitbrain.nemesis.plan.faults import (
     GROUP_TOPOLOGIES,
     Crash,
@@ -20,7 +21,6 @@ from splitbrain.nemesis.plan.faults import (
     Stop,
     wants_leader,
 )
-from splitbrain.nemesis.plan.schedule import FaultEvent, Plan
 from splitbrain.nemesis.target import MemberTraits
 
 _ENDS_PROCESSES = (Kill, Stop, Crash, PowerLoss, LyingDisk, Disk)

@@ -1,12 +1,13 @@
 """The fault schedule: a plan of timed fault events, drawn from a seed before the run.
 
+`nemesis.plan.events` defines the plan's format. Its names can be imported from here too.
+
 Invariants
     1. Each kind has its own random stream, so adding a kind to a run does not change the faults of the others.
        Only the nodes that destructive kinds hit are chosen for all of them together (`nemesis.plan.victims`).
     2. Events of one kind do not overlap, except for the steps of a multi-step kind. Events of different kinds are
        meant to overlap, unless their composition says otherwise (`nemesis.plan.composition`).
     3. The last `quiet_ms` of a run have no faults, so that the system can recover before the final reads.
-    4. Times are whole milliseconds since the start of the run. A plan round-trips through JSON, and may be edited.
 
 Episodes
     A *kind* is a name that `--fault` accepts (`nemesis.plan.kinds`). Each kind alternates between gaps and episodes.
@@ -33,37 +34,38 @@ Schedulers
 True
 """
 
+# ruff: noqa: PLC0414 - re-exports; `__all__` would make them a public interface
+
 from __future__ import annotations
 
 import math
-import re
 from collections import Counter
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from itertools import chain, repeat
 from random import Random
-from typing import Any, NamedTuple, get_args
+from typing import NamedTuple
 
 import msgspec
 
 from splitbrain.nemesis.draws import deck, integer, log_uniform, uniform
 from splitbrain.nemesis.plan.composition import Combination, Composition, kinds_in, parse
+from splitbrain.nemesis.plan.events import UNAIMED as UNAIMED
+from splitbrain.nemesis.plan.events import FaultEvent as FaultEvent
+from splitbrain.nemesis.plan.events import Plan as Plan
+from splitbrain.nemesis.plan.events import allowed_values_hint as allowed_values_hint
+from splitbrain.nemesis.plan.events import check_plan as check_plan
+from splitbrain.nemesis.plan.events import decode as decode
+from splitbrain.nemesis.plan.events import encode as encode
+from splitbrain.nemesis.plan.events import kind_in as kind_in
+from splitbrain.nemesis.plan.events import kind_of as kind_of
+from splitbrain.nemesis.plan.events import reactive_id as reactive_id
 from splitbrain.nemesis.plan.failovers import FAILOVER_MS_MIN, WINDOW, Step
 from splitbrain.nemesis.plan.failpoints import Window
-from splitbrain.nemesis.plan.fault_base import Aim
 from splitbrain.nemesis.plan.faults import (
-    FAULT_TYPES,
-    Change,
-    Custom,
-    Direction,
     Fault,
     FaultError,
-    Hearing,
-    Hold,
-    Topology,
-    name_of,
     wants_leader,
 )
-from splitbrain.nemesis.plan.impacts import check
 from splitbrain.nemesis.plan.kinds import FLAPS, KINDS, FaultKind, PartitionSeries, Series, kind
 from splitbrain.nemesis.plan.targeting import DEGRADATIONS, OUTAGES, Layout, aimed
 from splitbrain.nemesis.plan.timing import (
@@ -75,7 +77,6 @@ from splitbrain.nemesis.plan.timing import (
 )
 from splitbrain.nemesis.plan.trigger import Trigger
 from splitbrain.nemesis.plan.victims import confined
-from splitbrain.nemesis.target import CrashPoint, DamageKind, Distribution, EventKind, Version
 
 Stream = Callable[[str], Random]  # returns the seeded random number generator with this name
 
@@ -93,93 +94,6 @@ DOWN_SHARE = 0.1  # the fraction of its turn in a rolling restart that a node is
 OUTAGE_SHARE_MAX, TURN_SHARE_MAX = 0.4, 0.8
 LINK_FAULT_MS = 3_000.0  # the length of a link fault in an application
 LATE_RESPONSE_MS = 10_000.0  # the length of a `late-response` fault, which exceeds any of its delays
-
-
-class FaultEvent(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True, omit_defaults=True):
-    """A fault and the period during which it is active.
-
-    Attributes:
-        id: a name that is unique in the plan, such as `kill-3`.
-        start_ms: the time of injection, measured from the start of the run.
-        stop_ms: the time at which the fault is healed.
-        fault: the fault to inject.
-        when: the trigger of a reactive fault. `start_ms` and `stop_ms` are then the period during which it is armed.
-        kind: the label by which results group faults: the `--fault` name, or any other. If empty, it is derived from
-            `id` or `fault`.
-        leader: in a replay, the leader at the time that the fault was recorded; the current leader takes its place.
-        targets: the only nodes that it may hit as the leader or the trigger; empty for all.
-        failover_ms: in a replay, how long after the injection another leader was elected. Later operations and faults
-            wait for that election.
-        episode: on real servers, the events with the same number other than 0 are delayed together, until the cluster
-            has recovered from the previous such group. A replay has the actual times, and ignores it.
-    """
-
-    id: str
-    start_ms: int
-    stop_ms: int
-    fault: Fault
-    when: Trigger | None = None
-    kind: str = ""
-    leader: str | None = None
-    targets: tuple[str, ...] = ()
-    failover_ms: int | None = None
-    episode: int = 0
-
-    def __post_init__(self) -> None:
-        if not 0 <= (self.failover_ms or 0) <= 10**9:
-            raise FaultError(
-                f"event {self.id}: failover_ms is {self.failover_ms}; give a number from 0 to {10**9}"
-            )
-        if not 0 <= self.start_ms < self.stop_ms:
-            raise FaultError(
-                f"event {self.id}: start_ms {self.start_ms} and stop_ms {self.stop_ms} are out of order; "
-                "it must be 0 <= start_ms < stop_ms"
-            )
-
-    def may_hit(self, node: str) -> bool:
-        """Whether a node is among the event's targets."""
-        return not self.targets or node in self.targets
-
-    @property
-    def is_at_site(self) -> bool:
-        """Whether the fault is triggered by a thread that reaches a site (`nemesis.sites`)."""
-        return self.when is not None and self.when.on == "site"
-
-    def __reduce__(self) -> tuple[Any, ...]:
-        # msgspec recognizes a default by its identity, which plain pickling loses. A worker would then record more
-        # fields in the history than a replay of the same plan.
-        return msgspec.convert, (msgspec.to_builtins(self), FaultEvent)
-
-
-def kind_of(event: FaultEvent) -> str:
-    """Return the label under which results and plots group an event: its kind, or else the name of its fault."""
-    return (
-        event.kind
-        or kind_in(event.id)
-        or (event.fault.name if isinstance(event.fault, Custom) else name_of(event.fault))
-    )
-
-
-#: The number in the id of an injection that came at its deadline, and not after its event.
-UNAIMED = 0
-
-
-def reactive_id(injection_id: str) -> str:
-    """Return the id of the reactive fault that made an injection, whose own id adds a dot and a number."""
-    return injection_id.rpartition(".")[0]
-
-
-def kind_in(name: str) -> str | None:
-    """Extract the kind from the id of a drawn event, for stored plans and results that have no `kind` field.
-
-    >>> kind_in("kill-leader-12"), kind_in("isolate-new-leader-1.2"), kind_in("cut-off-n1"), kind_in("odd-1")
-    ('kill-leader', 'isolate-new-leader', None, None)
-    """
-    match = re.fullmatch(r"(.+?)-\d+([-.~]\d+)*", name)
-    return match[1] if match and match[1] in KINDS else None
-
-
-Plan = tuple[FaultEvent, ...]
 
 
 def draw(  # noqa: PLR0913 - options by keyword
@@ -259,77 +173,6 @@ def with_shared_victims(
 def quiet_at_end_ms(duration_ms: float) -> float:
     """Return the default length of the fault-free period at the end of a run."""
     return min(10_000.0, duration_ms / 10)
-
-
-def encode(events: Plan) -> str:
-    """Return the plan as JSON, indented for editing by hand."""
-    return msgspec.json.format(msgspec.json.encode(events), indent=2).decode()
-
-
-def decode(text: str | bytes) -> Plan:
-    """Parse a plan from JSON, or raise `FaultError` with a one-line message.
-
-    >>> decode('[{"id": "a", "start_ms": 0, "stop_ms": 9, "fault": {"fault": "meteor"}}]')
-    Traceback (most recent call last):
-    splitbrain.nemesis.plan.fault_base.FaultError: ... Invalid value 'meteor' - at ...; known faults: partition, ...
-    """
-    try:
-        events = msgspec.json.decode(text, type=Plan, strict=False)  # 200.0 is a whole number
-    except msgspec.DecodeError as error:  # a validation error is one as well
-        raise FaultError(
-            f"the fault plan cannot be read: {error}{allowed_values_hint(str(error))}"
-        ) from error
-    _check_ids(events)
-    return events
-
-
-# The allowed values of each enum field, keyed by the end of the JSON path in msgspec's error message.
-_CHOICES: dict[str, tuple[str, ...]] = {
-    ".aim": get_args(Aim),
-    ".topology": get_args(Topology),
-    ".hearing": get_args(Hearing),
-    ".direction": get_args(Direction),
-    ".distribution": get_args(Distribution),
-    ".change": get_args(Change),
-    ".damage": get_args(DamageKind),
-    ".point": get_args(CrashPoint),
-    ".to": get_args(Version),
-    ".when.on": get_args(EventKind),
-}
-
-
-def allowed_values_hint(message: str) -> str:
-    """Return a suffix that lists the allowed values, if the decoding error `message` is about an unknown name.
-
-    >>> allowed_values_hint("Invalid enum value 'back' - at `$[0].fault.direction`")
-    '; give one of both, in, out'
-    """
-    if message.endswith(".fault.fault`"):
-        return f"; known faults: {', '.join(name_of(fault_type) for fault_type in FAULT_TYPES)}"
-    if message.startswith("Invalid enum value"):
-        for path, choices in _CHOICES.items():
-            if message.endswith(f"{path}`"):
-                return f"; give one of {', '.join(choices)}"
-    return ""
-
-
-def check_plan(events: Plan, nodes: Sequence[str]) -> None:
-    """Raise `FaultError` for duplicate event ids, unknown nodes, or a `hold` without a site."""
-    _check_ids(events)
-    for event in events:
-        check(event.fault, nodes)
-        if isinstance(event.fault, Hold) and not event.is_at_site:
-            raise FaultError(
-                f"the fault plan has a 'hold' without a site, {event.id!r}; add when, with on = 'site'"
-            )
-
-
-def _check_ids(events: Plan) -> None:
-    seen: dict[str, FaultEvent] = {}
-    for event in events:
-        if event.id in seen:
-            raise FaultError(f"the fault plan has two events with the id {event.id!r}; give each its own")
-        seen[event.id] = event
 
 
 class _Episode(NamedTuple):

@@ -1,0 +1,189 @@
+"""The format of a fault plan: timed events, their ids, and their JSON.
+
+Times are whole milliseconds since the start of the run. A plan round-trips through JSON, and may be edited.
+`nemesis.plan.schedule` draws one from a seed.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Sequence
+from typing import Any, get_args
+
+import msgspec
+
+from splitbrain.nemesis.plan.fault_base import Aim
+from splitbrain.nemesis.plan.faults import (
+    FAULT_TYPES,
+    Change,
+    Custom,
+    Direction,
+    Fault,
+    FaultError,
+    Hearing,
+    Hold,
+    Topology,
+    name_of,
+)
+from splitbrain.nemesis.plan.impacts import check
+from splitbrain.nemesis.plan.kinds import KINDS
+from splitbrain.nemesis.plan.trigger import Trigger
+from splitbrain.nemesis.target import CrashPoint, DamageKind, Distribution, EventKind, Version
+
+
+class FaultEvent(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True, omit_defaults=True):
+    """A fault and the period during which it is active.
+
+    Attributes:
+        id: a name that is unique in the plan, such as `kill-3`.
+        start_ms: the time of injection, measured from the start of the run.
+        stop_ms: the time at which the fault is healed.
+        fault: the fault to inject.
+        when: the trigger of a reactive fault. `start_ms` and `stop_ms` are then the period during which it is armed.
+        kind: the label by which results group faults: the `--fault` name, or any other. If empty, it is derived from
+            `id` or `fault`.
+        leader: in a replay, the leader at the time that the fault was recorded; the current leader takes its place.
+        targets: the only nodes that it may hit as the leader or the trigger; empty for all.
+        failover_ms: in a replay, how long after the injection another leader was elected. Later operations and faults
+            wait for that election.
+        episode: on real servers, the events with the same number other than 0 are delayed together, until the cluster
+            has recovered from the previous such group. A replay has the actual times, and ignores it.
+    """
+
+    id: str
+    start_ms: int
+    stop_ms: int
+    fault: Fault
+    when: Trigger | None = None
+    kind: str = ""
+    leader: str | None = None
+    targets: tuple[str, ...] = ()
+    failover_ms: int | None = None
+    episode: int = 0
+
+    def __post_init__(self) -> None:
+        if not 0 <= (self.failover_ms or 0) <= 10**9:
+            raise FaultError(
+                f"event {self.id}: failover_ms is {self.failover_ms}; give a number from 0 to {10**9}"
+            )
+        if not 0 <= self.start_ms < self.stop_ms:
+            raise FaultError(
+                f"event {self.id}: start_ms {self.start_ms} and stop_ms {self.stop_ms} are out of order; "
+                "it must be 0 <= start_ms < stop_ms"
+            )
+
+    def may_hit(self, node: str) -> bool:
+        """Whether a node is among the event's targets."""
+        return not self.targets or node in self.targets
+
+    @property
+    def is_at_site(self) -> bool:
+        """Whether the fault is triggered by a thread that reaches a site (`nemesis.sites`)."""
+        return self.when is not None and self.when.on == "site"
+
+    def __reduce__(self) -> tuple[Any, ...]:
+        # msgspec recognizes a default by its identity, which plain pickling loses. A worker would then record more
+        # fields in the history than a replay of the same plan.
+        return msgspec.convert, (msgspec.to_builtins(self), FaultEvent)
+
+
+def kind_of(event: FaultEvent) -> str:
+    """Return the label under which results and plots group an event: its kind, or else the name of its fault."""
+    return (
+        event.kind
+        or kind_in(event.id)
+        or (event.fault.name if isinstance(event.fault, Custom) else name_of(event.fault))
+    )
+
+
+#: The number in the id of an injection that came at its deadline, and not after its event.
+UNAIMED = 0
+
+
+def reactive_id(injection_id: str) -> str:
+    """Return the id of the reactive fault that made an injection, whose own id adds a dot and a number."""
+    return injection_id.rpartition(".")[0]
+
+
+def kind_in(name: str) -> str | None:
+    """Extract the kind from the id of a drawn event, for stored plans and results that have no `kind` field.
+
+    >>> kind_in("kill-leader-12"), kind_in("isolate-new-leader-1.2"), kind_in("cut-off-n1"), kind_in("odd-1")
+    ('kill-leader', 'isolate-new-leader', None, None)
+    """
+    match = re.fullmatch(r"(.+?)-\d+([-.~]\d+)*", name)
+    return match[1] if match and match[1] in KINDS else None
+
+
+Plan = tuple[FaultEvent, ...]
+
+
+def encode(events: Plan) -> str:
+    """Return the plan as JSON, indented for editing by hand."""
+    return msgspec.json.format(msgspec.json.encode(events), indent=2).decode()
+
+
+def decode(text: str | bytes) -> Plan:
+    """Parse a plan from JSON, or raise `FaultError` with a one-line message.
+
+    >>> decode('[{"id": "a", "start_ms": 0, "stop_ms": 9, "fault": {"fault": "meteor"}}]')
+    Traceback (most recent call last):
+    splitbrain.nemesis.plan.fault_base.FaultError: ... Invalid value 'meteor' - at ...; known faults: partition, ...
+    """
+    try:
+        events = msgspec.json.decode(text, type=Plan, strict=False)  # 200.0 is a whole number
+    except msgspec.DecodeError as error:  # a validation error is one as well
+        raise FaultError(
+            f"the fault plan cannot be read: {error}{allowed_values_hint(str(error))}"
+        ) from error
+    _check_ids(events)
+    return events
+
+
+# The allowed values of each enum field, keyed by the end of the JSON path in msgspec's error message.
+_CHOICES: dict[str, tuple[str, ...]] = {
+    ".aim": get_args(Aim),
+    ".topology": get_args(Topology),
+    ".hearing": get_args(Hearing),
+    ".direction": get_args(Direction),
+    ".distribution": get_args(Distribution),
+    ".change": get_args(Change),
+    ".damage": get_args(DamageKind),
+    ".point": get_args(CrashPoint),
+    ".to": get_args(Version),
+    ".when.on": get_args(EventKind),
+}
+
+
+def allowed_values_hint(message: str) -> str:
+    """Return a suffix that lists the allowed values, if the decoding error `message` is about an unknown name.
+
+    >>> allowed_values_hint("Invalid enum value 'back' - at `$[0].fault.direction`")
+    '; give one of both, in, out'
+    """
+    if message.endswith(".fault.fault`"):
+        return f"; known faults: {', '.join(name_of(fault_type) for fault_type in FAULT_TYPES)}"
+    if message.startswith("Invalid enum value"):
+        for path, choices in _CHOICES.items():
+            if message.endswith(f"{path}`"):
+                return f"; give one of {', '.join(choices)}"
+    return ""
+
+
+def check_plan(events: Plan, nodes: Sequence[str]) -> None:
+    """Raise `FaultError` for duplicate event ids, unknown nodes, or a `hold` without a site."""
+    _check_ids(events)
+    for event in events:
+        check(event.fault, nodes)
+        if isinstance(event.fault, Hold) and not event.is_at_site:
+            raise FaultError(
+                f"the fault plan has a 'hold' without a site, {event.id!r}; add when, with on = 'site'"
+            )
+
+
+def _check_ids(events: Plan) -> None:
+    seen: dict[str, FaultEvent] = {}
+    for event in events:
+        if event.id in seen:
+            raise FaultError(f"the fault plan has two events with the id {event.id!r}; give each its own")
+        seen[event.id] = event
