@@ -8,7 +8,7 @@ import pytest
 
 import splitbrain
 from splitbrain.adapters import client_state
-from splitbrain.harness.systems import by_name, contract, serving
+from splitbrain.harness.systems import adapter_client, by_name, contract
 from splitbrain.harness.systems.base import ClientOptions
 from splitbrain.harness.systems.contract import Node
 from splitbrain.harness.systems.external import ExternalClient, ExternalService
@@ -335,12 +335,12 @@ class Returning(Store):
 def test_a_rejected_client_returns_to_its_node(monkeypatch):
     requests = ("write", "k", "refused at n1"), ("read", "k", None)
     assert [answer["node"] for answer in ask(Store(), *requests)] == ["n2", "n2"]
-    monkeypatch.setattr(serving, "RETURN_S", 0.0)
+    monkeypatch.setattr(adapter_client, "RETURN_S", 0.0)
     assert [answer["node"] for answer in ask(Store(), *requests)] == ["n2", "n1"]
 
 
 def test_it_stays_while_its_connection_holds_a_lock(monkeypatch):
-    monkeypatch.setattr(serving, "RETURN_S", 0.0)
+    monkeypatch.setattr(adapter_client, "RETURN_S", 0.0)
     requests = ("acquire", "k", None), ("release", "k", None), ("release", "k", None)
     assert [answer["node"] for answer in ask(Returning(), *requests, workload="lock")] == ["n2", "n2", "n1"]
 

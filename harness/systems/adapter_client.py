@@ -1,0 +1,347 @@
+"""One client of an adapter, in the process of `harness.systems.serving`.
+
+`Client` performs operations and classifies their outcomes. `call` runs a method of the adapter, which may be a plain
+function or a coroutine function, and `Errors` summarizes what it raises.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextvars
+import functools
+import inspect
+import os
+import re
+import sys
+import threading
+import time
+import traceback
+from collections.abc import Callable, Coroutine, Mapping, Sequence
+from concurrent.futures import ThreadPoolExecutor
+from typing import Any, NoReturn
+
+from splitbrain.harness.config.credentials.masking import mask
+from splitbrain.harness.systems import adapter_errors
+from splitbrain.harness.systems.client_program import Mismatch, ProgramAdapter
+from splitbrain.harness.systems.contract import (
+    ADDED_BY_SWEEPS,
+    COMPACTED,
+    DELETE,
+    IS_SETTLED,
+    SCAN,
+    UNSUPPORTED,
+    Aborted,
+    ClientContext,
+    Node,
+    Operation,
+    System,
+    current_client,
+    operation_of,
+)
+from splitbrain.harness.systems.damaged_values import damaged_result, is_payload, undecodable_text
+from splitbrain.harness.systems.embedded.connection import HostConnection
+from splitbrain.harness.systems.endless_loops import EndlessLoop
+from splitbrain.harness.systems.payloads import Payloads
+
+RETURN_S = 1.0  # a client that was rejected by its own node returns there after this time
+ERROR_CHARS = 120
+LOGGED_MAX = 200  # distinct errors that are logged with their traceback
+
+
+class Errors:
+    """Summarizes exceptions for the history, and logs the traceback of the first of each kind."""
+
+    def __init__(self) -> None:
+        self._logged: set[str] = set()
+
+    def short(self, error: BaseException) -> str:
+        """Return the exception's type and the start of its message, with secrets masked."""
+        message = " ".join(mask(str(error)).split())
+        text = f"{type(error).__name__}: {message}" if message else type(error).__name__
+        kind = re.sub(r"\d+", "#", text)
+        if kind not in self._logged and len(self._logged) < LOGGED_MAX:
+            self._logged.add(kind)
+            sys.stderr.write(mask("".join(traceback.format_exception(error, limit=-6))))
+            sys.stderr.flush()
+        return text[:ERROR_CHARS]
+
+    def of_call(self, error: BaseException, system: System, method: str) -> str:
+        """Like `short`, for an exception of the adapter's method. A programming error gets its place."""
+        if adapter_errors.is_mistake(error, system):
+            return self.of_mistake(error, system, method)
+        return adapter_errors.find(mask(str(error))) or self.short(error)  # the former from an embedded node
+
+    def of_mistake(self, error: BaseException, system: System, method: str) -> str:
+        """Describe a programming error, and log it like any other."""
+        self.short(error)
+        return adapter_errors.describe(error, system, method)
+
+
+class _ThreadState(threading.local):
+    """`loop` is the main thread's event loop while this thread is in `run_blocking`."""
+
+    loop: asyncio.AbstractEventLoop | None = None
+
+
+_thread = _ThreadState()
+
+
+async def call(threads: ThreadPoolExecutor, function: Callable[..., Any], *arguments: Any) -> Any:
+    """Call a plain function on one of these threads, or a coroutine function on the event loop.
+
+    Inside `run_blocking` the caller is already on such a thread, so the call blocks instead of suspending.
+    """
+    if _thread.loop is not None:
+        returned = function(*arguments)
+        if inspect.isawaitable(returned):
+            return asyncio.run_coroutine_threadsafe(asyncio.wait_for(returned, None), _thread.loop).result()
+        return returned
+    if inspect.iscoroutinefunction(function):
+        return await function(*arguments)
+    returned = await asyncio.get_running_loop().run_in_executor(
+        threads, contextvars.copy_context().run, function, *arguments
+    )
+    return await returned if inspect.isawaitable(returned) else returned
+
+
+def run_blocking(work: Coroutine[Any, Any, None], loop: asyncio.AbstractEventLoop) -> None:
+    """Run a coroutine to its end on this thread, without an event loop. It may await only `call`, which then blocks.
+
+    This saves each operation two passes through the event loop, which would be half of its system calls.
+    """
+    _thread.loop = loop
+    try:
+        work.send(None)
+    except (StopIteration, EndlessLoop):  # the latter may arrive just after its operation has ended
+        pass
+    except BaseException as error:  # noqa: BLE001 - such as SystemExit, which the thread pool would hide
+        exit_with(f"an operation raised {error!r}")
+    finally:
+        _thread.loop = None
+
+
+def exit_with(message: str) -> NoReturn:
+    """End this process; the harness reports the last line of its log."""
+    sys.stderr.write(mask(message) + "\n")
+    sys.stderr.flush()
+    os._exit(1)
+
+
+class Client:
+    """Performs operations through the adapter, and classifies their outcomes by the table in `contract`.
+
+    The first of `nodes` is the client's home. When a node rejects an operation, the client moves to the next one. If
+    `returns` is true, it goes back home after `RETURN_S`, so that a node that was down is tested again. It does not go
+    back while its connection holds a lock or a lease. `keys` is the prefix for all keys. `node_systems` replace
+    `system` for some nodes, by name.
+    """
+
+    def __init__(  # noqa: PLR0913 - the fields of the request `open`
+        self,
+        system: System,
+        nodes: Sequence[Node],
+        timeout_s: float,
+        workload: str,
+        settings: Mapping[str, Any],
+        keys: str = "",
+        *,
+        returns: bool = True,
+        payload_bytes: int = 0,
+        node_systems: Mapping[str, System] | None = None,
+    ) -> None:
+        self._node_systems = node_systems or {}
+        self._payloads = Payloads(workload, payload_bytes)
+        self._key_prefix = keys
+        self._home_first = list(nodes)
+        self._context = ClientContext()
+        self._returns = returns
+        self._left_home_s = 0.0
+        self._held: set[str] = set()  # the keys for which the connection holds something
+        self.threads = ThreadPoolExecutor(1)
+        self.thread_id: int | None = None  # of the thread that is in an operation
+        self.is_async = inspect.iscoroutinefunction(system.connect)
+        self.turn = asyncio.Lock()  # orders the work of an async client, as the thread does for any other
+        self.is_closed = False  # the harness has closed it, and no longer waits for its operation
+        self._system = system
+        self._nodes = list(nodes)
+        self._timeout_s = timeout_s
+        self._workload = workload
+        self._settings = settings
+        self._connection: Any = None
+        self._is_open = False
+
+    async def do(self, f: str, key: Any, value: Any, errors: Errors) -> dict[str, Any]:
+        """Perform an operation, trying the nodes in turn while they reject it; return the response for the harness."""
+        operation = operation_of(self._workload, f, self._settings)
+        deadline = self._context.deadline_s = time.monotonic() + self._timeout_s
+        current_client.set(self._context)
+        error, mistake = "no time was left", ""
+        await self._return_home()
+        for _ in self._nodes:
+            if time.monotonic() >= deadline:
+                break
+            node = self._nodes[0]
+            try:
+                await self._open(node)
+            except Exception as refusal:  # noqa: BLE001 - nothing was sent
+                error = errors.of_call(refusal, self._system, "connect")
+                mistake = (
+                    error if is_adapter_bug(error) else mistake
+                )  # it may have been the only node that serves
+            else:
+                if time.monotonic() >= deadline:  # the harness has timed out; do not start the operation now
+                    break
+                outcome = await self._attempt(operation, key, self._payloads.expand(f, value), errors)
+                if "value" in outcome:
+                    outcome["value"] = self._payloads.reduce(f, outcome["value"])
+                if outcome["type"] != "refused":
+                    return outcome | {"node": node.name}
+                error = outcome["error"]
+            await self.close()
+            if node == self._home_first[0]:
+                self._left_home_s = time.monotonic()
+            self._nodes = [*self._nodes[1:], node]
+        return {"type": "fail", "error": mistake or error, "node": self._nodes[0].name}
+
+    def method_of(self, f: str) -> str:
+        """Return the name of the adapter's method for an operation."""
+        return operation_of(self._workload, f, self._settings).method
+
+    async def _return_home(self) -> None:
+        is_away = self._nodes[0] != self._home_first[0]
+        if is_away and self._returns and not self._held and time.monotonic() - self._left_home_s >= RETURN_S:
+            await self.close()
+            self._nodes = list(self._home_first)
+
+    async def _open(self, node: Node) -> None:
+        if not self._is_open:
+            self._system = self._node_systems.get(node.name, self._system)
+            self._connection = await call(self.threads, self._system.connect, node, self._timeout_s)
+            self._is_open = True
+
+    async def _attempt(self, operation: Operation, key: Any, value: Any, errors: Errors) -> dict[str, Any]:
+        """Call the adapter's method once, and classify the result as ok, fail, info or refused."""
+        method = getattr(self._system, operation.method)
+        try:
+            arguments = operation.arguments(self._with_prefixed_keys(key, value), self._settings)
+            prefixed_key = f"{self._key_prefix}{'' if key is None else key}" if self._key_prefix else key
+            if not _accepts_arguments(method, self._connection, prefixed_key, *arguments):
+                arguments = ()
+            # The method `is_settled` of a Python adapter takes no key.
+            key_arguments = (
+                ()
+                if operation.method == IS_SETTLED and not isinstance(self._system, ProgramAdapter)
+                else (prefixed_key,)
+            )
+            returned = await self._call(operation, *key_arguments, *arguments)
+        except Mismatch:
+            return {"type": "fail", "error": "mismatch"}
+        except Exception as error:  # noqa: BLE001 - classified by the table in `contract`
+            return await self._outcome_of(
+                error, operation, errors.of_call(error, self._system, operation.method)
+            )
+        if operation is SCAN:
+            return self._outcome_of_scan(returned)
+        # Many drivers return whether the deleted key existed.
+        if returned is False and not operation.reads and operation is not DELETE:
+            return {"type": "fail", "error": "mismatch"}
+        if operation.holds:  # it took a lock or a lease
+            self._held.add(str(key))
+        elif operation.holds is not None:  # it released one
+            self._held.discard(str(key))
+        recorded = operation.recorded_value(returned, value)
+        if self._key_prefix and key is None and _is_txn(recorded):
+            # The history has no prefixes, so take each key from the invocation's step `[f, key, argument]`.
+            recorded = [[f, step[1], result] for step, (f, _, result) in zip(value, recorded, strict=True)]
+        return {"type": "ok", "value": recorded}
+
+    async def _outcome_of(self, error: Exception, operation: Operation, summary: str) -> dict[str, Any]:
+        if isinstance(error, NotImplementedError) and operation in ADDED_BY_SWEEPS:
+            return {"type": "fail", "error": UNSUPPORTED}
+        if not is_adapter_bug(summary) and isinstance(error, (Aborted, *self._system.aborts)):
+            return {"type": "fail", "error": COMPACTED if error.args == (COMPACTED,) else summary}
+        if not is_adapter_bug(summary) and self._system.is_refusal(error):
+            return {"type": "refused", "error": summary}
+        await self.close()
+        return {"type": "fail" if operation.reads else "info", "error": summary}
+
+    def _outcome_of_scan(self, listed: Any) -> dict[str, Any]:
+        if not isinstance(listed, Mapping):
+            return {"type": "fail", "error": UNSUPPORTED}
+        pairs = (
+            (key.decode("latin-1") if isinstance(key, bytes) else str(key), listed[key]) for key in listed
+        )
+        return {"type": "ok", "value": {key.removeprefix(self._key_prefix): value for key, value in pairs}}
+
+    async def _call(self, operation: Operation, *arguments: Any) -> Any:
+        """Call the operation's method. If it cannot parse a payload that it has read, return a damaged value."""
+        method = self._bound(operation.method)
+        try:
+            return await call(self.threads, method, *arguments)
+        except Exception as error:
+            text = undecodable_text(error) if operation.reads else None
+            if (
+                text is None
+                or not is_payload(text)
+                or (result := damaged_result(operation.method, text)) is None
+            ):
+                raise
+        # A node that dies in the middle of a response truncates a payload too. But it cannot answer a second time.
+        try:
+            await call(self.threads, method, *arguments)
+        except Exception as error:
+            if undecodable_text(error) != text:
+                raise
+        return result
+
+    def _bound(self, method: str) -> Callable[..., Any]:
+        """Return a method of the adapter, bound to the connection. An embedded store's methods run in its node."""
+        if isinstance(self._connection, HostConnection):
+            return functools.partial(self._connection.call, method)
+        return functools.partial(getattr(self._system, method), self._connection)
+
+    def _with_prefixed_keys(self, key: Any, value: Any) -> Any:
+        """Add the key prefix to the steps of a transaction, whose value is a list of `[f, key, argument]` steps."""
+        if self._key_prefix and key is None and _is_txn(value):
+            return [[f, f"{self._key_prefix}{name}", argument] for f, name, argument in value]
+        return value
+
+    @property
+    def identity(self) -> int | None:
+        """The `id` of the connection object; None without a connection."""
+        return id(self._connection) if self._is_open else None
+
+    async def close(self) -> None:
+        """Close the connection, if there is one, and ignore any error."""
+        if self._is_open:
+            self._is_open = False
+            self._held.clear()
+            connection, self._connection = self._connection, None
+            try:
+                await call(self.threads, self._system.close, connection)
+            except Exception as error:  # noqa: BLE001 - it may well be broken
+                del error
+
+
+def is_adapter_bug(summary: str) -> bool:
+    """Whether a method has certainly failed by itself. It may have had its effect, however broad the `refusals` are."""
+    return adapter_errors.is_certain(adapter_errors.find(summary))
+
+
+def _accepts_arguments(method: Callable[..., Any], connection: Any, key: Any, *arguments: Any) -> bool:
+    """Whether to pass the arguments. A user-defined operation without a value need not have a parameter for it."""
+    if arguments != (None,):  # only a single None, which stands for "no value", may be left out
+        return True
+    try:
+        inspect.signature(method).bind(connection, key, None)
+    except TypeError:
+        return False
+    except ValueError:  # some functions that are written in C have no signature
+        return True
+    return True
+
+
+def _is_txn(value: Any) -> bool:
+    return isinstance(value, list | tuple) and all(
+        isinstance(step, list | tuple) and len(step) == 3 for step in value
+    )
