@@ -11,6 +11,13 @@ from splitbrain.checkers.verdict.words import counted
 from splitbrain.harness.errors import EXIT_VALID, SetupError
 from splitbrain.harness.nightly.publishing import Repository
 
+#: Part of GitHub's error if the repository's settings forbid the request. `gh` has no exit code for that.
+_FORBIDDEN = "GitHub Actions is not permitted to create"
+_HOW_TO_PERMIT = (
+    'to let the job open it, turn on "Allow GitHub Actions to create and approve pull requests" in the '
+    "repository's Settings, Actions, General"
+)
+
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
     add = parser.add_argument
@@ -49,5 +56,7 @@ def main(args: argparse.Namespace) -> int:
                 repository.open_pull_request()
             except SetupError as error:
                 message += f"; open a pull request for it yourself ({error})"
+                if _FORBIDDEN in str(error):
+                    message += f"; {_HOW_TO_PERMIT}"
     sys.stdout.write(f"{one_line(message)}\n")
     return EXIT_VALID

@@ -138,6 +138,22 @@ def test_failures_that_cannot_be_kept_fail_the_job(project):
     project.publish(project.folder / "failures", code=254)
 
 
+@pytest.mark.integration
+@pytest.mark.parametrize(
+    ("error", "names_setting"),
+    [
+        ("GraphQL: GitHub Actions is not permitted to create or approve pull requests", True),
+        ("HTTP 502", False),
+    ],
+)
+def test_publish_names_the_setting_that_forbids_pull_requests(project, error, names_setting):
+    (project.folder / "bin/gh").write_text(f'#!/bin/sh\n[ "$2" = list ] && exit\necho {error} >&2; exit 1\n')
+    result = project.publish(project.job(), "--pull-request", a="1")
+    assert error in result.stdout
+    assert ("Allow GitHub Actions to create and approve pull requests" in result.stdout) is names_setting
+    assert contents(project.job()) == {"a": "1"}
+
+
 def steps_of(source, project):
     """Return the steps of a job, and the values of its expressions."""
     if source == "action":
