@@ -1,5 +1,6 @@
 """The manual as a site: all pages are in its menu, and all links lead somewhere."""
 
+import re
 import shutil
 import subprocess
 import sys
@@ -34,6 +35,14 @@ def test_the_site_builds(copy):
     done = build(copy)
     assert done.returncode == 0, done.stderr
     assert 'href="tutorial.html"' in (copy / "site" / "index.html").read_text()
+
+    tutorial = (copy / "site" / "tutorial.html").read_text()
+    sidebar = re.findall(r'href="#([^"]+)" class="nav-link"', tutorial)
+    assert sidebar
+    for anchor in sidebar:
+        assert anchor[0].isalpha(), "the theme uses it as a CSS selector"
+        assert f'id="{anchor}"' in tutorial
+    assert 'id="3-shrink-the-failure"' in tutorial, "other pages link to it"
 
 
 @pytest.mark.integration
