@@ -28,8 +28,11 @@ PAGES = (
 #: `tests/system/test_cluster_docker.py` those that need containers.
 GUIDES = tuple(
     f"docs/{name}.md"
-    for name in ("how-a-test-works", "docker", "history-format", "sweeps", "nightly", "reproducing")
-)
+    for name in (
+        "how-a-test-works", "docker", "history-format", "sweeps", "nightly", "reproducing", "shrinking", "virtual",
+        "failpoints", "disks",
+    )
+)  # fmt: skip
 #: The extra or the package that a page tells its reader to install.
 INSTALLS = {
     "README.md": "pysyncobj==0.3.17",

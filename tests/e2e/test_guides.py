@@ -1,5 +1,6 @@
 """A reader follows the guides, and sees what they show. Runs in containers are in `tests/system`."""
 
+import contextlib
 import re
 import shlex
 
@@ -14,6 +15,7 @@ from tests import manual
 FIRST_PAGE, NIGHTLY = "docs/how-a-test-works.md", "docs/nightly.md"
 LINES_BEFORE_TRANSCRIPT_MAX = 30
 NIGHT_RUNS = 14
+STORAGE_SEEDS = range(1, 11)
 
 
 @pytest.fixture
@@ -71,9 +73,33 @@ def test_a_sweep_fails_as_shown(follow):
 
 
 @pytest.mark.long
-def test_a_failure_is_replayed_and_shrunk_as_shown(follow, limit_shrinking):
+@pytest.mark.usefixtures("host_tracer")
+def test_a_virtual_run_is_replayed_as_shown(follow):
+    for transcript in manual.transcripts("docs/virtual.md"):
+        follow(transcript, 0)
+
+
+@pytest.mark.long
+@pytest.mark.timeout(600)
+@pytest.mark.usefixtures("host_tracer")
+@pytest.mark.parametrize("page", ["docs/failpoints.md", "docs/disks.md"])
+def test_a_store_of_files_loses_a_write_as_shown(follow, tmp_path, page):
+    """A virtual run depends on the machine's Python, so another seed may be the one with this timeline."""
+    (tmp_path / "files.py").write_text(manual.blocks("docs/embedded.md", "python")[0])
+    (transcript,) = manual.transcripts(page)
+    *seeds, last_seed = STORAGE_SEEDS
+    for seed in seeds:
+        with contextlib.suppress(AssertionError):
+            follow(transcript, 1, "--seed", seed, any_numbers=True)
+            return
+    follow(transcript, 1, "--seed", last_seed, any_numbers=True)
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("page", ["docs/reproducing.md", "docs/shrinking.md"])
+def test_a_failure_is_replayed_and_shrunk_as_shown(follow, limit_shrinking, page):
     limit_shrinking(attempts=2_000)
-    for transcript in manual.transcripts("docs/reproducing.md"):
+    for transcript in manual.transcripts(page):
         follow(transcript, 1)
 
 
