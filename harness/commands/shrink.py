@@ -39,11 +39,11 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
     add(
         "--budget", "--budget-s", dest="budget_s", type=durations.in_seconds, metavar="TIME",
         help=f"how long to search for a smaller run (default {SHRINK_S:g}s; {SHRINK_MAELSTROM_S:g}s for "
-        f"Maelstrom nodes, {SHRINK_REAL_S:g}s for real servers, also on virtual)",
+        f"Maelstrom nodes, {SHRINK_REAL_S:g}s for unmodified servers)",
     )  # fmt: skip
     add(
         "--tries", type=int, default=3, metavar="N",
-        help="how often to try each smaller run on real nodes, where timing varies (default 3)",
+        help="how often to try each smaller run on real time, where timing varies (default 3)",
     )  # fmt: skip
     add("--store", metavar="DIR", help="where the shrunk run is stored (default: next to the original run)")
     add_node_flag(parser)

@@ -89,7 +89,7 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
         "--jobs",
         type=int,
         metavar="N",
-        help="number of worker processes (default: one for each core, or just one on a real cluster)",
+        help="number of worker processes (default: one for each core, or just one on real time)",
     )
     add(
         "--as-stated", action="store_true",

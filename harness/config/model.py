@@ -116,7 +116,7 @@ class Config(msgspec.Struct, metaclass=_ConfigMeta, frozen=True, dict=True, forb
         online: whether to check a register history while it is recorded, and stop at the first violation.
         stop_when_broken: whether to stop as soon as nodes violate a protocol invariant. Otherwise the run continues, to
             show the effect on clients.
-        keep_going: whether a run on real nodes continues to its time limit after a violation is found.
+        keep_going: whether a run of unmodified servers continues to its time limit after a violation.
         with_log: whether to store the system's committed log, and add a check that trusts it; see docs/algorithms.md.
         via: how clients find the leader: `nodes` (each is assigned to a node, and follows its redirects), `leader`
             (each stays with the node that responded last), `lb` (all use the load balancer), `own` (each uses only its
@@ -125,7 +125,7 @@ class Config(msgspec.Struct, metaclass=_ConfigMeta, frozen=True, dict=True, forb
             random order instead of in order of arrival.
         random_commands: at depth `fast`, whether additional clients send random commands from the system's whole API.
             The invariant monitor checks the responses against a model.
-        disk_backend: the backend for disk faults on real nodes: `fuse`, `shim` (`LD_PRELOAD`), or `auto`, which uses
+        disk_backend: the backend for disk faults on real time: `fuse`, `shim` (`LD_PRELOAD`), or `auto`, which uses
             FUSE if it is available.
         crash_model: `strict`, `ext4` or `ordered` (`nemesis.crash_model`). A stored plan without it has `ordered`.
         damaged_nodes: the total number of nodes hit by faults that destroy synced data; None for at most a minority.
@@ -142,7 +142,7 @@ class Config(msgspec.Struct, metaclass=_ConfigMeta, frozen=True, dict=True, forb
         payload_bytes: clients send a string of up to this size in place of each value; 0 for the small integers.
         covered_sites: the sites that failpoints take last, as a sweep encodes them; see docs/failpoints.md.
         cpu_model: on `virtual`, the CPU that nodes see.
-        bare_majorities: on real servers, whether each node must serve in a bare majority after the final reads.
+        bare_majorities: whether each unmodified server must serve in a bare majority after the final reads.
         basic_checks: whether the sweep or nightly suite of a replicated system opens with them; see docs/sweeps.md.
         strict: whether the verdict is unknown if the checks ignore anything that was recorded.
         fields: what errors and results mean, as in `splitbrain check --field`: `absent=`, `mismatch=` or `assume=`.

@@ -359,7 +359,10 @@ GROUPS: Mapping[str, tuple[Setting, ...]] = {
         ),
         Setting(
             "fields", "--field", "ROLE=TEXT", scope="both",
-            help="declare what an error or a result means, as for `check`: absent=, mismatch= or assume=; repeatable",
+            help=(
+                "declare what an error or a result means, as for `check`: absent=, mismatch= or assume=; repeatable. "
+                "--assume NAME is short for --field assume=NAME"
+            ),
         ),
         Setting(
             "liveness", "--liveness",
@@ -381,7 +384,7 @@ GROUPS: Mapping[str, tuple[Setting, ...]] = {
         ),
         Setting(
             "keep_going", "--keep-going",
-            help="on real nodes, continue to the time limit after a violation is found (default: stop soon after it)",
+            help="on unmodified servers, continue to the time limit after a violation (default: stop soon after it)",
         ),
         Setting(
             "online", "--online",

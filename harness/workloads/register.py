@@ -51,9 +51,9 @@ class RegisterWorkload:
         ),
         "reads": Option(50, "percentage of operations that are reads", 0, 100),
         "readers": Option(0, "percentage of clients that only read", 0, 100),
-        "delete": Option(default=False, help="delete keys; sweeps of real servers do if the system can"),
+        "delete": Option(default=False, help="delete keys; sweeps of unmodified servers do if they can"),
         "scan": Option(
-            default=False, help="list keys by prefix; sweeps of real servers do if the system can"
+            default=False, help="list keys by prefix; sweeps of unmodified servers do if they can"
         ),
         "paged_scans": Option(
             default=True,

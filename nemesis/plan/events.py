@@ -46,8 +46,8 @@ class FaultEvent(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_field
         targets: the only nodes that it may hit as the leader or the trigger; empty for all.
         failover_ms: in a replay, how long after the injection another leader was elected. Later operations and faults
             wait for that election.
-        episode: on real servers, the events with the same number other than 0 are delayed together, until the cluster
-            has recovered from the previous such group. A replay has the actual times, and ignores it.
+        episode: on unmodified servers, the events with the same number other than 0 are delayed together, until the
+            cluster has recovered from the previous such group. A replay has the actual times, and ignores it.
     """
 
     id: str

@@ -76,12 +76,18 @@ def _command(name: str, summary: str, command: argparse.ArgumentParser, of_run: 
     shared = [action for action in actions if (action.dest, action.help) in of_run]
     yield _argument_table(action for action in actions if action not in shared)
     if shared:
-        flags = ", ".join(code(action.option_strings[0]) for action in shared)
+        flags = ", ".join(code(action.option_strings[0]) for action in shared if not _is_assume(action))
         yield f"It takes these [settings](settings.md#settings): {flags}."
+        if any(map(_is_assume, shared)):
+            yield "[`--assume NAME`](history-rules.md#named-assumptions) is short for `--field assume=NAME`."
     for action in command._actions:
         if isinstance(action, argparse._SubParsersAction):
             for choice in action._choices_actions:
                 yield from _command(f"{name} {choice.dest}", choice.help, action.choices[choice.dest], of_run)
+
+
+def _is_assume(action: argparse.Action) -> bool:
+    return "--assume" in action.option_strings
 
 
 def _arguments(command: argparse.ArgumentParser) -> list[argparse.Action]:
