@@ -75,6 +75,8 @@ class RedisRaft2020(splitbrain.System):
     survives = ("power-loss",)
     sweep_workloads = ("register", "append")
     snapshot_patterns = ("Loading RDB produced by",)
+    # Every crash report of Redis ends with the same lines, which would give all crashes one signature.
+    log_patterns = (*splitbrain.System.log_patterns, r"'.*' is not true", "crashed by signal: 11")
 
     log_bytes = 64_000_000  # a longer log is replaced by a snapshot
     proxy = "no"  # whether followers forward commands
