@@ -290,6 +290,8 @@ class Monitor:
                     f"cluster {config.cluster!r}: {crash_loop}; see its log in {logs}. If it only waits for another "
                     f"service, raise the adapter's ready_timeout_s{self._startup_errors()}"
                 )
+            if wait.is_adapter_broken(problem, asyncio.get_running_loop().time()):
+                raise SetupError(f"cluster {config.cluster!r}: {problem}; fix the adapter")
             wait.report(problem)
             await asyncio.sleep(self.readiness.poll_s)
         errors = commonest_exceptions(node.log for node in self._nodes.values())

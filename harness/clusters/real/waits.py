@@ -9,12 +9,15 @@ from collections.abc import Callable
 from splitbrain.harness.clusters.real.machines import Machines
 from splitbrain.harness.clusters.real.restarts import Restarts
 from splitbrain.harness.config.credentials.masking import mask
+from splitbrain.harness.systems import adapter_errors
 
 FIRST_REPORT_S, REPORT_INTERVAL_S = 5.0, 15.0  # of wall time, which has no effect on a virtual run
 CRASH_LOOP_RESTARTS = 3
 #: A service may exit until another one has started. It is given up once the others have logged nothing for this
 #: fraction of the timeout.
 QUIET_SHARE = 0.25
+#: A node that is still starting may give a response that the adapter trips over, but not the same one for this long.
+ADAPTER_ERROR_S = 15.0
 
 
 class Wait:
@@ -33,12 +36,19 @@ class Wait:
         self._looping: dict[str, str] = {}  # the description of each node in a crash loop
         self._counts = restarts.counts.copy()
         self._log_bytes, self._last_output_s = -1, 0.0
+        self._adapter_error, self._adapter_error_since_s = "", 0.0
 
     def report(self, problem: str) -> None:
         """Announce why the wait goes on, unless that was done recently."""
         if time.monotonic() >= self._next_report_s:
             self._next_report_s = time.monotonic() + REPORT_INTERVAL_S
             self._announce(mask(f"waiting for the nodes (at most {self._timeout_s:g} s): {problem}"))
+
+    def is_adapter_broken(self, problem: str, now_s: float) -> bool:
+        """Return whether the problem is a lasting programming error of the adapter."""
+        if (error := adapter_errors.find(problem)) != self._adapter_error:
+            self._adapter_error, self._adapter_error_since_s = error, now_s
+        return adapter_errors.is_certain(error) and now_s - self._adapter_error_since_s >= ADAPTER_ERROR_S
 
     def hopeless_crash_loop(self) -> str:
         """Announce each new crash loop at startup. Describe one that no other node will end, or return ""."""

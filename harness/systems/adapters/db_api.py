@@ -15,22 +15,29 @@ from typing import Any
 
 #: For each `paramstyle` but `qmark`, the placeholder of the value with a given number.
 _PLACEHOLDERS = {"format": "%s", "pyformat": "%s", "numeric": ":{}", "named": ":v{}"}
+_WITHOUT_RESULT = re.compile(
+    r"(?is)\s*(create|insert|replace|upsert|merge|update|delete|set|begin|start|commit|rollback)\b(?!.*\breturning\b)"
+)
 
 
-def execute(db: Any, statement: str, values: Sequence[Any] = ()) -> Any:
+def execute(db: Any, statement: str, values: Sequence[Any] = (), *, is_embedded: bool = False) -> Any:
     """Run a statement that has `?` for each value, and return its cursor."""
     arguments = _in_style(getattr(driver_of(type(db)), "paramstyle", "qmark"), statement, tuple(values))  # type: ignore[arg-type]
-    # DuckDB's `cursor` would open another connection, outside the transaction.
-    if hasattr(db, "execute"):
+    # A connection's `execute` is not in DB-API, and may return anything. But DuckDB's `cursor` opens another connection.
+    if hasattr(db, "execute") and (is_embedded or hasattr(db, "fetchall") or not hasattr(db, "cursor")):
         return db.execute(*arguments)
     cursor = db.cursor()
     cursor.execute(*arguments)
     return cursor
 
 
-def rows_of(cursor: Any) -> list[Any]:
+def rows_of(cursor: Any, statement: str) -> list[Any]:
     """Return the rows of a statement. Many drivers raise if asked for those of a statement without a result."""
-    return [] if getattr(cursor, "description", ()) is None else list(cursor.fetchall())
+    try:
+        has_result = getattr(cursor, "description", ()) is not None
+    except NotImplementedError:
+        has_result = not _WITHOUT_RESULT.match(statement)
+    return list(cursor.fetchall()) if has_result else []
 
 
 def _in_style(style: str, statement: str, values: tuple[Any, ...]) -> tuple[Any, ...]:
@@ -64,9 +71,11 @@ def driver_of(connection_class: type) -> Any:
 
 
 def is_duplicate_key(error: Exception) -> bool:
-    """Return whether an insert has violated a constraint, by the name of DB-API's class or by its SQLSTATE."""
+    """Return whether an insert has violated a constraint, by the name of DB-API's class, its SQLSTATE or its text."""
     return (
-        any(base.__name__ == "IntegrityError" for base in type(error).__mro__) or sqlstate(error) == "23505"
+        any(base.__name__ == "IntegrityError" for base in type(error).__mro__)
+        or sqlstate(error) == "23505"
+        or "duplicate key" in str(error).lower()
     )
 
 

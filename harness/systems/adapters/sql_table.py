@@ -105,10 +105,10 @@ class SqlTable(Transactions):
             self.write(db, key, [*(self.read(db, key) or ()), element])
 
     def _run_sql(self, db: Any, statement: str, *values: Any) -> _Result:
-        cursor = db_api.execute(db, statement, values)
-        # An embedded driver may run a statement only when its rows are fetched.
         is_embedded = hasattr(self, "session")
-        return _Result(list(cursor.fetchall()) if is_embedded else db_api.rows_of(cursor), -1)
+        cursor = db_api.execute(db, statement, values, is_embedded=is_embedded)
+        # An embedded driver may run a statement only when its rows are fetched.
+        return _Result(list(cursor.fetchall()) if is_embedded else db_api.rows_of(cursor, statement), -1)
 
     def _change_rows(self, db: Any, statement: str, *values: Any) -> None:
         with self.transaction(db):
@@ -156,9 +156,9 @@ class SqlSystem(SqlTable, System):
     cas_sql = "UPDATE kv SET v = ? WHERE k = ? AND v = ?"
     scan_sql = "SELECT k, v FROM kv WHERE k LIKE ?"
     append_sql = ""
-    _has_known_driver = (
-        False  # one that has its own timeouts, and counts a row that an update leaves as it is
-    )
+    # A known driver has its own timeouts, and counts a row that an update leaves as it is.
+    _has_known_driver = False
+    _counts_rows = False  # whether the driver has reported a changed row; its -1 then means none
 
     def form(self, node: Node) -> Any:
         """Create the table."""
@@ -210,10 +210,8 @@ class SqlSystem(SqlTable, System):
 
     def _changes_row(self, db: Any, statement: str, *values: Any) -> bool:
         count = self._run_sql(db, statement, *values).changed_rows
-        if count not in (0, 1):
-            raise NotImplementedError(
-                f"the driver's rowcount is {count!r} after a change of one key; define `cas`"
-            )
+        if count not in (0, 1) and not (count == -1 and self._counts_rows):
+            raise RuntimeError(f"the driver's rowcount is {count!r} after a change of one key; define `cas`")
         return count == 1
 
     def _run_sql(self, db: Any, statement: str, *values: Any) -> _Result:
@@ -225,7 +223,8 @@ class SqlSystem(SqlTable, System):
         with self._time_limit(db):
             try:
                 cursor = db_api.execute(db, statement, values)
-                result = _Result(db_api.rows_of(cursor), cursor.rowcount)
+                result = _Result(db_api.rows_of(cursor, statement), cursor.rowcount)
+                self._counts_rows |= result == ([], 1)
                 if must_commit:
                     db.commit()
             except Exception as error:

@@ -1,5 +1,6 @@
 """The base classes for HTTP, the Redis protocol, SQL and command-line clients, and what else an adapter can omit."""
 
+import contextlib
 import http.server
 import os
 import socket
@@ -262,6 +263,36 @@ def test_sql_through_any_driver(connect, begin):
     assert system.transfer(db, "b", 0, 1, 4, 10)
     system.write(db, "b/2", 0)
     assert system.scan(connect(), "b/") == {"b/0": 6, "b/1": 14, "b/2": 0}
+
+
+@pytest.mark.parametrize("counts_rows", [True, False])
+def test_sql_through_a_driver_with_the_gaps_of_tarantools(counts_rows):
+    class Cursor(sqlite3.Cursor):
+        @property
+        def description(self):
+            raise NotImplementedError
+
+        @property
+        def rowcount(self):
+            return (counts_rows and super().rowcount) or -1
+
+        def execute(self, *arguments):
+            try:
+                super().execute(*arguments)
+            except sqlite3.IntegrityError:
+                raise RuntimeError("Duplicate key exists in unique index") from None
+
+        def fetchall(self):
+            assert super().description, "No result set to fetch from"
+            return super().fetchall()
+
+    with contextlib.closing(sqlite3.connect(":memory:")) as real:
+        db = types.SimpleNamespace(
+            autocommit=True, cursor=lambda: real.cursor(Cursor), execute=lambda *_: "no cursor"
+        )
+        system = adapter(SqlSystem)
+        with contextlib.nullcontext() if counts_rows else pytest.raises(RuntimeError, match="define `cas`"):
+            assert_is_a_store(system, system.create_table(db))
 
 
 def test_the_table_mixin_takes_any_driver(connect):
