@@ -147,6 +147,14 @@ def forget_secrets(monkeypatch):
     monkeypatch.setattr("splitbrain.harness.config.credentials.masking._public", set())
 
 
+@pytest.fixture(scope="session", autouse=True)
+def without_start_for_capacity():
+    """Each test has a new adapter, so each of its runs would start a second cluster. See test_fitting.py."""
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr("splitbrain.harness.subjects.fitting.FITTED_RUN_S_MIN", float("inf"))
+        yield
+
+
 @pytest.fixture(scope="session")
 def cli():
     """Run a command in this process: `cli("run", "--seed", 1, cwd=tmp_path)` returns a `CommandResult`."""

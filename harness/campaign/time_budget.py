@@ -38,6 +38,12 @@ class TimeBudget:
     def left_s(self) -> float:
         return self.end_s - time.monotonic()
 
+    def until(self, end_s: float) -> TimeBudget:
+        """Return a budget with another end, which shares what this one learns."""
+        budget = TimeBudget(end_s)
+        budget._costs = self._costs
+        return budget
+
     def timed(self, tasks: Iterable[Task]) -> Iterator[Task]:
         """Yield the tasks, and note when each begins, for `observe`."""
         for task in tasks:
@@ -119,7 +125,9 @@ class TimeBudget:
             return (
                 f"warning: {left}, but one run takes about {run_s:.0f} s; it runs anyway, so raise the budget"
             )
-        if (checks_s := sum(map(self.seconds_of, checks)) / jobs) > max(QUICK_S, self.left_s):
+        # Before its speed is known, a virtual run counts with its start alone.
+        checks_s = sum(self.seconds_of(check) or OVERHEAD_S for check in checks) / jobs
+        if checks_s > max(QUICK_S, self.left_s):
             return f"warning: {left}, but the basic checks take about {checks_s:.0f} s; raise the budget to run all"
         return ""
 

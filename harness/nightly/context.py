@@ -66,7 +66,7 @@ class NightContext:
         self.confirmation = ""
         self.started_s = time.monotonic()
         self.budget = TimeBudget(self.time_at(1.0))
-        self._jobs, self._save = jobs, save
+        self.jobs, self._save = jobs, save
         self._saved_s = self._shown_s = 0.0
 
     def finish(self) -> None:
@@ -136,7 +136,7 @@ class NightContext:
         is_quick = is_parallel and all(
             exact_form.runs_in_simulator(suite.config) for suite in self.suites.values()
         )
-        workers = pool.local_workers(self._jobs if is_parallel else 1, queued=int(is_quick))
+        workers = pool.local_workers(self.jobs if is_parallel else 1, queued=int(is_quick))
         with (
             contextlib.suppress(_OutOfTimeError),
             contextlib.closing(run_tasks(self.budget.timed(tasks()), workers, idle=idle)) as results,
@@ -189,7 +189,7 @@ class NightContext:
                 continue
             for kind in finding.kinds:
                 key = finding.suite if kind.group == "suite" else finding.name, kind.name
-                seconds = recheck.seconds_left(kind) / (self._jobs if kind.is_parallel else 1)
+                seconds = recheck.seconds_left(kind) / (self.jobs if kind.is_parallel else 1)
                 left[key] = max(left.get(key, (0, 0.0)), (finding.missing(kind), seconds))
         count = sum(count for count, _ in left.values())
         seconds = sum(seconds for _, seconds in left.values())

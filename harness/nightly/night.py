@@ -121,6 +121,7 @@ class _NightRunner:
         self._suites, self._rechecks, self._log = context.suites, context.rechecks, context.display.announce
         self._examiner, self._triage = Examiner(context), context.triage
         self._backlog = Backlog(self._settings.artifacts / NIGHTS)
+        self._search_budgets: dict[str, TimeBudget] = {}  # by suite, so that each is warned once
         self._kept_runs: set[str | None] = set()
         self._unexamined: list[Recheck] = []  # they have shown, and are yet to be shrunk and measured
         #: By suite: its kinds of trial, and the digest of its code.
@@ -131,7 +132,8 @@ class _NightRunner:
             campaign.tally.sites.load(sites_file(self._settings.artifacts, campaign))
         self._context.checkpoint(at_once=True)
         self._fit_suites()
-        self._warn_of_short_budget()
+        for campaign in self._night.campaigns:
+            self._warn_of_short_budget(campaign)
         self._recheck_saved(self._load_corpus(), self._context.time_at(RECHECKS_END))
         now_s, fresh_end_s = time.monotonic(), self._context.time_at(FRESH_END)
         self._run_basic_checks(now_s + CHECKS_SHARE * (fresh_end_s - now_s))
@@ -188,15 +190,18 @@ class _NightRunner:
             else:
                 campaign.suite = self._suites[suite.name] = replace(suite, config=config)
 
-    def _warn_of_short_budget(self) -> None:
-        for campaign in self._night.campaigns:
-            suite = campaign.suite
-            if not suite.config.cluster_kind.has_virtual_time:  # the speed of virtual time is not known yet
-                with contextlib.suppress(SplitbrainError):  # its runs will report that
-                    checks = schedule.checks_of(campaign, self._night.seed, self._backlog)
-                    budget = TimeBudget(self._context.time_at(FRESH_END))
-                    if warning := budget.new_warning(checks, schedule.task_of(suite, is_long=False)):
-                        self._log_for_suite(suite, warning)
+    def _warn_of_short_budget(self, campaign: SuiteCampaign) -> None:
+        suite = campaign.suite
+        if suite.config.cluster_kind.is_simulated:
+            return
+        budget = self._search_budgets.setdefault(
+            suite.name, self._context.budget.until(self._context.time_at(FRESH_END))
+        )
+        jobs = self._context.jobs if suite.config.cluster_kind.has_virtual_time else 1
+        with contextlib.suppress(SplitbrainError):  # its runs will report that
+            checks = schedule.checks_of(campaign, self._night.seed, self._backlog)
+            if warning := budget.new_warning(checks, schedule.task_of(suite, is_long=False), jobs):
+                self._log_for_suite(suite, warning)
 
     def _log_for_suite(self, suite: Suite, line: str) -> None:
         self._log(f"suite {suite.name}: {line}")
@@ -444,6 +449,9 @@ class _NightRunner:
                 self._add_failing_run(campaign, task, result)
             else:
                 campaign.add(result)
+            is_first = task.basic_check and len(campaign.tally.checklist.results) == 1
+            if is_first and task.config.cluster_kind.has_virtual_time:  # now its speed is known
+                self._warn_of_short_budget(campaign)
 
     def _add_failing_run(self, campaign: SuiteCampaign, task: Task, result: Result) -> None:
         """Count a run for its first bug that is not accepted, or else for its first."""

@@ -11,6 +11,7 @@ import dataclasses
 import itertools
 import math
 from collections.abc import Collection, Mapping, Sequence
+from functools import partial
 from typing import Any
 
 from msgspec.structs import replace
@@ -110,49 +111,97 @@ class StorageFocus:
 
 #: Guarantee: a crash between any two system calls loses nothing. Each operation costs CPU time. Races and snapshots
 #: need many; a crash needs few, which leaves time for more crashes.
-_CRASHES, _RARE_CRASHES = StorageFocus(failpoint="failpoint"), StorageFocus(failpoint="failpoint-rare")
+_LARGE_INSERTS = StorageFocus(failpoint="failpoint", inserts=True, payload_bytes=LARGE_BYTES)
+_DISK_ERRORS_IN_INSERTS = StorageFocus(
+    failpoint="failpoint", operations=300, inserts=True, disk_fault=DISK_ERROR
+)
+_RARE_CRASHES_IN_PARTITIONS = StorageFocus(
+    failpoint="failpoint-rare",
+    operations=600,
+    faults=("partition",),
+    payload_bytes=MEDIUM_BYTES,
+    bare_majorities=True,
+)
+_POWER_LOSSES_IN_INSERTS = StorageFocus(
+    failpoint="failpoint", inserts=True, payload_bytes=LARGE_BYTES, disk_fault=POWER_LOSS
+)
+_MEDIUM_INSERTS = StorageFocus(failpoint="failpoint", inserts=True, payload_bytes=MEDIUM_BYTES)
+_SLOW_NODES = StorageFocus(failpoint="failpoint", operations=300, faults=("pause", "latency"))
+_RARE_CRASHES_IN_INSERTS = StorageFocus(
+    failpoint="failpoint-rare", operations=300, inserts=True, payload_bytes=LARGE_BYTES
+)
+_DISK_ERRORS_IN_UPDATES = StorageFocus(
+    failpoint="failpoint", payload_bytes=LARGE_BYTES, disk_fault=DISK_ERROR
+)
+_OUTAGES = StorageFocus(
+    failpoint="failpoint",
+    inserts=True,
+    faults=("partition", "kill"),
+    payload_bytes=MEDIUM_BYTES,
+    bare_majorities=True,
+)
+_POWER_LOSSES_IN_PARTITIONS = StorageFocus(
+    failpoint="failpoint", faults=("partition",), disk_fault=POWER_LOSS
+)
+_MAINTENANCE = StorageFocus(failpoint="failpoint", operations=400, inserts=True, has_maintenance=True)
+_MAINTENANCE_WITH_PAYLOADS = StorageFocus(
+    failpoint="failpoint", operations=400, inserts=True, payload_bytes=MEDIUM_BYTES, has_maintenance=True
+)
 FAILPOINT_ROUND = (
-    dataclasses.replace(_CRASHES, payload_bytes=LARGE_BYTES, inserts=True),
-    dataclasses.replace(_CRASHES, operations=300, disk_fault=DISK_ERROR, inserts=True),
-    dataclasses.replace(
-        _RARE_CRASHES, operations=600, faults=("partition",), payload_bytes=MEDIUM_BYTES, bare_majorities=True
-    ),
-    dataclasses.replace(_CRASHES, payload_bytes=LARGE_BYTES, disk_fault=POWER_LOSS, inserts=True),
-    dataclasses.replace(_CRASHES, payload_bytes=MEDIUM_BYTES, inserts=True),
-    dataclasses.replace(_CRASHES, operations=300, faults=("pause", "latency")),
-    dataclasses.replace(_RARE_CRASHES, operations=300, payload_bytes=LARGE_BYTES, inserts=True),
-    dataclasses.replace(_CRASHES, payload_bytes=LARGE_BYTES, disk_fault=DISK_ERROR),
-    dataclasses.replace(
-        _CRASHES, faults=("partition", "kill"), payload_bytes=MEDIUM_BYTES, inserts=True, bare_majorities=True
-    ),
-    dataclasses.replace(_CRASHES, faults=("partition",), disk_fault=POWER_LOSS),
+    _LARGE_INSERTS,
+    _DISK_ERRORS_IN_INSERTS,
+    _RARE_CRASHES_IN_PARTITIONS,
+    _POWER_LOSSES_IN_INSERTS,
+    _MEDIUM_INSERTS,
+    _SLOW_NODES,
+    _RARE_CRASHES_IN_INSERTS,
+    _DISK_ERRORS_IN_UPDATES,
+    _OUTAGES,
+    _POWER_LOSSES_IN_PARTITIONS,
 )
 #: An adapter with harmless faults has them in every fourth run, once in place of a similar run.
-_MAINTENANCE = dataclasses.replace(_CRASHES, operations=400, inserts=True, has_maintenance=True)
 _MAINTENANCE_ROUND = (
     _MAINTENANCE,
-    *FAILPOINT_ROUND[:3],
-    dataclasses.replace(_MAINTENANCE, payload_bytes=MEDIUM_BYTES),
-    FAILPOINT_ROUND[3],
-    *FAILPOINT_ROUND[5:7],
+    _LARGE_INSERTS,
+    _DISK_ERRORS_IN_INSERTS,
+    _RARE_CRASHES_IN_PARTITIONS,
+    _MAINTENANCE_WITH_PAYLOADS,
+    _POWER_LOSSES_IN_INSERTS,
+    _SLOW_NODES,
+    _RARE_CRASHES_IN_INSERTS,
     _MAINTENANCE,
-    *FAILPOINT_ROUND[7:],
+    _DISK_ERRORS_IN_UPDATES,
+    _OUTAGES,
+    _POWER_LOSSES_IN_PARTITIONS,
 )
 #: A slow system has time for only two faults of each kind, so most seeds concentrate on one or two kinds. Restarting
 #: all nodes during a partition exposes what they had persisted, since no running node can supply it.
-_TIMED_FAULTS = ((), ("partition", "kill-all"), ("pause", "latency"), ("kill",))
-_TIMED_PAYLOADS = {1: LARGE_BYTES, 4: MEDIUM_BYTES, 11: LARGE_BYTES, 16: MEDIUM_BYTES}
-_TIMED_DISK_FAULTS = {4: POWER_LOSS, 8: DISK_ERROR, 12: POWER_LOSS, 16: DISK_ERROR}
+_total_outages = partial(StorageFocus, faults=("partition", "kill-all"), has_maintenance=True)
+_delays = partial(StorageFocus, faults=("pause", "latency"))
+_kills = partial(StorageFocus, faults=("kill",), has_maintenance=True)
+_all_faults = StorageFocus
 #: Each of the five loads with each choice of faults.
-TIMED_ROUND = tuple(
-    StorageFocus(
-        load=number % 5,
-        faults=_TIMED_FAULTS[number % 4],
-        payload_bytes=_TIMED_PAYLOADS.get(number, 0),
-        disk_fault=_TIMED_DISK_FAULTS.get(number, ""),
-        has_maintenance=number % 2 == 1,  # the choices with restarts
-    )
-    for number in range(20)
+TIMED_ROUND = (
+    _all_faults(load=0),
+    _total_outages(load=1, payload_bytes=LARGE_BYTES),
+    _delays(load=2),
+    _kills(load=3),
+    _all_faults(load=4, payload_bytes=MEDIUM_BYTES, disk_fault=POWER_LOSS),
+    _total_outages(load=0),
+    _delays(load=1),
+    _kills(load=2),
+    _all_faults(load=3, disk_fault=DISK_ERROR),
+    _total_outages(load=4),
+    _delays(load=0),
+    _kills(load=1, payload_bytes=LARGE_BYTES),
+    _all_faults(load=2, disk_fault=POWER_LOSS),
+    _total_outages(load=3),
+    _delays(load=4),
+    _kills(load=0),
+    _all_faults(load=1, payload_bytes=MEDIUM_BYTES, disk_fault=DISK_ERROR),
+    _total_outages(load=2),
+    _delays(load=3),
+    _kills(load=4),
 )
 
 

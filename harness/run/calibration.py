@@ -103,6 +103,7 @@ def measure(
     rate_hz: float = 0.0,
     *,
     may_restart: bool = True,
+    is_optional: bool = False,
 ) -> Measurement:
     """Start the plan's cluster, and measure those of the two times that its configuration does not give.
 
@@ -112,7 +113,7 @@ def measure(
 
     Raises:
         NoFailoverError: the system did not fail over; the message names the stored run.
-        SetupError: the cluster does not start. Its logs are kept, and the message names them.
+        SetupError: the cluster does not start. Unless the measurement `is_optional`, its logs are kept.
     """
     # If the first cluster does not survive the restart, the failover is measured on a second one.
     for _ in range(2):
@@ -121,7 +122,7 @@ def measure(
         try:
             failover_s, restart_s = calibration.run()
         except (SetupError, RefusedCall):
-            if calibration.has_times:  # the caller goes on, and its runs will keep their own logs
+            if is_optional:  # the caller goes on, and its runs will keep their own logs
                 store.discard(calibration.run_dir)
             raise
         if calibration.failure:

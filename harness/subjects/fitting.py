@@ -35,6 +35,7 @@ from splitbrain.harness.subjects.code_version import code_version
 from splitbrain.harness.systems.capabilities import KILLS
 from splitbrain.harness.systems.tuning import system_of
 from splitbrain.harness.verdict.exercise import FIXED_PRIMARY_NOTE
+from splitbrain.nemesis.plan.faults import Degrading, Partition, Pause, Slow
 from splitbrain.nemesis.plan.kinds import KINDS, UPGRADES, kind
 from splitbrain.nemesis.plan.timing import Timing, is_disruptive
 
@@ -57,6 +58,10 @@ RATE_SHARE = 0.5  # a fitted rate is at most this share of the capacity
 PROMPT_WORKLOADS = ("register", "causal", "set", "set-full", "counter", "append", "wr", "bank")
 EXTERNAL_RATE_HZ = 10.0  # the default on a cluster that has other users
 FIXED_LENGTHS = 3  # a run lasts at least this many times `fault_length_s` for each disruptive kind
+FITTED_RUN_S_MIN = 5.0  # a shorter run shows an overload as soon as a measurement would
+
+#: The cache keys of optional measurements that have failed. The cause may pass, so only this process remembers them.
+_failed_keys: set[str] = set()
 
 
 def applies_to(config: Config) -> bool:
@@ -199,7 +204,7 @@ def with_declared_times(config: Config, *, will_measure: bool) -> Config:
 
 def with_measured_times(config: Config, explicit: Collection[str], log: Log) -> Config:
     """Measure the times that the faults need and the configuration lacks, which may start a cluster."""
-    if not _can_measure(config) or None not in (config.failover_s, config.restart_s):
+    if not (_can_measure(config) and _lacks_times(config)):
         return config
     measured = _measure(config, log)
     config = _with_capacity(config, measured, explicit, log)
@@ -216,15 +221,66 @@ def with_measured_times(config: Config, explicit: Collection[str], log: Log) -> 
     )
 
 
-def with_leader_observed(config: Config, explicit: Collection[str], log: Log) -> Config:
-    """If no time needs to be measured, start a cluster only to see whether all its nodes claim to lead."""
-    if not _can_measure(config) or None in (config.failover_s, config.restart_s):
+def with_healthy_cluster_observed(
+    config: Config, explicit: Collection[str], log: Log, *, is_campaign: bool
+) -> Config:
+    """If no time needs to be measured, start a cluster only to see its capacity.
+
+    A campaign also needs to know whether all nodes claim to lead, since it chooses its kinds of run by that.
+    """
+    if not _can_measure(config) or _lacks_times(config):
         return config
-    if config.nodes > 1 and has_leader(config) and "leaderless" not in explicit:
-        with contextlib.suppress(ConfigError, SetupError, RefusedCall):  # the runs will report these
-            measured = _measure(config, log)
-            return replace(_with_capacity(config, measured, explicit, log), leaderless=measured.all_lead)
+    seeks_leader = is_campaign and (
+        bool(_all_kinds(config)) and config.nodes > 1 and has_leader(config) and "leaderless" not in explicit
+    )
+    if not (seeks_leader or _seeks_capacity(config, explicit)):
+        return config
+    timed = config if _all_kinds(config) else replace(config, failover_s=0.0, restart_s=0.0)
+    # The runs will report any error. But on real time, a single run would wait out a failed start a second time.
+    is_optional = is_campaign or config.cluster_kind.has_virtual_time
+    with contextlib.suppress(ConfigError, *((SetupError, RefusedCall) if is_optional else ())):
+        measured = _measure(timed, log, is_optional=is_optional)
+        config = _with_capacity(config, measured, explicit, log)
+        return replace(config, leaderless=measured.all_lead) if seeks_leader else config
     return config
+
+
+def _seeks_capacity(config: Config, explicit: Collection[str]) -> bool:
+    """Whether the capacity alone is worth the start of a cluster."""
+    is_waived = {"rate_hz", "op_timeout_ms"} <= {*explicit} or {"failover_s", "restart_s"} <= {*explicit}
+    has_load = config.scenario is None and config.workload in PROMPT_WORKLOADS
+    return has_load and not is_waived and config.time_limit_s >= FITTED_RUN_S_MIN
+
+
+def _lacks_times(config: Config) -> bool:
+    return bool(_all_kinds(config)) and None in (config.failover_s, config.restart_s)
+
+
+def within_fitted_rate(drawn: Config, base: Config, explicit: Collection[str]) -> Config:
+    """Keep the load that a sweep has drawn below a rate that was lowered to fit the system."""
+    default_hz = min(SETTINGS["rate_hz"].default, profile_of(base).rate_hz_max)
+    is_lowered = "rate_hz" not in explicit and base.rate_hz < default_hz and _can_measure(base)
+    return replace(drawn, rate_hz=min(drawn.rate_hz, base.rate_hz)) if is_lowered else drawn
+
+
+def without_restart_time(config: Config, explicit: Collection[str]) -> Config | None:
+    """Scale the settings of a sweep again, for seeds that restart no node; None if that makes no difference."""
+    timing = plans.timing_of(config)
+    if timing is None or timing.restart_ms <= timing.unit_ms or profile_of(config).has_dependent_roles:
+        return None
+    kept = (*explicit, "op_timeout_ms")
+    unscaled = {
+        name: min(getattr(config, name), SETTINGS[name].default) for name in FITTED if name not in kept
+    }
+    return scale_to_times(replace(config, restart_s=0.0, **unscaled), kept)
+
+
+def draws_restart(config: Config, seed: int) -> bool:
+    """Whether a seed has a fault that may restart a node. For a script, only its drawn faults show that."""
+    if not _may_restart(config):
+        return False
+    plan = plans.draw(replace(config, rate_hz=1.0), seed)
+    return not all(isinstance(event.fault, Partition | Degrading | Pause | Slow) for event in plan.faults)
 
 
 def _with_capacity(config: Config, measured: Measurement, explicit: Collection[str], log: Log) -> Config:
@@ -255,10 +311,10 @@ def _with_capacity(config: Config, measured: Measurement, explicit: Collection[s
 def _can_measure(config: Config) -> bool:
     """A measurement kills nodes, and saturates them."""
     is_own_cluster = not config.cluster_kind.is_external
-    return is_own_cluster and system_of(config).adapter is not None and bool(_all_kinds(config))
+    return is_own_cluster and system_of(config).adapter is not None
 
 
-def _measure(config: Config, log: Log) -> Measurement:
+def _measure(config: Config, log: Log, *, is_optional: bool = False) -> Measurement:
     system = system_of(config)
     adapter = system.adapter
     assert adapter is not None, "see `_can_measure`"
@@ -286,11 +342,25 @@ def _measure(config: Config, log: Log) -> Measurement:
         elif config.restart_s is None and may_restart:
             log(f"{measuring} restart; --restart skips this")
         return calibration.measure(
-            plan, resolve(plan.config), adapter, log, present, rate_hz, may_restart=may_restart
+            plan,
+            resolve(plan.config),
+            adapter,
+            log,
+            present,
+            rate_hz,
+            may_restart=may_restart,
+            is_optional=is_optional,
         )
 
     key = _cache_key(plan) + repr((may_restart, bool(rate_hz)))
-    return measurement_cache.get_or_measure(key, measure, calibration.Measurement)
+    if is_optional and key in _failed_keys:
+        raise SetupError("this measurement has failed before")
+    try:
+        return measurement_cache.get_or_measure(key, measure, calibration.Measurement)
+    except (SetupError, RefusedCall):
+        if is_optional:
+            _failed_keys.add(key)
+        raise
 
 
 def _given_or(given: float | None, otherwise: float | None) -> float | None:

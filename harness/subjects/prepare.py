@@ -114,8 +114,10 @@ class Prepared(msgspec.Struct, frozen=True):
     def for_basic_check(self, name: str, seed: int) -> Prepared:
         """Return the settings of one of those checks."""
         from splitbrain.harness.plan.run_kinds import configure_check  # noqa: PLC0415 - see the module
+        from splitbrain.harness.subjects.fitting import within_fitted_rate  # noqa: PLC0415
 
-        return Prepared(configure_check(self.sweep(), name, seed), self.explicit)
+        config = configure_check(self.sweep(), name, seed)
+        return Prepared(within_fitted_rate(config, self.config, self.explicit), self.explicit)
 
     def config_of(self, seed: int) -> Config:
         """Return the settings of a seed."""
@@ -124,14 +126,13 @@ class Prepared(msgspec.Struct, frozen=True):
             return config
         from splitbrain.harness.plan.run_kinds import configure_seed  # noqa: PLC0415 - see the module
         from splitbrain.harness.plan.swarm import swarmed  # noqa: PLC0415
-        from splitbrain.harness.subjects.variation import with_faults_for_seed  # noqa: PLC0415
+        from splitbrain.harness.subjects.variation import config_for_seed  # noqa: PLC0415
 
         if config.cluster_kind.is_external:  # it gets only the faults and the load that the user chose
             return with_added_faults(configure_seed(self.sweep(), seed))
         if self.variation == "swarm":
             return with_added_faults(swarmed(config, seed, self.explicit))
-        config = configure_seed(self.sweep(), seed)
-        return with_faults_for_seed(config, self.sweep(), seed) if config.added_faults else config
+        return config_for_seed(self.sweep(), seed)
 
     def sweep(self) -> Sweep:
         """Return these settings as the input of a search."""
@@ -264,8 +265,8 @@ def _timing_steps(
         return
     yield "system", (config := fitting.with_declared_times(config, will_measure=times == "measured"))
     if times == "measured":
-        if request.purpose == "campaign":  # it chooses its kinds of run by the result
-            yield "measured", (config := fitting.with_leader_observed(config, explicit, log))
+        is_campaign = request.purpose == "campaign"
+        config = fitting.with_healthy_cluster_observed(config, explicit, log, is_campaign=is_campaign)
         yield "measured", (config := fitting.with_measured_times(config, explicit, log))
     yield "scaled", fitting.scale_to_times(config, explicit)
 

@@ -97,3 +97,14 @@ def test_a_night_without_time_runs_a_seed_only_for_a_verdict(tmp_path, has_faile
         )
     jobs = schedule.fresh_seeds([campaign], 1, math.inf, None, Backlog(tmp_path), TimeBudget(1))
     assert [run.draw().config.time_limit_s for _, run in jobs] == limits_s
+
+
+def test_a_short_virtual_budget_is_announced_at_once_or_after_the_first_run(clock):
+    run, night = task(cluster="virtual"), TimeBudget(200)
+    assert "checks take about 35 s" in night.until(20).new_warning([run] * 7, run)
+    search = night.until(150)
+    assert not search.new_warning([run] * 7, run)
+    list(night.timed([run]))
+    clock.now_s += 30
+    night.observe(passed(run))
+    assert "checks take about 180 s" in search.new_warning([run] * 6, run)

@@ -13,16 +13,18 @@ from splitbrain.harness import plan as plans
 from splitbrain.harness.clusters.real import preflight as suitable
 from splitbrain.harness.clusters.real.faults import interposition
 from splitbrain.harness.commands import run
-from splitbrain.harness.config import Config
+from splitbrain.harness.config import Config, Resolved
 from splitbrain.harness.config.flags import command_of
-from splitbrain.harness.errors import ConfigError
+from splitbrain.harness.errors import ConfigError, SetupError
 from splitbrain.harness.nightly import schedule, settings
 from splitbrain.harness.plan.run_kinds import configure_seed
 from splitbrain.harness.plan.sweep import Sweep
 from splitbrain.harness.run import calibration
+from splitbrain.harness.subjects import fitting
 from splitbrain.harness.subjects.base import Task
-from splitbrain.harness.subjects.prepare import Prepared
+from splitbrain.harness.subjects.prepare import Prepared, prepare
 from splitbrain.harness.systems.tuning import system_of
+from splitbrain.nemesis.plan.faults import Kill
 from splitbrain.nemesis.plan.timing import Timing
 from tests.support.planning import fitted, plan_of_run
 
@@ -265,3 +267,54 @@ def test_a_fault_plan_is_not_rejected_for_default_faults_that_it_does_not_use(of
         plan = plan_of_run(config, (), file)
         suitable.check(plan, system_of(plan.config))
         assert [event.id for event in plan.faults] == ["a"]
+
+
+@pytest.fixture
+def measure(monkeypatch):
+    """The measurement of a system that bears 8 operations per second, and needs 1.3 s for one."""
+    measure = mock.Mock(
+        return_value=calibration.Measurement(Timing(0, 0), capacity=calibration.Capacity(8, 1300))
+    )
+    monkeypatch.setattr(clusters, "check", lambda _plan: None)
+    monkeypatch.setattr(calibration, "measure", measure)
+    monkeypatch.setattr(fitting, "FITTED_RUN_S_MIN", 5.0)
+    return measure
+
+
+@pytest.mark.parametrize(("name", "faults"), [("Measured", ()), ("Slow", ("pause",))])
+def test_the_load_is_fitted_although_no_time_is_measured(of, measure, name, faults):
+    plan_of_run(of(name, faults=faults, rate_hz=1.0), ["faults", "rate_hz", "op_timeout_ms"])
+    assert not measure.called
+    config = plan_of_run(of(name, faults=faults), ["faults"]).config
+    assert (config.rate_hz, config.op_timeout_ms, config.failover_s) == (4, 3000, 10 if faults else None)
+
+
+def test_a_failed_look_for_a_leader_is_not_repeated(of, measure):
+    measure.side_effect = SetupError("no node started")
+    for _ in range(2):
+        prepare(Resolved(of("Slow"), ()), "campaign")
+    assert measure.call_count == 1
+    with pytest.raises(SetupError, match="no node started"):
+        plan_of_run(of("Slow"))
+
+
+@pytest.mark.parametrize("cluster", ["local", "virtual"])
+@pytest.mark.usefixtures("measure")
+def test_no_run_of_a_sweep_exceeds_a_fitted_rate(of, cluster):
+    sweep = prepare(
+        Resolved(of("Slow", cluster=cluster, failover_s=1.0, restart_s=1.0), ()),
+        "campaign",
+        variation="search",
+    )
+    configs = [*map(sweep.config_of, range(6)), sweep.for_basic_check("restart", 0).config]
+    assert max(config.rate_hz for config in configs) == 4
+
+
+@pytest.mark.integration
+def test_the_restart_time_stretches_only_the_seeds_that_restart_a_node(of):
+    config = fitted(of("Slow", failover_s=1.0, restart_s=60.0, rate_hz=1.0), ["rate_hz"])
+    lengths = {
+        (any(isinstance(event.fault, Kill) for event in plan.faults), plan.config.time_limit_s)
+        for plan in map(Prepared(config, ("rate_hz",), "search").plan, range(12))
+    }
+    assert lengths == {(True, 600), (False, 60)}
