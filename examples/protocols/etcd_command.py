@@ -25,7 +25,7 @@ class Etcdctl(CommandSystem):
         ]
 
     def client(self, node: Node) -> list[str]:
-        return ["etcdctl", f"--endpoints={node.address}:2379"]
+        return ["etcdctl", f"--endpoints={node.address}:{self.port}"]
 
     def put_at(self, db: CommandClient, key: str, value: Any, version: Any) -> bool:
         test = f'value("{key}") = {json.dumps(version)}' if version else f'version("{key}") = "0"'

@@ -18,7 +18,7 @@ from __future__ import annotations
 import asyncio
 import itertools
 from collections.abc import AsyncIterator, Awaitable, Callable, Mapping, Sequence
-from contextlib import asynccontextmanager
+from contextlib import asynccontextmanager, nullcontext
 from typing import Any, Literal, NamedTuple
 
 from splitbrain.harness.clusters.real.clients import Clients
@@ -28,6 +28,7 @@ from splitbrain.harness.systems.adapter_errors import is_timeout
 from splitbrain.harness.systems.capabilities import capability
 from splitbrain.harness.systems.contract import UNSUPPORTED, Refused, System, serves
 from splitbrain.harness.systems.damaged_values import undecoded_hint
+from splitbrain.harness.systems.wiretap import can_listen_on
 from splitbrain.harness.verdict.hints import EVENTUAL_HINT
 from splitbrain.nemesis.target import HEALTHY, LinkRule, Ruleset
 
@@ -123,6 +124,7 @@ class Verifier:
         self._clients = clients
         self._system = system
         self._served = served
+        self._is_external = cluster.machines.plan.config.cluster_kind.is_external
         self._numbers = itertools.count(1)
         self._can_write = False  # whether a written value could be read back
         self.probe = next((probe for probe in PROBES if probe.workload in served), None)
@@ -162,22 +164,13 @@ class Verifier:
         elif not self._settle_s and not has_no_quorum and self._system.node_count != 1:
             checks.append(self._check_stale_reads)
         without_writes = (self._check_reads, self._check_leaders)
-        is_external = machines.plan.config.cluster_kind.is_external
-        with_faults = (
-            self._check_timeouts,
-            self._check_late_responses,
-            self._check_convergence,
-            self._check_stale_reads,
-        )
-        checks = [check for check in checks if not (is_external and check in with_faults)]
+        with_faults = (self._check_late_responses, self._check_convergence, self._check_stale_reads)
+        checks = [check for check in checks if not (self._is_external and check in with_faults)]
         for check in checks:
             if self._can_write or check in without_writes:
                 yield await check(self.probe)
         if not self._can_write:
             yield Finding("the remaining steps", "unknown", "they need a write that can be read back")
-        elif is_external:
-            why = "they need a node to be paused or cut off; verify the adapter on a cluster that splitbrain starts"
-            yield Finding("timeouts, late responses and stale reads", "unknown", why)
 
     # -- operations -----------------------------------------------------------------------------------------------
 
@@ -389,33 +382,36 @@ class Verifier:
         return Finding(what, "ok")
 
     async def _check_retries(self, probe: Probe) -> Finding:
-        what = "the driver does not retry writes"
-        node = (await self._leader_first())[0]
-        proxy_address = await self._clients.ask(
-            "tap", self._clients.node(node)[1], self._cluster.machines.client_port(node)
+        advice = "check whether it retries requests, and turn that off"
+        return await self._through_proxy(
+            self._check_lost_response, probe, "the driver does not retry writes", advice
         )
-        if not isinstance(proxy_address, str):
-            return Finding(what, "unknown", f"no proxy could listen: {proxy_address['error']}")
+
+    async def _through_proxy(
+        self,
+        check: Callable[[str, str, Probe, str], Awaitable[Finding]],
+        probe: Probe,
+        what: str,
+        advice: str,
+    ) -> Finding:
+        """Run a check with a client and a key whose writes pass the proxy."""
+        node = (await self._leader_first())[0]
+        port = self._cluster.machines.client_port(node)
+        has_same_port = not self._is_external or can_listen_on(port)
+        proxy_address = await self._clients.ask("tap", self._clients.node(node)[1], port)
         try:
-            return await self._check_retries_after_loss(proxy_address, node, probe, what)
+            if not isinstance(proxy_address, str):
+                return Finding(what, "unknown", f"no proxy could listen: {proxy_address['error']}")
+            # First leave the addresses alone, because a Python driver is redirected transparently; then give the
+            # proxy's address, which a driver in C needs.
+            for addresses in [None, {node: proxy_address}] if has_same_port else [None]:
+                client, key = await self._open([node], probe.workload, addresses), self._new_key()
+                first = await self._retry(client, *_on_key(probe.write(1), key))
+                if first.type == "ok" and (await self._clients.ask("seen"))["passed"]:
+                    return await check(client, key, probe, what)
+            return Finding(what, "unknown", f"this driver cannot be proxied; {advice}")
         finally:
             await self._clients.ask("untap")
-
-    async def _check_retries_after_loss(
-        self, proxy_address: str, node: str, probe: Probe, what: str
-    ) -> Finding:
-        """Route a client through the proxy `proxy_address`, and see how it reports a write without a response."""
-        # Find a way to route a write through the proxy. First leave the addresses alone, because a Python driver is
-        # redirected transparently; then give the proxy's address, which a driver in C needs.
-        for addresses in ({}, {node: proxy_address}):
-            client, key = await self._open([node], probe.workload, addresses), self._new_key()
-            first = await self._retry(client, *_on_key(probe.write(1), key))
-            if first.type == "ok" and (await self._clients.ask("seen"))["passed"]:
-                break
-        else:
-            why = "this driver cannot be proxied; check whether it retries requests, and turn "
-            return Finding(what, "unknown", f"{why}that off")
-        return await self._check_lost_response(client, key, probe, what)
 
     async def _check_lost_response(self, client: str, key: str, probe: Probe, what: str) -> Finding:
         # A write may begin with other requests, such as a read. Its failure is right if one of those gets no response.
@@ -481,21 +477,35 @@ class Verifier:
     async def _check_timeouts(self, probe: Probe) -> Finding:
         """Write to paused nodes: the outcome must be unknown, and the driver's call must not hang."""
         what = "a timeout is prompt, and is reported as an unknown outcome"
+        if self._is_external:
+            advice = "verify the adapter on a cluster that splitbrain starts"
+            return await self._through_proxy(self._check_unanswered_write, probe, what, advice)
         client, key = await self._open(await self._leader_first(), probe.workload), self._new_key()
         await self._retry(client, *_on_key(probe.write(1), key))
-        async with self._all_paused():
+        return await self._check_unanswered_write(client, key, probe, what)
+
+    async def _check_unanswered_write(self, client: str, key: str, probe: Probe, what: str) -> Finding:
+        """The nodes of an external cluster cannot be paused, so there the proxy withholds the response."""
+        if self._is_external:
+            await self._clients.ask("stall")
+        async with nullcontext() if self._is_external else self._all_paused():
             # Wait longer than a run would, so that the driver's own error arrives even on a busy machine.
             answer = await self._perform(client, *_on_key(probe.write(2), key), within_s=2 * self._timeout_s)
             await self._clients.ask("close", client)
             await asyncio.sleep(self._timeout_s)
             hanging = (await self._clients.ask("seen"))["hanging"]
+        if self._is_external and answer.type == "ok":
+            return Finding(
+                what, "unknown", "a write succeeded although the proxy was to withhold its response"
+            )
         # The adapter raises `Refused` by itself if a write has not got past its first read.
         is_unsent = answer.error.startswith(Refused.__name__) and not await self._has_taken_effect(
             await self._open(await self._leader_first(), probe.workload), probe, key, 2
         )
         if answer.type != "info" and not is_unsent:
+            write = "a write without a response" if self._is_external else "a write to paused nodes"
             why = (
-                f"a write to paused nodes ended with {_describe(answer)}, but may still take effect; "
+                f"{write} ended with {_describe(answer)}, but may still take effect; "
                 f"{self._remedy('that exception')}"
             )
             return Finding(what, "wrong", why)

@@ -51,6 +51,9 @@ _SETTINGS = [
     _CLUSTER if name == "cluster" else SETTINGS[name]
     for name in ("nodes", "settle_s", "op_timeout_ms", *DEPLOYMENT_SETTINGS)
 ]
+UNTESTED_ON_EXTERNAL = (
+    "late responses and stale reads were not tested; they need nodes that splitbrain starts"
+)
 MARKS = {"ok": "[green]ok     [/]", "wrong": "[bold red]FAILED [/]", "unknown": "[yellow]unknown[/]"}
 
 
@@ -135,8 +138,9 @@ def main(args: argparse.Namespace) -> int:
     logs = str(directory / "nodes") if exit_code == EXIT_INVALID else None
     capabilities = capabilities_of(adapter)
     _print_capabilities(capabilities, console)
-    if node_errors:
-        console.print_plain(f"note: the nodes logged exceptions: {node_errors}")
+    untested = UNTESTED_ON_EXTERNAL if config.cluster_kind.is_external else ""
+    for note in filter(None, (untested, node_errors and f"the nodes logged exceptions: {node_errors}")):
+        console.print_plain(f"note: {note}")
     if logs:
         console.print_plain(f"the logs of the nodes and the clients are in {logs}")
     if args.json:
@@ -146,6 +150,7 @@ def main(args: argparse.Namespace) -> int:
             "capabilities": [item._asdict() | {"is_on": item.is_on} for item in capabilities],
             "code": "step-not-tested" if exit_code == EXIT_UNKNOWN else "",
             "node_errors": node_errors,
+            "not_tested": untested,
             "logs": logs,
         }
         sys.stdout.write(json.dumps(summary) + "\n")

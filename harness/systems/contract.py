@@ -243,8 +243,8 @@ class System(OldAttributeNames):
         client_files: files and directories that clients need if they run in a container, such as certificates.
         retries_safely: whether the client may repeat a write, because the server recognizes duplicates.
         is_application: whether the roles depend on each other, as an API, a database and workers do. By default, a
-            system with several roles is an application if it has no failover, or if it sets `client_roles` or
-            `supervised_roles`; see docs/applications.md.
+            system with several roles is an application if it has no leader, or if it sets `client_roles` or
+            `supervised_roles`. With a leader and no failover, it has a fixed primary; see docs/applications.md.
         client_roles: the roles that serve clients. In an application, by default those that listen on `port`.
         supervised_roles: the roles that are restarted whenever they exit. A Compose file has its own restart policies.
         settle_s: how long an acknowledged operation may take to have its effect. An adapter may also define

@@ -28,6 +28,13 @@ class _Direct(socket.socket):
         super(socket.socket, self).connect(address)
 
 
+def can_listen_on(port: int) -> bool:
+    """The port of an external node may be privileged, or be in use on all addresses of this machine."""
+    with contextlib.suppress(OSError), socket.create_server((ADDRESS, port)):
+        return True
+    return False
+
+
 class Wiretap:
     """The proxy to one node.
 
@@ -49,16 +56,18 @@ class Wiretap:
         ] = {}  # the proxy's own, and one for each driver's
 
     async def open(self, address: str, port: int) -> None:
-        """Listen on the same port as the node at that address."""
+        """Listen on the same port as the node at that address, or else on any, which only Python drivers find."""
+        targets = [str(info[4][0]) for info in socket.getaddrinfo(address, port, type=socket.SOCK_STREAM)]
 
         async def serve(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-            await self._connect(reader, writer, address, port)
+            await self._connect(reader, writer, targets, port)
 
-        listener = self._udp_socket((ADDRESS, port))
-        listener.bind((ADDRESS, port))
+        self._server = await asyncio.start_server(serve, ADDRESS, port if can_listen_on(port) else 0)
+        own_port = self._server.sockets[0].getsockname()[1]
+        self._redirect_connections([address, *targets], port, own_port)
+        listener = self._udp_socket((ADDRESS, own_port))
+        listener.bind((ADDRESS, own_port))
         asyncio.get_running_loop().add_reader(listener, self._forward_request, listener, (address, port))
-        self._server = await asyncio.start_server(serve, ADDRESS, port)
-        self._redirect_connections(address, port)
 
     def _udp_socket(self, owner: tuple[str, int]) -> socket.socket:
         udp = self._udp_sockets[owner] = _Direct(socket.AF_INET, socket.SOCK_DGRAM)
@@ -98,12 +107,13 @@ class Wiretap:
         self.cut += 1
         return True
 
-    def _redirect_connections(self, address: str, port: int) -> None:
+    def _redirect_connections(self, addresses: list[str], port: int, own_port: int) -> None:
         """Patch `socket.socket`, which inherits the real methods from a C class; `super()` still reaches those."""
 
         def redirected(target: Any) -> Any:
-            is_node = isinstance(target, tuple) and target[:2] == (address, port)
-            return (ADDRESS, port) if is_node else target
+            if not (isinstance(target, tuple) and target[0] in addresses and target[1] == port):
+                return target
+            return f"::ffff:{ADDRESS}" if ":" in target[0] else ADDRESS, own_port
 
         def connect(self: socket.socket, target: Any) -> None:
             super(socket.socket, self).connect(redirected(target))
@@ -125,14 +135,16 @@ class Wiretap:
         self._requested.clear()
 
     async def _connect(
-        self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter, address: str, port: int
+        self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter, addresses: list[str], port: int
     ) -> None:
-        try:
-            node_socket = _Direct(socket.AF_INET)
-            node_socket.setblocking(False)
-            await asyncio.get_running_loop().sock_connect(node_socket, (address, port))
-            node_reader, node_writer = await asyncio.open_connection(sock=node_socket)
-        except OSError:
+        for address in addresses:
+            with contextlib.suppress(OSError):
+                node_socket = _Direct(socket.AF_INET6 if ":" in address else socket.AF_INET)
+                node_socket.setblocking(False)
+                await asyncio.get_running_loop().sock_connect(node_socket, (address, port))
+                node_reader, node_writer = await asyncio.open_connection(sock=node_socket)
+                break
+        else:
             writer.transport.abort()
             return
         ends = (writer, node_writer)

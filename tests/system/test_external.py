@@ -1,5 +1,6 @@
 """`--cluster external`, on servers that these tests start on loopback and that hold other data."""
 
+import asyncio
 import contextlib
 import json
 import os
@@ -15,23 +16,34 @@ import tempfile
 import time
 from pathlib import Path
 
+import nats
+import pika
 import psycopg
+import pymongo
 import pymysql
 import pytest
 import redis
+from kazoo.client import KazooClient
+from kazoo.security import CREATOR_ALL_ACL
 
+from splitbrain import Node
 from splitbrain.harness.config import addresses
+from splitbrain.harness.systems import by_name, wiretap
+from splitbrain.harness.systems.adapters import consul, galera, nomad, rabbitmq, zookeeper
 from splitbrain.harness.systems.adapters.etcd_gateway import Gateway, all_keys, json_base64
+from splitbrain.harness.systems.adapters.http import Http, tls_context_of
 from splitbrain.harness.systems.adapters.postgresql import DEBIAN_BIN_DIRECTORIES
 from splitbrain.nemesis.live import custom
 from tests import manual
 from tests.support.external import members
 
-pytestmark = [pytest.mark.system, pytest.mark.timeout(180)]
+pytestmark = [pytest.mark.system, pytest.mark.timeout(400)]
 
 ADAPTERS = members.__file__
 PASSWORD = "b7Qx2mVt9LpZ4wKe"
 LOCAL = "127.0.0.1"
+ROOT = Path(__file__).parents[2]
+SHORT = ("--time-limit", "1.5", "--rate", "60")
 
 
 def wait_for(condition, timeout_s=30):
@@ -55,17 +67,18 @@ class Servers:
     """`data()` returns all that the servers hold under names without a run's prefix."""
 
     def __init__(self, directory):
-        self.directory, self.ports = directory, []
+        self.directory, self.ports, self.host = directory, [], LOCAL
 
-    def start(self, port, script):
+    def start(self, port, script, files=None):
         (self.directory / str(port)).mkdir(exist_ok=True)
-        (self.directory / str(port) / "start").write_text(f"exec {script}")
+        for name, text in {"start": f"exec {script}", **(files or {})}.items():
+            (self.directory / str(port) / name).write_text(text)
         self.ports.append(port)
         members.start_server(self.directory / str(port))
 
     @property
     def nodes(self):
-        return [word for port in self.ports for word in ("--node", f"{LOCAL}:{port}")]
+        return [word for port in self.ports for word in ("--node", f"{self.host}:{port}")]
 
     def run(self, system, *flags):
         return [
@@ -96,6 +109,7 @@ def servers(monkeypatch):
 
 
 def program(name, path=None):
+    path = path or ":".join([os.environ["PATH"], *map(str, ROOT.glob("build/servers/*/bin")), "/usr/sbin"])
     return shutil.which(name, path=path) or pytest.skip(f"{name} is not installed")
 
 
@@ -275,22 +289,65 @@ def test_verify_skips_the_steps_that_need_a_built_in_fault(name, request, cli, t
     servers = request.getfixturevalue(name)
     before, system = servers.data(), name.removeprefix("replicated_")
     result = cli("verify", system, "--cluster", "external", *servers.nodes, "--json", cwd=tmp_path)
-    results = [finding["result"] for finding in json.loads(result.stdout.splitlines()[-1])["findings"]]
-    assert (result.returncode, set(results[:-1]), results[-1]) == (2, {"ok"}, "unknown"), result
+    assert result.returncode == 0, result
+    assert json.loads(result.stdout.splitlines()[-1])["not_tested"]
     assert servers.data() == before
 
 
 @pytest.mark.long
-@pytest.mark.parametrize(
-    ("name", "workload"),
-    [*(("etcd", name) for name in ("unique-ids", "bank", "watch", "wr")), ("replicated_redis", "unique-ids")],
-)
-def test_derived_keys_have_the_prefix(name, workload, request, cli, tmp_path):
-    servers = request.getfixturevalue(name)
-    before, flags = servers.data(), ("--workload", workload, "--time-limit", "2", "--rate", "30")
-    result = cli(*servers.run(name.removeprefix("replicated_"), *flags), cwd=tmp_path)
-    assert result.returncode == 0, result
+def test_verify_finds_a_missing_timeout_by_host_name_and_with_the_proxys_port_taken(
+    replicated_redis, cli, tmp_path
+):
+    port = replicated_redis.ports[0]
+    with socket.create_server((wiretap.ADDRESS, port)):
+        flags = ("--cluster", "external", "--node", f"localhost:{port}", "--json")
+        result = cli("verify", f"{ADAPTERS}:WithoutTimeout", *flags, cwd=tmp_path)
+    *others, last = (finding["result"] for finding in json.loads(result.stdout.splitlines()[-1])["findings"])
+    assert (set(others), last) == ({"ok"}, "wrong"), result
+
+
+@pytest.mark.long
+def test_the_leader_need_not_be_named(etcd, cli, tmp_path):
+    for port in etcd.ports[:2]:
+        etcd.ports = [port]
+        result = cli(*etcd.run("etcd", *SHORT), cwd=tmp_path)
+        assert result.returncode == 0, result
+
+
+@pytest.mark.long
+def test_a_failure_shrinks_on_nodes_that_are_named_again(replicated_redis, cli, tmp_path):
+    servers, before = replicated_redis, replicated_redis.data()
+    assert cli(*servers.run(servers.system, *SHORT), cwd=tmp_path).returncode == 1
+    result = cli("shrink", "store/latest", *servers.nodes, cwd=tmp_path)
+    sizes = [len(json.loads(file.read_text())["ops"]) for file in tmp_path.rglob("plan.json")]
+    assert 4 * min(sizes) < max(sizes), result
     assert servers.data() == before
+
+
+@pytest.mark.long
+def test_a_sweep_resumes_only_on_nodes_that_are_named_again(replicated_redis, cli, tmp_path):
+    flags = (
+        "--system",
+        "redis",
+        "--cluster",
+        "external",
+        *replicated_redis.nodes,
+        *SHORT,
+        "--recovery",
+        "0.3",
+    )
+    first = cli("sweep", *flags, "--seeds", "2", "--jobs", "1", "--until", "1s", cwd=tmp_path)
+    printed = shlex.split(re.search(r"splitbrain (sweep --resume .*)", first.stdout + first.stderr)[1])
+    addresses._named.clear()
+    assert cli(*printed[:3], cwd=tmp_path).returncode == 254
+    resumed = cli(*printed, cwd=tmp_path)
+    assert resumed.returncode == 0, resumed
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("name", ["etcd", "replicated_redis"])
+def test_derived_keys_have_the_prefix(name, request, assert_works):
+    assert_works(name.removeprefix("replicated_"), data=request.getfixturevalue(name).data)
 
 
 @pytest.mark.long
@@ -347,37 +404,57 @@ def test_a_failed_undo_names_the_command_that_undoes_it(replicated_redis, cli, t
 
 @pytest.fixture
 def certificate(servers):
-    """Return the files of a self-signed certificate for loopback, and of its key."""
+    """Return the files of a self-signed certificate for loopback, and of its key. `both.pem` has both."""
     file, key = servers.directory / "cert.pem", servers.directory / "key.pem"
     request = f"req -x509 -newkey rsa:2048 -nodes -subj /CN=test -addext subjectAltName=IP:{LOCAL}"
     subprocess.run(
         [program("openssl"), *request.split(), "-out", file, "-keyout", key], check=True, capture_output=True
     )
+    (servers.directory / "both.pem").write_text(key.read_text() + file.read_text())
     return file, key
 
 
-def assert_logs_in(servers, system, options, cli, tmp_path, monkeypatch):
-    monkeypatch.setenv("LOGIN", PASSWORD)
-    flags = [word for option in options for word in ("--system-option", option)]
-    result = cli(*servers.run(system, *flags, "--time-limit", "3", "--rate", "30"), cwd=tmp_path)
-    assert result.returncode == 0, result
-    assert not [
-        file for file in tmp_path.rglob("*") if file.is_file() and PASSWORD.encode() in file.read_bytes()
-    ]
+@pytest.fixture
+def assert_works(servers, cli, tmp_path, monkeypatch):
+    """Run a system with some options. With `data`, run all its workloads, and require that result to stay the same."""
+
+    def check(system, *options, data=None, secret=PASSWORD):
+        monkeypatch.setenv("LOGIN", secret)
+        flags = [word for option in options for word in ("--system-option", option)]
+        driver, before = by_name(system), data and data()
+        assert before or not data
+        for workload in driver.contracts if data else ["register"]:
+            requests = [
+                f"--option={f}=true"
+                for f in ("delete", "scan")
+                if workload == "register" and not driver.why_no(f)
+            ]
+            load = ("--workload", workload, *requests, *SHORT, "--op-timeout", "5000")
+            result = cli(*servers.run(system, *flags, *load), cwd=tmp_path)
+            assert result.returncode == 0, f"{result.stdout}{result.stderr}"
+            assert secret not in result.stdout + result.stderr
+        assert (data and data()) == before
+        assert not [
+            file for file in tmp_path.rglob("*") if file.is_file() and secret.encode() in file.read_bytes()
+        ]
+
+    return check
+
+
+def foreign(names):
+    return sorted(name for name in names if not name.removeprefix("KV_").startswith("splitbrain_"))
 
 
 @pytest.mark.long
-def test_redis_with_tls_and_a_password(servers, certificate, cli, tmp_path, monkeypatch):
+def test_redis_with_tls_and_a_password(servers, certificate, assert_works):
     (port,), (file, key) = free_ports(1), certificate
     tls = f"--port 0 --tls-port {port} --tls-cert-file {file} --tls-key-file {key} --tls-auth-clients no"
     servers.start(port, f"{program('redis-server')} --bind {LOCAL} --save '' {tls} --requirepass {PASSWORD}")
-    assert_logs_in(
-        servers, "redis", ["password=env:LOGIN", f"tls_ca_file={file}"], cli, tmp_path, monkeypatch
-    )
+    assert_works("redis", "password=env:LOGIN", f"tls_ca_file={file}")
 
 
 @pytest.mark.long
-def test_etcd_with_tls_and_a_password(servers, certificate, cli, tmp_path, monkeypatch):
+def test_etcd_with_tls_and_a_password(servers, certificate, assert_works):
     (port, peer), (file, key) = free_ports(2), certificate
     url, peer_url = f"https://{LOCAL}:{port}", f"http://{LOCAL}:{peer}"
     servers.start(
@@ -391,11 +468,11 @@ def test_etcd_with_tls_and_a_password(servers, certificate, cli, tmp_path, monke
         db.call("auth/user/grant", user="root", role="root")
         db.call("auth/enable")
     options = ["etcd_user=root", "etcd_password=env:LOGIN", f"tls_ca_file={file}"]
-    assert_logs_in(servers, "etcd", options, cli, tmp_path, monkeypatch)
+    assert_works("etcd", *options)
 
 
 @pytest.mark.long
-def test_mysql_with_tls_and_a_password_gets_its_own_table(servers, certificate, cli, tmp_path, monkeypatch):
+def test_mysql_with_tls_and_a_password_gets_its_own_table(servers, certificate, assert_works):
     (port,), (file, key) = free_ports(1), certificate
     mysqld = program(
         "mysqld", f"{Path(__file__).parents[2]}/build/servers/mysql-server/bin:{os.environ['PATH']}"
@@ -412,7 +489,271 @@ def test_mysql_with_tls_and_a_password_gets_its_own_table(servers, certificate, 
         cursor.execute("create user app identified by %s require ssl", [PASSWORD])
         cursor.execute("grant all on app.* to app")
         options = ["role=app", "password=env:LOGIN", "database=app", f"tls_ca_file={file}"]
-        assert_logs_in(servers, "mysql", options, cli, tmp_path, monkeypatch)
+        assert_works("mysql", *options)
         cursor.execute("show tables in app")
         ((table,),) = cursor.fetchall()
     assert re.fullmatch(r"splitbrain_\w+_kv", table)
+
+
+@pytest.mark.long
+def test_postgresql_with_tls_also_stands_in_for_cockroachdb(
+    postgresql, certificate, assert_works, monkeypatch
+):
+    db = postgresql.directory / str(postgresql.ports[0]) / "db"
+    for file, name in zip(certificate, ("server.crt", "server.key"), strict=True):
+        os.chown(shutil.copy(file, db / name), db.stat().st_uid, -1)
+    (db / "postgresql.auto.conf").write_text("ssl = on")
+    (db / "pg_hba.conf").write_text("hostssl all all all scram-sha-256")
+    postgresql.query("select pg_reload_conf()")
+    monkeypatch.setenv("PGSSLMODE", "verify-full")
+    monkeypatch.setenv("PGSSLROOTCERT", str(certificate[0]))
+    wait_for(postgresql.data)
+    assert_works("postgresql", "role=app")
+    assert_works("cockroachdb", "role=app", "database=postgres", data=postgresql.data)
+
+
+@pytest.mark.long
+def test_a_command_line_client(etcd, cli, tmp_path):
+    program("etcdctl")
+    before, system = etcd.data(), f"{ROOT}/examples/protocols/etcd_command.py:Etcdctl"
+    result = cli(*etcd.run(system, "--time-limit", "4", "--op-timeout", "5000"), cwd=tmp_path)
+    assert result.returncode == 0, result
+    assert {key: etcd.data()[key] for key in foreign(etcd.data())} == before
+
+
+def https(port, file, token):
+    """Return a function that sends one request."""
+
+    def ask(*request):
+        headers = {"Authorization": f"Bearer {token}"} if token else {}
+        with contextlib.closing(Http(LOCAL, port, 10, headers, tls_context_of(str(file)))) as db:
+            return db.ask(*request)
+
+    return ask
+
+
+@pytest.mark.long
+def test_consul_and_the_base_class_for_http(servers, certificate, assert_works):
+    (port, rpc, serf), (file, key) = free_ports(3), certificate
+    settings = consul.SETTINGS | {
+        "ports": {"https": port, "server": rpc, "serf_lan": serf, "http": -1, "dns": -1, "serf_wan": -1},
+        "acl": {"enabled": True, "default_policy": "deny", "tokens": {"master": PASSWORD}},
+        "cert_file": str(file),
+        "key_file": str(key),
+    }
+    agent = f"{program('consul')} agent -server -bootstrap -bind={LOCAL} -data-dir=db -config-file=c.json"
+    servers.start(port, agent, {"c.json": json.dumps(settings)})
+    ask, options = https(port, file, PASSWORD), ("token=env:LOGIN", f"tls_ca_file={file}")
+    wait_for(lambda: ask("PUT", "/v1/kv/k1", 7))
+    assert_works(f"{ADAPTERS}:PlainHttp", *options)
+    assert_works(
+        "consul",
+        *options,
+        data=lambda: [ask("GET", f"/v1/kv/{key}") for key in foreign(ask("GET", "/v1/kv/?keys"))],
+    )
+
+
+@pytest.mark.long
+def test_nomad(servers, certificate, assert_works):
+    (port, rpc, serf), (file, key) = free_ports(3), certificate
+    settings = {
+        "ports": {"http": port, "rpc": rpc, "serf": serf},
+        "advertise": dict.fromkeys(("http", "rpc", "serf"), LOCAL),
+        "acl": {"enabled": True},
+        "tls": {"http": True, "ca_file": str(file), "cert_file": str(file), "key_file": str(key)},
+    }
+    agent = f"{program('nomad')} agent -server -bootstrap-expect=1 -bind={LOCAL} -data-dir=$PWD/db"
+    servers.start(
+        port,
+        f"{agent} -config=n.hcl -config=n.json",
+        {"n.hcl": nomad.SETTINGS, "n.json": json.dumps(settings)},
+    )
+    token = wait_for(lambda: https(port, file, "")("POST", "/v1/acl/bootstrap"))["SecretID"]
+    ask = https(port, file, token)
+    wait_for(lambda: ask("PUT", "/v1/var/k1", {"Items": {"v": "7"}}))
+
+    def data():
+        return [variable for variable in ask("GET", "/v1/vars") if foreign([variable["Path"]])]
+
+    assert_works("nomad", "token=env:LOGIN", f"tls_ca_file={file}", data=data, secret=token)
+
+
+@pytest.mark.long
+def test_vault_with_a_token_for_the_prefix_alone(servers, assert_works):
+    (port,), file = free_ports(1), servers.directory / "vault-ca.pem"
+    server = f"{program('vault')} server -dev-tls -dev-tls-cert-dir={servers.directory} -dev-no-store-token"
+    servers.start(port, f"{server} -dev-listen-address={LOCAL}:{port} -dev-root-token-id={PASSWORD}")
+    ask = https(port, file, PASSWORD)
+    wait_for(lambda: ask("POST", "/v1/secret/data/k1", {"data": {"v": 7}}))
+    policy = 'path "secret/data/splitbrain_*" { capabilities = ["create", "read", "update", "delete"] }'
+    ask("PUT", "/v1/sys/policy/test", {"policy": policy})
+    token = ask("POST", "/v1/auth/token/create", {"policies": ["test"]})["auth"]["client_token"]
+    options = ("token=env:LOGIN", f"tls_ca_file={file}")
+    assert_works("openbao", *options, data=lambda: ask("GET", "/v1/secret/data/k1")["data"], secret=token)
+
+
+@pytest.mark.long
+def test_mongodb(servers, certificate, assert_works):
+    (port,), (file, _) = free_ports(1), certificate
+    (servers.directory / "shared").touch(0o600)
+    (servers.directory / "shared").write_text("members")
+    tls = f"--tlsMode=requireTLS --tlsCertificateKeyFile=../both.pem --tlsCAFile={file}"
+    server = f"{program('mongod')} --replSet=rs --dbpath=. --bind_ip={LOCAL} --port={port} --nounixsocket"
+    servers.start(port, f"{server} --keyFile=../shared {tls} --tlsAllowConnectionsWithoutCertificates")
+    settings = {"directConnection": True, "tlsCAFile": str(file)}
+    with pymongo.MongoClient(LOCAL, port, **settings) as db:
+        db.admin.command("replSetInitiate")
+        roles = [{"role": "readWrite", "db": "shop"}]
+        wait_for(lambda: db.admin.command("createUser", "app", pwd=PASSWORD, roles=roles))
+    with pymongo.MongoClient(LOCAL, port, username="app", password=PASSWORD, **settings) as db:
+        db.shop.keys.insert_one({"_id": "k1"})
+        options = ("role=app", "password=env:LOGIN", "database=shop", f"tls_ca_file={file}")
+        assert_works(
+            "mongodb",
+            *options,
+            data=lambda: [[*db.shop[name].find()] for name in foreign(db.shop.list_collection_names())],
+        )
+
+
+@pytest.mark.long
+def test_nats(servers, certificate, assert_works):
+    ports, (file, key) = free_ports(6), certificate
+    routes = [f"nats://{LOCAL}:{port}" for port in ports[3:]]
+    for port, route in zip(ports[:3], routes, strict=True):
+        servers.start(
+            port,
+            f"{program('nats-server')} -js -sd=. -n=s{port} -a={LOCAL} -p={port} --user=app --pass={PASSWORD} --tls "
+            f"--tlscert={file} --tlskey={key} --cluster_name=c --cluster={route} --routes={','.join(routes)}",
+        )
+
+    async def data():
+        url = f"tls://app:{PASSWORD}@{LOCAL}:{ports[0]}"
+        async with await nats.connect(url, tls=tls_context_of(str(file))) as client:
+            await client.jetstream().add_stream(name="log", subjects=["log.>"])
+            streams = await client.jetstream().streams_info()
+        return [info.state.last_seq for info in streams if foreign([info.config.name])]
+
+    options = ("role=app", "password=env:LOGIN", f"tls_ca_file={file}")
+    assert_works("nats:LeaderReads", *options, data=lambda: wait_for(lambda: asyncio.run(data())))
+
+
+@pytest.mark.long
+def test_rabbitmq(servers, certificate, assert_works):
+    (port, mapper, peer), (file, key) = free_ports(3), certificate
+    settings = (
+        f"listeners.tcp = none\nlisteners.ssl.1 = {LOCAL}:{port}\nssl_options.certfile = {file}\n"
+        f"ssl_options.keyfile = {key}\ndefault_user = app\ndefault_pass = {PASSWORD}\ndefault_vhost = shop\n"
+        f"distribution.listener.interface = {LOCAL}\n"
+    )
+    variables = rabbitmq.ENVIRONMENT.format(node=Node("n1", "localhost", f"{servers.directory}/{port}", {}))
+    servers.start(
+        port,
+        f"env HOME=$PWD ERL_EPMD_PORT={mapper} RABBITMQ_DIST_PORT={peer} RABBITMQ_CONF_ENV_FILE=./env.conf "
+        f"sh -c 'epmd -address {LOCAL} & {program(rabbitmq.SERVER)}'",
+        {"env.conf": variables, "rabbitmq.conf": settings},
+    )
+    tls = pika.SSLOptions(tls_context_of(str(file)), LOCAL)
+    login = pika.ConnectionParameters(
+        LOCAL, port, "shop", pika.PlainCredentials("app", PASSWORD), ssl_options=tls
+    )
+
+    def data():
+        with wait_for(lambda: pika.BlockingConnection(login), 120) as db:
+            return [db.channel().queue_declare("k1").method.message_count]
+
+    assert_works(
+        "rabbitmq", "role=app", "password=env:LOGIN", "virtual_host=shop", f"tls_ca_file={file}", data=data
+    )
+
+
+@pytest.mark.long
+def test_zookeeper_keeps_the_data_of_its_root(servers, certificate, assert_works):
+    (port, plain), (file, _) = free_ports(2), certificate
+    program("zkServer.sh", "/usr/share/zookeeper/bin")
+    settings = (
+        f"{zookeeper.SETTINGS}secureClientPort={port}\nsecureClientPortAddress={LOCAL}\nssl.clientAuth=none\n"
+        f"clientPort={plain}\nclientPortAddress={LOCAL}\nssl.keyStore.location=../both.pem\n"
+        "serverCnxnFactory=org.apache.zookeeper.server.NettyServerCnxnFactory\n"
+    )
+    system = zookeeper.ZooKeeper()
+    system.jars = ":".join([system.jars, *map(str, Path("/usr/share/java").glob("netty-*Final.jar"))])
+    servers.start(port, shlex.join(system.start(None)), {"zoo.cfg": settings})
+    zk = KazooClient(f"{LOCAL}:{plain}", auth_data=[("digest", f"app:{PASSWORD}")])
+    zk.start(60)
+    try:
+        zk.set("/", b"mine")
+        zk.create("/shop", b"mine", CREATOR_ALL_ACL)
+        options = ("role=app", "password=env:LOGIN", "parent_znode=/shop", f"tls_ca_file={file}")
+        assert_works(
+            "zookeeper",
+            *options,
+            data=lambda: [zk.get("/"), zk.get("/shop")[0], foreign(zk.get_children("/shop"))],
+        )
+    finally:
+        zk.stop()
+        zk.close()
+
+
+@pytest.mark.long
+def test_redis_cluster_through_one_of_its_nodes(servers, certificate, assert_works):
+    ports, (file, key) = free_ports(4), certificate
+    tls = f"--tls-cluster yes --tls-cert-file {file} --tls-key-file {key} --tls-ca-cert-file {file}"
+    for port, bus in zip(ports[:2], ports[2:], strict=True):
+        servers.start(
+            port,
+            f"{program('redis-server')} --bind {LOCAL} --port 0 --tls-port {port} {tls} --tls-auth-clients no "
+            f"--requirepass {PASSWORD} --cluster-enabled yes --cluster-port {bus}",
+        )
+    login = {"password": PASSWORD, "ssl": True, "ssl_ca_certs": file, "decode_responses": True}
+    with redis.Redis(LOCAL, ports[0], **login) as one, redis.Redis(LOCAL, ports[1], **login) as other:
+        wait_for(lambda: one.execute_command("CLUSTER", "ADDSLOTSRANGE", 0, 8000))
+        wait_for(lambda: other.execute_command("CLUSTER", "ADDSLOTSRANGE", 8001, 16383))
+        one.execute_command("CLUSTER", "MEET", LOCAL, ports[1], ports[3])
+        wait_for(lambda: one.set("k2", 7) and other.set("k1", 7))
+        servers.ports.pop()
+        options = ("password=env:LOGIN", f"tls_ca_file={file}")
+        assert_works(
+            "redis_cluster",
+            *options,
+            data=lambda: [db.get(key) for db in (one, other) for key in foreign(db.keys())],
+        )
+        assert other.dbsize() > 1
+
+
+@pytest.mark.long
+def test_galera(servers, certificate, assert_works):
+    (port, peer), (file, key) = free_ports(2), certificate
+    storage = f"--no-defaults --user=root --datadir={servers.directory}/db"
+    subprocess.run(
+        [program("mariadb-install-db"), *storage.split(), "--skip-test-db"], check=True, capture_output=True
+    )
+    servers.start(
+        port,
+        f"{program('mariadbd')} {storage} --bind-address={LOCAL} --port={port} --socket=socket --ssl-cert={file} "
+        f"--ssl-key={key} --binlog-format=ROW --wsrep-on --wsrep-provider={galera.Galera.provider} "
+        f"--wsrep-cluster-address=gcomm:// --wsrep-provider-options=gmcast.listen_addr=tcp://{LOCAL}:{peer}",
+    )
+    with wait_for(
+        lambda: pymysql.connect(unix_socket=f"{servers.directory}/db/socket", autocommit=True), 60
+    ) as db:
+        cursor = db.cursor()
+        wait_for(lambda: cursor.execute("create database test"))
+        cursor.execute("create table test.kv (k int primary key)")
+        cursor.execute("grant all on test.* to test identified by %s require ssl", [PASSWORD])
+        assert_works(
+            "galera",
+            "password=env:LOGIN",
+            f"tls_ca_file={file}",
+            data=lambda: [cursor.execute("select * from test.kv")],
+        )
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("name", ["pysyncobj", "hashicorp_raft"])
+def test_our_servers_for_libraries(name, servers, assert_works):
+    """Their ports are fixed, so they get an address of their own."""
+    system, servers.host = by_name(name).adapter, "127.8.8.8"
+    node = Node("n1", servers.host, ".", {"n1": servers.host}, sys.executable)
+    server, *arguments = system.start(node)
+    servers.start(system.port, shlex.join([program(server), *arguments]), system.files(node))
+    assert_works(name)

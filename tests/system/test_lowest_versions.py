@@ -144,8 +144,9 @@ assert [system.cas(db, "k", None, 1), system.cas(db, "k", 2, 3), system.read(db,
 closed = socket.socket()
 closed.bind(("127.0.0.1", 0))
 address = "{}:{}".format(*closed.getsockname())
+rabbitmq.RabbitMQ.port = closed.getsockname()[1]
 with pytest.raises(pika.exceptions.AMQPConnectionError):
-    rabbitmq.RabbitMQ().connect(Node("n1", address, "", {}), 1)
+    rabbitmq.RabbitMQ().connect(Node("n1", "127.0.0.1", "", {}), 1)
 with pytest.raises(kazoo.handlers.threading.KazooTimeoutError):
     znodes._start_client(address, 1)
 system = mongodb.MongoDB()

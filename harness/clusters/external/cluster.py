@@ -32,7 +32,6 @@ from splitbrain.harness.config import addresses
 from splitbrain.harness.config.credentials.settings import concealed
 from splitbrain.harness.errors import ConfigError, SetupError
 from splitbrain.harness.plan import Plan
-from splitbrain.harness.systems.adapters.sql_table import SqlSystem
 from splitbrain.harness.systems.base import Driver
 from splitbrain.harness.systems.node_commands import CommandResult
 from splitbrain.nemesis.linux.backend import Backend
@@ -67,23 +66,21 @@ class ExternalMachines(Machines):
         service.keep = service.member_traits = None
         super().__init__(plan, service, directory, Backend(None, None, None, {}))
         self.prefix = f"splitbrain_{uuid.uuid4().hex[:12]}_"
-        self._has_table = isinstance(system.adapter, SqlSystem)
+        own_data = getattr(system.adapter, "_external_data", "the keys that start with {prefix}")
+        self._own_data = own_data.format(prefix=self.prefix)
         self._endpoints = endpoints_of(plan.config.hosts, service.client_port)
         self._addresses = {node: host for node, (host, _) in self._endpoints.items()}
 
     async def open(self, launch: Launch) -> None:
-        sys.stderr.write(f"cluster 'external': this run uses and leaves behind {self._own_data()}\n")
+        sys.stderr.write(f"cluster 'external': this run uses and leaves behind {self._own_data}\n")
         for node in self._names:
             await launch(node)
-
-    def _own_data(self) -> str:
-        return f"the table {self.prefix}kv" if self._has_table else f"the keys that start with {self.prefix}"
 
     def remove(self) -> None:
         """Remove nothing: the run's data is evidence, and not every adapter can delete."""
 
     def facts(self) -> dict[str, Any]:
-        return {"network_backend": None, "key_prefix": self.prefix, "left_behind": self._own_data()}
+        return {"network_backend": None, "key_prefix": self.prefix, "left_behind": self._own_data}
 
     def client_port(self, node: str) -> int:
         return self._endpoints[node][1]

@@ -11,8 +11,7 @@ from splitbrain.harness.clusters.external.cluster import ExternalCluster, Extern
 from splitbrain.harness.config import Config, addresses
 from splitbrain.harness.errors import ConfigError
 from splitbrain.harness.plan import Plan
-from splitbrain.harness.systems import adapters
-from splitbrain.harness.systems.adapters.sql_table import TABLE, SqlSystem
+from splitbrain.harness.systems.adapters.sql_table import TABLE, SqlSystem, SqlTable
 from splitbrain.harness.systems.base import Driver
 from splitbrain.harness.systems.contract import System
 from splitbrain.harness.systems.custom_faults import faults_of
@@ -21,8 +20,7 @@ from splitbrain.nemesis.plan.faults import Custom
 from splitbrain.nemesis.plan.schedule import kind_of
 
 MANUAL = "see docs/external.md"
-#: The built-in adapters that contact only the given addresses, and keep all data under the run's prefix.
-CONFINED_ADAPTERS = ("cockroachdb", "etcd", "mysql", "postgresql", "redis")
+_STATEMENTS = [name for name in dir(SqlSystem) if name.endswith("_sql") and not name.startswith("_")]
 
 
 def abilities_for(plan: Plan) -> Collection[str]:
@@ -67,18 +65,17 @@ def check(plan: Plan) -> None:
 
 def _confined_adapter(system: Driver) -> System:
     adapter = system.adapter
-    modules = (base.__module__.rpartition(".") for base in type(adapter).__mro__)
-    built_in = {module for package, _, module in modules if package == adapters.__name__}
-    if adapter is None or built_in - adapters.SHARED - set(CONFINED_ADAPTERS):
-        raise ConfigError(
-            f"the system {system.name} needs a cluster of its own, so it cannot run on cluster 'external'; give one of "
-            f"{', '.join(CONFINED_ADAPTERS)}, or an adapter on a base class, {MANUAL}"
-        )
-    if isinstance(adapter, SqlSystem) and not TABLE.search(adapter.create_sql):
-        raise ConfigError(
-            f"create_sql of the system {system.name} is {adapter.create_sql!r}; call the table kv, which cluster "
-            "'external' replaces by a table of the run's own"
-        )
+    why = getattr(
+        adapter, "_why_not_external", "" if adapter else "it has no adapter; give one with --system"
+    )
+    if adapter is None or why:
+        raise ConfigError(f"the system {system.name} cannot run on cluster 'external': {why}, {MANUAL}")
+    for name in _STATEMENTS if isinstance(adapter, SqlTable) else ():
+        if (statement := getattr(adapter, name, "")) and not TABLE.search(statement):
+            raise ConfigError(
+                f"{name} of the system {system.name} is {statement!r}; call the table kv, which cluster 'external' "
+                "replaces by a table of the run's own"
+            )
     return adapter
 
 

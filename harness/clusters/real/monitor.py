@@ -325,8 +325,12 @@ class Monitor:
         if silent := [name for name in self._unfinished_nodes() if statuses[name] is None]:
             return self._access.why_silent(silent)
         # A seeded bug may prevent elections.
-        has_leader = not elected or self.claims.leader(statuses) or self._machines.plan.config.bug
+        has_leader = not elected or self._has_leader(statuses) or self._machines.plan.config.bug
         return "" if has_leader else "no node became the leader"
+
+    def _has_leader(self, statuses: dict[str, Any]) -> bool:
+        """The leader of an external cluster may be a node that the user has not named."""
+        return bool(self.claims.leader(statuses)) or self._machines.plan.config.cluster_kind.is_external
 
     async def wait_for_recovery(self) -> dict[str, str]:
         """Wait until the nodes that run respond and one of them leads, or until the system's time limit.
@@ -345,7 +349,7 @@ class Monitor:
             problems = await self.readiness.problems(up)
             statuses = await self.statuses()
             silent = [name for name in silent if name in up and statuses[name] is None]
-            is_ready = up and all(statuses[name] is not None for name in up) and self.claims.leader(statuses)
+            is_ready = up and all(statuses[name] is not None for name in up) and self._has_leader(statuses)
             is_hopeless = not up or any(node_exit.is_violation for node_exit in self._supervisor.exits)
             if (is_ready and not problems) or is_hopeless or asyncio.get_running_loop().time() > deadline_s:
                 unready = {name: self._access.why_silent([name]) for name in silent} | problems

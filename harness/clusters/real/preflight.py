@@ -54,7 +54,9 @@ def check(plan: Plan, system: Driver) -> None:
             "without an image"
         )
     _check_workload(plan, system)
-    if (count := system.node_count) not in (0, len(plan.nodes)):  # 0 means that any number works
+    # Of an external cluster, the user may name any nodes, unless their order gives them roles.
+    count = len(service.roles) if config.cluster_kind.is_external else system.node_count
+    if count not in (0, len(plan.nodes)):  # 0 means that any number works
         raise ConfigError(
             f"nodes is {len(plan.nodes)}, but the system {system.name} runs on exactly {count}; give --nodes {count}",
             setting="nodes",

@@ -71,6 +71,8 @@ class Unsealer:
 def is_active(bao: Http) -> bool:
     """Return whether the node is the leader; raise if it is sealed, or knows no leader."""
     status = bao.ask("GET", "/v1/sys/leader")
+    if not status.get("ha_enabled", True):  # a single external server
+        return True
     if not status["leader_address"]:
         raise Refused("it knows no leader")
     return bool(status["is_self"])

@@ -27,6 +27,7 @@ class CockroachDB(Sql):
 
     port = 26257
     takes_payloads = True
+    atomic_scans = True  # one statement reads one snapshot
     sweep_workloads: Sequence[str] = ("register", "bank")
     survives: Sequence[str] = ("power-loss", "disk-error")
     serves_with_majority = False  # a range has three replicas, however many nodes there are

@@ -36,6 +36,7 @@ class Consul(Leases, HttpSystem):
     port = 8500
     request_headers: Mapping[str, str] = {}
     takes_payloads = True
+    atomic_scans = True  # a recursive read is one transaction of the state store
     sweep_workloads: Sequence[str] = ("register", "set", "lease")
     survives: Sequence[str] = ("power-loss",)
     has_unique_terms = True
@@ -64,7 +65,9 @@ class Consul(Leases, HttpSystem):
 
     def leads(self, node: Node) -> int | bool:
         """Return the Raft term if the node is the leader, and otherwise False; raise while it knows no leader."""
-        stats = Http(node.address, 8500, self.status_timeout_s).ask("GET", "/v1/agent/self")["Stats"]
+        stats = super().connect(node, self.status_timeout_s).ask("GET", "/v1/agent/self")["Stats"]
+        if "raft" not in stats:  # a client agent of an external cluster
+            return False
         if not stats["consul"]["leader_addr"]:
             raise Refused("it knows no leader")
         return int(stats["raft"]["term"]) if stats["raft"]["state"] == "Leader" else False

@@ -16,7 +16,8 @@ from typing import Any
 #: For each `paramstyle` but `qmark`, the placeholder of the value with a given number.
 _PLACEHOLDERS = {"format": "%s", "pyformat": "%s", "numeric": ":{}", "named": ":v{}"}
 _WITHOUT_RESULT = re.compile(
-    r"(?is)\s*(create|insert|replace|upsert|merge|update|delete|set|begin|start|commit|rollback)\b(?!.*\breturning\b)"
+    r"(?is)\s*(create|insert|replace|upsert|merge|update|delete|set|begin|start|commit|rollback)\b"
+    r"(?!.*\breturning\b)"
 )
 
 

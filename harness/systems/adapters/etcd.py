@@ -3,9 +3,7 @@
 from __future__ import annotations
 
 import contextlib
-import functools
 import itertools
-import ssl
 from collections.abc import Mapping, Sequence
 from typing import Any
 
@@ -21,7 +19,7 @@ from splitbrain.harness.systems.adapters.etcd_gateway import (
     value_and_revision,
 )
 from splitbrain.harness.systems.adapters.guarded import Guarded
-from splitbrain.harness.systems.adapters.http import BadStatus, NotConnected
+from splitbrain.harness.systems.adapters.http import BadStatus, NotConnected, tls_context_of
 from splitbrain.harness.systems.adapters.polling import PollConnections
 from splitbrain.harness.systems.contract import PANICS, Node, Refused, System
 from splitbrain.harness.systems.custom_faults import fault
@@ -157,7 +155,7 @@ class Etcd(Coordination, Guarded, System):
     def _gateway(self, node: Node, timeout_s: float) -> Gateway:
         if not self.external_prefix:
             return Gateway(node.address, 2379, timeout_s)
-        tls = _tls_context(self.tls_ca_file) if self.tls_ca_file else None
+        tls = tls_context_of(self.tls_ca_file)
         headers = {}
         if self.etcd_user:
             with contextlib.closing(Gateway(node.address, self.port, timeout_s, tls=tls)) as etcd:
@@ -259,11 +257,6 @@ class Etcd(Coordination, Guarded, System):
         members = self._gateway(node, self.status_timeout_s).call("cluster/member/list")["members"]
         urls = {url for member in members if not member.get("isLearner") for url in member["peerURLs"]}
         return [name for name, address in node.nodes.items() if f"http://{address}:2380" in urls]
-
-
-@functools.cache
-def _tls_context(ca_file: str) -> ssl.SSLContext:
-    return ssl.create_default_context(cafile=ca_file)
 
 
 def _cluster_flag(node: Node, absent: Sequence[str] = ()) -> str:

@@ -79,6 +79,7 @@ class Galera(MariaDB):
     packages = ("mariadb-server", "galera-4", "rsync", "lsof")
     survives = ()  # its state files are not known to survive a power loss
     serves_with_majority = False  # a quorum is a majority of the last primary component, not of all nodes
+    atomic_scans = False  # not promised across nodes
     node_count = 0  # any number
     isolation = "repeatable read"
     snapshot_isolation = True
@@ -147,6 +148,14 @@ class Galera(MariaDB):
         if state != "Synced":
             raise Refused(f"its state is {state}")
         return True
+
+    def connect(self, node: Node, timeout_s: float) -> Any:
+        """On an external cluster, give the session those settings of `start` on which the guarantees rest."""
+        db = super().connect(node, timeout_s)
+        if self.external_prefix:
+            isolation = ", innodb_snapshot_isolation = ON" if self.snapshot_isolation else ""
+            execute(db, f"set session wsrep_sync_wait = 7, wsrep_retry_autocommit = 0{isolation}")
+        return db
 
     def is_refusal(self, error: BaseException) -> bool:
         # A node without a quorum rejects statements with this code, which is the error's first argument.

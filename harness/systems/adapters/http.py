@@ -7,18 +7,17 @@ True
 from __future__ import annotations
 
 import contextlib
+import functools
 import http.client
 import json
+import ssl
 from base64 import b64encode
 from collections.abc import Iterator, Mapping
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from splitbrain.harness.systems.adapters.guarded import OneKey, has_conditional_write
 from splitbrain.harness.systems.contract import Node, System, filled, offered_if
 from splitbrain.harness.systems.damaged_values import decode_value
-
-if TYPE_CHECKING:
-    import ssl
 
 NOT_FOUND, CONFLICT, PRECONDITION_FAILED = 404, 409, 412
 
@@ -34,6 +33,12 @@ class BadStatus(Exception):
         super().__init__(f"{status} {body[:200].decode(errors='replace').strip()}")
         self.status = status
         self.body = body
+
+
+@functools.cache
+def tls_context_of(ca_file: str) -> ssl.SSLContext | None:
+    """Return a context that trusts the certificates in a file; None for ""."""
+    return ssl.create_default_context(cafile=ca_file) if ca_file else None
 
 
 class _Connection(http.client.HTTPConnection):
@@ -185,23 +190,31 @@ class HttpSystem(OneKey, System):
         key_path: the path of a key, such as `/kv/{key}`. Its body is the value as JSON, and its version is its ETag.
         request_headers: sent with every request.
         http_user, http_password: for basic authentication.
-        tls_context: for HTTPS. All connections share it, since loading certificates takes long.
+        token: a bearer token for an external cluster.
+        tls_ca_file: turns on HTTPS, and has the certificates to trust.
+        tls_context: for other settings of HTTPS, such as a client certificate. All connections share it.
     """
 
     key_path: str | None = None
     request_headers: Mapping[str, str] = {"Content-Type": "application/json"}
-    http_user: str | None = None
-    http_password: str | None = None
+    http_user = ""
+    http_password = ""
+    token = ""
+    tls_ca_file = ""
     tls_context: ssl.SSLContext | None = None
     refusals: tuple[type[BaseException], ...] = (NotConnected,)
 
     def connect(self, node: Node, timeout_s: float) -> Http:
         """Return a client of the node's `port`. It connects with its first request."""
         headers = dict(self.request_headers)
-        if self.http_user is not None:
-            login = f"{self.http_user}:{self.http_password or ''}"
+        if self.http_user:
+            login = f"{self.http_user}:{self.http_password}"
             headers["Authorization"] = f"Basic {b64encode(login.encode()).decode()}"
-        return Http(node.address, self.port, timeout_s, headers, self.tls_context)
+        elif self.token and self.external_prefix:
+            headers["Authorization"] = f"Bearer {self.token}"
+        return Http(
+            node.address, self.port, timeout_s, headers, self.tls_context or tls_context_of(self.tls_ca_file)
+        )
 
     def find(self, db: Http, key: str) -> tuple[Any, Any]:
         """Return the key's value and its ETag; None and None if the status is 404."""

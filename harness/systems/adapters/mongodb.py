@@ -45,6 +45,9 @@ class MongoDB(System):
         reads: the read concern outside transactions.
         writes: the write concern: "majority", or a number of nodes.
         election_timeout_ms: MongoDB's own default is 10000, which only makes runs longer.
+        role, password, auth_database: the login on an external cluster.
+        database: the database of an external cluster that gets the run's collection.
+        tls_ca_file: turns on TLS to an external cluster, and has the certificates to trust.
     """
 
     port = 27017
@@ -64,6 +67,12 @@ class MongoDB(System):
     reads = "linearizable"
     writes = "majority"
     election_timeout_ms = 1000
+    role = ""
+    password = ""
+    auth_database = "admin"
+    database = "test"
+    tls_ca_file = ""
+    _external_data = "the collection {prefix}keys"
 
     def files(self, _node: Node) -> dict[str, str]:
         return {"rs/.keep": ""}  # creates the data directory, which `mongod` needs to exist
@@ -92,6 +101,24 @@ class MongoDB(System):
             # Before 4.4 a transaction cannot create its collection.
             db.splitbrain.keys.replace_one({"_id": ""}, {}, upsert=True)
 
+    def form_external(self, node: Node) -> None:
+        """Create the run's own collection."""
+        with self._client(node, SETUP_TIMEOUT_S) as db:
+            self._keys(db).replace_one({"_id": ""}, {}, upsert=True)
+
+    def _client(self, node: Node, timeout_s: float) -> Client:
+        login: dict[str, Any] = {}
+        if self.external_prefix and self.role:
+            login = {"username": self.role, "password": self.password, "authSource": self.auth_database}
+        if self.external_prefix and self.tls_ca_file:
+            login |= {"tls": True, "tlsCAFile": self.tls_ca_file}
+        return _connect_directly(node.address, self.port, timeout_s, **login)
+
+    def _keys(self, db: Client) -> Collection[Any]:
+        return (
+            db[self.database][f"{self.external_prefix}keys"] if self.external_prefix else db.splitbrain.keys
+        )
+
     def _initiate(self, replica_set: str, addresses: Sequence[str], port: int, **config: Any) -> None:
         members = [{"_id": number, "host": f"{address}:{port}"} for number, address in enumerate(addresses)]
         settings = {
@@ -105,6 +132,9 @@ class MongoDB(System):
 
     def leads(self, node: Node) -> int | bool:
         """Return the term if the node is the primary, and False if it is a secondary; raise in any other state."""
+        if self.external_prefix:  # this needs no privilege, and a router answers it too
+            with self._client(node, self.status_timeout_s) as db:
+                return bool(db.admin.command("ismaster")["ismaster"])
         return self._term_of_primary(node.address, self.port)
 
     def _term_of_primary(self, address: str, port: int) -> int | bool:
@@ -115,7 +145,7 @@ class MongoDB(System):
         return int(status["term"]) if status["myState"] == PRIMARY else False
 
     def server_version(self, node: Node) -> str:
-        with _connect_directly(node.address, self.port, self.status_timeout_s) as db:
+        with self._client(node, self.status_timeout_s) as db:
             return str(db.server_info()["version"])
 
     def voters(self, node: Node) -> list[str]:
@@ -156,9 +186,10 @@ class MongoDB(System):
             _step_down(db)
 
     def connect(self, node: Node, timeout_s: float) -> Client:
-        db = _connect_directly(node.address, self.port, timeout_s)
+        db = self._client(node, timeout_s)
         try:
-            with timeout(timeout_s / 4):  # leaves time for the other nodes
+            # Leave time for the other nodes, unless a login may need it.
+            with timeout(timeout_s if self.external_prefix else timeout_s / 4):
                 is_primary = db.admin.command("ismaster")["ismaster"]
         except PyMongoError:
             db.close()
@@ -172,8 +203,8 @@ class MongoDB(System):
         return WriteConcern(int(self.writes) if self.writes.isdigit() else self.writes)
 
     def _collection(self, db: Client) -> Collection[Any]:
-        return db.splitbrain.get_collection(
-            "keys", write_concern=self._write_concern(), read_concern=ReadConcern(self.reads)
+        return self._keys(db).with_options(
+            write_concern=self._write_concern(), read_concern=ReadConcern(self.reads)
         )
 
     def read(self, db: Client, key: str) -> Any:
@@ -228,7 +259,10 @@ class MongoDB(System):
             for _ in range(TRANSACTION_ATTEMPTS):
                 session.start_transaction(ReadConcern("snapshot"), self._write_concern())
                 try:
-                    results = [[f, key, _step(db, session, f, key, value)] for f, key, value in operations]
+                    results = [
+                        [f, key, _step(self._keys(db), session, f, key, value)]
+                        for f, key, value in operations
+                    ]
                 except PyMongoError as error:
                     # No commit was sent, so the transaction has failed. `Refused` also moves the client to
                     # another node, which it needs if this one is down, deposed or wiped.
@@ -255,6 +289,7 @@ class Sharded(MongoDB):
 
     roles = ("config", "shards", "shards", "shards")
     is_application = False
+    _why_not_external = "it describes a layout of nodes; give --system mongodb, with the routers as nodes"
     inapplicable_faults = dict.fromkeys(("membership", "transfer"), "its nodes are in several replica sets")
     serves_with_majority = False  # it needs the config server, and a majority of each shard
     # The failover time of a shard. Measuring it would add the 30 s that an old `mongos` waits for a silent node.
@@ -336,20 +371,20 @@ def _step_down(db: Client) -> None:
     db.admin.command("replSetStepDown", STEP_DOWN_S, secondaryCatchUpPeriodSecs=1)
 
 
-def _connect_directly(address: str, port: int, timeout_s: float) -> Client:
+def _connect_directly(address: str, port: int, timeout_s: float, **login: Any) -> Client:
     return MongoClient(
-        address,
+        f"[{address}]" if ":" in address else address,
         port,
         directConnection=True,
         retryWrites=False,
         retryReads=False,
         timeoutMS=int(timeout_s * 1000),
+        **login,
     )
 
 
-def _step(db: Client, session: ClientSession, f: str, key: str, value: Any) -> Any:
+def _step(keys: Collection[Any], session: ClientSession, f: str, key: str, value: Any) -> Any:
     """Perform one step of a transaction ("r", "w" or "append"), and return the value read or written."""
-    keys = db.splitbrain.keys
     if f == "r":
         return (keys.find_one({"_id": key}, session=session) or {}).get("v")
     change = {"$push" if f == "append" else "$set": {"v": value}}

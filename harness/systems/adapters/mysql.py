@@ -8,6 +8,7 @@ from typing import Any
 import pymysql
 from pymysql.constants import CLIENT, ER
 
+from splitbrain.harness.systems.adapters.derived import derived
 from splitbrain.harness.systems.adapters.sql_table import SETUP_TIMEOUT_S, SqlSystem
 from splitbrain.harness.systems.contract import PANICS, Aborted, Node
 from splitbrain.harness.systems.damaged_values import decode_value
@@ -50,6 +51,11 @@ class MySQL(SqlSystem):
     scan_sql = "select k, v from kv.kv where k like ?"
     append_sql = UPSERT + "json_merge_preserve(v, values(v))"
     _has_known_driver = True
+
+    @derived
+    def atomic_scans(self) -> bool:
+        """At any other level, one statement reads one snapshot."""
+        return "uncommitted" not in self.isolation.lower()
 
     def prepare(self, node: Node) -> list[list[str]]:
         return [["mysqld", *self._storage_flags(node), "--initialize-insecure"]]

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import json
 from collections.abc import Mapping, Sequence
 from typing import Any, NamedTuple
@@ -13,7 +14,7 @@ from nats.js.errors import BucketNotFoundError, KeyNotFoundError, KeyWrongLastSe
 from nats.js.kv import KeyValue
 
 from splitbrain.harness.systems.adapters.derived import derived
-from splitbrain.harness.systems.adapters.http import Http
+from splitbrain.harness.systems.adapters.http import Http, tls_context_of
 from splitbrain.harness.systems.contract import Node, Refused, System, client_state
 from splitbrain.harness.systems.damaged_values import decode_value
 
@@ -46,6 +47,8 @@ class Nats(System):
         sync_interval: how often JetStream syncs its files; `always` is on every write, and "" is NATS's default.
         is_encrypted: whether JetStream encrypts its files, with a fixed test key.
         is_verbose: whether the server logs debug messages, which include the decisions of Raft.
+        role, password, token: the login on an external cluster.
+        tls_ca_file: turns on TLS to an external cluster, and has the certificates to trust.
     """
 
     port = 4222
@@ -63,6 +66,11 @@ class Nats(System):
     sync_interval = ""
     is_encrypted = False
     is_verbose = False
+    role = ""
+    password = ""
+    token = ""
+    tls_ca_file = ""
+    _external_data = "the bucket {prefix}kv and the stream {prefix}log"
 
     @derived
     def survives(self) -> Sequence[str]:
@@ -102,16 +110,54 @@ class Nats(System):
         async with await nats.connect(f"nats://{node.address}", allow_reconnect=False) as client:
             await self._declare(client.jetstream(), _replicas(node))
 
+    async def form_external(self, node: Node) -> None:
+        """Create the run's own bucket and stream."""
+        async with await self._client(node, self.status_timeout_s) as client:
+            await self._declare(client.jetstream(), _replicas(node))
+
+    async def _client(self, node: Node, timeout_s: float) -> Client:
+        login: dict[str, Any] = {}
+        if self.external_prefix:
+            login = {"user": self.role, "password": self.password, "token": self.token}
+            login["tls"] = tls_context_of(self.tls_ca_file)
+        host = f"[{node.address}]" if ":" in node.address else node.address
+        return await nats.connect(
+            f"{'tls' if login.get('tls') else 'nats'}://{host}:{self.port}", allow_reconnect=False,
+            connect_timeout=timeout_s, max_reconnect_attempts=1, reconnect_time_wait=0,
+            **{name: value for name, value in login.items() if value},
+        )  # fmt: skip
+
+    async def _external_status(self, node: Node) -> tuple[str, bool]:
+        """Return the results of `server_version` and `leads`, without the monitoring port."""
+        async with await self._client(node, self.status_timeout_s) as client:
+            server = client._server_info  # noqa: SLF001 - the driver has no public way to the name
+            jetstream = client.jetstream(timeout=self.status_timeout_s)
+            used = await jetstream.stream_info(self._stream)
+            if not used.state.messages:
+                used = await jetstream.stream_info(f"KV_{self._bucket}")
+        leaders = (server["server_name"], server["server_id"])
+        return server["version"], used.cluster is None or used.cluster.leader in leaders
+
+    @property
+    def _bucket(self) -> str:
+        return self.external_prefix + BUCKET
+
+    @property
+    def _stream(self) -> str:
+        return self.external_prefix + STREAM
+
     async def _declare(self, jetstream: JetStreamContext, replicas: int) -> None:
         """Create the bucket and the stream unless they exist.
 
         Clients repeat this if the server finds none, as applications do. So a stream that has vanished shows as lost
         writes, rather than as an outage.
         """
-        await jetstream.create_key_value(bucket=BUCKET, replicas=replicas, direct=self.direct)
-        await jetstream.add_stream(name=STREAM, subjects=[f"{STREAM}.>"], num_replicas=replicas)
+        await jetstream.create_key_value(bucket=self._bucket, replicas=replicas, direct=self.direct)
+        await jetstream.add_stream(name=self._stream, subjects=[f"{self._stream}.>"], num_replicas=replicas)
 
     def server_version(self, node: Node) -> str:
+        if self.external_prefix:
+            return asyncio.run(self._external_status(node))[0]
         return str(self._monitoring(node, "/varz")["version"])
 
     def leads(self, node: Node) -> bool:
@@ -119,6 +165,8 @@ class Nats(System):
 
         That is the log's stream if it has messages, and otherwise the bucket, which JetStream also stores as a stream.
         """
+        if self.external_prefix:
+            return asyncio.run(self._external_status(node))[1]
         streams = self._streams(node)
         logs = [stream for stream in streams if stream["name"] == STREAM and stream["state"]["messages"]]
         used = logs or [stream for stream in streams if stream["name"] != STREAM]
@@ -132,14 +180,11 @@ class Nats(System):
         return Http(node.address, MONITORING_PORT, self.status_timeout_s).ask("GET", path)
 
     async def connect(self, node: Node, timeout_s: float) -> Connection:
-        client = await nats.connect(
-            f"nats://{node.address}", allow_reconnect=False, connect_timeout=timeout_s, max_reconnect_attempts=1,
-            reconnect_time_wait=0,
-        )  # fmt: skip
+        client = await self._client(node, timeout_s)
         try:
             jetstream = client.jetstream(timeout=timeout_s)
             try:
-                bucket = await jetstream.key_value(BUCKET)
+                bucket = await jetstream.key_value(self._bucket)
             except BucketNotFoundError:
                 await self._declare(jetstream, _replicas(node))
                 raise
@@ -171,7 +216,7 @@ class Nats(System):
 
     async def send(self, db: Connection, key: str, value: Any) -> int:
         """Publish to the key's subject; the offset is the sequence number in the stream."""
-        return (await db.jetstream.publish(f"{STREAM}.{key}", json.dumps(value).encode())).seq
+        return (await db.jetstream.publish(f"{self._stream}.{key}", json.dumps(value).encode())).seq
 
     async def assign(self, _db: Connection, _key: None, keys: Sequence[str] | Mapping[str, Any]) -> None:
         """Poll these keys from now on; for `{"keys": [...]}`, completely and from the beginning."""
@@ -188,7 +233,9 @@ class Nats(System):
         polled = {}
         for key in state.setdefault("assigned", keys):
             try:
-                messages = await _messages(db, key, positions.get(key, 1), state.get(POLL_LIMIT, POLLED_MAX))
+                messages = await _messages(
+                    db, self._stream, key, positions.get(key, 1), state.get(POLL_LIMIT, POLLED_MAX)
+                )
             except NotFoundError as error:
                 if error.err_code == NO_STREAM:
                     await self._declare(db.jetstream, db.replicas)
@@ -243,12 +290,12 @@ async def _entry(db: Connection, key: str) -> tuple[Any, int]:
     return decode_value(entry.value or "null"), entry.revision or 0
 
 
-async def _messages(db: Connection, key: str, sequence: int, limit: int) -> list[list[Any]]:
+async def _messages(db: Connection, stream: str, key: str, sequence: int, limit: int) -> list[list[Any]]:
     """Return up to `limit` messages of a key from this sequence number on, as `[offset, value]`."""
     messages: list[list[Any]] = []
     while len(messages) < limit:
         try:
-            message = await db.jetstream.get_msg(STREAM, sequence, f"{STREAM}.{key}", next=True)
+            message = await db.jetstream.get_msg(stream, sequence, f"{stream}.{key}", next=True)
         except NotFoundError as error:
             if error.err_code != NO_MESSAGE:
                 raise

@@ -73,6 +73,8 @@ class Nomad(HttpSystem):
     def leads(self, node: Node) -> int | bool:
         """Return the Raft term if the node is the leader, and otherwise False; raise while it knows no leader."""
         stats = self.connect(node, self.status_timeout_s).ask("GET", "/v1/agent/self")["stats"]
+        if "raft" not in stats:  # a client agent of an external cluster
+            return False
         if not stats["nomad"]["leader_addr"]:
             raise Refused("it knows no leader")
         return int(stats["raft"]["term"]) if stats["raft"]["state"] == "Leader" else False

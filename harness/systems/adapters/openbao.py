@@ -23,6 +23,7 @@ class OpenBao(HttpSystem):
         own: extra lines for the server's configuration file.
         snapshot_entries: the number of entries between two snapshots, and of those kept after one; 0 for the defaults.
         unseal_pause_s: the time before a node that is still sealed gets the key again; see `Unsealer`.
+        mount: the path of a kv engine of version 2 on an external cluster.
     """
 
     port = 8200
@@ -39,6 +40,7 @@ class OpenBao(HttpSystem):
     snapshot_entries = 0
     option_values: Mapping[str, Sequence[Any]] = {"snapshot_entries": (0, 5, 30)}
     unseal_pause_s = 10.0
+    mount = "secret"
     _unsealer: Unsealer | None = None
     _headers: dict[str, str] | None = None
 
@@ -76,16 +78,16 @@ class OpenBao(HttpSystem):
 
     def leads(self, node: Node) -> bool:
         """Unseal the node if necessary, and return whether it is the active node."""
+        bao = super().connect(node, self.status_timeout_s)
+        if self.external_prefix:
+            return is_active(bao)
         if self._unsealer is None:
             raise Refused("the cluster is not initialized")
-        bao = Http(node.address, self.port, self.status_timeout_s)
         self._unsealer.unseal(bao, node.name)
         return is_active(bao)
 
     def server_version(self, node: Node) -> str:
-        return str(
-            Http(node.address, self.port, self.status_timeout_s).ask("GET", "/v1/sys/seal-status")["version"]
-        )
+        return str(super().connect(node, self.status_timeout_s).ask("GET", "/v1/sys/seal-status")["version"])
 
     def connect(self, node: Node, timeout_s: float) -> Http:
         """Connect to a node, and check with a read that it can reach the active node.
@@ -93,18 +95,21 @@ class OpenBao(HttpSystem):
         A standby responds with a redirect even if it has forwarded the request and then lost the response. A redirect
         is therefore an unknown outcome. Without this check, every write during a failover would be indeterminate.
         """
-        bao = Http(node.address, self.port, timeout_s)
+        bao = super().connect(node, timeout_s)
         try:
-            self.find(bao, READY_KEY)
+            self.find(bao, self.external_prefix + READY_KEY)
         except BaseException:
             bao.close()
             raise
         return bao
 
+    def _secret_path(self, key: str) -> str:
+        return f"/v1/{self.mount if self.external_prefix else 'kv'}/data/{key}"
+
     def find(self, bao: Http, key: str) -> tuple[Any, int]:
         """Return the key's value and version; None and 0 if it was never written."""
         try:
-            secret = bao.find(f"/v1/kv/data/{key}", self._headers, absent=b'{"errors":[]}')
+            secret = bao.find(self._secret_path(key), self._headers, absent=b'{"errors":[]}')
         except BadStatus as error:
             if error.status != NOT_FOUND or b"deletion_time" not in error.body:
                 raise
@@ -112,17 +117,17 @@ class OpenBao(HttpSystem):
         return (secret["data"]["data"]["v"], secret["data"]["metadata"]["version"]) if secret else (None, 0)
 
     def write(self, bao: Http, key: str, value: Any) -> None:
-        bao.ask("POST", f"/v1/kv/data/{key}", {"data": {"v": value}}, self._headers)
+        bao.ask("POST", self._secret_path(key), {"data": {"v": value}}, self._headers)
 
     def delete(self, bao: Http, key: str) -> None:
         """Mark the latest version as deleted."""
-        bao.ask("DELETE", f"/v1/kv/data/{key}", None, self._headers)
+        bao.ask("DELETE", self._secret_path(key), None, self._headers)
 
     def put_at(self, bao: Http, key: str, value: Any, version: int) -> bool:
         """Write the value if the key still has this version, and return whether it did."""
         request = {"data": {"v": value}, "options": {"cas": version}}
         # `done` returns False for an error whose body contains the text `no`.
-        return bao.done("POST", f"/v1/kv/data/{key}", request, self._headers, no=b"check-and-set")
+        return bao.done("POST", self._secret_path(key), request, self._headers, no=b"check-and-set")
 
 
 class StandbyReads(OpenBao):

@@ -23,6 +23,7 @@ class PostgreSQL(Sql):
 
     port = 5432
     takes_payloads = True
+    atomic_scans = True  # one statement reads one snapshot
     sweep_workloads: Sequence[str] = ("register", "append", "bank")
     survives: Sequence[str] = ("power-loss", "disk-error")
     log_patterns = (*PANICS, r"\bPANIC: ", r"^TRAP: ", r"was terminated by signal (?:6|11)\b")

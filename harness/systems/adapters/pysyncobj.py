@@ -25,6 +25,7 @@ class PySyncObj(System):
 
     port = 8080
     takes_payloads = True
+    atomic_scans = True  # a scan is one command of the log
     payload_bytes_max = 512  # release 0.3.15 damages its journal with an entry that is larger than the file
     has_unique_terms = True
     packages = ("python3-pysyncobj",)
@@ -50,7 +51,7 @@ class PySyncObj(System):
 
     def leads(self, node: Node) -> int | bool:
         """Return the Raft term if the node is the leader, and otherwise False. An empty request asks for its status."""
-        status = Http(node.address, 8080, self.status_timeout_s).ask("POST", "/", [])
+        status = Http(node.address, self.port, self.status_timeout_s).ask("POST", "/", [])
         return int(status["raft_term"]) if status["leader"] == status["self"] else False
 
     def server_version(self, node: Node) -> str:
@@ -92,7 +93,7 @@ class PySyncObj(System):
             )
 
     def connect(self, node: Node, timeout_s: float) -> Http:
-        return Http(node.address, 8080, timeout_s)
+        return Http(node.address, self.port, timeout_s)
 
     def read(self, db: Http, key: str) -> Any:
         return db.ask("POST", "/", ["read", key])

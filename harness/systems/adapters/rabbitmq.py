@@ -9,6 +9,7 @@ from typing import Any
 
 import pika
 
+from splitbrain.harness.systems.adapters.http import tls_context_of
 from splitbrain.harness.systems.contract import Node, Refused, System, time_left_s
 from splitbrain.harness.systems.damaged_values import decode_value
 
@@ -31,7 +32,12 @@ ACKNOWLEDGE_S = 0.1  # messages are acknowledged only if this much of the operat
 
 
 class RabbitMQ(System):
-    """Delivery is at least once: a message whose acknowledgement is lost is delivered again, and out of order."""
+    """Delivery is at least once: a message whose acknowledgement is lost is delivered again, and out of order.
+
+    Attributes:
+        role, password, virtual_host: the login on an external cluster.
+        tls_ca_file: turns on TLS to an external cluster, and has the certificates to trust.
+    """
 
     port = 5672
     takes_payloads = True
@@ -42,6 +48,11 @@ class RabbitMQ(System):
     ready_timeout_s = 240.0
     environment = {"RABBITMQ_CONF_ENV_FILE": "./env.conf", "RABBITMQ_USE_LONGNAME": "true"}  # noqa: RUF012
     workload_defaults = {"queue": {"redelivery": True}, "total-queue": {"redelivery": True}}  # noqa: RUF012
+    role = "guest"
+    password = ""
+    virtual_host = "/"
+    tls_ca_file = ""
+    _external_data = "the queues that start with {prefix}"
 
     def files(self, node: Node) -> dict[str, str]:
         peers = "".join(
@@ -67,8 +78,16 @@ class RabbitMQ(System):
             return str(connection._impl.server_properties["version"])  # noqa: SLF001 - pika has no public way
 
     def connect(self, node: Node, timeout_s: float) -> Any:
-        limits = f"heartbeat=2&connection_attempts=1&socket_timeout={timeout_s}&stack_timeout={timeout_s}"
-        parameters = pika.URLParameters(f"amqp://{node.address}/%2F?{limits}")
+        parameters = pika.ConnectionParameters(
+            node.address, self.port, heartbeat=2, socket_timeout=timeout_s, stack_timeout=timeout_s
+        )
+        if self.external_prefix:
+            parameters.credentials = pika.PlainCredentials(
+                self.role, self.password or parameters.DEFAULT_PASSWORD
+            )
+            parameters.virtual_host = self.virtual_host
+            if tls := tls_context_of(self.tls_ca_file):
+                parameters.ssl_options = pika.SSLOptions(tls, node.address)
         channel = pika.BlockingConnection(parameters).channel()
         channel.confirm_delivery()
         return channel

@@ -24,7 +24,6 @@ class Redis(RedisSystem):
     log_patterns = (*PANICS, r"=== ASSERTION FAILED", r"crashed by signal", r"Guru Meditation")
     packages = ("redis-server",)
     server = "redis-server"
-    password = ""
 
     def files(self, node: Node) -> dict[str, str]:
         common_settings = f"bind {node.address}\nprotected-mode no\n"

@@ -12,6 +12,7 @@ from splitbrain.harness.systems.contract import Node, Refused
 
 SHARDS = 3
 SLOTS = 16_384
+_Endpoint = tuple[str, int]
 #: The plain client of redis-py 5.2 raises `ResponseError` for these.
 _CLUSTER_ERRORS: dict[str, type[Exception]] = {
     "MOVED": redis.exceptions.MovedError,
@@ -25,18 +26,18 @@ class _Router(redis.Redis):
     Resending is safe, because a redirected command has had no effect.
     """
 
-    def __init__(self, address: str, timeout_s: float) -> None:
+    def __init__(self, home: _Endpoint, timeout_s: float, *login: str) -> None:
         # `Redis.__init__` is not called: only the command methods are inherited, which call `execute_command`.
-        self._connections: dict[str, redis.Redis] = {}
-        self._home, self._timeout_s = address, timeout_s
+        self._connections: dict[_Endpoint, redis.Redis] = {}
+        self._home, self._timeout_s, self._login = home, timeout_s, login
 
     def execute_command(self, *command: Any, **options: Any) -> Any:
         try:
             return self._send(self._home, command, options)
         except redis.exceptions.MovedError as moved:
-            return self._send(moved.host, command, options)
+            return self._send((moved.host or self._home[0], moved.port), command, options)
 
-    def _send(self, address: str, command: tuple[Any, ...], options: dict[str, Any]) -> Any:
+    def _send(self, address: _Endpoint, command: tuple[Any, ...], options: dict[str, Any]) -> Any:
         try:
             return self._connection_for(address).execute_command(*command, **options)
         except redis.ResponseError as error:
@@ -45,12 +46,13 @@ class _Router(redis.Redis):
                 raise _CLUSTER_ERRORS[code](detail) from error
             raise
 
-    def _connection_for(self, address: str) -> Any:
+    def _connection_for(self, address: _Endpoint) -> Any:
         if address not in self._connections:
+            host, port = address
             try:
-                self._connections[address] = connection_to(address, self._timeout_s)
+                self._connections[address] = connection_to(host, self._timeout_s, port, *self._login)
             except redis.RedisError as error:
-                raise Refused(f"no connection to {address}: {error}") from error
+                raise Refused(f"no connection to {host}:{port}: {error}") from error
         return self._connections[address]
 
     def close(self) -> None:
@@ -123,4 +125,5 @@ class RedisCluster(Redis):
         return reply
 
     def connect(self, node: Node, timeout_s: float) -> redis.Redis:
-        return _Router(node.address, timeout_s)
+        login = (self.password, self.tls_ca_file) if self.external_prefix else ()
+        return _Router((node.address, self.port), timeout_s, *login)

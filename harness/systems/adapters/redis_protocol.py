@@ -28,7 +28,7 @@ class RedisSystem(System):
     """
 
     port = 6379
-    password: str | None = None
+    password = ""
     tls_ca_file = ""
 
     def __init_subclass__(cls, **keywords: Any) -> None:

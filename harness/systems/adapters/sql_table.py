@@ -45,6 +45,7 @@ class SqlTable(Transactions):
     select_sql = "SELECT v FROM kv WHERE k = ?"
     upsert_sql = "INSERT INTO kv VALUES (?, ?) ON CONFLICT (k) DO UPDATE SET v = excluded.v"
     delete_sql = "DELETE FROM kv WHERE k = ?"
+    _external_data = "the table {prefix}kv"
 
     def create_table(self, db: Any) -> Any:
         """Create the table unless it exists, and return `db`."""
@@ -106,7 +107,7 @@ class SqlTable(Transactions):
 
     def _run_sql(self, db: Any, statement: str, *values: Any) -> _Result:
         is_embedded = hasattr(self, "session")
-        cursor = db_api.execute(db, statement, values, is_embedded=is_embedded)
+        cursor = db_api.execute(db, self._on_own_table(statement), values, is_embedded=is_embedded)
         # An embedded driver may run a statement only when its rows are fetched.
         return _Result(list(cursor.fetchall()) if is_embedded else db_api.rows_of(cursor, statement), -1)
 
@@ -119,6 +120,10 @@ class SqlTable(Transactions):
             self._run_sql(db, statement)
         else:
             getattr(db, statement.lower())()
+
+    def _on_own_table(self, statement: str) -> str:
+        prefix = getattr(self, "external_prefix", "")
+        return TABLE.sub(f"{prefix}kv", statement) if prefix else statement
 
     def _column_value(self, value: Any) -> Any:
         return json.dumps(value)
@@ -215,14 +220,12 @@ class SqlSystem(SqlTable, System):
         return count == 1
 
     def _run_sql(self, db: Any, statement: str, *values: Any) -> _Result:
-        if self.external_prefix:
-            statement = TABLE.sub(f"{self.external_prefix}kv", statement)
         must_commit = not (
             client_state().get(_IN_TRANSACTION) or self._has_known_driver or db_api.is_autocommit(db)
         )
         with self._time_limit(db):
             try:
-                cursor = db_api.execute(db, statement, values)
+                cursor = db_api.execute(db, self._on_own_table(statement), values)
                 result = _Result(db_api.rows_of(cursor, statement), cursor.rowcount)
                 self._counts_rows |= result == ([], 1)
                 if must_commit:

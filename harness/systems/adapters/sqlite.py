@@ -23,6 +23,7 @@ class Sqlite(SqlTable, Embedded):
     """
 
     takes_payloads = True
+    atomic_scans = True  # one statement reads one snapshot
     sweep_workloads: Sequence[str] = ("register", "append", "bank")
     survives: Sequence[str] = ("power-loss", "disk-error")
     volatile_files = ("*-shm",)

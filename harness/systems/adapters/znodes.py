@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import json
+import posixpath
 import threading
 from dataclasses import dataclass
 from typing import Any
@@ -19,6 +20,7 @@ from splitbrain.harness.systems.damaged_values import decode_value
 #: A session's timeout is this multiple of the lease's TTL. Followers report their clients' activity to the leader only
 #: periodically, so the leader may count the timeout from a time before the last renewal.
 SESSION_TTLS = 2
+SETUP_TIMEOUT_S = 10.0
 
 
 @dataclass
@@ -47,15 +49,46 @@ class Znodes(Leases, OneKey):
 
     Attributes:
         syncs: whether reads are preceded by that write.
+        role, password: the digest login on an external cluster.
+        parent_znode: an existing znode of an external cluster, under which each run creates its own.
+        tls_ca_file: turns on TLS to an external cluster, and has the certificates to trust.
     """
 
     port = 2181
     refusals: tuple[type[BaseException], ...] = (NodeExistsError,)  # created between the check and the write
     syncs = True
     reuses_versions = True  # each new znode starts at version 0
+    role = ""
+    password = ""
+    parent_znode = "/"
+    tls_ca_file = ""
+    external_prefix = ""
+    _external_data = "the znode {prefix} and its children"
+
+    def form_external(self, node: Node) -> None:
+        """Create the znode that the run's clients have as their root, and that gets their dummy writes."""
+        zk = self._client(node.address, self.port, SETUP_TIMEOUT_S)
+        try:
+            with contextlib.suppress(NodeExistsError):
+                zk.create("/")
+        finally:
+            zk.stop()
+            zk.close()
+
+    def _client(self, host: str, port: int, timeout_s: float) -> KazooClient:
+        address = f"[{host}]:{port}" if ":" in host else f"{host}:{port}"
+        if not self.external_prefix:
+            return _start_client(address, timeout_s)
+        login: dict[str, Any] = (
+            {"auth_data": [("digest", f"{self.role}:{self.password}")]} if self.role else {}
+        )
+        if self.tls_ca_file:
+            login |= {"use_ssl": True, "ca": self.tls_ca_file, "check_hostname": True}
+        root = posixpath.join("/", self.parent_znode, self.external_prefix)
+        return _start_client(address + root, timeout_s, **login)
 
     def connect(self, node: Node, timeout_s: float) -> KazooClient:
-        return _start_client(f"{node.address}:{self.port}", timeout_s)
+        return self._client(node.address, self.port, timeout_s)
 
     def close(self, zk: KazooClient) -> None:
         self._let_lease_expire(zk)
@@ -118,7 +151,7 @@ class Znodes(Leases, OneKey):
     def grant(self, zk: KazooClient, ttl_ms: int) -> Session:
         timeout_s = SESSION_TTLS * ttl_ms / 1000
         # A second connection to the same server. `hosts` has (host, port) pairs; `client_id` is (session id, password).
-        client = _start_client(f"{zk.hosts[0][0]}:{zk.hosts[0][1]}", timeout_s)
+        client = self._client(zk.hosts[0][0], zk.hosts[0][1], timeout_s)
         return Session(client, client.client_id[0], timeout_s)
 
     def put_with(self, _zk: KazooClient, key: str, value: Any, lease: Session) -> None:
@@ -172,7 +205,7 @@ def _end_later(session: Session) -> None:
     timer.start()
 
 
-def _start_client(address: str, timeout_s: float) -> KazooClient:
-    zk = KazooClient(address, timeout_s)
+def _start_client(address: str, timeout_s: float, **login: Any) -> KazooClient:
+    zk = KazooClient(address, timeout_s, **login)
     zk.start(timeout_s)
     return zk

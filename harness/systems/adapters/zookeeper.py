@@ -6,6 +6,7 @@ import socket
 from collections.abc import Mapping, Sequence
 from typing import Any
 
+from splitbrain.harness.systems.adapters.http import tls_context_of
 from splitbrain.harness.systems.adapters.znodes import Znodes
 from splitbrain.harness.systems.contract import Node, System
 
@@ -61,14 +62,17 @@ class ZooKeeper(Znodes, System):
 
     def leads(self, node: Node) -> bool:
         """Return whether the server leads or stands alone; raise `KeyError` for an unexpected mode."""
-        return {"leader": True, "standalone": True, "follower": False}[self._status(node, "Mode")]
+        is_leader = {"leader": True, "standalone": True, "follower": False, "observer": False}
+        return is_leader[self._status(node, "Mode")]
 
     def server_version(self, node: Node) -> str:
         return self._status(node, "Zookeeper version").rstrip(",")
 
     def _status(self, node: Node, field: str) -> str:
         """Return a field of the response to the admin command `srvr`; raise if the server is not serving yet."""
-        with socket.create_connection((node.address, 2181), self.status_timeout_s) as connection:
+        tls = tls_context_of(self.tls_ca_file) if self.external_prefix else None
+        plain = socket.create_connection((node.address, self.port), self.status_timeout_s)
+        with tls.wrap_socket(plain, server_hostname=node.address) if tls else plain as connection:
             connection.sendall(b"srvr")
             return connection.makefile().read().partition(f"{field}: ")[2].split()[0]
 

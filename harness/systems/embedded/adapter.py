@@ -30,6 +30,7 @@ class Embedded(System):
 
     port = 7000
     node_count = 1
+    _why_not_external = "it is a library without a server; give --cluster local"
     failover_s: float | None = 0.0
     restart_s: float | None = 0.5
     system_profile = "database"

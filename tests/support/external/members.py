@@ -7,7 +7,7 @@ import subprocess
 from pathlib import Path
 
 from splitbrain import fault
-from splitbrain.adapters import RedisSystem
+from splitbrain.adapters import HttpSystem, RedisSystem
 from splitbrain.harness.systems.adapters.etcd import Etcd
 from splitbrain.harness.systems.adapters.postgresql import PostgreSQL
 
@@ -74,3 +74,14 @@ class ReplicaReads(Faults, RedisSystem):
     """Each client reads from its own node."""
 
     ready_timeout_s = 20.0
+
+
+class WithoutTimeout(RedisSystem):
+    def connect(self, node, _timeout_s):
+        return super().connect(node, 60)
+
+
+class PlainHttp(HttpSystem):
+    """Consul's raw values. It ignores the parameter in a write."""
+
+    key_path = "/v1/kv/{key}?raw"
