@@ -30,7 +30,7 @@ from splitbrain.harness.reproduce.corpus import Saved
 from splitbrain.harness.reproduce.evidence import CONFIDENCE, Evidence
 from splitbrain.harness.reproduce.forms import FormName
 from splitbrain.harness.reproduce.trials import Kind
-from splitbrain.harness.subjects.base import Result, reason_in
+from splitbrain.harness.subjects.base import Result
 from splitbrain.harness.verdict.gaps import TOO_FEW_SEEDS
 
 PROBLEMS_MAX = 100
@@ -206,7 +206,7 @@ class Finding:
                 f"not reproduced (0 of {evidence.clean} trials failed); it will be marked as fixed once "
                 f"{self.needed} trials in a row pass; `splitbrain confirm` runs them now"
             ),
-            "unclear": f"its runs had no verdict: {reason_in(self.why) or 'no check gave a reason'}",
+            "unclear": f"its runs had no verdict: {next(iter(self.why), '') or 'no check gave a reason'}",
             "fixed": f"fixed (0 of {evidence.clean} trials failed, {CONFIDENCE:.0%} confidence)",
             "passes": "stays fixed",
         }[self.state]

@@ -232,7 +232,7 @@ class System(OldAttributeNames):
             Characters such as `:` are percent-encoded.
         log_patterns: regular expressions. The run is invalid if a line of a node's output matches one.
         clock_exit_message: text that a node logs when it exits on purpose because clocks disagree. After a clock
-            fault such an exit is no finding, and the node is restarted once the clocks are right.
+            fault such an exit is not a failure, and the node is restarted once the clocks are right.
         inapplicable_faults: faults that cannot affect the system, as a mapping from `--fault` name to reason.
         bypasses_libc: whether the programs bypass the C library for clock and file access, as Go programs do. Clock
             faults then need ptrace and disk faults need FUSE; they are rejected where that is unavailable.
@@ -278,8 +278,8 @@ class System(OldAttributeNames):
             and three seeds in four.
         reuses_versions: whether `cas` compares versions that start again after a delete, so that it could mistake a
             new key for the old one. Sweeps then delete only in runs without a cas.
-        atomic_scans: whether `scan` returns the keys as they were at one moment. A subclass that overrides `scan` or
-            `connect` must set it again.
+        atomic_scans: whether `scan` returns the keys as they were at one moment. A subclass of a built-in adapter
+            that overrides `scan` or `connect` must set it again.
     """
 
     name: ClassVar[str] = ""

@@ -15,6 +15,7 @@ import sys
 import tempfile
 import time
 from pathlib import Path
+from unittest import mock
 
 import nats
 import pika
@@ -27,6 +28,7 @@ from kazoo.client import KazooClient
 from kazoo.security import CREATOR_ALL_ACL
 
 from splitbrain import Node
+from splitbrain.harness.clusters.external.cluster import ExternalMachines
 from splitbrain.harness.config import addresses
 from splitbrain.harness.systems import by_name, wiretap
 from splitbrain.harness.systems.adapters import consul, galera, nomad, rabbitmq, zookeeper
@@ -43,6 +45,7 @@ ADAPTERS = members.__file__
 PASSWORD = "b7Qx2mVt9LpZ4wKe"
 LOCAL = "127.0.0.1"
 ROOT = Path(__file__).parents[2]
+WRONG_LOGINS = {"env:": "env:WRONG", "tls_ca_file=": "tls_ca_file=/etc/ssl/certs/ca-certificates.crt"}
 SHORT = ("--time-limit", "1.5", "--rate", "60")
 
 
@@ -420,6 +423,7 @@ def assert_works(servers, cli, tmp_path, monkeypatch):
 
     def check(system, *options, data=None, secret=PASSWORD):
         monkeypatch.setenv("LOGIN", secret)
+        monkeypatch.setenv("WRONG", f"{secret}0")
         flags = [word for option in options for word in ("--system-option", option)]
         driver, before = by_name(system), data and data()
         assert before or not data
@@ -429,9 +433,17 @@ def assert_works(servers, cli, tmp_path, monkeypatch):
                 for f in ("delete", "scan")
                 if workload == "register" and not driver.why_no(f)
             ]
+            requests += ["--option=cas=false"] if requests and driver.reuses_versions else []
             load = ("--workload", workload, *requests, *SHORT, "--op-timeout", "5000")
+            load += ("--concurrency=3", "--rate=10", "--time-limit=8") if workload == "lease" else ()
             result = cli(*servers.run(system, *flags, *load), cwd=tmp_path)
             assert result.returncode == 0, f"{result.stdout}{result.stderr}"
+            assert secret not in result.stdout + result.stderr
+        for wrong in filter(" ".join(flags).count, WRONG_LOGINS):
+            changed = [re.sub(f"{wrong}.*", WRONG_LOGINS[wrong], flag) for flag in flags]
+            with mock.patch.object(ExternalMachines, "start_s_max", 2.0):
+                result = cli(*servers.run(system, *changed, *load), cwd=tmp_path)
+            assert result.returncode in (2, 255), result
             assert secret not in result.stdout + result.stderr
         assert (data and data()) == before
         assert not [
@@ -603,7 +615,7 @@ def test_mongodb(servers, certificate, assert_works):
     settings = {"directConnection": True, "tlsCAFile": str(file)}
     with pymongo.MongoClient(LOCAL, port, **settings) as db:
         db.admin.command("replSetInitiate")
-        roles = [{"role": "readWrite", "db": "shop"}]
+        roles = ["readWriteAnyDatabase"]
         wait_for(lambda: db.admin.command("createUser", "app", pwd=PASSWORD, roles=roles))
     with pymongo.MongoClient(LOCAL, port, username="app", password=PASSWORD, **settings) as db:
         db.shop.keys.insert_one({"_id": "k1"})
@@ -638,6 +650,7 @@ def test_nats(servers, certificate, assert_works):
 
 
 @pytest.mark.long
+@pytest.mark.filterwarnings("ignore:BlockingConnection is deprecated")
 def test_rabbitmq(servers, certificate, assert_works):
     (port, mapper, peer), (file, key) = free_ports(3), certificate
     settings = (
@@ -733,6 +746,7 @@ def test_galera(servers, certificate, assert_works):
         f"--ssl-key={key} --binlog-format=ROW --wsrep-on --wsrep-provider={galera.Galera.provider} "
         f"--wsrep-cluster-address=gcomm:// --wsrep-provider-options=gmcast.listen_addr=tcp://{LOCAL}:{peer}",
     )
+    wait_for(lambda: "ready for connections" in (servers.directory / str(port) / "log").read_text(), 60)
     with wait_for(
         lambda: pymysql.connect(unix_socket=f"{servers.directory}/db/socket", autocommit=True), 60
     ) as db:

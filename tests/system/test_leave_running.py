@@ -31,6 +31,12 @@ class Web(splitbrain.System):
     def write(self, db, key, value):
         self.values[key] = value
 """
+#: All are still active at the end of the load.
+FAULTS = (
+    {"fault": "partition", "topology": "leader", "nodes": ["n1"]},
+    {"fault": "pause", "aim": "named", "nodes": ["n2"]},
+    {"fault": "kill", "aim": "named", "nodes": ["n3"]},
+)
 FLAGS = (
     "--system",
     "web.py:Web",
@@ -38,8 +44,9 @@ FLAGS = (
     "2",
     "--recovery",
     "0.2",
-    "--fault",
-    "none",
+    "--fault-plan",
+    "faults.json",
+    "--keep-going",
     "--leave-running",
 )
 
@@ -52,8 +59,13 @@ def splitbrain(*arguments, cwd):
 def assert_left_and_removed(result, engine, cwd):
     output = result.stdout + result.stderr
     assert result.returncode == 1, output
-    ((address, name),) = re.findall(r" at (\S+): docker exec -it (\S+) sh", output)
+    nodes = re.findall(r" at (\S+): docker exec -it (\S+) sh", output)
     try:
+        assert len(nodes) == 3
+        address, name = nodes[0]
+        for peer, _ in nodes[1:]:
+            query = f"import urllib.request as r; r.urlopen('http://{peer}/', timeout=5)"
+            assert engine.containers.get(name).exec_run(["python3", "-c", query]).exit_code == 0
         with urllib.request.build_opener(urllib.request.ProxyHandler({})).open(
             f"http://{address}/", timeout=5
         ) as response:
@@ -66,15 +78,21 @@ def assert_left_and_removed(result, engine, cwd):
 @pytest.fixture(params=["docker", "compose"])
 def cluster_flags(request, engine, tmp_path):
     (tmp_path / "web.py").write_text(ADAPTER)
+    events = [{"id": fault["fault"], "start_ms": 300, "stop_ms": 2000, "fault": fault} for fault in FAULTS]
+    (tmp_path / "faults.json").write_text(json.dumps(events))
     if request.param == "docker":
-        return ("--cluster", "docker", "--nodes", "1")
+        return ("--cluster", "docker", "--nodes", "3")
     service = {"image": images.node_image(), "command": ["python3", "-m", "http.server", "8000"]}
-    (tmp_path / "compose.yaml").write_text(json.dumps({"version": "2.4", "services": {"web": service}}))
+    (tmp_path / "compose.yaml").write_text(
+        json.dumps({"version": "2.4", "services": dict.fromkeys(("n1", "n2", "n3"), service)})
+    )
     return ("--cluster", "compose", "--file", "compose.yaml")
 
 
 def test_only_a_failed_run_or_replay_is_left_running(cluster_flags, engine, tmp_path):
     assert_left_and_removed(splitbrain("run", *cluster_flags, *FLAGS, cwd=tmp_path), engine, tmp_path)
+    history = (tmp_path / "store/latest/history.jsonl").read_text()
+    assert all(fault["fault"] in history for fault in FAULTS)
     assert_left_and_removed(
         splitbrain("replay", "store/latest", "--leave-running", cwd=tmp_path), engine, tmp_path
     )

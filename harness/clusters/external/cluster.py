@@ -57,6 +57,7 @@ class ExternalMachines(Machines):
     """Nodes of which only the addresses are known. They count as running throughout."""
 
     poll_s_min = 0.25
+    start_s_max = 15.0  # they run already, so an error is one of the address or the login
 
     def __init__(self, plan: Plan, system: Driver, directory: Path) -> None:
         assert system.service is not None, "the registry has checked the driver"

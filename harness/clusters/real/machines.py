@@ -107,6 +107,7 @@ class Machines(ABC):
     """
 
     poll_s_min = 0.0
+    start_s_max = float("inf")  # limits the first wait for the nodes
 
     def __init__(self, plan: Plan, service: Service, directory: Path, backend: Backend) -> None:
         self.plan, self.service, self.directory, self.backend = plan, service, directory, backend

@@ -270,9 +270,9 @@ class Monitor:
     async def wait_until_ready(self, *, elected: bool = True) -> None:
         """Wait until all nodes respond and, if `elected`, one of them leads; or raise `SetupError`."""
         config, logs = self._machines.plan.config, self._machines.directory / "nodes"
-        timeout_s = self.readiness.timeout_s
+        timeout_s = min(self.readiness.timeout_s, self._machines.start_s_max)
         deadline_s = asyncio.get_running_loop().time() + timeout_s
-        problem, wait = "", self._new_wait()
+        problem, wait = "", self._new_wait(timeout_s)
         while asyncio.get_running_loop().time() < deadline_s:
             if not (problem := await self._why_not_ready(elected=elected)):
                 return
@@ -310,8 +310,8 @@ class Monitor:
         ]
         return next(filter(None, (node.quoted_errors() for node in nodes)), "")
 
-    def _new_wait(self) -> Wait:
-        return Wait(self._machines, self._supervisor.restarts, self.announce, self.readiness.timeout_s)
+    def _new_wait(self, timeout_s: float) -> Wait:
+        return Wait(self._machines, self._supervisor.restarts, self.announce, timeout_s)
 
     async def _why_not_ready(self, *, elected: bool) -> str:
         """Return the first reason why the cluster is not ready, or "" if it is ready."""
@@ -341,7 +341,7 @@ class Monitor:
         self._machines.expire_health_results()
         silent = list(self._nodes)  # the nodes that have not responded to any poll of this wait
         awaiting_restart = self._supervisor.restarts.due_s  # keyed by node; these count as up
-        wait = self._new_wait()
+        wait = self._new_wait(self.readiness.timeout_s)
         while True:
             up = [
                 name for name in self._nodes if await self._supervisor.is_up(name) or name in awaiting_restart

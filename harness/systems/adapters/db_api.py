@@ -24,7 +24,7 @@ _WITHOUT_RESULT = re.compile(
 def execute(db: Any, statement: str, values: Sequence[Any] = (), *, is_embedded: bool = False) -> Any:
     """Run a statement that has `?` for each value, and return its cursor."""
     arguments = _in_style(getattr(driver_of(type(db)), "paramstyle", "qmark"), statement, tuple(values))  # type: ignore[arg-type]
-    # A connection's `execute` is not in DB-API, and may return anything. But DuckDB's `cursor` opens another connection.
+    # A connection's `execute` is not in DB-API, so its result varies. But DuckDB's `cursor` opens another connection.
     if hasattr(db, "execute") and (is_embedded or hasattr(db, "fetchall") or not hasattr(db, "cursor")):
         return db.execute(*arguments)
     cursor = db.cursor()

@@ -10,6 +10,7 @@ import contextlib
 import functools
 import http.client
 import json
+import socket
 import ssl
 from base64 import b64encode
 from collections.abc import Iterator, Mapping
@@ -39,6 +40,12 @@ class BadStatus(Exception):
 def tls_context_of(ca_file: str) -> ssl.SSLContext | None:
     """Return a context that trusts the certificates in a file; None for ""."""
     return ssl.create_default_context(cafile=ca_file) if ca_file else None
+
+
+def open_socket(address: str, port: int, timeout_s: float, ca_file: str) -> socket.socket:
+    """Connect, with TLS unless `ca_file` is "". Its error names a cause that a retrying driver would hide."""
+    tls, plain = tls_context_of(ca_file), socket.create_connection((address, port), timeout_s)
+    return tls.wrap_socket(plain, server_hostname=address) if tls else plain
 
 
 class _Connection(http.client.HTTPConnection):

@@ -21,6 +21,7 @@ from pymongo.errors import (
 from pymongo.read_concern import ReadConcern
 from pymongo.write_concern import WriteConcern
 
+from splitbrain.harness.systems.adapters.http import open_socket
 from splitbrain.harness.systems.contract import PANICS, Aborted, Node, Refused, System
 
 Client = MongoClient[Any]
@@ -103,6 +104,7 @@ class MongoDB(System):
 
     def form_external(self, node: Node) -> None:
         """Create the run's own collection."""
+        open_socket(node.address, self.port, SETUP_TIMEOUT_S, self.tls_ca_file).close()
         with self._client(node, SETUP_TIMEOUT_S) as db:
             self._keys(db).replace_one({"_id": ""}, {}, upsert=True)
 

@@ -13,6 +13,7 @@ from kazoo.client import KazooClient
 from kazoo.exceptions import BadVersionError, NodeExistsError, NoNodeError
 
 from splitbrain.harness.systems.adapters.guarded import OneKey
+from splitbrain.harness.systems.adapters.http import open_socket
 from splitbrain.harness.systems.adapters.leases import Leases
 from splitbrain.harness.systems.contract import Node
 from splitbrain.harness.systems.damaged_values import decode_value
@@ -67,6 +68,7 @@ class Znodes(Leases, OneKey):
 
     def form_external(self, node: Node) -> None:
         """Create the znode that the run's clients have as their root, and that gets their dummy writes."""
+        open_socket(node.address, self.port, SETUP_TIMEOUT_S, self.tls_ca_file).close()
         zk = self._client(node.address, self.port, SETUP_TIMEOUT_S)
         try:
             with contextlib.suppress(NodeExistsError):

@@ -2,11 +2,10 @@
 
 from __future__ import annotations
 
-import socket
 from collections.abc import Mapping, Sequence
 from typing import Any
 
-from splitbrain.harness.systems.adapters.http import tls_context_of
+from splitbrain.harness.systems.adapters.http import open_socket
 from splitbrain.harness.systems.adapters.znodes import Znodes
 from splitbrain.harness.systems.contract import Node, System
 
@@ -70,9 +69,8 @@ class ZooKeeper(Znodes, System):
 
     def _status(self, node: Node, field: str) -> str:
         """Return a field of the response to the admin command `srvr`; raise if the server is not serving yet."""
-        tls = tls_context_of(self.tls_ca_file) if self.external_prefix else None
-        plain = socket.create_connection((node.address, self.port), self.status_timeout_s)
-        with tls.wrap_socket(plain, server_hostname=node.address) if tls else plain as connection:
+        ca_file = self.tls_ca_file if self.external_prefix else ""
+        with open_socket(node.address, self.port, self.status_timeout_s, ca_file) as connection:
             connection.sendall(b"srvr")
             return connection.makefile().read().partition(f"{field}: ")[2].split()[0]
 
