@@ -71,10 +71,11 @@ Log = Callable[[str], object]
 
 
 class Capacity(NamedTuple):
-    """What a healthy cluster and its clients achieved: operations per second, and the longest wait for one."""
+    """What a healthy cluster and its clients achieved: operations per second, the longest wait, and their CPU use."""
 
     rate_hz: float
     slowest_ms: float
+    clients_cpu_share: float = 0.0
 
 
 class Measurement(NamedTuple):
@@ -262,7 +263,11 @@ class _Calibration:
             if (burst := await self._burst()) is None:
                 break
             best = self.capacity or burst
-            self.capacity = Capacity(max(best.rate_hz, burst.rate_hz), min(best.slowest_ms, burst.slowest_ms))
+            self.capacity = Capacity(
+                max(best.rate_hz, burst.rate_hz),
+                min(best.slowest_ms, burst.slowest_ms),
+                self._cluster.clients_cpu_share(),
+            )
             if self.capacity.rate_hz >= self._rate_hz and self.capacity.slowest_ms <= self._op_timeout_ms:
                 break
         if self.capacity is not None and self.capacity.slowest_ms > self._op_timeout_ms:
@@ -277,6 +282,7 @@ class _Calibration:
 
         def timed_ops(waits: list[int]) -> Iterator[PlannedOp]:  # it is resumed only after an answer
             while len(waits) < (BURST_OPERATIONS if now_ns() < end_ns else 2):
+                self._cluster.clients_cpu_share()  # takes a sample if one is due
                 sent_ns = now_ns()
                 yield next(ops)
                 waits.append(now_ns() - sent_ns)

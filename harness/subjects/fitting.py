@@ -286,12 +286,15 @@ def draws_restart(config: Config, seed: int) -> bool:
 def _with_capacity(config: Config, measured: Measurement, explicit: Collection[str], log: Log) -> Config:
     """Lower a rate that cannot be reached, and raise a timeout that is missed without a fault; or say so."""
     from splitbrain.harness.run.calibration import TIMEOUT_MARGIN  # noqa: PLC0415 - loaded only for real nodes
+    from splitbrain.harness.verdict.overload import BUSY_SHARE_MIN  # noqa: PLC0415
 
     if (capacity := measured.capacity) is None or config.workload not in PROMPT_WORKLOADS:
         return config
+    share = capacity.clients_cpu_share
+    busy = f", and the clients' process was busy ({share:.0%} of a CPU)" if share >= BUSY_SHARE_MIN else ""
     if capacity.slowest_ms > config.op_timeout_ms:
         timeout_ms = round(_rounded_up_ms(TIMEOUT_MARGIN * capacity.slowest_ms))
-        finding = f"an operation took {capacity.slowest_ms / 1000:.1f} s without a fault"
+        finding = f"an operation took {capacity.slowest_ms / 1000:.1f} s without a fault{busy}"
         if "op_timeout_ms" in explicit:
             log(f"warning: {finding}; raise --op-timeout from {config.op_timeout_ms} to {timeout_ms}")
         else:
@@ -299,7 +302,9 @@ def _with_capacity(config: Config, measured: Measurement, explicit: Collection[s
             config = replace(config, op_timeout_ms=timeout_ms)
     if capacity.rate_hz < config.rate_hz:
         rate_hz = _rounded_down_hz(RATE_SHARE * capacity.rate_hz)
-        finding = f"the system and its clients reached only {capacity.rate_hz:.0f} operations per second"
+        finding = (
+            f"the system and its clients reached only {capacity.rate_hz:.0f} operations per second{busy}"
+        )
         if "rate_hz" in explicit:
             log(f"warning: {finding}; lower --rate from {config.rate_hz:g} to {rate_hz:g}")
         else:

@@ -126,13 +126,30 @@ class Prepared(msgspec.Struct, frozen=True):
             return config
         from splitbrain.harness.plan.run_kinds import configure_seed  # noqa: PLC0415 - see the module
         from splitbrain.harness.plan.swarm import swarmed  # noqa: PLC0415
-        from splitbrain.harness.subjects.variation import config_for_seed  # noqa: PLC0415
 
         if config.cluster_kind.is_external:  # it gets only the faults and the load that the user chose
             return with_added_faults(configure_seed(self.sweep(), seed))
         if self.variation == "swarm":
             return with_added_faults(swarmed(config, seed, self.explicit))
-        return config_for_seed(self.sweep(), seed)
+        drawn = self._searched_config(seed)
+        return drawn if config.cluster_kind.is_simulated else self._fitted_to_seed(drawn, seed)
+
+    def _searched_config(self, seed: int) -> Config:
+        from splitbrain.harness.plan.run_kinds import configure_seed  # noqa: PLC0415 - see the module
+        from splitbrain.harness.subjects.variation import with_faults_for_seed  # noqa: PLC0415
+
+        config = configure_seed(self.sweep(), seed)
+        return with_faults_for_seed(config, self.sweep(), seed) if config.added_faults else config
+
+    def _fitted_to_seed(self, drawn: Config, seed: int) -> Config:
+        """Keep to a lowered rate, and let the restart time stretch only a seed that restarts a node."""
+        from splitbrain.harness.subjects import fitting  # noqa: PLC0415 - see the module
+
+        base = fitting.without_restart_time(self.config, self.explicit)
+        if base is not None and not fitting.draws_restart(drawn, seed):
+            shorter = Prepared._searched_config(replace(self, config=base), seed)
+            drawn = drawn if fitting.draws_restart(shorter, seed) else shorter
+        return fitting.within_fitted_rate(drawn, self.config, self.explicit)
 
     def sweep(self) -> Sweep:
         """Return these settings as the input of a search."""

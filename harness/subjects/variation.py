@@ -17,9 +17,8 @@ from splitbrain.harness.errors import (
 )
 from splitbrain.harness.plan import Plan, run_table
 from splitbrain.harness.plan.model import profile_of
-from splitbrain.harness.plan.run_kinds import configure_seed, kinds_of_seeds
+from splitbrain.harness.plan.run_kinds import kinds_of_seeds
 from splitbrain.harness.plan.sweep import Sweep
-from splitbrain.harness.subjects import fitting
 from splitbrain.harness.verdict.exercise import Cause
 from splitbrain.nemesis.live.site_guide import kind_at_site
 from splitbrain.nemesis.plan.composition import names_in
@@ -49,23 +48,6 @@ def cause_of_skip(name: str, sweep: Sweep) -> Cause:
         return Cause.SETTING
     moved = Sweep(replace(config, cluster="virtual"), explicit)
     return Cause.ADAPTER if row.why_skipped(moved) == reason else Cause.CLUSTER
-
-
-def config_for_seed(sweep: Sweep, seed: int) -> Config:
-    """Return the settings of a seed. The restart time stretches it only if it restarts a node."""
-
-    def configured(base: Config) -> Config:
-        config = configure_seed(dataclasses.replace(sweep, config=base), seed)
-        return with_faults_for_seed(config, sweep, seed) if config.added_faults else config
-
-    config = configured(sweep.config)
-    if config.cluster_kind.is_simulated:
-        return config
-    base = fitting.without_restart_time(sweep.config, sweep.explicit)
-    if base is not None and not fitting.draws_restart(config, seed):
-        shorter = configured(base)
-        config = config if fitting.draws_restart(shorter, seed) else shorter
-    return fitting.within_fitted_rate(config, sweep.config, sweep.explicit)
 
 
 def with_faults_for_seed(config: Config, sweep: Sweep, seed: int) -> Config:

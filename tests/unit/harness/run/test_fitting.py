@@ -273,7 +273,7 @@ def test_a_fault_plan_is_not_rejected_for_default_faults_that_it_does_not_use(of
 def measure(monkeypatch):
     """The measurement of a system that bears 8 operations per second, and needs 1.3 s for one."""
     measure = mock.Mock(
-        return_value=calibration.Measurement(Timing(0, 0), capacity=calibration.Capacity(8, 1300))
+        return_value=calibration.Measurement(Timing(0, 0), capacity=calibration.Capacity(8, 1300, 0.9))
     )
     monkeypatch.setattr(clusters, "check", lambda _plan: None)
     monkeypatch.setattr(calibration, "measure", measure)
@@ -287,6 +287,13 @@ def test_the_load_is_fitted_although_no_time_is_measured(of, measure, name, faul
     assert not measure.called
     config = plan_of_run(of(name, faults=faults), ["faults"]).config
     assert (config.rate_hz, config.op_timeout_ms, config.failover_s) == (4, 3000, 10 if faults else None)
+
+
+@pytest.mark.usefixtures("measure")
+def test_a_fitted_load_names_busy_clients(of):
+    notes = []
+    fitted(of("Measured", faults=()), (), notes.append)
+    assert ["(90% of a CPU)" in note for note in notes] == [True, True]
 
 
 def test_a_failed_look_for_a_leader_is_not_repeated(of, measure):
