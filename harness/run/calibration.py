@@ -71,7 +71,7 @@ Log = Callable[[str], object]
 
 
 class Capacity(NamedTuple):
-    """What a healthy cluster and its clients achieved: operations per second, the longest wait, and their CPU use."""
+    """The operations per second of a healthy cluster, the longest wait for one, and the CPU use of its clients."""
 
     rate_hz: float
     slowest_ms: float

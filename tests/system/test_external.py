@@ -680,9 +680,10 @@ def test_rabbitmq(servers, certificate, assert_works):
 
 
 @pytest.mark.long
-def test_zookeeper_keeps_the_data_of_its_root(servers, certificate, assert_works):
+def test_zookeeper_keeps_the_data_of_its_root(servers, certificate, assert_works, monkeypatch):
     (port, plain), (file, _) = free_ports(2), certificate
     program("zkServer.sh", "/usr/share/zookeeper/bin")
+    monkeypatch.setenv("SSL_CERT_FILE", str(file))  # kazoo would load all of the system's for each connection
     settings = (
         f"{zookeeper.SETTINGS}secureClientPort={port}\nsecureClientPortAddress={LOCAL}\nssl.clientAuth=none\n"
         f"clientPort={plain}\nclientPortAddress={LOCAL}\nssl.keyStore.location=../both.pem\n"
