@@ -30,6 +30,9 @@ ALLOWED_SKIPS = {
     r"no cowsql-demo": "the affected version is in neither Debian 12 nor conda-forge",
     r"no build of (redisraft|toydb)": "neither has a package",
     r"no server of an example": "the servers of examples/protocols take a gigabyte, and no built-in adapter needs them",
+    r"(consul|etcdctl|mariadb\S*|nats-server|rabbitmq-server|raftkv|zkServer.sh) is not installed": (
+        "`.ci/prepare` installs no server for a single test of test_external.py"
+    ),
     r"systemd removes its scopes itself": "the test is about machines without systemd",
 }
 
@@ -145,6 +148,14 @@ def forget_secrets(monkeypatch):
     """The secrets of one test must not mask the output of the next, or keep it from storing its nodes' data."""
     monkeypatch.setattr("splitbrain.harness.config.credentials.masking._known", set())
     monkeypatch.setattr("splitbrain.harness.config.credentials.masking._public", set())
+
+
+@pytest.fixture(scope="session", autouse=True)
+def without_start_for_capacity():
+    """Each test has a new adapter, so each of its runs would start a second cluster. See test_fitting.py."""
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr("splitbrain.harness.subjects.fitting.FITTED_RUN_S_MIN", float("inf"))
+        yield
 
 
 @pytest.fixture(scope="session")

@@ -195,6 +195,8 @@ def _next_step(
 ) -> str:
     tally = display.tally
     resume_command = ["splitbrain", "sweep", "--resume", str(file.path)]
+    if file.header.config.cluster_kind.is_external:
+        resume_command += ["--cluster=external", *(f"--node={host}" for host in file.header.config.hosts)]
     if args.dask:
         resume_command += ["--dask", args.dask]
     if args.jobs is not None:

@@ -71,10 +71,11 @@ Log = Callable[[str], object]
 
 
 class Capacity(NamedTuple):
-    """What a healthy cluster and its clients achieved: operations per second, and the longest wait for one."""
+    """The operations per second of a healthy cluster, the longest wait for one, and the CPU use of its clients."""
 
     rate_hz: float
     slowest_ms: float
+    clients_cpu_share: float = 0.0
 
 
 class Measurement(NamedTuple):
@@ -103,6 +104,7 @@ def measure(
     rate_hz: float = 0.0,
     *,
     may_restart: bool = True,
+    is_optional: bool = False,
 ) -> Measurement:
     """Start the plan's cluster, and measure those of the two times that its configuration does not give.
 
@@ -112,7 +114,7 @@ def measure(
 
     Raises:
         NoFailoverError: the system did not fail over; the message names the stored run.
-        SetupError: the cluster does not start. Its logs are kept, and the message names them.
+        SetupError: the cluster does not start. Unless the measurement `is_optional`, its logs are kept.
     """
     # If the first cluster does not survive the restart, the failover is measured on a second one.
     for _ in range(2):
@@ -121,7 +123,7 @@ def measure(
         try:
             failover_s, restart_s = calibration.run()
         except (SetupError, RefusedCall):
-            if calibration.has_times:  # the caller goes on, and its runs will keep their own logs
+            if is_optional:  # the caller goes on, and its runs will keep their own logs
                 store.discard(calibration.run_dir)
             raise
         if calibration.failure:
@@ -261,7 +263,11 @@ class _Calibration:
             if (burst := await self._burst()) is None:
                 break
             best = self.capacity or burst
-            self.capacity = Capacity(max(best.rate_hz, burst.rate_hz), min(best.slowest_ms, burst.slowest_ms))
+            self.capacity = Capacity(
+                max(best.rate_hz, burst.rate_hz),
+                min(best.slowest_ms, burst.slowest_ms),
+                self._cluster.clients_cpu_share(),
+            )
             if self.capacity.rate_hz >= self._rate_hz and self.capacity.slowest_ms <= self._op_timeout_ms:
                 break
         if self.capacity is not None and self.capacity.slowest_ms > self._op_timeout_ms:
@@ -276,6 +282,7 @@ class _Calibration:
 
         def timed_ops(waits: list[int]) -> Iterator[PlannedOp]:  # it is resumed only after an answer
             while len(waits) < (BURST_OPERATIONS if now_ns() < end_ns else 2):
+                self._cluster.clients_cpu_share()  # takes a sample if one is due
                 sent_ns = now_ns()
                 yield next(ops)
                 waits.append(now_ns() - sent_ns)

@@ -21,7 +21,7 @@ from concurrent.futures import ThreadPoolExecutor
 from typing import Any, NoReturn
 
 from splitbrain.harness.config.credentials.masking import mask
-from splitbrain.harness.systems import adapter_errors
+from splitbrain.harness.systems import adapter_errors, key_prefixes
 from splitbrain.harness.systems.client_program import Mismatch, ProgramAdapter
 from splitbrain.harness.systems.contract import (
     ADDED_BY_SWEEPS,
@@ -223,7 +223,7 @@ class Client:
         """Call the adapter's method once, and classify the result as ok, fail, info or refused."""
         method = getattr(self._system, operation.method)
         try:
-            arguments = operation.arguments(self._with_prefixed_keys(key, value), self._settings)
+            arguments = operation.arguments(self._with_prefixed_keys(operation, key, value), self._settings)
             prefixed_key = f"{self._key_prefix}{'' if key is None else key}" if self._key_prefix else key
             if not _accepts_arguments(method, self._connection, prefixed_key, *arguments):
                 arguments = ()
@@ -250,9 +250,8 @@ class Client:
         elif operation.holds is not None:  # it released one
             self._held.discard(str(key))
         recorded = operation.recorded_value(returned, value)
-        if self._key_prefix and key is None and _is_txn(recorded):
-            # The history has no prefixes, so take each key from the invocation's step `[f, key, argument]`.
-            recorded = [[f, step[1], result] for step, (f, _, result) in zip(value, recorded, strict=True)]
+        if self._key_prefix and key is None:
+            recorded = key_prefixes.removed(self._key_prefix, operation.method, value, recorded)
         return {"type": "ok", "value": recorded}
 
     async def _outcome_of(self, error: Exception, operation: Operation, summary: str) -> dict[str, Any]:
@@ -300,10 +299,9 @@ class Client:
             return functools.partial(self._connection.call, method)
         return functools.partial(getattr(self._system, method), self._connection)
 
-    def _with_prefixed_keys(self, key: Any, value: Any) -> Any:
-        """Add the key prefix to the steps of a transaction, whose value is a list of `[f, key, argument]` steps."""
-        if self._key_prefix and key is None and _is_txn(value):
-            return [[f, f"{self._key_prefix}{name}", argument] for f, name, argument in value]
+    def _with_prefixed_keys(self, operation: Operation, key: Any, value: Any) -> Any:
+        if self._key_prefix and key is None:
+            return key_prefixes.added(self._key_prefix, operation.method, value)
         return value
 
     @property
@@ -339,9 +337,3 @@ def _accepts_arguments(method: Callable[..., Any], connection: Any, key: Any, *a
     except ValueError:  # some functions that are written in C have no signature
         return True
     return True
-
-
-def _is_txn(value: Any) -> bool:
-    return isinstance(value, list | tuple) and all(
-        isinstance(step, list | tuple) and len(step) == 3 for step in value
-    )

@@ -270,9 +270,9 @@ class Monitor:
     async def wait_until_ready(self, *, elected: bool = True) -> None:
         """Wait until all nodes respond and, if `elected`, one of them leads; or raise `SetupError`."""
         config, logs = self._machines.plan.config, self._machines.directory / "nodes"
-        timeout_s = self.readiness.timeout_s
+        timeout_s = min(self.readiness.timeout_s, self._machines.start_s_max)
         deadline_s = asyncio.get_running_loop().time() + timeout_s
-        problem, wait = "", self._new_wait()
+        problem, wait = "", self._new_wait(timeout_s)
         while asyncio.get_running_loop().time() < deadline_s:
             if not (problem := await self._why_not_ready(elected=elected)):
                 return
@@ -290,6 +290,8 @@ class Monitor:
                     f"cluster {config.cluster!r}: {crash_loop}; see its log in {logs}. If it only waits for another "
                     f"service, raise the adapter's ready_timeout_s{self._startup_errors()}"
                 )
+            if wait.is_adapter_broken(problem, asyncio.get_running_loop().time()):
+                raise SetupError(f"cluster {config.cluster!r}: {problem}; fix the adapter")
             wait.report(problem)
             await asyncio.sleep(self.readiness.poll_s)
         errors = commonest_exceptions(node.log for node in self._nodes.values())
@@ -308,8 +310,8 @@ class Monitor:
         ]
         return next(filter(None, (node.quoted_errors() for node in nodes)), "")
 
-    def _new_wait(self) -> Wait:
-        return Wait(self._machines, self._supervisor.restarts, self.announce, self.readiness.timeout_s)
+    def _new_wait(self, timeout_s: float) -> Wait:
+        return Wait(self._machines, self._supervisor.restarts, self.announce, timeout_s)
 
     async def _why_not_ready(self, *, elected: bool) -> str:
         """Return the first reason why the cluster is not ready, or "" if it is ready."""
@@ -323,8 +325,12 @@ class Monitor:
         if silent := [name for name in self._unfinished_nodes() if statuses[name] is None]:
             return self._access.why_silent(silent)
         # A seeded bug may prevent elections.
-        has_leader = not elected or self.claims.leader(statuses) or self._machines.plan.config.bug
+        has_leader = not elected or self._has_leader(statuses) or self._machines.plan.config.bug
         return "" if has_leader else "no node became the leader"
+
+    def _has_leader(self, statuses: dict[str, Any]) -> bool:
+        """The leader of an external cluster may be a node that the user has not named."""
+        return bool(self.claims.leader(statuses)) or self._machines.plan.config.cluster_kind.is_external
 
     async def wait_for_recovery(self) -> dict[str, str]:
         """Wait until the nodes that run respond and one of them leads, or until the system's time limit.
@@ -335,7 +341,7 @@ class Monitor:
         self._machines.expire_health_results()
         silent = list(self._nodes)  # the nodes that have not responded to any poll of this wait
         awaiting_restart = self._supervisor.restarts.due_s  # keyed by node; these count as up
-        wait = self._new_wait()
+        wait = self._new_wait(self.readiness.timeout_s)
         while True:
             up = [
                 name for name in self._nodes if await self._supervisor.is_up(name) or name in awaiting_restart
@@ -343,7 +349,7 @@ class Monitor:
             problems = await self.readiness.problems(up)
             statuses = await self.statuses()
             silent = [name for name in silent if name in up and statuses[name] is None]
-            is_ready = up and all(statuses[name] is not None for name in up) and self.claims.leader(statuses)
+            is_ready = up and all(statuses[name] is not None for name in up) and self._has_leader(statuses)
             is_hopeless = not up or any(node_exit.is_violation for node_exit in self._supervisor.exits)
             if (is_ready and not problems) or is_hopeless or asyncio.get_running_loop().time() > deadline_s:
                 unready = {name: self._access.why_silent([name]) for name in silent} | problems

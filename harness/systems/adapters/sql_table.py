@@ -45,6 +45,7 @@ class SqlTable(Transactions):
     select_sql = "SELECT v FROM kv WHERE k = ?"
     upsert_sql = "INSERT INTO kv VALUES (?, ?) ON CONFLICT (k) DO UPDATE SET v = excluded.v"
     delete_sql = "DELETE FROM kv WHERE k = ?"
+    _external_data = "the table {prefix}kv"
 
     def create_table(self, db: Any) -> Any:
         """Create the table unless it exists, and return `db`."""
@@ -105,10 +106,10 @@ class SqlTable(Transactions):
             self.write(db, key, [*(self.read(db, key) or ()), element])
 
     def _run_sql(self, db: Any, statement: str, *values: Any) -> _Result:
-        cursor = db_api.execute(db, statement, values)
-        # An embedded driver may run a statement only when its rows are fetched.
         is_embedded = hasattr(self, "session")
-        return _Result(list(cursor.fetchall()) if is_embedded else db_api.rows_of(cursor), -1)
+        cursor = db_api.execute(db, self._on_own_table(statement), values, is_embedded=is_embedded)
+        # An embedded driver may run a statement only when its rows are fetched.
+        return _Result(list(cursor.fetchall()) if is_embedded else db_api.rows_of(cursor, statement), -1)
 
     def _change_rows(self, db: Any, statement: str, *values: Any) -> None:
         with self.transaction(db):
@@ -119,6 +120,10 @@ class SqlTable(Transactions):
             self._run_sql(db, statement)
         else:
             getattr(db, statement.lower())()
+
+    def _on_own_table(self, statement: str) -> str:
+        prefix = getattr(self, "external_prefix", "")
+        return TABLE.sub(f"{prefix}kv", statement) if prefix else statement
 
     def _column_value(self, value: Any) -> Any:
         return json.dumps(value)
@@ -156,9 +161,9 @@ class SqlSystem(SqlTable, System):
     cas_sql = "UPDATE kv SET v = ? WHERE k = ? AND v = ?"
     scan_sql = "SELECT k, v FROM kv WHERE k LIKE ?"
     append_sql = ""
-    _has_known_driver = (
-        False  # one that has its own timeouts, and counts a row that an update leaves as it is
-    )
+    # A known driver has its own timeouts, and counts a row that an update leaves as it is.
+    _has_known_driver = False
+    _counts_rows = False  # whether the driver has reported a changed row; its -1 then means none
 
     def form(self, node: Node) -> Any:
         """Create the table."""
@@ -210,22 +215,19 @@ class SqlSystem(SqlTable, System):
 
     def _changes_row(self, db: Any, statement: str, *values: Any) -> bool:
         count = self._run_sql(db, statement, *values).changed_rows
-        if count not in (0, 1):
-            raise NotImplementedError(
-                f"the driver's rowcount is {count!r} after a change of one key; define `cas`"
-            )
+        if count not in (0, 1) and not (count == -1 and self._counts_rows):
+            raise RuntimeError(f"the driver's rowcount is {count!r} after a change of one key; define `cas`")
         return count == 1
 
     def _run_sql(self, db: Any, statement: str, *values: Any) -> _Result:
-        if self.external_prefix:
-            statement = TABLE.sub(f"{self.external_prefix}kv", statement)
         must_commit = not (
             client_state().get(_IN_TRANSACTION) or self._has_known_driver or db_api.is_autocommit(db)
         )
         with self._time_limit(db):
             try:
-                cursor = db_api.execute(db, statement, values)
-                result = _Result(db_api.rows_of(cursor), cursor.rowcount)
+                cursor = db_api.execute(db, self._on_own_table(statement), values)
+                result = _Result(db_api.rows_of(cursor, statement), cursor.rowcount)
+                self._counts_rows |= result == ([], 1)
                 if must_commit:
                     db.commit()
             except Exception as error:
