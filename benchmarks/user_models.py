@@ -9,11 +9,13 @@ from __future__ import annotations
 
 import heapq
 import random
+import statistics
 import time
 
 from splitbrain import Inconsistent, check
 from splitbrain.checkers import Op
 
+PAIRED_RUNS = 21
 PERMITS = 3
 TIMEOUT_SHARE = 0.005
 WRONG = Inconsistent("returned a wrong result")
@@ -122,18 +124,15 @@ class Flags:
         return rng.choice([("test", place), ("mark", [place, rng.choice(self.values)])])
 
 
-def flag_seconds(model, size=10_000):
-    """Return the least CPU time of three checks."""
-    events, times = lines(model, size, clients=4, keys=10, is_valid=True), []
-    for _ in range(3):
-        began = time.process_time()
-        assert check(events, model).valid == "valid"
-        times.append(time.process_time() - began)
-    return min(times)
+def seconds(events, model):
+    began = time.process_time()
+    assert check(events, model).valid == "valid"
+    return time.process_time() - began
 
 
 if __name__ == "__main__":
-    with_integers, with_booleans = flag_seconds(Flags(0, 1)), flag_seconds(Flags(off=False, on=True))
-    print(
-        f"{with_booleans:.2f} s with booleans, {with_booleans / with_integers:.2f} times that with integers"
-    )
+    models = Flags(off=False, on=True), Flags(0, 1)
+    booleans, integers = ((lines(one, 10_000, clients=4, keys=10, is_valid=True), one) for one in models)
+    ratios = [seconds(*booleans) / seconds(*integers) for _ in range(PAIRED_RUNS)]
+    low, median, high = statistics.quantiles(ratios)
+    print(f"booleans take {median:.2f} times as long as integers (quartiles {low:.2f} and {high:.2f})")

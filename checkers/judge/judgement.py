@@ -179,7 +179,7 @@ def _failed_query(history: History) -> str:
     """
     arguments: dict[int | str, object] = {}
     queries, succeeded = set(), set()
-    for op in history.lines:
+    for op in map(history.lines.__getitem__, range(len(history))):
         if op.type == "invoke" and type(op.process) is int:
             arguments[op.process] = op.value
             queries |= {op.f} if op.value is None else set()

@@ -314,7 +314,7 @@ class Check:
             self._record_outcome(
                 key, Outcome(valid=True, level=0, configurations=meter.used, algorithm="wgl-dfs")
             )
-            self._record_linearization(key, order)
+            self._record_linearization(key, order, is_replay=True)
         return order is not None
 
     def _by_sizes(self, key: Hashable) -> bool:
@@ -598,11 +598,13 @@ class Check:
         if outcome.valid:
             self._record_linearization(key, replay(problem, Levels(problem), outcome.trail))
 
-    def _record_linearization(self, key: Hashable, order: Sequence[Operation]) -> None:
+    def _record_linearization(
+        self, key: Hashable, order: Sequence[Operation], *, is_replay: bool = False
+    ) -> None:
         """Record a linearization, and raise `WitnessError` if it is wrong."""
         self.proofs[key] = order
         try:
-            verify(order, self.operations(key), self.model)
+            verify(order, self.operations(key), self.model, is_replay=is_replay)
         except WitnessError:
             check_purity(self.model)  # an impure model, rather than the search, may be to blame
             raise

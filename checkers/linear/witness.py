@@ -101,20 +101,23 @@ class _Replay:
         return [self.problem.operations[entry[-1]] for entry in sorted(entries)]
 
 
-def verify(order: Sequence[Operation], operations: Sequence[Operation], model: Model) -> None:
+def verify(
+    order: Sequence[Operation], operations: Sequence[Operation], model: Model, *, is_replay: bool = False
+) -> None:
     """Check, in one pass, that the order is a linearization of the operations of one object.
 
     Args:
         order: the claimed linearization.
         operations: all operations of the object that the model constrains.
         model: the model, which is applied from its initial state.
+        is_replay: whether a search has made these very steps, so that those of a user's model are validated.
 
     Raises:
         WitnessError: an operation is missing, duplicated, out of real-time order, or rejected by the model.
         ModelError: a user's model accepted a wrong result, by returning its error message as if it were a state.
     """
     _verify_real_time(order)
-    _verify_steps(order, operations, model)
+    _verify_steps(order, operations, model, is_replay=is_replay)
 
 
 def verify_interleaving(
@@ -155,7 +158,9 @@ def _verify_real_time(order: Sequence[Operation]) -> None:
             raise WitnessError(f"{operation} stands after one that was called after it had returned")
 
 
-def _verify_steps(order: Sequence[Operation], operations: Sequence[Operation], model: Model) -> None:
+def _verify_steps(
+    order: Sequence[Operation], operations: Sequence[Operation], model: Model, *, is_replay: bool = False
+) -> None:
     """Check that the order has each completed operation exactly once, and that the model accepts every step."""
     included = {operation.invoke_index for operation in order}
     if len(included) != len(order):
@@ -164,9 +169,10 @@ def _verify_steps(order: Sequence[Operation], operations: Sequence[Operation], m
         if operation.ret is not None and operation.invoke_index not in included:
             raise WitnessError(f"{operation} is not in the order")
     user_model = model if isinstance(model, UserModel) else None
+    step = user_model.replayed_step if user_model is not None and is_replay else model.step
     state = model.initial()
     for operation in order:
-        after = model.step(state, operation)
+        after = step(state, operation)
         if isinstance(after, Inconsistent):
             raise WitnessError(f"{operation} is impossible there: {after.reason}")
         # A user's model may return None or an error message by mistake, where it should have rejected the operation.

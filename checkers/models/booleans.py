@@ -4,9 +4,8 @@ The rule: a recorded boolean is `TRUE` or `FALSE`, which equal no number, unless
 being Python's own, as ``is True`` does. If the step also compares that value with an equal number, neither form gives
 the right result, and the verdict is unknown.
 
-Most models have no such test (`checkers.models.identity_tests`), and their steps are called directly. Python cannot
-intercept ``is``, so in the other models a test shows only by its effect: the step's outcome changes when `True` is
-replaced by a `_Probe`, which differs from it only in identity and type.
+Python cannot intercept ``is``, so a test shows only by its effect: the step's outcome changes when `True` is replaced by
+a `_Probe`, which differs from it only in identity and type.
 """
 
 from __future__ import annotations
@@ -26,7 +25,6 @@ from msgspec import Struct, structs
 from splitbrain.checkers.history import Operation
 from splitbrain.checkers.history.values import FALSE, TRUE, Bool
 from splitbrain.checkers.models.effects import AmbiguousBooleanError, Inconsistent, State
-from splitbrain.checkers.models.identity_tests import may_test_identity
 
 _SCALARS = frozenset({int, str, float, type(None)})
 _MEMBERS_MAX = 1_000_000  # of a state, at any depth
@@ -76,6 +74,22 @@ class TypedProbe(_Probe):
     __class__ = bool
 
 
+class _Bit(float):
+    """The number 0 or 1, which equals no boolean. Python would not ask a subclass of `int` about ``True == bit``."""
+
+    def __eq__(self, other: object) -> bool:
+        return type(other) is not bool and float(self) == other
+
+    def __ne__(self, other: object) -> bool:
+        return not self == other
+
+    __hash__ = float.__hash__
+    __index__ = float.__int__
+
+
+_BITS: _Form = (_Bit(0), _Bit(1))
+
+
 class BooleanAdapter:
     """Calls the step of a user's model by the rule above."""
 
@@ -84,16 +98,39 @@ class BooleanAdapter:
         #: Whether a step has kept a recorded boolean. Until then, states need not be searched for one.
         self._stores_booleans = False
         self._run_numbers = count()
-        self.step = self._adapted_step if may_test_identity(step) else step
 
-    def _adapted_step(self, state: State, operation: Operation) -> State:
+    def step(self, state: State, operation: Operation) -> State:
         argument, result = operation.argument, raw_result(operation)
         if not self._stores_booleans and (type(argument) in _SCALARS or not _count(argument, Bool)):
             if type(result) is Bool:
                 return self._step_with_flag(state, operation, is_true=result is TRUE)
             if type(result) in _SCALARS:
                 return self._step(state, operation)
+        if self._stores_booleans:
+            recorded = self._attempt(state, operation, argument, result)
+            if not isinstance(recorded, Exception) and self._is_untested(state, operation, recorded):
+                return recorded
         return self._step_with_booleans(state, operation)
+
+    def _is_untested(self, state: State, operation: Operation, recorded: State) -> bool:
+        """Whether the outcome is the same if all of the state's booleans are Python's own, and equal no given number.
+
+        That spares a run for each of them. Those of the operation may also meet a number that the step computes.
+        """
+        try:
+            own_state = _with_bits(state)
+        except Exception:  # noqa: BLE001 - the state is too deep, or cannot be copied
+            return False
+        values = operation.argument, raw_result(operation)
+        forms = [_NATIVE] * _count(values, Bool)
+        variants = [_with_bits(values)]
+        for n in range(len(forms)):
+            variants.append(converted(values, Bool, iter(_with_form(forms, n, n + 1, _RECORDED)).__next__))
+        for variant in variants:
+            after = self._attempt(own_state, operation, *variant)
+            if not _is_same(state if after is own_state else after, recorded):
+                return False
+        return True
 
     def _attempt(self, state: State, operation: Operation, argument: Any, result: Any) -> State:
         """Return the outcome or the exception of a step. A unique description defeats any cache in the model."""
@@ -206,6 +243,16 @@ def _expect_no_number(run: _Run, is_tested: list[bool]) -> None:
             )
 
 
+def _with_bits(value: Any) -> Any:
+    """Copy a value, with Python's booleans, and a `_Bit` for each 0 and 1."""
+    if type(value) is Bool:
+        return value is TRUE
+    if type(value) in _SCALARS or type(value) is bool:
+        return _BITS[value == 1] if value in (0, 1) and type(value) is not bool else value
+    old = members(value)
+    return _with_members(value, old, list(map(_with_bits, old)))
+
+
 def _is_same(one: State, other: State) -> bool:
     if isinstance(one, _FAILURES) or isinstance(other, _FAILURES):
         return type(one) is type(other)
@@ -256,6 +303,10 @@ def converted(value: Any, kind: type, next_form: Callable[[], _Form]) -> Any:
     if _SCALARS.issuperset(map(type, old)):
         return value
     new = [member if type(member) in _SCALARS else converted(member, kind, next_form) for member in old]
+    return _with_members(value, old, new)
+
+
+def _with_members(value: Any, old: Collection[Any], new: list[Any]) -> Any:
     if all(map(operator.is_, old, new)):
         return value
     if type(value) is tuple:
@@ -267,6 +318,8 @@ def converted(value: Any, kind: type, next_form: Callable[[], _Form]) -> Any:
         duplicate, attributes = type(value)(new), {}
     else:
         duplicate, attributes = copy.copy(value), dict(zip(_attributes(value), new, strict=True))
+        if duplicate is value:  # it is immutable, as a `Fraction` is
+            return value
     assign: Any = structs.force_setattr if isinstance(value, Struct) else object.__setattr__
     for name, attribute in attributes.items():
         assign(duplicate, name, attribute)

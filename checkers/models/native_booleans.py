@@ -17,15 +17,16 @@ from collections.abc import Callable, Hashable, Iterator
 from contextlib import suppress
 from functools import lru_cache
 from itertools import count
-from typing import Any, NamedTuple
+from typing import Any
 
+from msgspec import Struct
 from msgspec.structs import replace
 
 from splitbrain.checkers.history import Operation
 from splitbrain.checkers.history.values import FALSE, TRUE, Bool
 from splitbrain.checkers.models.booleans import BooleanAdapter, TypedProbe, converted, members, raw_result
 from splitbrain.checkers.models.effects import ConfusableError, Inconsistent, State
-from splitbrain.checkers.models.identity_tests import names_recorded_booleans
+from splitbrain.checkers.models.boolean_constants import names_recorded_booleans
 
 _NATIVE = (False, True)
 _WITHOUT_BITS = frozenset({bool, str, type(None)})
@@ -39,17 +40,21 @@ _EARLY_STATES_MAX = 500
 _MEMBERS_MAX = 1_000
 
 
-class _Value(NamedTuple):
-    """An argument or a result that has a boolean or a bit.
+class _Values(Struct, frozen=True):
+    """The argument and the result of an operation that has a boolean or a bit, with Python's booleans.
 
     Attributes:
-        native: with Python's booleans.
-        probed: copies with probes in place of booleans; empty if it has none.
+        tag: a description for the operation, so that a cache in the model tells its booleans from bits.
+        probed_arguments, probed_results: copies with probes in place of booleans; empty if there are none.
     """
 
-    native: Any
-    probed: tuple[Any, ...]
-    has_bit: bool
+    argument: Any
+    result: Any
+    tag: str
+    probed_arguments: tuple[Any, ...]
+    probed_results: tuple[Any, ...]
+    has_bit_argument: bool
+    has_bit_result: bool
 
 
 class NativeBooleans:
@@ -68,6 +73,7 @@ class NativeBooleans:
         self._bit_positions: set[Hashable] = set()
         #: The member types of tuples without bits that rule 2 has examined.
         self._known_shapes: set[tuple[type, ...]] = set()
+        self._numberless_state: State = ()  # the latest such tuple, which is usually stepped next
 
     def step(self, state: State, operation: Operation) -> State:
         """Call the step for a trial, whose made-up values say nothing about the data."""
@@ -89,21 +95,31 @@ class NativeBooleans:
         """
         if self._fallback is not None:
             return self._fallback.step(state, operation)
-        argument, result = self._examined(operation.argument), self._examined(raw_result(operation))
+        values = self._examined(operation.argument, raw_result(operation))
         try:
-            if argument is None and result is None:
+            if values is None:
                 return self._step(state, operation)
             if self._has_booleans:
-                return self._step_with_values(state, operation, argument, result)
+                return self._step_with_values(state, operation, values)
             after = self._step(state, operation)
         except AttributeError:
             if self._has_booleans:  # such as ``flag.value``
                 raise self._fall_back() from None
             raise
-        if argument is not None and self._early_states < _EARLY_STATES_MAX:
+        if values.has_bit_argument and self._early_states < _EARLY_STATES_MAX:
             self._early_states += 1
             self._note_positions(after)
         return after
+
+    def replayed_step(self, state: State, operation: Operation) -> State:
+        """Call the step with a state and values that `checked_step` has already had."""
+        if self._fallback is not None:
+            return self._fallback.step(state, operation)
+        if self._has_booleans and (values := self._examined(operation.argument, operation.result)):
+            operation = replace(
+                operation, argument=values.argument, result=values.result, description=values.tag
+            )
+        return self._step(state, operation)
 
     def is_own_boolean(self, state: State, operation: Operation) -> bool:
         """Whether a next state that is or starts with a boolean is the model's own, and not a recorded value.
@@ -126,8 +142,33 @@ class NativeBooleans:
         self._fallback = BooleanAdapter(self._step)
         return ConfusableError()
 
-    def _examine(self, value: Any) -> _Value | None:
-        """Return the forms of a recorded value; None if it has neither a boolean nor a bit."""
+    def _examine(self, argument: Any, result: Any) -> _Values | None:
+        """Return the forms of recorded values; None if they have no boolean and no bit."""
+        pending = [argument, result]
+        for part in pending:
+            if isinstance(part, tuple):
+                pending += part
+            elif type(part) is Bool or part in (0, 1):
+                break
+        else:
+            return None
+        probed_arguments, has_bit_argument = self._probed(argument)
+        probed_results, has_bit_result = self._probed(result)
+        if probed_arguments or probed_results:
+            self._has_booleans = True
+            argument, result = converted((argument, result), Bool, lambda: _NATIVE)
+        return _Values(
+            argument,
+            result,
+            next(self._tags),
+            probed_arguments,
+            probed_results,
+            has_bit_argument,
+            has_bit_result,
+        )
+
+    def _probed(self, value: Any) -> tuple[tuple[Any, ...], bool]:
+        """Return the copies of a value with probes, and whether it has a bit."""
         boolean_count, has_bit, pending = 0, False, [value]
         for part in pending:
             if type(part) is Bool:
@@ -137,36 +178,27 @@ class NativeBooleans:
             elif part in (0, 1):
                 has_bit = True
         if not boolean_count:
-            return _Value(value, (), has_bit) if has_bit else None
-        self._has_booleans = True
+            return (), has_bit
         patterns: list[list[tuple[int, int]]] = [[self._probes] * boolean_count]
         if 1 < boolean_count <= _PROBED_ALONE_MAX:
             places = range(boolean_count)
             patterns = [[self._probes if n == probed else _NATIVE for n in places] for probed in places]
-        forms = tuple(converted(value, Bool, iter(pattern).__next__) for pattern in patterns)
-        return _Value(converted(value, Bool, lambda: _NATIVE), forms, has_bit)
+        return tuple(converted(value, Bool, iter(pattern).__next__) for pattern in patterns), has_bit
 
-    def _step_with_values(
-        self, state: State, operation: Operation, argument: _Value | None, result: _Value | None
-    ) -> State:
-        given = operation.argument if argument is None else argument.native
-        returned = raw_result(operation) if result is None else result.native
-        after = self._step(
-            state, replace(operation, argument=given, result=returned, description=next(self._tags))
-        )
-        has_bit = False
-        if result is not None:
-            has_bit = result.has_bit
-            self._has_bit_result |= has_bit
-            for form in result.probed:
-                self._probe(state, operation, given, form)
-        if argument is not None:
-            has_bit |= argument.has_bit
-            if argument.probed and not self._has_boolean_argument:
+    def _step_with_values(self, state: State, operation: Operation, values: _Values) -> State:
+        given, returned = values.argument, values.result
+        after = self._step(state, replace(operation, argument=given, result=returned, description=values.tag))
+        has_bit = values.has_bit_argument or values.has_bit_result
+        self._has_bit_result |= values.has_bit_result
+        for form in values.probed_results:
+            self._probe(state, operation, given, form)
+        if values.probed_arguments:
+            if not self._has_boolean_argument:
                 self._has_boolean_argument = True
                 self._note_positions(state)
-            for form in argument.probed if has_bit or not _lacks_numbers(state) else ():
-                self._probe(state, operation, form, returned)
+            if has_bit or not (state is self._numberless_state or _lacks_numbers(state)):
+                for form in values.probed_arguments:
+                    self._probe(state, operation, form, returned)
         if after is not state and not isinstance(after, Inconsistent):
             self._note_positions(after)
         if has_bit and self._boolean_positions:
@@ -201,6 +233,7 @@ class NativeBooleans:
         """Apply rule 2 to a state."""
         shape = tuple(map(type, state)) if type(state) is tuple else None
         if shape in self._known_shapes:
+            self._numberless_state = state
             return
         if shape is not None and _WITHOUT_BITS.issuperset(shape) and len(self._known_shapes) < _CACHED_VALUES:
             self._known_shapes.add(shape)

@@ -372,6 +372,19 @@ class UserModel:
             return min(rejections, key=repr, default=_NO_STATE)
         return states.pop() if len(states) == 1 else AnyOf(states)
 
+    def replayed_step(self, state: State, operation: Operation) -> State | Inconsistent:
+        """Like `step`, for a step that has been validated before. Only the first of each f are validated again."""
+        if (
+            self.is_nondeterministic
+            or self._step_counts.get(operation.f, 0) <= _REPEATED_FIRST
+            or (operation.result is FALSE and self._is_refusal(operation))
+        ):
+            return self.step(state, operation)
+        try:
+            return self._adapter.replayed_step(state, operation)
+        except (Exception, SystemExit):  # noqa: BLE001 - `step` reports it
+            return self.step(state, operation)
+
     def _notice_nondeterminism(self) -> None:
         if not self.is_nondeterministic:
             self.is_nondeterministic, self._has_effects = True, False
@@ -646,14 +659,14 @@ def interrupting_hung_calls(model: Model, seconds: float) -> Iterator[None]:
     methods = [
         inspect.unwrap(getattr(model, name)) for name in _OPTIONAL if callable(getattr(model, name, None))
     ]
-    codes = {UserModel.step.__code__, UserModel.unvalidated_step.__code__, UserModel.initial.__code__}
-    codes.update(item.__code__ for item in methods if hasattr(item, "__code__"))
+    methods += [UserModel.step, UserModel.replayed_step, UserModel.unvalidated_step, UserModel.initial]
+    codes = {item.__code__ for item in methods if hasattr(item, "__code__")}
 
     def interrupt(frame: FrameType) -> None:
         variables = frame.f_locals
         operation = next((item for item in variables.values() if isinstance(item, Operation)), None)
         at = "" if operation is None else f" {_StepText(variables.get('state'), operation)}"
-        method = "step" if frame.f_code is UserModel.unvalidated_step.__code__ else frame.f_code.co_name
+        method = "step" if frame.f_code.co_name.endswith("_step") else frame.f_code.co_name
         raise ModelTimeout(
             f"{method} of the model {model.name} does not return{at}: it still worked {PATIENCE_S:g} s "
             f"after the budget of {seconds:g} s had run out; look for a loop in it that never ends"

@@ -2,6 +2,7 @@
 
 import operator
 from dataclasses import dataclass
+from fractions import Fraction
 from functools import partial
 from types import SimpleNamespace
 
@@ -12,7 +13,6 @@ import splitbrain
 from splitbrain import Inconsistent
 from splitbrain.checkers import History, Op
 from splitbrain.checkers.history.values import FALSE, TRUE, show, thaw
-from splitbrain.checkers.models.identity_tests import may_test_identity
 
 
 def validity(step, initial, *operations):
@@ -155,13 +155,40 @@ def test_a_model_may_count_the_flags_that_it_stores():
     assert validity(step, (), *votes, ("count", None, 3)) == "invalid"
 
 
-def test_a_model_without_a_test_of_identity_is_called_directly():
-    def step(state, operation):
-        return (
-            (bool(operation.result),) if state is None or operation.result is TRUE else Inconsistent("wrong")
-        )
+def test_stored_flags_that_are_not_tested_cost_few_steps_among_confusable_data():
+    def steps(flags):
+        seen = []
 
-    assert not may_test_identity(step)
+        def step(state, operation):
+            seen.append(type(operation.argument) is tuple)
+            if operation.f == "push":
+                return (*state, operation.argument)
+            return state if operation.result == state[-1] else Inconsistent("wrong")
+
+        operations = [
+            op for value in (True, 1) * flags for op in (("push", value, None), ("top", None, value))
+        ]
+        assert validity(step, (), *operations) == "valid"
+        return len(seen) / flags
+
+    assert steps(16) <= steps(4)
+
+
+@pytest.mark.parametrize(("size", "valid"), [(1, "valid"), (True, "invalid")])
+def test_a_stored_flag_may_guard_the_comparison_with_a_computed_number(size, valid):
+    def step(state, operation):
+        if operation.f == "push":
+            return (*state, operation.argument)
+        return Inconsistent("wrong") if state[0] is True and operation.result != len(state) else state
+
+    assert validity(step, (), ("push", True, None), ("size", None, 1), ("size", None, size)) == valid
+
+
+def test_the_order_of_a_long_history_is_verified_with_pythons_booleans():
+    def step(count, operation):
+        return count + 1 if operation.result is True else Inconsistent("wrong")
+
+    assert validity(step, 2, *[("try", None, True)] * 600) == "valid"
 
 
 @pytest.mark.parametrize("flags", [1, 9])
@@ -236,3 +263,15 @@ def test_flags_that_are_tested_with_is_are_pythons_own_and_cost_few_steps():
 
 def test_a_model_that_returns_whether_a_flag_was_right_is_reported():
     assert validity(lambda _, operation: not operation.result, None, ("try", None, True)) == "unknown"
+
+
+def test_an_immutable_part_of_a_state_is_not_changed():
+    half = Fraction(1, 2)
+
+    def step(state, operation):
+        value = register_step(state[1], operation)
+        return value if isinstance(value, Inconsistent) else (half, value)
+
+    operations = [op for value in (True, 1) for op in (("write", value, None), ("read", None, value))]
+    assert validity(step, (half, None), *operations) == "valid"
+    assert type(half.numerator) is int
