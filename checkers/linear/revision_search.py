@@ -255,6 +255,17 @@ class _RegisterSearch(_Search):
         return order
 
     def moves(self, node: _Node) -> list[_Move]:
+        """Return the legal operations, and the indeterminate *helpers* whose values a *waiting* operation needs.
+
+        Suppose that the key holds 1 at revision 3, and that these operations overlap:
+
+            A  write 2     timed out
+            B  cas 2 to 5  revision 7
+            C  write 6     revision 9
+
+        Of B and C, only C is legal. But B is waiting for the value 2, and its lower revision makes it *due*: it could
+        not follow C. So the only move is the helper A, which falls into the gap between the revisions 3 and 7.
+        """
         candidates = sorted(self._candidates(node), key=lambda op: op.revision or math.inf)
         moves = self._legal(node, candidates)
         if idle := [move for move in moves if move.state == node.state]:
