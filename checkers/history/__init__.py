@@ -136,11 +136,9 @@ class AmbiguousHistoryError(HistoryError):
 
     Attributes:
         trials: the assumptions that were being tested, as `checkers.judge.trials.Trial`.
-        lacks_only_atomicity: a strict check would pass if the history said whether its scans are atomic.
     """
 
     trials: Sequence[Any] = ()
-    lacks_only_atomicity = False
 
 
 class Operation(msgspec.Struct, frozen=True, gc=False):

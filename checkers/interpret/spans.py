@@ -273,11 +273,11 @@ def _holds_fields(name: str, value: Any) -> bool:
 
 def _is_bound(row: Mapping[str, Any], name: str) -> bool:
     """Whether a field such as ``end`` bounds a scan, because another field holds that time."""
-    if name not in {"start", "end"} or _f_of(row) not in SCAN_NAMES:
+    word = name.removesuffix("_at")
+    if word not in {"start", "end"} or _f_of(row) not in SCAN_NAMES:
         return False
-    return any(
-        end.is_call == (name == "start") for end in map(end_of, row.keys() - {name}) if end is not None
-    )
+    others = row.keys() - {name} if isinstance(row[name], str) else row.keys() - {name, f"{word}_at"}
+    return any(end.is_call == (word == "start") for end in map(end_of, others) if end is not None)
 
 
 def _flatten(row: Mapping[str, Any], responses: Collection[str]) -> dict[str, Any]:

@@ -15,6 +15,7 @@ from splitbrain.checkers.history import READS, AmbiguousHistoryError, HistoryErr
 from splitbrain.checkers.history.assumptions import Assumption, field_options
 from splitbrain.checkers.history.values import freeze, show
 from splitbrain.checkers.interpret.clients import may_be_client
+from splitbrain.checkers.interpret.conditional_writes import may_have_conditions
 from splitbrain.checkers.interpret.fields import FieldMapping, leaves, vocabulary
 from splitbrain.checkers.interpret.fields.extras import EXTRA_FIELDS_MAX
 from splitbrain.checkers.interpret.fields.unused_fields import could_matter
@@ -79,6 +80,12 @@ class LineReader:
             raise HistoryError(
                 f"{where} has a [key, value] pair as its value: put the key in a field named key, or {_OFFLINE}"
             )
+        if (
+            op.type == "invoke"
+            and op.f not in vocabulary.OPERATIONS
+            and may_have_conditions([op.f], (), self.mapping)
+        ):
+            raise AmbiguousHistoryError(f"{where} has the conditional write {op.f}: {_OFFLINE}")
         self._has_keys = self._has_keys or op.key is not None
         if op.type == "ok" and op.error and "error" not in self.mapping.ignored:
             extras["error"] = op.error
@@ -149,6 +156,8 @@ class LineReader:
         for name, value in leaves(extras):
             if value is None or name in self.mapping.ignored:
                 continue
+            if vocabulary.is_condition_name(name) and vocabulary.states_condition(name, value):
+                raise AmbiguousHistoryError(f"{where} has the condition {name}: {_OFFLINE}")
             if could_matter(name, value, op):
                 raise AmbiguousHistoryError(
                     f"{where} has the field {name} ({show(freeze(value), 30)}), which could change the verdict: "

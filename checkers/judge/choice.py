@@ -286,7 +286,7 @@ class _Shape:
             "fifo-queue": self._choose_queue,
         }.get(model, self._choice_of)
         choice = refine(model)
-        if names <= {*READS, *WRITES, "cas", "delete"} and _has_falling_revision(self.history):
+        if names <= {*READS, *WRITES, "cas", "delete", *SCAN_NAMES} and _has_falling_revision(self.history):
             meaning = "if the revision of a key must never go back"
             rival = _rival("revision-register", meaning, "valid", is_decisive=True)
             choice = replace(choice, rivals=(rival, *choice.rivals))

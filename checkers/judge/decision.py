@@ -9,6 +9,7 @@ A verdict is given only if it does not depend on an assumption: `_settled` repea
 
 from __future__ import annotations
 
+import shlex
 from collections.abc import Sequence
 from dataclasses import replace
 from typing import TYPE_CHECKING
@@ -327,7 +328,9 @@ def _with_initial_of_test(history: History, choice: Choice, judged: Judgement, r
         return judged
     shown = show(with_initial.initial, 40)
     note = f"assumed --initial {shown}, because Knossos passed this run and that value is read before any write of it"
-    initial = Assumption("the initial value", remedy=f"--initial {shown}", chosen=f"was taken to be {shown}")
+    initial = Assumption(
+        "the initial value", remedy=f"--initial {shlex.quote(shown)}", chosen=f"was taken to be {shown}"
+    )
     return _noting_convention(other.noting([note]), initial, choice, "invalid")
 
 

@@ -8,6 +8,7 @@ Rules of this module
 from __future__ import annotations
 
 import bisect
+import shlex
 from collections.abc import Container, Hashable, Iterator, Sequence
 from typing import Any
 
@@ -115,8 +116,7 @@ def _first_writers(
 def _initial_value_hint(value: Any) -> str:
     return (
         f"the history is valid if the initial value is {show(value, _CHARS)}; if your system starts with that value, "
-        "pass --initial "
-        f"{show(value, _CHARS)}"
+        f"pass --initial {shlex.quote(show(value, _CHARS))}"
     )
 
 

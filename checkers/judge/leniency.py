@@ -20,7 +20,7 @@ from splitbrain.checkers.history.values import KEY_CHARS, freeze, same, show
 from splitbrain.checkers.interpret.fields.vocabulary import is_acknowledgment
 from splitbrain.checkers.judge.strength import LateReads, accesses
 from splitbrain.checkers.linear import scans
-from splitbrain.checkers.models import Model, MultiRegister, Register, uses_revisions
+from splitbrain.checkers.models import Model, MultiRegister, Register
 from splitbrain.checkers.models.effects import Use
 from splitbrain.checkers.models.registers import LENIENT_MODELS
 from splitbrain.checkers.models.versioned import PUT
@@ -70,16 +70,8 @@ def unchecked_atomicity(history: History, model: Model) -> Iterator[Unchecked]:
                 count=len(events),
                 example=show(freeze(first.value), KEY_CHARS),
                 index=first.index,
-                options=(("" if isinstance(model, Register) else "--model kv ") + assume_option(ATOMIC),),
+                options=(assume_option(ATOMIC),),
             )
-
-
-def unchecked_scan_revisions(history: History, model: Model) -> Iterator[Unchecked]:
-    """Yield the revisions of scans, if the model checks those of all other operations."""
-    if scans.has_scans(history, model) and uses_revisions(model) and REVISIONS not in history.ignored:
-        of_scans = history.with_lines([op for op in history.lines if op.f == SCAN])
-        if of_scans.has_revisions():
-            yield unchecked_revisions(of_scans, f"--checker {REVISIONS}")
 
 
 def unchecked_nulls(model: str, example: Op, count: int) -> Unchecked:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, replace
 from functools import partial
@@ -19,8 +19,8 @@ from splitbrain.checkers.history import (
     HistoryError,
     refusal,
 )
-from splitbrain.checkers.history.assumptions import option_of
-from splitbrain.checkers.history.scans import as_scans
+from splitbrain.checkers.history.assumptions import assume_option, option_of
+from splitbrain.checkers.history.scans import ATOMIC, SCAN_NAMES, as_scans
 from splitbrain.checkers.history.summaries import own_results
 from splitbrain.checkers.history.synonyms import REMOVALS, in_terms_of
 from splitbrain.checkers.history.values import freeze, show
@@ -33,7 +33,6 @@ from splitbrain.checkers.judge.leniency import (
     flag_message,
     unchecked_atomicity,
     unchecked_revisions,
-    unchecked_scan_revisions,
 )
 from splitbrain.checkers.judge.results import with_plain_results, with_unwrapped_results
 from splitbrain.checkers.judge.trials import Trial
@@ -48,7 +47,7 @@ from splitbrain.checkers.linear import check_linearizable, scans
 from splitbrain.checkers.models import Model, details_of, model_by_name, uses_of
 from splitbrain.checkers.models.effects import Use
 from splitbrain.checkers.models.registers import REPORTING_KV, Register, ReportingKv, StringKv
-from splitbrain.checkers.models.revisions import REVISION_MODELS
+from splitbrain.checkers.models.revisions import REVISION_MODELS, RevisionKv
 from splitbrain.checkers.models.validation import UserModel, terms_of
 from splitbrain.checkers.plugins.user_checker import CheckerObject, is_own
 from splitbrain.checkers.verdict import ConfirmationScope, Verdict
@@ -60,7 +59,10 @@ if TYPE_CHECKING:
 
 #: The one checker that can be combined with a model.
 SEQUENTIAL = "sequential"
-_BY_KEY_NOTE = "scans are not declared atomic, so their keys were checked one by one"
+_BY_KEY_NOTE = (
+    "scans are not declared atomic, so their keys were checked one by one; if a scan is a snapshot, give "
+    + assume_option(ATOMIC)
+)
 _CHECKERS_OF_REVISIONS = frozenset({REVISIONS, "watch", etcd.CHECKER})
 #: How much is worked out beyond the verdict: nothing, a counterexample, or also names of anomalies and advice.
 Detail = Literal["verdict", "counterexample", "all"]
@@ -115,6 +117,19 @@ def by_target(history: History, target: str | Model | CheckerCall, request: Requ
     if isinstance(target, CheckerCall):
         return _by_checker(history, target, request)
     model = model_by_name(target, history.initial) if isinstance(target, str) else target
+    fs = history.client_fs()
+    if (
+        isinstance(model, RevisionKv)
+        and not model.start
+        and not SCAN_NAMES.isdisjoint(fs)
+        and "txn" not in fs
+    ):
+        return _by_store_with_scans(history, model, request)
+    return _judged_by_model(history, model, request)
+
+
+def _judged_by_model(history: History, model: Model, request: Request) -> Judgement:
+    """Check the history in the model's terms, and note what that leaves unchecked."""
     # `uses` says, for each operation that the model knows, whether its argument and its result are checked.
     is_built_in, uses = not isinstance(model, UserModel), uses_of(model) or {}
     # Rename synonyms to the operation names that the model knows.
@@ -151,12 +166,24 @@ def by_target(history: History, target: str | Model | CheckerCall, request: Requ
         unchecked |= dict.fromkeys(excused_parts(plain, model, passes))
         unchecked |= dict.fromkeys(() if request.is_sequential else unchecked_atomicity(plain, model))
         # A strict check tries them in `ignored_revisions`.
-        unchecked |= dict.fromkeys(() if request.is_strict else unchecked_scan_revisions(plain, model))
+        unchecked |= dict.fromkeys(
+            () if request.is_strict else _unchecked_scan_revisions(plain, model, request)
+        )
     judged = Judgement([verdict], model, history=plain, unchecked=unchecked, trials=trials)
     is_by_key = verdict.valid == "valid" and scans.has_scans(plain, model) and not request.is_sequential
     return judged.noting(
         [_BY_KEY_NOTE] if is_by_key and scans.declared_atomicity(plain, model) is False else []
     )
+
+
+def _by_store_with_scans(history: History, model: RevisionKv, request: Request) -> Judgement:
+    """Check the revisions without the scans, and then the values with them."""
+    others = history.with_lines([op for op in history.lines if op.f not in SCAN_NAMES])
+    by_revisions = by_target(others, model, request)
+    if by_revisions.verdicts[0].valid != "valid":
+        return by_revisions
+    note = f"model {model.name} passed all operations but the scans, which were then checked with model kv"
+    return by_target(history, "kv", request).noting([note])
 
 
 def _passes(history: History, model: Model, request: Request) -> bool:
@@ -229,6 +256,16 @@ def ignored_revisions(
         ):
             return None
     return unchecked_revisions(history, option_of(target))
+
+
+def _unchecked_scan_revisions(history: History, model: Model, request: Request) -> Iterator[Unchecked]:
+    """Yield the revisions of scans, which no model checks, if the checker of revisions would not pass them."""
+    is_relevant = (
+        request.detail == "all" and REVISIONS not in history.ignored and scans.has_scans(history, model)
+    )
+    if is_relevant and _has_old_scan(history, request):
+        of_scans = history.with_lines([op for op in history.lines if op.f == SCAN])
+        yield unchecked_revisions(of_scans, option_of(CheckerCall(REVISIONS)))
 
 
 def _has_old_scan(history: History, request: Request) -> bool:

@@ -71,7 +71,6 @@ def require_certainty(history: History, unchecked: Sequence[Unchecked], trials: 
         listed = ". Also, ".join(dict.fromkeys(problems))
         error = refusal(history, f"no violation was found, but --strict rejects the history because {listed}")
         error.trials = trials
-        error.lacks_only_atomicity = len(problems) == sum(part.part == "atomicity" for part in unchecked)
         raise error
 
 

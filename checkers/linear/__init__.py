@@ -29,7 +29,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable
 from dataclasses import replace
 from functools import partial
-from typing import Any
+from typing import Any, cast
 
 from splitbrain.checkers.budget import OUT_OF_MEMORY, Budget, OverBudget, guarded
 from splitbrain.checkers.etcd import schema as etcd
@@ -65,6 +65,7 @@ ALGORITHMS = ("auto", "zones", "containers", "revisions", "search", "wgl-dfs", "
 #: In a history with ties, keys that fail are rechecked. If at most this fraction of the keys fails, extracting those
 #: keys is faster than checking all keys again.
 _RECHECKED_FRACTION_MAX = 0.05
+_SEPARATE_REVISIONS_NOTE = "revisions were checked for each key, and the atomicity of scans by values alone"
 
 
 def check_linearizable(  # noqa: PLR0911 - one for each kind of history, and of error
@@ -160,9 +161,10 @@ def _check_scans(
     """Check each key by itself and then, if scans are atomic, all keys together."""
     check = partial(check_linearizable, model=model, algorithm=algorithm, confirm=confirm)
     is_atomic = bool(scans.declared_atomicity(history, model))
-    if history.initial is None and isinstance(model, Register) and model.start is not None:
+    start = getattr(model, "start", None)
+    if history.initial is None and start is not None:
         history = history.with_lines(history.lines)
-        history.initial = thaw(model.start)  # so a scan must list the keys that have yet to be written
+        history.initial = thaw(start)  # so a scan must list the keys that have yet to be written
     with collector_paused():
         reads = scans.ScanReads(history)
         verdict = scans.check_by_key(
@@ -170,10 +172,9 @@ def _check_scans(
         )
         if not is_atomic or not reads.scans or verdict.valid != "valid":
             return verdict
-        if not isinstance(model, Register):
-            raise HistoryError(
-                f"model {model.name} cannot check atomic scans; use --model kv, and then --checker revisions"
-            )
+        if not isinstance(model, Register):  # it has checked the revisions
+            model = replace(cast("Register", model_by_name("kv")), name=model.name, start=start)
+            verdict = replace(verdict, notes=(*verdict.notes, _SEPARATE_REVISIONS_NOTE))
         from splitbrain.checkers.linear.snapshots import check_snapshots  # noqa: PLC0415 - few histories need it
 
         try:

@@ -36,6 +36,7 @@ NEVER_WRITTEN = "value never written"
 FAILED_WRITE = "read of a failed write"
 LOST_WRITE = "lost write"
 STALE_READ = "stale read"
+OUT_OF_BOUNDS = "key outside the bounds of a scan"
 RESURRECTED = "a deleted key came back"
 #: Other models had deletes in release 0.7.0. Their saved failures must keep matching, so only their label changes.
 _MODEL_NAMING_RESURRECTIONS = "etcd-register"
@@ -187,14 +188,14 @@ def classify_counterexample(
 ) -> list[Anomaly]:
     """Classify the violation in the verdict's counterexample; see `find_anomalies` for `load_end_ns`.
 
-    The impossible operation is the one at `Verdict.failing_index`, or else the last one in the figure to complete.
+    The impossible operation is the one at `Verdict.failing_index`, or else the last one in the proof to complete.
     """
     if scans.TORN_SCAN in verdict.anomaly_names:
         ends = (op.complete_index for op in history.operations if op.invoke_index == verdict.failing_index)
         return [Anomaly(scans.TORN_SCAN, None, index) for index in ends if index is not None]
     if scans.has_scans(history, model):
         *_, history = scans.projections(history, verdict.failing_keys[:1]).values()
-    invoke_indexes = {box.index for box in verdict.figure.boxes} if verdict.figure else set()
+    invoke_indexes = set(verdict.proof)
     if verdict.failing_index is not None:
         invoke_indexes = {verdict.failing_index}
     completed = [
@@ -234,6 +235,8 @@ def _classify(
             name = f"impossible {failing.f}"
             if read := _doomed_read(failing, history, model):
                 label = f"impossible {read.f}"
+        if failing.result == scans.OUTSIDE_BOUNDS:
+            label = OUT_OF_BOUNDS
         anomalies.append(Anomaly(name, key, index, label, undone_delete=delete))
     return sorted(anomalies, key=_rank)
 

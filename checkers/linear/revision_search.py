@@ -263,8 +263,8 @@ class _RegisterSearch(_Search):
             B  cas 2 to 5  revision 7
             C  write 6     revision 9
 
-        Of B and C, only C is legal. But B is waiting for the value 2, and its lower revision makes it *due*: it could
-        not follow C. So the only move is the helper A, which falls into the gap between the revisions 3 and 7.
+        C would be legal, but is no candidate, since it would skip revision 7. B is a candidate, and waits for the
+        value 2. So the only move is the helper A, which falls into the gap between the revisions 3 and 7.
         """
         candidates = sorted(self._candidates(node), key=lambda op: op.revision or math.inf)
         moves = self._legal(node, candidates)

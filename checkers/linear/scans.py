@@ -49,7 +49,8 @@ from splitbrain.checkers.verdict import Confirmation, Verdict
 TORN_SCAN = "torn scan"
 #: After so many keys have failed, the others stay undecided.
 FAILING_KEYS_MAX = 100
-_OUTSIDE_BOUNDS, _UNKNOWN_KEY = "listed, although it is out of bounds", "listed, although it was never used"
+#: The values of rule 4.
+OUTSIDE_BOUNDS, _UNKNOWN_KEY = "listed, although it is out of bounds", "listed, although it was never used"
 _TIES_NOTE = (
     "operations of one client share a timestamp; for scans, their order was checked only within each key"
 )
@@ -178,7 +179,7 @@ class ScanReads:
 
     def _checked_value(self, scan: Scan, key: str, value: Hashable) -> Hashable:
         if not scan.covers(key):
-            return _OUTSIDE_BOUNDS
+            return OUTSIDE_BOUNDS
         is_unknown = value is None and key not in self._own and scan.keys is None
         return _UNKNOWN_KEY if is_unknown else value
 
@@ -248,7 +249,7 @@ def check_by_key(
             return whole
     disputed = [key for key in unknown if verdicts[key].has_disagreement]
     worst_key = (disputed or failing or unknown or list(verdicts))[0]
-    worst = verdicts[worst_key]
+    worst = in_terms_of_scans(verdicts[worst_key], history, worst_key)
     algorithms = {name for verdict in verdicts.values() for name in verdict.algorithm.split("+")} - {"none"}
     return replace(
         worst,
@@ -258,7 +259,6 @@ def check_by_key(
         configurations=sum(verdict.configurations for verdict in verdicts.values()),
         failing_keys=tuple(show(key, KEY_CHARS) for key in failing),
         unknown_keys=tuple(show(key, KEY_CHARS) for key in (*unknown, *unchecked)),
-        evidence=(*worst.evidence, *cited_scans(worst, history)),
         notes=(*worst.notes, _TIES_NOTE) if may_span_keys else worst.notes,
         confirmation=_summed(worst.confirmation, [*verdicts.values()]),
     )
@@ -276,18 +276,25 @@ def _summed(first: Confirmation | None, verdicts: Sequence[Verdict]) -> Confirma
     )
 
 
-def cited_scans(verdict: Verdict, history: History) -> list[str]:
-    """Return a line for each operation in the counterexample that stands for a scan."""
-    if verdict.figure is None:
-        return []
-    boxes, events = {box.index: box for box in verdict.figure.boxes}, history.lines
-    lines = []
-    for start, end in sorted(paired_places(history)):
-        if end is not None and events[start].f == SCAN and (box := boxes.get(events[start].index)):
-            scan = f"a scan of {parse_scan(events[start], events[end]).text}"
-            lines.append(
-                f"the cas at index {box.index} stands for {scan}, which listed the key without its value"
-                if box.status == "mismatch"
-                else f"the read at index {box.index} is part of {scan}"
+def in_terms_of_scans(verdict: Verdict, history: History, key: Hashable) -> Verdict:
+    """Say which operations in the counterexample of a key's projection stand for scans."""
+    events, lines = history.lines, []
+    for start, end in sorted(paired_places(history)) if verdict.proof else ():
+        index = events[start].index
+        if end is None or events[start].f != SCAN or index not in verdict.proof:
+            continue
+        scan = parse_scan(events[start], events[end])
+        if not scan.covers(str(key)):  # that scan alone is the proof
+            reason = (
+                f"the scan [{index}..{events[end].index}] of process {events[start].process} listed the key "
+                f"{show(key, KEY_CHARS)}, which is outside its bounds: {scan.text}"
             )
-    return lines
+            return replace(
+                verdict, evidence=(reason,), reason=reason, figure=None, proof=(index,), failing_index=index
+            )
+        lines.append(
+            f"the cas at index {index} stands for a scan of {scan.text}, which listed the key without its value"
+            if scan.listed.get(str(key)) is PRESENT
+            else f"the read at index {index} is part of a scan of {scan.text}"
+        )
+    return replace(verdict, evidence=(*verdict.evidence, *lines))

@@ -4,8 +4,8 @@ The rule: a recorded boolean is `TRUE` or `FALSE`, which equal no number, unless
 being Python's own, as ``is True`` does. If the step also compares that value with an equal number, neither form gives
 the right result, and the verdict is unknown.
 
-Python cannot intercept ``is``, so a test shows only by its effect: the step's outcome changes when `True` is replaced by
-a `_Probe`, which differs from it only in identity and type.
+Python cannot intercept ``is``, so a test shows only by its effect: the step's outcome changes when `True` is replaced
+by a `_Probe`, which differs from it only in identity and type.
 """
 
 from __future__ import annotations
@@ -123,10 +123,8 @@ class BooleanAdapter:
             return False
         values = operation.argument, raw_result(operation)
         forms = [_NATIVE] * _count(values, Bool)
-        variants = [_with_bits(values)]
-        for n in range(len(forms)):
-            variants.append(converted(values, Bool, iter(_with_form(forms, n, n + 1, _RECORDED)).__next__))
-        for variant in variants:
+        patterns = (iter(_with_form(forms, n, n + 1, _RECORDED)) for n in range(len(forms)))
+        for variant in (_with_bits(values), *(converted(values, Bool, one.__next__) for one in patterns)):
             after = self._attempt(own_state, operation, *variant)
             if not _is_same(state if after is own_state else after, recorded):
                 return False

@@ -24,9 +24,9 @@ from msgspec.structs import replace
 
 from splitbrain.checkers.history import Operation
 from splitbrain.checkers.history.values import FALSE, TRUE, Bool
+from splitbrain.checkers.models.boolean_constants import names_recorded_booleans
 from splitbrain.checkers.models.booleans import BooleanAdapter, TypedProbe, converted, members, raw_result
 from splitbrain.checkers.models.effects import ConfusableError, Inconsistent, State
-from splitbrain.checkers.models.boolean_constants import names_recorded_booleans
 
 _NATIVE = (False, True)
 _WITHOUT_BITS = frozenset({bool, str, type(None)})

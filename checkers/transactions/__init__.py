@@ -39,6 +39,8 @@ EVIDENCE_LINES = 20  # the longest counterexample in a verdict
 NOT_UNIQUE = "must be unique"
 _EXAMPLES_MAX = 3  # of each kind of anomaly
 _STRING_CHARS_MAX = 40
+#: Starts a string that stands for one of several writes of the same value. Unicode reserves it for internal use.
+LABEL_MARK = "\ufdd0"
 
 
 class OtherKey(msgspec.Struct, frozen=True):
@@ -204,10 +206,17 @@ def _shown_op(op: MicroOperation, *, is_result_known: bool) -> str:
     return f"{'write' if f == 'w' else f} {show_value(value)} to key {key}"
 
 
+def _is_label(value: Any) -> bool:
+    return isinstance(value, str) and value.startswith(LABEL_MARK)
+
+
 def show_value(value: Any) -> str:
     """Format a value for a message. A long list keeps its end, and a long string its beginning."""
     if isinstance(value, str):
-        return value if len(value) <= _STRING_CHARS_MAX else value[: _STRING_CHARS_MAX - 3] + "..."
+        text = value if len(value) <= _STRING_CHARS_MAX else value[: _STRING_CHARS_MAX - 3] + "..."
+        return text.removeprefix(LABEL_MARK) if _is_label(value) else show(text)
+    if type(value) in (list, tuple) and len(value) <= 8 and any(map(_is_label, value)):
+        return f"[{','.join(map(show_value, value))}]"
     if type(value) in (list, tuple) and len(value) > 8:
         return f"[... {', '.join(show_value(item) for item in value[-6:])}]"
     return show(hashable(value), 8 * _STRING_CHARS_MAX)

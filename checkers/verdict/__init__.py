@@ -111,7 +111,7 @@ class Verdict(Judged):
         core: the minimized counterexample, as input for that recheck: the states that the object may start in, and
             the operations that are impossible from each of those states. It is cleared after the recheck.
         proof: for ``invalid``, the operations that prove the first anomaly in the evidence, each as the `Op.index` of
-            its invocation or completion. If it is empty, the operations of the `figure` are the proof.
+            its invocation or completion. By default, they are those of the `figure`.
         reason: what is wrong with the operations of the proof, in one line. If it is empty, `Figure.summary` applies.
         unchecked: counts of the results, arguments and errors that the check left out (docs/models.md).
         reads: for ``valid``, how many reads saw a recorded write; None if there are none, or that is not known.
@@ -151,6 +151,8 @@ class Verdict(Judged):
     def __post_init__(self) -> None:
         object.__setattr__(self, "valid", Validity(self.valid))
         object.__setattr__(self, "code", (self.code or INCONCLUSIVE) if self.valid == "unknown" else "")
+        if self.figure is not None and not self.proof:
+            object.__setattr__(self, "proof", tuple(box.index for box in self.figure.boxes))
 
     def _reasons(self) -> list[str]:
         return self.lines()

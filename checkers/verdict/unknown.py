@@ -88,7 +88,7 @@ REASONS = {
     ),
     "not-simulated": Reason(
         "the program made a call that the simulator does not support",
-        "replace the call in the test, or use a cluster of real nodes",
+        "replace the call in the test, or use a cluster of unmodified servers",
     ),
     "refused-call": Reason(
         "a program failed without a system call that the virtual cluster or the FUSE disk refuses",

@@ -27,7 +27,7 @@ from splitbrain.checkers.history import History
 from splitbrain.checkers.history.calls import hashable
 from splitbrain.checkers.history.values import show
 from splitbrain.checkers.linear import check_linearizable
-from splitbrain.checkers.transactions import OtherKey, Transaction, transactions_of
+from splitbrain.checkers.transactions import LABEL_MARK, OtherKey, Transaction, causal, transactions_of
 from splitbrain.checkers.transactions.isolation import forbids, models_in
 from splitbrain.checkers.verdict import Verdict
 from splitbrain.checkers.workloads.sequential import check_sequential
@@ -70,9 +70,9 @@ def check_repeated(
             )
         verdict = _by_choices(labelled, check, budget, verdict)
     if verdict.valid == "invalid":
-        # Drop the line that names the weakest violated models: other choices may satisfy those.
-        has_summary_line = verdict.evidence[0].startswith("anomalies found")
-        evidence = verdict.evidence[1:] if has_summary_line else verdict.evidence
+        # Drop the line that names the weakest violated models: other choices may satisfy those. The causal check has
+        # no such line.
+        evidence = verdict.evidence if verdict.violated == (causal.MODEL,) else verdict.evidence[1:]
         return replace(
             verdict,
             notes=(_LABELS_NOTE,),
@@ -124,7 +124,7 @@ class _LabelledHistory:
                 if f != "r":
                     writes = self._writes.setdefault((key, hashable(value)), [])
                     writes.append((t, step))
-                    self._labels[t, step] = f"{show(hashable(value))}#{len(writes)}"
+                    self._labels[t, step] = f"{LABEL_MARK}{show(hashable(value))}#{len(writes)}"
         self.candidates: list[list[Any]] = []
         self._choice_numbers: dict[Hashable, int] = {}
         #: For each read, each of its values with the number of its choice, or with None if it is unambiguous.

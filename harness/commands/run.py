@@ -181,7 +181,8 @@ def print_conclusion(
     console.print_verdict(
         verdict,
         f"{results.ops} ops: {results.ok} ok, {results.fail} fail, {results.info} info (outcome unknown); "
-        f"{report.fault_count(results)}; {times.format(results.sim_seconds, results.wall_seconds)}",
+        f"{report.fault_count(results, len(execution.plan.faults))}; "
+        f"{times.format(results.sim_seconds, results.wall_seconds)}",
     )
     if execution.plan.config.cluster_kind.is_external and not execution.plan.faults:
         console.print_plain(CONCURRENCY_ONLY)

@@ -72,8 +72,8 @@ def _first_and_last(lines: list[str]) -> list[str]:
 def _remarks(execution: Execution, deciding: Check) -> list[str]:
     """Return the other bugs of the run, then hints at a mistake in the test, then the notes of checks that passed."""
     bugs = [check for check in by_relevance(execution.checks) if check.shows_bug and check is not deciding]
-    # A checker of the history (it has "checker" in its details) that passed only says so, which is no note.
-    notes = [check for check in execution.checks if check.valid == "valid" and "checker" not in check.details]
+    # A checker of the history that passed only says so, which is no note.
+    notes = [check for check in execution.checks if check.valid == "valid" and not check.has_headline]
     return [
         *(f"also {line}" for check in bugs for line in _lines(check)[:1]),
         *(f"note: {hint}" for hint in deciding.hints[:1]),

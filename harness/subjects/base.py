@@ -123,6 +123,7 @@ class Result(msgspec.Struct, frozen=True):
         circumstances: for a failure of a cluster, those of each signature.
         remainder: for a failure, the result of the checks that show no bug, unless that is valid.
         other_evidence: for a failure of a cluster, the `evidence` of each of the other signatures.
+        cause: why a checker of the history gave no verdict; the first line of `evidence` then only names it.
     """
 
     seed: int
@@ -157,6 +158,7 @@ class Result(msgspec.Struct, frozen=True):
     circumstances: dict[str, tuple[Circumstance, ...]] = {}
     remainder: Result | None = None
     other_evidence: dict[str, tuple[str, ...]] = {}
+    cause: str = ""
 
     def labelled(self, task: Task) -> Result:
         """Return the result with the suite and the basic check of its task."""
@@ -199,6 +201,7 @@ class Result(msgspec.Struct, frozen=True):
             "signature",
             "other_signatures",
             "evidence",
+            "cause",
             "checks",
             "code",
             "broken",
@@ -228,7 +231,7 @@ class Result(msgspec.Struct, frozen=True):
     @property
     def reason(self) -> str:
         """Why the run is not valid, in one line."""
-        return reason_in(self.evidence) or self.signature
+        return self.cause or next(iter(self.evidence), "").strip() or self.signature
 
 
 class StoredRun(NamedTuple):
@@ -329,11 +332,19 @@ def result_of(seed: int, checks: Sequence[Check], system: str) -> Result:
     failing = by_relevance(checks)
     has_crash = any(check.name == "harness" and check.shows_bug for check in checks)
     crash = [CRASH] if has_crash else []
+    explained = [check for check in failing if check.lines][:1]
+    causes = (
+        line
+        for check in explained
+        if check.has_headline and check.valid == "unknown"
+        for line in check.lines[1:]
+    )
     result = Result(
         seed,
         verdict,
         signature=signature(checks, system),
         evidence=tuple(line for check in failing for line in check.lines[: EVIDENCE_LINES[check.valid]]),
+        cause=next(causes, "").strip(),
         broken=(*(short(check.name) for check in checks if check.valid == "invalid"), *crash),
         other_signatures=signatures(checks, system)[1:],
         code=unknown_code(checks),

@@ -119,10 +119,10 @@ def _loss(system: System, row: _Row) -> str:
     return row.loss(system) if is_inherited and row.member not in vars(system) else ""
 
 
-def _loss_of_request(system: System) -> str:
+def _loss_of_request(system: System, methods: tuple[str, ...] = _STORAGE_METHODS) -> str:
     """A mixin such as `SqlTable` expects the user's `connect`, so that counts only if it replaces a built-in one."""
     has_connect = any(_is_built_in(base) and "connect" in vars(base) for base in type(system).__mro__)
-    return _loss_by((*_STORAGE_METHODS, "connect") if has_connect else _STORAGE_METHODS, system)
+    return _loss_by((*methods, "connect") if has_connect else methods, system)
 
 
 def _loss_by(methods: tuple[str, ...], system: System) -> str:
@@ -156,6 +156,11 @@ def _lack_of_survival(fault: str, system: System) -> _Lack | None:
 
 def _lack_of_guarantee(member: str, system: System) -> _Lack | None:
     return None if getattr(system, member) else _Lack(f"the adapter sets {member} = False")
+
+
+def _lack_of_snapshots(system: System) -> _Lack | None:
+    reason = "the adapter does not say that `scan` returns a snapshot"
+    return None if system.atomic_scans else _Lack(reason, "atomic_scans = True")
 
 
 def _lack_of_quorums(system: System) -> _Lack | None:
@@ -287,6 +292,13 @@ _of_cluster = partial(_Row, concerns=_is_cluster)
 _TABLE: Mapping[str, _Row] = {
     "delete": _request("deletes", "register", "delete", "delete", "write"),
     "scan": _request("scans", "register", "scan", "scan", "write"),
+    "atomic_scans": _Row(
+        "atomic scans",
+        _lack_of_snapshots,
+        "atomic_scans",
+        partial(_loss_of_request, methods=("scan",)),
+        lambda system: capability(system, "scan").is_on,
+    ),
     "delete_watched": _request("deletes in watches", "watch", "delete", "delete_watched", "write_watched"),
     PAYLOADS: _declaration("large values", "takes_payloads", "True"),
     OPTIONS: _declaration("several values of options", "option_values", '{"OPTION": [DEFAULT, LOW]}'),

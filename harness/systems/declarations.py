@@ -72,13 +72,8 @@ def guarantee(system: System, name: str) -> bool:
 
 
 def atomic_scans(system: System) -> bool:
-    """Return whether scans are atomic. That holds for one `scan` on one kind of connection, and not for overrides."""
-    for owner in (system, *type(system).__mro__):
-        if "atomic_scans" in vars(owner):
-            break
-        if not vars(owner).keys().isdisjoint(("scan", "connect")):
-            return False
-    return guarantee(system, "atomic_scans")
+    """Return whether a scan reads all its keys at one moment."""
+    return guarantee(system, "atomic_scans") and bool(declared(system, "atomic_scans"))
 
 
 def option_values(system: System) -> Mapping[str, Sequence[Any]]:

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-import functools
 import heapq
 import sys
 import threading
@@ -18,7 +17,8 @@ from msgspec.structs import replace
 
 from splitbrain.checkers import Budget, History, HistoryError, Model, Op, Verdict, encode_header
 from splitbrain.checkers.check import call_of, check
-from splitbrain.checkers.history import READS, SCAN, AmbiguousHistoryError, OpType, is_transaction
+from splitbrain.checkers.history import READS, SCAN, OpType, is_transaction
+from splitbrain.checkers.history.scans import ATOMIC, NON_ATOMIC
 from splitbrain.checkers.interpret.fields.field_table import LOOKUPS
 from splitbrain.checkers.interpret.files import parse_history
 from splitbrain.checkers.judge.decision import loaded
@@ -231,17 +231,12 @@ class Recorder:
     def check(self, *, budget: Budget | None = None) -> Verdict:
         """Return the verdict on the operations so far, as `splitbrain.check` does with `strict=True`.
 
-        Scans that are not declared to be atomic or not are checked key by key, with a note.
+        Scans that are not declared atomic are checked key by key, with a note.
         """
-        check_history = functools.partial(
-            check, self.history(), self._model, checkers=self._checkers, budget=budget
-        )
-        try:
-            return check_history(strict=True)
-        except AmbiguousHistoryError as error:
-            if not error.lacks_only_atomicity:
-                raise
-        return check_history()
+        history = self.history()
+        if ATOMIC not in history.ignored:
+            history.ignored |= {NON_ATOMIC}
+        return check(history, self._model, checkers=self._checkers, budget=budget, strict=True)
 
     def assert_valid(self, *, budget: Budget | None = None) -> None:
         """Unless the history is valid, write its page beside it, and raise `AssertionError` with the report."""

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import json
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from typing import Any
 
 from splitbrain.checkers import Op
@@ -45,7 +45,10 @@ def check_agreement(ops: Sequence[Op], components: Components, record: RunRecord
     key, groups = next(iter(differing.items()))
     lines = (
         f"the nodes were idle, and still differed in {counted(len(differing), 'key')}; for {key}: "
-        + "; ".join(f"{', '.join(nodes)} returned {_shortened(values[key][nodes[0]])}" for nodes in groups),
+        + "; ".join(
+            f"{', '.join(nodes)} returned {_shortened(values[key][nodes[0]], values[key].values())}"
+            for nodes in groups
+        ),
     )
     return (Check(CHECK, "invalid", lines, {"anomaly": "idle nodes differ", "groups": groups}),)
 
@@ -58,8 +61,14 @@ def _groups(by_node: dict[str, Any]) -> list[list[str]]:
     return list(groups.values())
 
 
-def _shortened(value: Any) -> str:
+def _shortened(value: Any, all_values: Iterable[Any]) -> str:
+    """Format what a node returned. Of a long list, name an element that only other nodes have."""
     text = json.dumps(value)
     if len(text) <= VALUE_CHARS:
         return text
-    return counted(len(value), "element") if isinstance(value, list) else f"{text[:VALUE_CHARS]}..."
+    if not isinstance(value, list):
+        return f"{text[:VALUE_CHARS]}..."
+    own = set(map(json.dumps, value))
+    items = (json.dumps(item) for other in all_values if isinstance(other, list) for item in other)
+    lack = next((f", without {item[:VALUE_CHARS]}" for item in items if item not in own), "")
+    return counted(len(value), "element") + lack

@@ -65,6 +65,11 @@ class Check(Judged):
         return cls(name, valid, lines, details, tuple(findings))
 
     @property
+    def has_headline(self) -> bool:
+        """Whether its lines are those of a `Verdict`, whose first gives the outcome and says what was checked."""
+        return "checker" in self.details
+
+    @property
     def shows_bug(self) -> bool:
         """Whether the check is invalid, or is unknown because a node crashed."""
         return self.valid == "invalid" or (self.valid == "unknown" and "anomaly" in self.details)

@@ -235,7 +235,7 @@ def check_with(
     if is_own(call.name):
         # A user's checker may give only text. Then search for a few operations that produce its first message. Its
         # text may also contain credentials, which are masked.
-        cites_operations = verdict.proof or verdict.at or verdict.figure
+        cites_operations = verdict.proof or verdict.at
         if verdict.valid == "invalid" and verdict.evidence and not cites_operations:
             verdict = replace(verdict, proof=find_proof(ops, call, verdict.evidence))
         verdict = replace(

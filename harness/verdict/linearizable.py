@@ -17,6 +17,7 @@ import msgspec
 
 from splitbrain.checkers import Budget, History, HistoryError, Model, Op, Verdict
 from splitbrain.checkers.history import READS, SCAN, AmbiguousHistoryError, CheckerCall, paired_places
+from splitbrain.checkers.history.values import KEY_CHARS, show
 from splitbrain.checkers.interpret.in_memory import with_declarations
 from splitbrain.checkers.judge.decision import judge
 from splitbrain.checkers.judge.targets import Detail
@@ -253,7 +254,7 @@ def model_failures(
             history, model, configurations=configurations, load_end_ns=load_end_ns, keys=keys
         )
     if not anomalies and verdict.valid == "invalid":
-        if verdict.figure is None:
+        if not verdict.proof:
             verdict, _ = judge_run(ops, model, budget=Budget(configurations=configurations))
         anomalies = classify_counterexample(verdict, history, model, load_end_ns)
     failures = tuple(
@@ -278,12 +279,14 @@ def _with_evidence_for(
     """
     if anomaly.name == scans.TORN_SCAN:  # it spans keys
         return verdict
-    boxes = verdict.figure.boxes if verdict.figure else ()
     history, key = History.of(ops), ops[anomaly.index].key
-    if has_scans := scans.has_scans(history, model):
-        history, key = scans.projections(history)[anomaly.key], anomaly.key
-    elif not anomaly.ignored and _invocation(ops, anomaly.index) in (box.index for box in boxes):
+    has_scans, label = scans.has_scans(history, model), show(anomaly.key, KEY_CHARS)
+    # A scan may be in the proofs of several keys.
+    is_same_key = not has_scans or verdict.failing_keys[:1] == (label,)
+    if is_same_key and not anomaly.ignored and _invocation(ops, anomaly.index) in verdict.proof:
         return verdict
+    if has_scans:
+        history, key = scans.projections(history, [label])[anomaly.key], anomaly.key
     events = history.lines
     positions = sorted(
         position
@@ -300,15 +303,15 @@ def _with_evidence_for(
     if prefix_verdict.valid != "invalid":
         # Keep the original evidence, unless two checkers contradicted each other, which must be reported.
         return prefix_verdict if prefix_verdict.has_disagreement else verdict
+    if has_scans:
+        prefix_verdict = scans.in_terms_of_scans(prefix_verdict, History.of(ops), key)
     confirmation = verdict.confirmation
     if confirmation and prefix_verdict.confirmation:
         confirmation = replace(confirmation, counterexample=prefix_verdict.confirmation.counterexample)
     return replace(
         verdict,
-        evidence=(
-            *prefix_verdict.evidence,
-            *(scans.cited_scans(prefix_verdict, History.of(ops)) if has_scans else ()),
-        ),
+        evidence=prefix_verdict.evidence,
+        reason=prefix_verdict.reason,
         figure=prefix_verdict.figure,
         proof=prefix_verdict.proof,
         confirmation=confirmation,
@@ -317,10 +320,7 @@ def _with_evidence_for(
 
 def checker_failure(ops: Sequence[Op], name: str, verdict: Verdict) -> Failure:
     """Return the failure that an invalid verdict shows. If it names no operation, it is at the end of the history."""
-    boxes = verdict.figure.boxes if verdict.figure else ()
-    # Use the best that the verdict has: its proof, the operations in its figure, or the first completion that reveals a
-    # violation (`verdict.at`).
-    cited_indexes = (*verdict.proof,) or (*(box.index for box in boxes),) or verdict.at[:1]
+    cited_indexes = verdict.proof or verdict.at[:1]
     operations = sorted({_invocation(ops, index) for index in cited_indexes if 0 <= index < len(ops)})
     completions = [ops[_completion(ops, index)] for index in operations]
     # The symptom is a completion: preferably one that the verdict points at, then a definite one, then the latest.

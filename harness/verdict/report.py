@@ -143,7 +143,7 @@ def check_lines(check: Check, *, has_timeline: bool = False) -> list[str]:
     """
     # Escape the text for a terminal (`one_message`) and for a CI runner (`disarmed`), so that neither interprets it.
     lines = [disarmed(one_message(line)) for line in explanation(check, has_timeline=has_timeline)]
-    if not lines or lines[0].startswith(f"{check.valid}: "):
+    if not lines or check.has_headline:
         return lines
     if check.valid == "valid":
         return [f"note: {line}" for line in lines]
@@ -153,20 +153,28 @@ def check_lines(check: Check, *, has_timeline: bool = False) -> list[str]:
 def lines_in_run(check: Check, verdict: Valid) -> list[str]:
     """Like `check_lines`, but in an invalid run a check with another verdict is set apart from the run's verdict.
 
-    >>> lines_in_run(Check("counter", "valid", ("valid: counter check passed, 5 operations",)), "invalid")
+    >>> check = Check("counter", "valid", ("valid: counter check passed, 5 operations",), {"checker": "counter"})
+    >>> lines_in_run(check, "invalid")
     ['a separate check: counter check passed, 5 operations']
-    >>> lines_in_run(Check("counter", "valid", ("valid: counter check passed, 5 operations",)), "valid")
+    >>> lines_in_run(check, "valid")
     ['valid: counter check passed, 5 operations']
     """
     lines, prefix = check_lines(check), f"{check.valid}: "
-    if verdict == "invalid" and check.valid != "invalid" and lines and lines[0].startswith(prefix):
+    if verdict == "invalid" and check.valid != "invalid" and lines and not _is_note(check):
         outcome = "" if check.valid == "valid" else f' ("{check.name}") was inconclusive'
         lines[0] = f"a separate check{outcome}: {lines[0].removeprefix(prefix)}"
     return lines
 
 
-def fault_count(result: Results) -> str:
-    """Say how many faults were injected, and why any of the planned ones were not."""
+def _is_note(check: Check) -> bool:
+    return check.valid == "valid" and not check.has_headline
+
+
+def fault_count(result: Results, planned_count: int = 0) -> str:
+    """Say how many faults were injected, and why any of the planned ones were not.
+
+    The results of a run that ended early lack its later faults, so `planned_count` gives the number in the plan.
+    """
     events = [event for event in result.fault_events if event.kind != BARE_MAJORITY]
     armed = {event.id for event in events if event.is_armed}
     triggered = {reactive_id(event.id) for event in events if event.start_s is not None}
@@ -176,12 +184,14 @@ def fault_count(result: Results) -> str:
         for event in planned
         if (event.id not in triggered if event.is_armed else event.start_s is None)
     )
+    total = max(planned_count, len(planned))
+    reasons += Counter({"would have come after the run was stopped": total - len(planned)})
     if not reasons:
         return counted(result.faults, "fault")
-    injected = len(planned) - reasons.total()
+    injected = total - reasons.total()
     times = f", {result.faults} times in all" * (len(events) - len(planned) > len(armed & triggered))
     why = ", ".join(f"{count} {reason}" for reason, count in reasons.items())
-    return f"{injected} of {counted(len(planned), 'planned fault')} injected{times} ({why})"
+    return f"{injected} of {counted(total, 'planned fault')} injected{times} ({why})"
 
 
 def confirmed_fault_lines(result: Results) -> list[str]:
@@ -307,8 +317,7 @@ def text(result: Results, checks: Sequence[Check], timeline: Sequence[str] = ())
         if check.name == exercise.CHECK and result.facts.is_leaderless and not check.lines:
             continue  # its rule is about the leader
         if check.lines:
-            is_note = check.valid == "valid" and not check.lines[0].startswith("valid: ")
-            prefix = "note: " if is_note else ""
+            prefix = "note: " if _is_note(check) else ""
             shown = (f"{prefix}{line}" for line in explanation(check))
             lines += [f'check "{check.name}": {check.valid}', *(f"  {line}" for line in shown), ""]
         else:

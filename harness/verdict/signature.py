@@ -119,7 +119,8 @@ def describe(text: str) -> str:
     if check == "replicas" and DIFFERENT_REPLICAS.search(anomaly):
         anomaly = "nodes hold different data at the same position"
     if check == "harness" and anomaly.startswith("crash: "):
-        return f"a node crashed ({anomaly.removeprefix('crash: ')})"
+        output = anomaly.removeprefix("crash: ")
+        return "a node crashed without any output" if output == "nothing" else f"a node crashed ({output})"
     outcome = _OUTCOMES.get(check, f"{check} check failed")
     if definition := meaning(check, anomaly, with_suffix=False):
         return f"{outcome} ({anomaly}: {definition})"

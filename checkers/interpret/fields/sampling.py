@@ -54,6 +54,7 @@ from splitbrain.checkers.interpret.fields.operands import (
     label_of,
     operand_of,
 )
+from splitbrain.checkers.interpret.fields.scan_bounds import may_have_bounds
 from splitbrain.checkers.interpret.fields.vocabulary import is_annotation, may_hold_answers, outcome_of
 
 #: The sample has all values of a field with at most this many. The limit affects only speed.
@@ -71,7 +72,8 @@ def interpret_columns(
     assert len(codes) == len(columns), "a scanner has read them"
     is_mapped = ZEROS in mapping.ignored or any(source.role in EXTRA_ROLES for source in mapping.sources)
     # Fields such as a latency cannot change an event, so they are only reported.
-    if not is_mapped and all(map(is_annotation, codes)) and not needs_interpretation(lines.samples):
+    are_annotations = all(map(is_annotation, codes)) and not may_have_bounds(codes, lines.samples)
+    if not is_mapped and are_annotations and not needs_interpretation(lines.samples):
         names = (name for name, column in codes.items() if _is_on_clients(column, lines))
         return Interpretation(lines, assumptions=tuple(Assumption(f'the field "{name}"') for name in names))
     with suppress(SampleError, UnusualError):

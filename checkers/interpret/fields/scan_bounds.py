@@ -8,11 +8,13 @@ Rules of this module
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+import re
+from collections.abc import Iterable, Mapping, Sequence
 from typing import Any
 
 from msgspec.structs import replace
 
+from splitbrain.checkers.history import Op
 from splitbrain.checkers.history.assumptions import EITHER, INVALID, Alternative, Assumption
 from splitbrain.checkers.history.scans import MULTI_READS, SCAN_NAMES
 from splitbrain.checkers.interpret.fields import SCAN_ROLES, FieldMapping, vocabulary
@@ -32,6 +34,11 @@ _NAMES = {
     "more": "more hasmore truncated istruncated",
 }
 _BOUND_BY_NAME = {name: bound for bound, names in _NAMES.items() for name in names.split()}
+#: With one of these words, a name such as ``start_index`` or ``as_of_time`` is not taken for an annotation.
+_POSITION = (
+    r"(?:^|_)(?:start|end|stop|from|to|after|before|since|until|min|max|first|last|limit|offset|skip|page|cursor|"
+    r"as_of|at|time|timestamp|ts|index|seq|sequence|position|level|term|weight)(?:$|_)"
+)
 _UNSET: tuple[Any, ...] = (None, "", 0, [], {})
 
 
@@ -41,6 +48,7 @@ def apply_bounds(table: FieldTable, mapping: FieldMapping) -> list[Assumption]:
     positions = {position for pair in scans.items() for position in pair}
     roles = {source.path: source.role for source in mapping.sources}
     found: dict[int, dict[str, Any]] = {}
+    has_other_operations = len(positions) < len(table.client_positions)
     assumptions = []
     for name, column in list(table.columns.items()) if scans else ():
         is_ignored = not mapping.ignored.isdisjoint((name, name.partition(".")[0]))
@@ -57,7 +65,8 @@ def apply_bounds(table: FieldTable, mapping: FieldMapping) -> list[Assumption]:
         ):  # only an invocation has an argument
             bound = None
         is_shared = any(column[p] not in _UNSET for p in table.client_positions if p not in positions)
-        if bound is None and (is_shared or _has_other_role(name)):
+        may_select = has_other_operations and _is_position(name)
+        if bound is None and (is_shared or (_has_other_role(name) and not may_select)):
             continue
         table.need_all_events()
         subject = table.subject(name, next(p for p in sorted(positions) if column[p] not in _UNSET))
@@ -74,6 +83,15 @@ def apply_bounds(table: FieldTable, mapping: FieldMapping) -> list[Assumption]:
     for start, bounds in found.items():
         _set_bounds(table, start, scans[start], bounds)
     return assumptions
+
+
+def may_have_bounds(annotations: Iterable[str], samples: Iterable[Op]) -> bool:
+    """Whether `apply_bounds` must see these fields, which a fast reader would only list as unused."""
+    return any(map(_is_position, annotations)) and any(op.f in SCAN_NAMES for op in samples)
+
+
+def _is_position(name: str) -> bool:
+    return re.search(_POSITION, vocabulary.leaf(name)) is not None
 
 
 def _scans_of(table: FieldTable) -> dict[int, int]:
@@ -128,6 +146,8 @@ def _on_unknown_field(
         f"if it bounds the scan, give --field ROLE={name} with one of {', '.join(SCAN_ROLES)}, or use --convert; "
         f"if it does not, give --field ignore={name}"
     )
+    if vocabulary.is_annotation(name):  # a fast reader has not kept its values
+        return Assumption(f'the field "{name}"', EITHER, remedy=remedy)
     return Assumption(subject, INVALID if are_sizes else EITHER, remedy=remedy)
 
 

@@ -48,6 +48,7 @@ from splitbrain.checkers.interpret.clients import may_be_client
 from splitbrain.checkers.interpret.fields import FieldMapping, has_only
 from splitbrain.checkers.interpret.fields.extras import needs_interpretation
 from splitbrain.checkers.interpret.fields.operands import UnusualError
+from splitbrain.checkers.interpret.fields.scan_bounds import may_have_bounds
 from splitbrain.checkers.interpret.fields.vocabulary import is_annotation
 from splitbrain.checkers.interpret.keyed_values import PAIRS
 from splitbrain.checkers.interpret.maps import add_extras, with_header
@@ -397,7 +398,9 @@ class _MapReader(_Reader):
             reading = replace(reading, assumptions=unused, is_skimmed=True)
         times = self.table.time.column() if has_times and reading.format == "edn" else None
         reading = replace(reading, times=times, numbered=self.scanner.indexed > 0, is_complete=True)
-        return None if needs_interpretation(samples) else reading
+        return (
+            None if needs_interpretation(samples) or may_have_bounds(self.annotations, samples) else reading
+        )
 
 
 class _JsonReader(_MapReader):

@@ -9,6 +9,7 @@ import pytest
 import splitbrain
 from splitbrain import Inconsistent
 from splitbrain.checkers import HistoryError, read_history
+from splitbrain.checkers.judge.stream import check_stream
 
 
 def saved(tmp_path, records, *, as_events=False):
@@ -225,3 +226,14 @@ def test_a_pass_names_the_model_that_checks_one_revision_on_two_keys(tmp_path, r
     assert verdict.valid == "valid"
     assert any("--model revision-kv" in note for note in verdict.notes) == (valid == "invalid")
     assert splitbrain.check(path, "revision-kv").valid == valid
+
+
+@pytest.mark.parametrize("creation", [*CREATIONS, {"f": "put", "if_match": "c"}])
+def test_an_online_check_hands_conditional_writes_to_the_whole_check(tmp_path, cli, creation):
+    start = [put("c")] * ("if_match" in creation)
+    first, second = ({**creation, "value": value} for value in "ab")
+    for records, exit_code in ([first, get("a")], 0), ([first, second, get("b")], 1):
+        path = saved(tmp_path, [*start, *records], as_events=True)
+        assert cli("check", path, "--online").returncode == exit_code
+    with pytest.raises(HistoryError, match=r"without --online$"):
+        check_stream(path.read_bytes().splitlines(keepends=True), "a pipe")

@@ -11,12 +11,14 @@ from typing import Any
 import pytest
 
 from splitbrain import Recorder
-from splitbrain.checkers import HistoryError, read_history
+from splitbrain.checkers import HistoryError, model_by_name, read_history
 from splitbrain.checkers.check import check
 from splitbrain.checkers.history import AmbiguousHistoryError
+from splitbrain.checkers.linear.anomalies import NEVER_WRITTEN, OUT_OF_BOUNDS
 from splitbrain.checkers.linear.linearization import linearizations
 from splitbrain.checkers.linear.scans import TORN_SCAN
 from splitbrain.checkers.verdict.strength import WeakPassWarning
+from splitbrain.harness.verdict.linearizable import check_model
 
 ATOMIC, NON_ATOMIC = "assume=atomic-scans", "assume=non-atomic-scans"
 STORED = {"j": 4, "k1": 1, "k2": 2, "k3": 3}
@@ -110,6 +112,32 @@ def test_an_unclear_bound_is_rejected_by_name(fields: dict[str, Any], name: str)
         check(in_sequence(*PUTS, {"f": "scan", **fields, "result": {"k1": 1, "k2": 2, "k3": 3}}))
 
 
+@pytest.mark.parametrize("has_events", [False, True])
+@pytest.mark.parametrize("name", ["start_index", "start_at", "end_at", "as_of_time", "max_seq", "min_code"])
+def test_a_bound_with_the_name_of_an_annotation_is_rejected(
+    tmp_path: Path, name: str, has_events: bool
+) -> None:
+    def file_with(field: str) -> Path:
+        records = in_sequence(*PUTS, {"f": "scan", "key": "j", field: 7, "result": {"j": 4}})
+        return written(tmp_path / "history.jsonl", as_events(records) if has_events else records)
+
+    with pytest.raises(AmbiguousHistoryError, match=f"ROLE={name}"):
+        check(file_with(name))
+    assert check(file_with(name), fields=[f"ignore={name}"]).valid == "valid"
+    assert check(file_with("latency_ms")).valid == "valid"
+
+
+@pytest.mark.parametrize("bounds", [{"key": "k"}, {"key": "", "value": {"limit": 3}}])
+def test_a_key_outside_the_bounds_is_named_as_such(tmp_path: Path, bounds: dict[str, Any]) -> None:
+    path = written(
+        tmp_path / "history.jsonl", as_events(in_sequence(*PUTS, {"f": "scan", **bounds, "result": STORED}))
+    )
+    verdict = check(path)
+    assert (verdict.anomaly_names, verdict.proof) == ((OUT_OF_BOUNDS,), (8,))
+    failure = check_model(read_history(path).lines, model_by_name("kv")).failure
+    assert (failure.anomaly, failure.operations, failure.reason) == (NEVER_WRITTEN, (8,), verdict.reason)
+
+
 def test_any_field_can_be_mapped_to_a_bound() -> None:
     history = in_sequence(*PUTS, {"f": "scan", "key": "k1", "bis": "k2", "result": ["k1", "k2"]})
     assert [check(history, fields=[f"scan_{role}=bis"]).valid for role in ("last", "end")] == [
@@ -139,6 +167,19 @@ def test_a_torn_scan_needs_a_declaration() -> None:
     assert check(torn(), checkers="sequential").valid == "invalid"
 
 
+@pytest.mark.parametrize("model", ["revision-register", "revision-kv"])
+def test_a_model_of_revisions_checks_them_and_atomic_scans(model: str) -> None:
+    def history(*revisions: int) -> list[dict[str, Any]]:
+        *puts, scan = torn()
+        return [*(put | {"revision": one} for put, one in zip(puts, revisions, strict=True)), scan]
+
+    assert check(history(2, 3, 4, 5), model, fields=[NON_ATOMIC]).valid == "valid"
+    assert check(history(2, 3, 4, 5), model, fields=[ATOMIC]).anomaly_names == (TORN_SCAN,)
+    assert check(history(4, 5, 2, 3), model, fields=[NON_ATOMIC]).valid == "invalid"
+    with pytest.raises(AmbiguousHistoryError, match="--model revision-register"):
+        check(history(4, 5, 2, 3))
+
+
 def test_an_option_overrides_the_header(tmp_path: Path) -> None:
     header = {"splitbrain": "history", "version": 1, "fields": [ATOMIC]}
     path = written(tmp_path / "history.jsonl", [header, *torn()])
@@ -160,8 +201,10 @@ def test_the_revision_of_a_scan_is_checked() -> None:
         puts = [put | {"revision": number} for number, put in enumerate(PUTS, 1)]
         return in_sequence(*puts, {"f": "scan", "key": "", "result": STORED, "revision": revision})
 
-    verdict = check(history(3), "revision-register", fields=[NON_ATOMIC])
-    assert [(part.part, part.f) for part in verdict.unchecked] == [("revisions", "scan")]
+    for model in (None, "revision-register", "revision-kv"):
+        assert check(history(4), model, strict=True, fields=[ATOMIC]).valid == "valid"
+        verdict = check(history(3), model, fields=[NON_ATOMIC])
+        assert [(part.part, part.f) for part in verdict.unchecked] == [("revisions", "scan")]
     assert check(history(4), strict=True, fields=[NON_ATOMIC]).valid == "valid"
     with pytest.raises(AmbiguousHistoryError, match="--checker revisions"):
         check(history(3), strict=True, fields=[NON_ATOMIC])
@@ -203,7 +246,8 @@ def test_a_recorder_passes_undeclared_scans_with_a_note_and_stays_strict_otherwi
     with recorder.operation("scan", key="k") as scan:
         scan.result = {"k1": 1}
     verdict = recorder.check()
-    assert (verdict.valid, [part.part for part in verdict.unchecked]) == ("valid", ["atomicity"])
+    assert verdict.valid == "valid"
+    assert any("--assume atomic-scans" in note for note in verdict.notes)
     with recorder.operation("put", key="k1", value=2) as put:
         put.result = 77
     with pytest.raises(HistoryError):

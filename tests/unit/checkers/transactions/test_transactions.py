@@ -11,6 +11,7 @@ import re
 
 import pytest
 
+import splitbrain
 from splitbrain.checkers import History, HistoryError, Op
 from splitbrain.checkers.judge.catalogue import CheckerCall, run_checker
 from splitbrain.checkers.transactions import transactions_of
@@ -448,3 +449,19 @@ def test_an_anti_dependency_names_the_read_that_was_overwritten():
     evidence = "\n".join(check_rw_register(history(rows, "w")).evidence)
     assert "read key x as 7, and T2 overwrote it with 6" in evidence
     assert "as 6, and T2 overwrote it with 6" not in evidence
+
+
+@pytest.mark.parametrize(("written", "shown"), [([1, 2], '"1"'), (["1", "1", 2], '"1"#')])
+@pytest.mark.parametrize(
+    ("checker", "f", "read"), [("rw-register", "w", "1"), ("list-append", "append", ["1"])]
+)
+def test_a_string_keeps_its_quotes_in_the_evidence(checker, f, read, written, shown):
+    steps = [*([f, "x", value] for value in written), ["r", "x", read]]
+    records = [
+        {"f": "txn", "value": [step], "start": 2 * n, "end": 2 * n + 1} for n, step in enumerate(steps)
+    ]
+    evidence = "".join(
+        splitbrain.check(records, checkers=f"{checker}:model=strong-snapshot-isolation").evidence
+    )
+    assert f" {shown}" in evidence
+    assert evidence.isascii()

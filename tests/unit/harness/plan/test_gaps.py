@@ -33,6 +33,8 @@ class Db(System):
 MEMBERS = {
     "define `digests`": "def digests(self, node): ...",
     "`option_values`": "option_values = {'limit': [0, 5]}",
+    "`snapshot_patterns`": "snapshot_patterns = ['receives a snapshot']",
+    "`snapshot_end_patterns`": "snapshot_end_patterns = ['installed a snapshot']",
     "return the term from `leads`": "def leads(self, node): return 1",
 }
 
@@ -80,7 +82,7 @@ def test_no_remedy_of_a_default_sweep_loses_a_kind_of_run(prepared, cluster):
         )
         lines = [line + ": ..." * line.startswith("def ") for line in re.findall(r"\(add `(.*)`\)", remedy)]
         lines += [line for phrase, line in MEMBERS.items() if phrase in remedy]
-        assert words or lines or "`snapshot_patterns`" in remedy, f"cannot apply: {remedy}"
+        assert words or lines, f"cannot apply: {remedy}"
         assert running(prepared(f"--cluster {cluster} {' '.join(words)}", lines)) >= running(sweep), remedy
 
 

@@ -11,7 +11,7 @@ from splitbrain.harness.plan.components import resolve
 from splitbrain.harness.report.timeline.explanation import broken_promise
 from splitbrain.harness.subjects.base import Result, Task
 from splitbrain.harness.subjects.prepare import prepare
-from splitbrain.harness.verdict import judge, report
+from splitbrain.harness.verdict import agreement, judge, report
 
 
 def fault(name, start_s=None, *, is_armed=False):
@@ -32,6 +32,16 @@ def fault(name, start_s=None, *, is_armed=False):
 def test_planned_faults_that_were_not_injected_have_a_reason(events, text):
     injections = sum(event.start_s is not None for event in events)
     assert report.fault_count(SimpleNamespace(fault_events=events, faults=injections)) == text
+
+
+def test_a_run_that_was_stopped_counts_all_faults_of_its_plan():
+    results = SimpleNamespace(fault_events=[fault("a", 1)], faults=1)
+    assert report.fault_count(results, 3).startswith("1 of 3 planned faults injected (2 would have come")
+
+
+def test_lists_of_one_length_are_told_apart():
+    lists = [list(range(40)), list(range(1, 41))]
+    assert agreement._shortened(lists[0], lists) == "40 elements, without 40"
 
 
 def test_refused_operations_explain_why_fewer_were_checked():
