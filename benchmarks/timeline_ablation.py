@@ -41,7 +41,16 @@ VIRTUAL = (
     "--no-require-effect --fault kill --fault pause --fault latency --system-option"
 )
 VIRTUAL_DEFECTS = "read-only exits diverges forgets loses-tail replays-backwards"
+STORE = "--cluster virtual --time-limit 8 --rate 25 --fault-interval 1 --no-require-effect --system examples/stores/"
+#: Saved findings that a short run finds again. They need the packages in examples/splitbrain.toml, so name them.
+FINDINGS = {
+    "beanstalkd": f"{STORE}beanstalk.py:Beanstalk --workload total-queue --fault failpoint "
+    "--payload-bytes 6666 --system-option binlog_bytes=70000",
+    "turso-checkpoint": f"{STORE}turso_db.py:Turso --fault failpoint --system-option checkpoint_bytes=100",
+    "rocksdict-open": f"{STORE}rocks_dict.py:RocksDict --fault failpoint --option cas=false",
+}
 OPTIONS = {
+    **FINDINGS,
     **{bug: f"{SIMULATED} {bug}" for bug in SIMULATED_BUGS.split()},
     **{defect: f"{VIRTUAL} defect={defect}" for defect in VIRTUAL_DEFECTS.split()},
 }
@@ -114,4 +123,4 @@ def main(directory: Path, names: list[str]) -> None:
 
 
 if __name__ == "__main__":
-    main(Path(sys.argv[1]), sys.argv[2:] or [*OPTIONS])
+    main(Path(sys.argv[1]), sys.argv[2:] or [name for name in OPTIONS if name not in FINDINGS])

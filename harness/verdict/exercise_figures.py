@@ -68,6 +68,8 @@ def exercise_of(ops: Sequence[Op], config: Config, record: RunRecord, availabili
     if record.profile and replication.is_replicated(config):
         situations = count_situations(ops, record, config.op_timeout_ms)
         untried |= _replication_gaps(config, record, situations)
+    if config.cluster_kind.is_external:
+        untried |= dict.fromkeys(untried.keys() - gaps.WITHOUT_FAULTS, (Cause.CLUSTER, gaps.ON_OWN_NODES))
     waiting = _waiting_faults(record) if record.profile else {}
     armed = {fault_id: description for fault_id, (description, _) in waiting.items()}
     return Exercise(

@@ -28,6 +28,11 @@ TOO_FEW_SEEDS = "too few seeds ran"
 MORE_SEEDS = "raise --seeds or --budget"
 DEFAULT_SWEEP = "`splitbrain sweep` does that with the default faults"
 ON_VIRTUAL = "give --cluster virtual in a separate sweep"
+ON_OWN_NODES = (
+    "let splitbrain start the nodes in a separate sweep, or write a fault of your own (docs/external.md)"
+)
+#: The subjects that need no built-in fault.
+WITHOUT_FAULTS = frozenset({DIGESTS, TERMS, DELETES, SCANS, PAYLOADS, REWRITES})
 #: The brief form has so many lines for each cause, and so many subjects in each line.
 LINES_MAX, SUBJECTS_MAX = 2, 3
 MAIN_SUBJECTS = 6

@@ -347,7 +347,8 @@ def check_node_logs(record: RunRecord) -> tuple[Check, ...]:
             for match in matches[::-1]  # reversed, so that each node's first match wins
         }
         return (Check("logs", "valid", (*sorted(notes.values()), *exceptions)),)
-    first, *others = findings
+    first = findings[0]
+    others = [match for match in findings if (match.node, match.message) != (first.node, first.message)]
     lines = (
         f"{first.node} logged a panic or a failed assertion, in line {first.line_number} of nodes/{first.node}.log:",
         *first.lines[:1],

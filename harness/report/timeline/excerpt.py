@@ -12,6 +12,7 @@ elections, and last the heals.
 from __future__ import annotations
 
 import contextlib
+import itertools
 import re
 import sys
 from collections.abc import Collection, Iterable, Iterator, Sequence
@@ -28,6 +29,7 @@ from splitbrain.harness.record import files, member_requests, node_events, node_
 from splitbrain.harness.record.events import NEMESIS, Event, Kind
 from splitbrain.harness.record.failure import CRASH, INVARIANT, Failure
 from splitbrain.harness.record.fault_events import KILLS, FaultJournal, event_id
+from splitbrain.harness.record.node_events import Leadership
 from splitbrain.harness.report.timeline import blamed_node
 from splitbrain.harness.report.timeline.operations import VIOLATION_MARK, describe_completion, process_name
 from splitbrain.harness.report.timeline.roles import STARTUP_S, NodeRoles
@@ -41,6 +43,7 @@ VALUE_CHARS, REASON_CHARS = 60, 200
 RECENT_NS = 250_000_000
 INVARIANT_LEAD_NS = 2_000_000_000
 #: A fault rises one rank above `_RANK_OTHER` if it was active during the proof, and one if it took out a suspect node.
+#: For a violated invariant, it also rises if it deposed a leader.
 _RANK_CRASH, _RANK_LAST_ELECTION, _RANK_OTHER, _RANK_HEAL = 0, 1, 3, 4
 _OUTAGES = KILLS | {"partition", "pause", "hold", "disk"}
 _WORD = re.compile(r"\w+")
@@ -106,11 +109,12 @@ def select(
     """
     history = list(ops)
     faults = _faults_before(failure.time_ns, history)
-    proof = _operations(failure, history, NodeRoles(history, of_nodes))
+    leaderships = node_events.leaderships(of_nodes)
+    proof = _operations(failure, history, NodeRoles(history, of_nodes), leaderships)
     proof += [] if failure.operations and proof else [_symptom(failure)]
     context = [
-        *_ranked(failure, faults, history, [event.time_ns for event in proof]),
-        *_leaders(failure, of_nodes),
+        *_ranked(failure, faults, history, [event.time_ns for event in proof], leaderships),
+        *_leaders(failure, leaderships),
     ]
     context += _member_requests(failure, of_nodes, context)
     anchors_ns = [event.time_ns for event in proof]
@@ -125,8 +129,10 @@ def select(
     total = len(proof) + len(context)
     event_rows = total if total <= rows_max else rows_max - 1  # one row is needed to count the omitted events
     proof_rows_max = max(2, event_rows - min(len(context), CONTEXT_ROWS_MIN))
-    if len(proof) > proof_rows_max:  # keep its start and its end
-        head_rows = proof_rows_max // 2
+    if (
+        len(proof) > proof_rows_max
+    ):  # keep its start, and more of its end, where operations overlap the symptom
+        head_rows = max(1, proof_rows_max // 3)
         tail_rows = proof_rows_max - head_rows
         proof = [*proof[:head_rows], *proof[-tail_rows:]]
     # Fill the other rows with context: by rank, then nearest to an operation of the proof, or to the symptom.
@@ -134,6 +140,18 @@ def select(
         key=lambda ranked: (ranked.rank, min(abs(ranked.event.time_ns - at_ns) for at_ns in anchors_ns))
     )
     events = [*(ranked.event for ranked in context[: event_rows - len(proof)]), *proof]
+    # A fault whose heal has no row would seem to last until the symptom.
+    ends_ns = {
+        fault.injection: fault.heals[0].time_ns
+        for fault in faults
+        if fault.heals and fault.heals[0] not in events
+    }
+    events = [
+        event._replace(text=f"{event.text}; until {ends_ns[event] / 1e9:.3f} s")
+        if event in ends_ns and event not in proof
+        else event
+        for event in events
+    ]
     return Excerpt(sorted(events, key=lambda event: event.time_ns), total - len(events))
 
 
@@ -186,7 +204,9 @@ def _symptom(failure: Failure) -> Event:
     return Event(failure.time_ns, DETECTION, text + VIOLATION_MARK)
 
 
-def _operations(failure: Failure, ops: Sequence[Op], roles: NodeRoles) -> list[Event]:
+def _operations(
+    failure: Failure, ops: Sequence[Op], roles: NodeRoles, leaderships: Sequence[Leadership]
+) -> list[Event]:
     """Return an event for each operation of the proof: at its completion, or at its invocation if indeterminate."""
     pending: dict[int | str, Op] = {}
     proof, events = {*failure.operations, failure.update}, []
@@ -194,15 +214,21 @@ def _operations(failure: Failure, ops: Sequence[Op], roles: NodeRoles) -> list[E
         if op.index in proof:
             pending[op.process] = op
         elif (invocation := pending.pop(op.process, None)) is not None:
-            events.append(_operation(invocation, op, failure, roles.describe(op)))
+            start_s, end_s = invocation.time_ns / 1e9, op.time_ns / 1e9
+            spans_election = any(max(start_s, STARTUP_S) < period.start_s < end_s for period in leaderships)
+            events.append(_operation(invocation, op, failure, roles.describe(op), shows_start=spans_election))
     events += [_operation(invocation, invocation, failure) for invocation in pending.values()]
     return sorted(events, key=lambda event: event.time_ns)
 
 
-def _operation(invocation: Op, completion: Op, failure: Failure, role: str = "") -> Event:
+def _operation(
+    invocation: Op, completion: Op, failure: Failure, role: str = "", *, shows_start: bool = False
+) -> Event:
     """Return the event of one operation. For one that never completed, `completion` is the invocation again."""
     is_known = completion.type in ("ok", "fail")
     text = describe_completion(completion, invocation.value, VALUE_CHARS, role)
+    if shows_start and is_known:
+        text += f"; invoked at {invocation.time_ns / 1e9:.3f} s"
     span = f"[{invocation.index}..{completion.index if is_known else ''}]"
     mark = VIOLATION_MARK if completion.index == failure.index else ""
     if invocation.index == failure.update:
@@ -234,7 +260,11 @@ def _faults_before(end_ns: int, ops: Sequence[Op]) -> list[_Fault]:
 
 
 def _ranked(
-    failure: Failure, faults: Sequence[_Fault], ops: Sequence[Op], proof_ns: Sequence[int]
+    failure: Failure,
+    faults: Sequence[_Fault],
+    ops: Sequence[Op],
+    proof_ns: Sequence[int],
+    leaderships: Sequence[Leadership],
 ) -> Iterator[_Ranked]:
     """Yield the injections and heals of the faults that overlap the interval."""
     faults = [fault for fault in faults if _may_matter(fault, failure)]
@@ -247,15 +277,33 @@ def _ranked(
     suspects = {op.node for op in ops if op.index == failure.index and failure.operations}
     suspects = suspects or {*failure.nodes, *_WORD.findall(failure.reason)}
     moments_ns = [*proof_ns, *(op.time_ns for op in ops if op.index in failure.operations)]
+    deposing = _deposing(faults, leaderships) if failure.what.startswith(INVARIANT) else []
     for name, nodes, injection, heals in faults:
         stop_ns = heals[0].time_ns if heals else failure.time_ns
         if stop_ns >= earliest_ns or (failure.check == "recovery" and injection in decisive):
             is_active = any(injection.time_ns <= time_ns <= stop_ns for time_ns in moments_ns)
             hits_suspect = name in _OUTAGES and not suspects.isdisjoint(nodes)
-            rank = _RANK_OTHER - is_active - hits_suspect
+            rank = max(_RANK_LAST_ELECTION, _RANK_OTHER - is_active - hits_suspect - (injection in deposing))
             yield _Ranked(_RANK_CRASH if injection in decisive else rank, injection)
             is_restart_shown = name in KILLS and failure.nodes and failure.nodes[0] in nodes
             yield from (_Ranked(_RANK_HEAL, heal) for heal in heals if not is_restart_shown)
+
+
+def _deposing(faults: Sequence[_Fault], leaderships: Sequence[Leadership]) -> list[Event]:
+    """Return the first outage of each leader, and any under which its successor won: that is when logs diverge."""
+    injections = []
+    for period, successor in itertools.pairwise(leaderships):
+        start_ns, end_ns = period.start_s * 1e9, successor.start_s * 1e9
+        outages = [
+            fault
+            for fault in faults
+            if fault.name in _OUTAGES
+            and period.node in fault.nodes
+            and start_ns <= fault.injection.time_ns <= end_ns
+        ]
+        lasting = (fault for fault in outages if not fault.heals or fault.heals[0].time_ns >= end_ns)
+        injections += [fault.injection for fault in (*outages[:1], *lasting)]
+    return injections
 
 
 def _earliest_ns(failure: Failure, faults: Sequence[_Fault]) -> int:
@@ -293,7 +341,7 @@ def _member_requests(
     return [_Ranked(_RANK_OTHER, event) for event in outcomes if start_ns <= event.time_ns <= failure.time_ns]
 
 
-def _leaders(failure: Failure, of_nodes: Sequence[node_events.NodeEvent]) -> Iterator[_Ranked]:
+def _leaders(failure: Failure, leaderships: Sequence[Leadership]) -> Iterator[_Ranked]:
     """Yield the last election before the interval, and those in it."""
     leaders = (
         Event(
@@ -303,7 +351,7 @@ def _leaders(failure: Failure, of_nodes: Sequence[node_events.NodeEvent]) -> Ite
             + ("" if period.term is None else f" of term {period.term}"),
             Kind.ELECTION,
         )
-        for period in node_events.leaderships(of_nodes)
+        for period in leaderships
     )
     elections = [event for event in leaders if event.time_ns <= failure.time_ns]
     earlier = sum(event.time_ns <= failure.start_ns for event in elections)

@@ -82,13 +82,9 @@ CASES = {
         lambda bad: spans(*overwrite(False), op("cas", [7 + bad, 9], type="fail", error="values differ")),
         "mismatch=",
     ),
-    "results of writes": (
-        lambda bad: spans(
-            *(op("put", n + 1, result=n if n > 5 else None) for n in (5, 6)),
-            op("put", 9, result=7 - bad),
-            op("get", 9),
-        ),
-        "--model",
+    "previous values": (
+        lambda bad: spans(op("put", 7), op("put", 8, prev=7), op("put", 9, prev=8 - bad), op("get", 9)),
+        "result=|--model",
     ),
     "order": (joined_logs, "--order time"),
     "end of a range": (

@@ -106,8 +106,8 @@ def test_a_stuck_node_shows_the_kill_that_broke_it_its_last_one_and_its_complain
     events = excerpt.select(blame(cause_ns=SECOND), ops, restarts(1, 3, 5), 4, logs).events
     kill = "inject: n2 is killed before rename(a, b), in save"
     assert [(event.time_ns / SECOND, event.text) for event in events] == [
-        (1, kill), (3, kill), (5, kill), (5.5, "restarts"), (5.6, "logs: cannot read the state"), (6, "logs: tock 0"),
-        (6, "logs: tack 0"), (50, "why   <== violation"),
+        (1, kill), (3, f"{kill}; until 3.500 s"), (5, kill), (5.5, "restarts"),
+        (5.6, "logs: cannot read the state"), (6, "logs: tock 0"), (6, "logs: tack 0"), (50, "why   <== violation"),
     ]  # fmt: skip
 
 
@@ -196,3 +196,25 @@ def test_a_cluster_that_stopped_serving_shows_its_last_success_and_the_fault_tha
     assert first.endswith("the last update that succeeded")
     assert second.startswith("inject: n3 is paused")
     assert "timed out" in last
+
+
+def elections(*times_s):
+    return [NodeEvent(at_s, f"n{term}", "leader", {"term": term}) for term, at_s in enumerate(times_s, 1)]
+
+
+def test_an_invariant_shows_the_fault_that_deposed_a_leader_with_its_end():
+    later = (("pause", "n3", 2 + step / 20, 2.01 + step / 20) for step in range(15))
+    ops = faults(("pause", "n1", 1.2, 1.8), *later)
+    failure = Failure(None, len(ops), 3 * SECOND, "invariant Log Matching", cause_ns=2 * SECOND)
+    first, *_ = (event.text for event in excerpt.select(failure, ops, elections(0, 1.5)).events)
+    assert first.startswith("inject: n1 is paused")
+    assert first.endswith("until 1.800 s")
+
+
+@pytest.mark.parametrize(("election_s", "has_start"), [(2, True), (0.5, False)])
+def test_an_operation_that_spans_an_election_shows_its_start(election_s, has_start):
+    ops = [Op(0, SECOND, 0, "invoke", "read"), Op(1, 3 * SECOND, 0, "ok", "read")]
+    failure = Failure(None, 1, 3 * SECOND, operations=(0,), cause_ns=SECOND)
+    assert (
+        "invoked at 1.000 s" in excerpt.select(failure, ops, elections(0, election_s)).events[-1].text
+    ) == has_start

@@ -5,6 +5,7 @@ import re
 import shlex
 
 import pytest
+from msgspec.structs import replace
 
 from splitbrain.harness import cli
 from splitbrain.harness.campaign.tally import Tally
@@ -135,3 +136,11 @@ def test_a_single_run_adds_a_fault_to_the_defaults(prepared):
     assert (plan.config.faults, plan.config.require_effect) == ((*DEFAULT_FAULTS, "clock"), True)
     with pytest.raises(ConfigError, match="did you mean 'clock'"):
         prepared("--add-fault clok")
+
+
+def test_an_external_cluster_is_not_advised_the_faults_that_it_rejects(prepared):
+    config = prepared().config_of(0)
+    record = RunRecord(nodes=("n1", "n2", "n3"), profile=profile_of(config))
+    figures = exercise_of([], replace(config, cluster="external"), record, availability.measure([], [], 1))
+    assert {figures.causes[key] for key in ("kill", "clock", "power-loss")} == {Cause.CLUSTER}
+    assert figures.causes[gaps.DELETES] is Cause.ADAPTER
