@@ -53,7 +53,7 @@ class Failure:
         nodes: the nodes that the check blames.
         log_line: for a panic, its number among the lines of that node's log.
         update: `Op.index` of the last update of a key in which replicas differ, or of the last successful one in a
-            cluster that stopped serving.
+            cluster that stopped serving. If that followed all faults, the first operation with the final error.
     """
 
     key: Any

@@ -87,7 +87,7 @@ def _outside_history(check: Check, ops: Sequence[Op], record: RunRecord) -> list
     if (
         check.name == "recovery" and not failure.nodes
     ):  # the cluster has made no progress since its last update
-        failure = replace(failure, update=_last_success(ops))
+        failure = replace(failure, update=_onset(ops, record))
     found = (
         _of_panics(check, failure, record)
         if check.name == "logs"
@@ -144,6 +144,17 @@ def _of_finding(finding: Finding, failure: Failure, ops: Sequence[Op], record: R
         case ReplicaBehind():
             return replace(failure, nodes=(finding.node,))
     return failure
+
+
+def _onset(ops: Sequence[Op], record: RunRecord) -> int | None:
+    """Return the last successful update. If no fault follows it, return the first operation with the final error."""
+    success = _last_success(ops)
+    last = next((op for op in reversed(ops) if op.error and isinstance(op.process, int)), None)
+    ends_ns = [fault.stopped_ns or record.end_ns for fault in record.faults if fault.started_ns is not None]
+    if success is None or last is None or not ends_ns or ops[success].time_ns <= max(ends_ns):
+        return success
+    first = next(op for op in ops if (op.key, op.error) == (last.key, last.error))
+    return next((op.index for op in reversed(ops[: first.index]) if op.process == first.process), success)
 
 
 def _last_success(ops: Sequence[Op]) -> int | None:

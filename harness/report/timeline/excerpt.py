@@ -233,6 +233,8 @@ def _operation(
     mark = VIOLATION_MARK if completion.index == failure.index else ""
     if invocation.index == failure.update:
         mark = "; the last update of that key" if failure.nodes else "; the last update that succeeded"
+        if not failure.nodes and completion.type != "ok":
+            mark = "; the first with this error on its key"
     return Event(
         min(
             (completion if is_known else invocation).time_ns,
@@ -272,6 +274,8 @@ def _ranked(
     # The first crash after the last correct operation, and the last one before the symptom.
     last_correct_ns = max(sorted(proof_ns)[:-1], default=failure.start_ns)
     decisive = [crash for crash in crashes if crash.time_ns >= last_correct_ns][:1] + crashes[-1:]
+    if failure.check == "recovery" and failure.update is not None:  # the damage may precede its first sign
+        decisive += [crash for crash in crashes if crash.time_ns < failure.start_ns][-1:]
     earliest_ns = _earliest_ns(failure, faults)
     # The node that gave the wrong answer, or else those that the reason names.
     suspects = {op.node for op in ops if op.index == failure.index and failure.operations}

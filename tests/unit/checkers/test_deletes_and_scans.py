@@ -19,6 +19,7 @@ from splitbrain.checkers.linear import check_linearizable
 from splitbrain.checkers.linear.anomalies import (
     LOST_WRITE,
     NEVER_WRITTEN,
+    OUT_OF_BOUNDS,
     RESURRECTED,
     STALE_READ,
     find_anomalies,
@@ -49,7 +50,7 @@ def in_sequence(*steps: tuple[Any, ...]) -> History:
         ({"k1": 1, "k12": 2}, "k12", RESURRECTED),
         ({"k1": 1, "k19": 1}, "k19", NEVER_WRITTEN),
         ({"k1": 1, "k19": None}, "k19", NEVER_WRITTEN),
-        ({"k1": 1, "k2": 3}, "k2", NEVER_WRITTEN),
+        ({"k1": 1, "k2": 3}, "k2", OUT_OF_BOUNDS),
     ],
 )
 def test_a_scan_reads_each_key_with_its_prefix(

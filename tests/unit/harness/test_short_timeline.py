@@ -1,5 +1,7 @@
 """The short timeline keeps the cause of a failure, however many other faults surround it."""
 
+from types import SimpleNamespace
+
 import msgspec
 import pytest
 
@@ -218,3 +220,19 @@ def test_an_operation_that_spans_an_election_shows_its_start(election_s, has_sta
     assert (
         "invoked at 1.000 s" in excerpt.select(failure, ops, elections(0, election_s)).events[-1].text
     ) == has_start
+
+
+def test_a_key_that_cannot_be_read_shows_its_first_error_and_the_kill_before_it():
+    ops = faults(*(("kill", "n1", second, second + 0.2) for second in range(20)))
+    for at_s, f, error in (5.5, "read", "corrupt"), (30, "write", None), (31, "read", "corrupt"):
+        invocation = Op(0, round(at_s * SECOND), 0, "invoke", f, "k1")
+        ops += [invocation, msgspec.structs.replace(invocation, type="fail" if error else "ok", error=error)]
+    ops = [
+        msgspec.structs.replace(op, index=n) for n, op in enumerate(sorted(ops, key=lambda op: op.time_ns))
+    ]
+    last_kill = SimpleNamespace(started_ns=19 * SECOND, stopped_ns=20 * SECOND)
+    record = RunRecord(recovery=Recovery(2, {}, read_error="corrupt"), faults=[last_kill])
+    (failure,) = failures_of(recovery.check_recovery(record), ops, record)
+    events = {event.time_ns / SECOND: event.text for event in excerpt.select(failure, ops, (), 6).events}
+    assert "is killed" in events[5]
+    assert "the first with this error" in events[5.5]
