@@ -235,7 +235,7 @@ def check_with(
     if is_own(call.name):
         # A user's checker may give only text. Then search for a few operations that produce its first message. Its
         # text may also contain credentials, which are masked.
-        cites_operations = verdict.proof or verdict.at or verdict.figure
+        cites_operations = verdict.proof or verdict.at
         if verdict.valid == "invalid" and verdict.evidence and not cites_operations:
             verdict = replace(verdict, proof=find_proof(ops, call, verdict.evidence))
         verdict = replace(
@@ -347,7 +347,8 @@ def check_node_logs(record: RunRecord) -> tuple[Check, ...]:
             for match in matches[::-1]  # reversed, so that each node's first match wins
         }
         return (Check("logs", "valid", (*sorted(notes.values()), *exceptions)),)
-    first, *others = findings
+    first = findings[0]
+    others = [match for match in findings if (match.node, match.message) != (first.node, first.message)]
     lines = (
         f"{first.node} logged a panic or a failed assertion, in line {first.line_number} of nodes/{first.node}.log:",
         *first.lines[:1],

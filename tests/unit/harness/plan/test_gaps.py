@@ -5,6 +5,7 @@ import re
 import shlex
 
 import pytest
+from msgspec.structs import replace
 
 from splitbrain.harness import cli
 from splitbrain.harness.campaign.tally import Tally
@@ -33,6 +34,8 @@ class Db(System):
 MEMBERS = {
     "define `digests`": "def digests(self, node): ...",
     "`option_values`": "option_values = {'limit': [0, 5]}",
+    "`snapshot_patterns`": "snapshot_patterns = ['receives a snapshot']",
+    "`snapshot_end_patterns`": "snapshot_end_patterns = ['installed a snapshot']",
     "return the term from `leads`": "def leads(self, node): return 1",
 }
 
@@ -80,7 +83,7 @@ def test_no_remedy_of_a_default_sweep_loses_a_kind_of_run(prepared, cluster):
         )
         lines = [line + ": ..." * line.startswith("def ") for line in re.findall(r"\(add `(.*)`\)", remedy)]
         lines += [line for phrase, line in MEMBERS.items() if phrase in remedy]
-        assert words or lines or "`snapshot_patterns`" in remedy, f"cannot apply: {remedy}"
+        assert words or lines, f"cannot apply: {remedy}"
         assert running(prepared(f"--cluster {cluster} {' '.join(words)}", lines)) >= running(sweep), remedy
 
 
@@ -133,3 +136,11 @@ def test_a_single_run_adds_a_fault_to_the_defaults(prepared):
     assert (plan.config.faults, plan.config.require_effect) == ((*DEFAULT_FAULTS, "clock"), True)
     with pytest.raises(ConfigError, match="did you mean 'clock'"):
         prepared("--add-fault clok")
+
+
+def test_an_external_cluster_is_not_advised_the_faults_that_it_rejects(prepared):
+    config = prepared().config_of(0)
+    record = RunRecord(nodes=("n1", "n2", "n3"), profile=profile_of(config))
+    figures = exercise_of([], replace(config, cluster="external"), record, availability.measure([], [], 1))
+    assert {figures.causes[key] for key in ("kill", "clock", "power-loss")} == {Cause.CLUSTER}
+    assert figures.causes[gaps.DELETES] is Cause.ADAPTER
