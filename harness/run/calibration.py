@@ -65,6 +65,9 @@ SETTLE_S_MAX = 25.0
 BURST_OPERATIONS, BURST_S = 6, 2.0
 BURSTS_MAX = 3  # a new cluster may be slow only at first
 BURST_TIMEOUT_MS = 10_000
+#: Split votes can make one election several times slower than usual, and every run would be as much longer. A restart
+#: includes an election, so a failover that takes so many times as long is measured again, where time is virtual.
+OUTLIER_FACTOR = 2
 TIMEOUT_MARGIN = 2  # a fitted timeout, as a multiple of the slowest operation
 
 Log = Callable[[str], object]
@@ -251,6 +254,8 @@ class _Calibration:
                 restart_s = await self._restart_s()
             if failover_s is None and not self.failure:
                 failover_s = await self._failover_s(settles_first=self._has_dependent_roles)
+                if config.cluster_kind.is_traced and failover_s and failover_s > OUTLIER_FACTOR * restart_s:
+                    failover_s = await self._typical_failover_s(failover_s)
         finally:
             if self.failure:
                 cluster.keep_data(has_failed=True)
@@ -354,6 +359,25 @@ class _Calibration:
                 f"again within {FIRST_ANSWER_S:g} s after {leader} resumed"
             )
         return None if failover_s is None else max(failover_s, POLL_S)  # 0 would mean a fixed primary
+
+    async def _typical_failover_s(self, first_s: float) -> float:
+        """Return the first time, unless two more failovers are both much quicker; then return the slower of those."""
+        cluster, times_s = self._cluster, []
+        for _ in range(2):
+            await cluster.recover()
+            is_serving = await self._served_within(cluster.client_nodes, first_s) is not None
+            if not is_serving or (leader := await cluster.leader()) is None:
+                return first_s
+            others = [node for node in cluster.client_nodes if node != leader]
+            await cluster.pause(leader)
+            try:
+                time_s = await self._served_within(others, first_s / OUTLIER_FACTOR)
+            finally:
+                await cluster.resume(leader)
+            if time_s is None:
+                return first_s
+            times_s.append(time_s)
+        return max(POLL_S, *times_s)
 
     def _expects_failover(self) -> bool:
         """Whether the user requires a failover, or the nodes hold elections and that check is not turned off."""

@@ -121,6 +121,22 @@ def test_times_are_measured_once_and_again_when_the_server_changes(of, tmp_path,
     assert measurements == [1, 1]
 
 
+@pytest.mark.parametrize(("later_s", "typical_s"), [((1.2, 1.4), 1.4), ((1.2, 7.0), 8.5), ((6.0,), 8.5)])
+def test_one_slow_election_does_not_set_the_failover_time(later_s, typical_s):
+    times_s = iter(later_s)
+
+    async def served_within(nodes, limit_s):
+        time_s = 0.0 if "n1" in nodes else next(times_s)
+        return time_s if time_s <= limit_s else None
+
+    measuring = object.__new__(calibration._Calibration)
+    measuring._served_within = served_within
+    cluster = measuring._cluster = mock.AsyncMock(client_nodes=("n1", "n2", "n3"))
+    cluster.leader.return_value = "n1"
+    assert asyncio.run(measuring._typical_failover_s(8.5)) == typical_s
+    assert cluster.pause.await_count == cluster.resume.await_count == len(later_s)
+
+
 def test_calibration_does_not_add_up_the_latencies_of_its_keys():
     pending, peak, all_begun = set(), [], asyncio.Barrier(3)
 
