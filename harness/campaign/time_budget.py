@@ -51,17 +51,6 @@ class TimeBudget:
                 self._in_flight[task.suite, task.basic_check, task.seed] = config, time.monotonic()
             yield task
 
-    def fitting(self, tasks: Iterable[Task]) -> Iterator[Task]:
-        """Yield the basic checks that fit, and the seeds up to the first that does not; but at least one seed."""
-        has_seed = False
-        for task in tasks:
-            fitted = self.fitted(task, is_required=not (has_seed or task.basic_check))
-            if fitted is not None:
-                has_seed |= not task.basic_check
-                yield fitted
-            elif not task.basic_check:
-                return
-
     def observe(self, result: Result) -> None:
         """Learn from the result of a task of `timed`. A run that failed or ended early shows only a least cost."""
         if (begun := self._in_flight.pop((result.suite, result.basic_check, result.seed), None)) is None:

@@ -71,7 +71,8 @@ class Plan(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unknown_field
         ops: the client operations, in order of time.
         final: the final reads. They run in order after all faults are healed, and are retried until they succeed.
         liveness: the liveness check that precedes the final reads, or None.
-        is_replay: whether the plan replays a run on real nodes, so that all its faults must be injected, in order.
+        is_replay: whether the plan replays a run of unmodified servers, so that all its faults must be injected, in
+            order.
         shares_operations: whether an operation whose worker is busy goes to any free worker, so that clients stay on
             the same keys when the system falls behind.
         reads_every_node: whether the final reads cover only the keys that were used, and are repeated on each node.
@@ -83,18 +84,18 @@ class Plan(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unknown_field
         reseed: on virtual time, the moment from which the run draws its random numbers from another seed, or None.
         is_detached: on the cluster `compose`, whether containers get copies of writable bind mounts, and no published
             ports or external networks. It is set when splitbrain has chosen that cluster, and not the user.
-        profile: for real servers, the name of the system's profile; empty up to release 0.5.0.
+        profile: for unmodified servers, the name of the system's profile; empty up to release 0.5.0.
         cpu_model: the CPU that virtual nodes see. Up to release 0.5.0 it was empty, which means the real one.
-        follows_elections: whether a script of `nemesis.plan.failovers` runs on real servers. Leaders are then polled
-            promptly, virtual TCP does not back off, and outages are expected.
+        follows_elections: whether a script of `nemesis.plan.failovers` runs on unmodified servers. Leaders are then
+            polled promptly, virtual TCP does not back off, and outages are expected.
         majority_writes: with `Config.bare_majorities`, unused writes with which the majorities are probed.
         is_recording: whether it has the operations and faults of a run on real time, as they happened. Its clients
             follow the first leader, and its clock waits for a slower cluster (`harness.run.plan_clock`).
-        has_gradual_disk_errors: on real servers, whether a full disk stores the part of a write that fits, and a node
-            runs on for a while after a failed sync. Older plans lack it.
+        has_gradual_disk_errors: on unmodified servers, whether a full disk stores the part of a write that fits, and a
+            node runs on for a while after a failed sync. Older plans lack it.
         ignores_startup_output: see `harness.clusters.real.poll_timer`. Plans up to release 0.8.0 lack it.
-        has_deadlines: on real servers, whether a fault whose event does not come is injected without its aim. Plans up
-            to release 0.8.0 lack it, and so do those with a user's fault plan.
+        has_deadlines: on unmodified servers, whether a fault whose event does not come is injected without its aim.
+            Plans up to release 0.8.0 lack it, and so do those with a user's fault plan.
         follows_acknowledgements: whether the keys and clients of `ops` are chosen during the run
             (`harness.run.following_load`). The plan of a finished run has those choices, and lacks it.
     """

@@ -374,16 +374,6 @@ def effects_of(kinds: Sequence[str], checks: Sequence[Check]) -> dict[str, str]:
     return {kind: why_no_effect.get(kind, "") for kind in kinds}
 
 
-def reason_in(evidence: Sequence[str]) -> str:
-    """Return the line of evidence that gives the reason; a checker's first line only says what it checked.
-
-    >>> reason_in(["unknown: Boom", "  the checker Boom raised ValueError: oops"])
-    'the checker Boom raised ValueError: oops'
-    """
-    lines = evidence[1:] if len(evidence) > 1 and evidence[0].startswith("unknown: ") else evidence
-    return lines[0].strip() if lines else ""
-
-
 def error_result(task: Task, message: str) -> Result:
     """Return the result of a task that raised an exception, or whose worker died."""
     code = "harness-error"

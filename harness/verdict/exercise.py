@@ -39,7 +39,7 @@ FIXED_PRIMARY_NOTE = (
 
 
 class Cause(StrEnum):
-    """What would close a gap. With `SEEDS`, a sweep with the default settings reaches it in time."""
+    """The cause of a gap. With `SEEDS`, a sweep with the default settings reaches it in time."""
 
     SEEDS = "seeds"
     SETTING = "setting"

@@ -1,4 +1,4 @@
-"""What happened to the node that a check blames: its last kill, its restart, and what it has logged since."""
+"""The events of the node that a check blames: its last kill, its restart, and what it has logged since."""
 
 from __future__ import annotations
 
