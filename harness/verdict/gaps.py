@@ -194,6 +194,8 @@ def _others(figures: Exercise) -> Iterator[Gap]:
     for is_listed in (True, False):
         if names := [name for name in unused if (name in figures.sweep_workloads) == is_listed]:
             title = f"the {'workload' if len(names) == 1 else 'workloads'} {' and '.join(names)}"
+            if len(names) > SUBJECTS_MAX:
+                title = f"{len(names)} more workloads"
             gap = for_seeds(title, f"supported workloads that did not run: {', '.join(names)}")
             remedy = "extend `sweep_workloads`, or give --workload in a separate sweep"
             yield gap if is_listed else gap._replace(cause=Cause.ADAPTER, remedy=remedy)

@@ -299,7 +299,7 @@ def test_transactions_of_any_values_are_told():
     many = [*range(7), "a", True, {"b": None}]
     rows = done(*((0, "append", "x", one, one) for one in many), (1, "read", "x", None, many[:-1]))
     told = "\n".join(check("list-append", *rows).evidence)
-    assert "read key x -> [... 3, 4, 5, 6, a, true]" in told
+    assert 'read key x -> [... 3, 4, 5, 6, "a", true]' in told
     assert 'append {"b":null} to key x' in told
 
 

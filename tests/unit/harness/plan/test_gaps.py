@@ -144,3 +144,10 @@ def test_an_external_cluster_is_not_advised_the_faults_that_it_rejects(prepared)
     figures = exercise_of([], replace(config, cluster="external"), record, availability.measure([], [], 1))
     assert {figures.causes[key] for key in ("kill", "clock", "power-loss")} == {Cause.CLUSTER}
     assert figures.causes[gaps.DELETES] is Cause.ADAPTER
+
+
+def test_many_unused_workloads_are_counted_in_the_brief_form_and_named_in_the_full_one():
+    figures = Exercise(workloads={"register": 1, "set": 0, "bank": 0, "queue": 0, "log": 0})
+    (gap,) = gaps.gaps_of(figures, is_campaign=True)
+    assert gap.title == "4 more workloads"
+    assert gap.description.endswith("set, bank, queue, log")
