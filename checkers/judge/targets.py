@@ -183,7 +183,10 @@ def _by_store_with_scans(history: History, model: RevisionKv, request: Request) 
     if by_revisions.verdicts[0].valid != "valid":
         return by_revisions
     note = f"model {model.name} passed all operations but the scans, which were then checked with model kv"
-    return by_target(history, "kv", request).noting([note])
+    judged = by_target(history, "kv", request).noting([note])
+    return replace(
+        judged, verdicts=[scans.limited_by_revisions(judged.verdicts[0], history, is_by_key=False)]
+    )
 
 
 def _passes(history: History, model: Model, request: Request) -> bool:

@@ -172,17 +172,21 @@ def _check_scans(
         )
         if not is_atomic or not reads.scans or verdict.valid != "valid":
             return verdict
-        if not isinstance(model, Register):  # it has checked the revisions
+        has_checked_revisions = not isinstance(model, Register)
+        if not isinstance(model, Register):
             model = replace(cast("Register", model_by_name("kv")), name=model.name, start=start)
             verdict = replace(verdict, notes=(*verdict.notes, _SEPARATE_REVISIONS_NOTE))
         from splitbrain.checkers.linear.snapshots import check_snapshots  # noqa: PLC0415 - few histories need it
 
         try:
-            return check_snapshots(
+            verdict = check_snapshots(
                 verdict, reads, model, budget, algorithm=algorithm, explain=explain, confirm=confirm
             )
         except Exception as error:  # noqa: BLE001  (invariant 3)
             return _crash_verdict(history, model, error)
+        return (
+            scans.limited_by_revisions(verdict, history, is_by_key=True) if has_checked_revisions else verdict
+        )
 
 
 def _check_etcd_report(history: History, budget: Budget) -> Verdict:

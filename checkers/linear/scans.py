@@ -38,7 +38,7 @@ from splitbrain.checkers.history import (
     paired_places,
 )
 from splitbrain.checkers.history.calls import hashable
-from splitbrain.checkers.history.scans import ATOMIC, NON_ATOMIC, PRESENT, Scan, parse_scan
+from splitbrain.checkers.history.scans import ATOMIC, NON_ATOMIC, PRESENT, SCAN_NAMES, Scan, parse_scan
 from splitbrain.checkers.history.ties import has_ties
 from splitbrain.checkers.history.values import KEY_CHARS, show, thaw
 from splitbrain.checkers.models import Model, Register
@@ -298,3 +298,23 @@ def in_terms_of_scans(verdict: Verdict, history: History, key: Hashable) -> Verd
             else f"the read at index {index} is part of a scan of {scan.text}"
         )
     return replace(verdict, evidence=(*verdict.evidence, *lines))
+
+
+def limited_by_revisions(verdict: Verdict, history: History, *, is_by_key: bool) -> Verdict:
+    """Make a pass unknown if its separate checks of revisions and of scans may have found different orders.
+
+    They cannot if real time alone orders the other operations: all of them, or with `is_by_key` those of each key.
+    """
+    events, ends_ns = history.lines, dict[Hashable, int]()
+    for start, end in sorted(paired_places(history)) if verdict.valid == "valid" else ():
+        if (op := events[start]).f in SCAN_NAMES:
+            continue
+        group = str(op.key) if is_by_key else None
+        if end is None or events[end].type == "info" or (group in ends_ns and op.time_ns <= ends_ns[group]):
+            cause = (
+                "revisions and scans each pass, but cannot be checked together if other operations overlap or time "
+                f"out, as at index {op.index}; a scan may still contradict the order of the revisions"
+            )
+            return replace(verdict, valid="unknown", cause=cause, confirmation=None)
+        ends_ns[group] = events[end].time_ns
+    return verdict
