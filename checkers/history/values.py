@@ -248,6 +248,7 @@ _FREEZERS: dict[type, Callable[[Any], Hashable]] = {
     Bool: lambda value: value,
     Map: lambda value: value,
     Set: lambda value: value,
+    Words: lambda value: value,
 }
 
 

@@ -20,7 +20,7 @@ from splitbrain.checkers.history import (
     refusal,
 )
 from splitbrain.checkers.history.assumptions import assume_option, option_of
-from splitbrain.checkers.history.scans import ATOMIC, SCAN_NAMES, as_scans
+from splitbrain.checkers.history.scans import ATOMIC, as_scans
 from splitbrain.checkers.history.summaries import own_results
 from splitbrain.checkers.history.synonyms import REMOVALS, in_terms_of
 from splitbrain.checkers.history.values import freeze, show
@@ -47,7 +47,7 @@ from splitbrain.checkers.linear import check_linearizable, scans
 from splitbrain.checkers.models import Model, details_of, model_by_name, uses_of
 from splitbrain.checkers.models.effects import Use
 from splitbrain.checkers.models.registers import REPORTING_KV, Register, ReportingKv, StringKv
-from splitbrain.checkers.models.revisions import REVISION_MODELS, RevisionKv
+from splitbrain.checkers.models.revisions import REVISION_MODELS
 from splitbrain.checkers.models.validation import UserModel, terms_of
 from splitbrain.checkers.plugins.user_checker import CheckerObject, is_own
 from splitbrain.checkers.verdict import ConfirmationScope, Verdict
@@ -117,14 +117,6 @@ def by_target(history: History, target: str | Model | CheckerCall, request: Requ
     if isinstance(target, CheckerCall):
         return _by_checker(history, target, request)
     model = model_by_name(target, history.initial) if isinstance(target, str) else target
-    fs = history.client_fs()
-    if (
-        isinstance(model, RevisionKv)
-        and not model.start
-        and not SCAN_NAMES.isdisjoint(fs)
-        and "txn" not in fs
-    ):
-        return _by_store_with_scans(history, model, request)
     return _judged_by_model(history, model, request)
 
 
@@ -173,19 +165,6 @@ def _judged_by_model(history: History, model: Model, request: Request) -> Judgem
     is_by_key = verdict.valid == "valid" and scans.has_scans(plain, model) and not request.is_sequential
     return judged.noting(
         [_BY_KEY_NOTE] if is_by_key and scans.declared_atomicity(plain, model) is False else []
-    )
-
-
-def _by_store_with_scans(history: History, model: RevisionKv, request: Request) -> Judgement:
-    """Check the revisions without the scans, and then the values with them."""
-    others = history.with_lines([op for op in history.lines if op.f not in SCAN_NAMES])
-    by_revisions = by_target(others, model, request)
-    if by_revisions.verdicts[0].valid != "valid":
-        return by_revisions
-    note = f"model {model.name} passed all operations but the scans, which were then checked with model kv"
-    judged = by_target(history, "kv", request).noting([note])
-    return replace(
-        judged, verdicts=[scans.limited_by_revisions(judged.verdicts[0], history, is_by_key=False)]
     )
 
 

@@ -29,7 +29,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable
 from dataclasses import replace
 from functools import partial
-from typing import Any, cast
+from typing import TYPE_CHECKING, Any, cast
 
 from splitbrain.checkers.budget import OUT_OF_MEMORY, Budget, OverBudget, guarded
 from splitbrain.checkers.etcd import schema as etcd
@@ -43,6 +43,7 @@ from splitbrain.checkers.linear.check import Check
 from splitbrain.checkers.linear.columns import as_register
 from splitbrain.checkers.models import Model, MultiRegister, Register, StringKv, by_key, model_by_name
 from splitbrain.checkers.models.objects import Counter
+from splitbrain.checkers.models.revisions import RevisionKv
 from splitbrain.checkers.models.validation import (
     ModelError,
     NewTraitError,
@@ -51,6 +52,9 @@ from splitbrain.checkers.models.validation import (
     validate_model,
 )
 from splitbrain.checkers.verdict import ConfirmationScope, Verdict
+
+if TYPE_CHECKING:
+    from splitbrain.checkers.models.key_space import KeyModel
 
 #: For transactions, the number of search steps to try before falling back on the dependency graph.
 _TRANSACTION_SEARCH_STEPS = 5_000
@@ -65,7 +69,6 @@ ALGORITHMS = ("auto", "zones", "containers", "revisions", "search", "wgl-dfs", "
 #: In a history with ties, keys that fail are rechecked. If at most this fraction of the keys fails, extracting those
 #: keys is faster than checking all keys again.
 _RECHECKED_FRACTION_MAX = 0.05
-_SEPARATE_REVISIONS_NOTE = "revisions were checked for each key, and the atomicity of scans by values alone"
 
 
 def check_linearizable(  # noqa: PLR0911 - one for each kind of history, and of error
@@ -158,11 +161,11 @@ def _check_scans(
     *,
     explain: bool,
 ) -> Verdict:
-    """Check each key by itself and then, if scans are atomic, all keys together."""
-    check = partial(check_linearizable, model=model, algorithm=algorithm, confirm=confirm)
+    """Check each key by itself and then all keys together if scans are atomic or the keys share their revisions."""
+    check = partial(check_linearizable, model=scans.key_model(model), algorithm=algorithm, confirm=confirm)
     is_atomic = bool(scans.declared_atomicity(history, model))
     start = getattr(model, "start", None)
-    if history.initial is None and start is not None:
+    if history.initial is None and start is not None and not isinstance(model, RevisionKv):
         history = history.with_lines(history.lines)
         history.initial = thaw(start)  # so a scan must list the keys that have yet to be written
     with collector_paused():
@@ -170,23 +173,31 @@ def _check_scans(
         verdict = scans.check_by_key(
             reads, check, budget, explain=explain, is_atomic=is_atomic and bool(reads.scans)
         )
-        if not is_atomic or not reads.scans or verdict.valid != "valid":
-            return verdict
-        has_checked_revisions = not isinstance(model, Register)
-        if not isinstance(model, Register):
-            model = replace(cast("Register", model_by_name("kv")), name=model.name, start=start)
-            verdict = replace(verdict, notes=(*verdict.notes, _SEPARATE_REVISIONS_NOTE))
-        from splitbrain.checkers.linear.snapshots import check_snapshots  # noqa: PLC0415 - few histories need it
+        if is_atomic and reads.scans and verdict.valid == "valid":
+            from splitbrain.checkers.linear.snapshots import check_snapshots  # noqa: PLC0415 - few histories need it
 
-        try:
-            verdict = check_snapshots(
-                verdict, reads, model, budget, algorithm=algorithm, explain=explain, confirm=confirm
+            # For a whole store, this only serves to find a torn scan quickly, and with a short proof.
+            of_key = (
+                replace(cast("Register", model_by_name("kv")), name=model.name)
+                if isinstance(model, RevisionKv)
+                else cast("KeyModel", model)
             )
-        except Exception as error:  # noqa: BLE001  (invariant 3)
-            return _crash_verdict(history, model, error)
-        return (
-            scans.limited_by_revisions(verdict, history, is_by_key=True) if has_checked_revisions else verdict
+            try:
+                verdict = check_snapshots(
+                    verdict, reads, of_key, budget, algorithm=algorithm, explain=explain, confirm=confirm
+                )
+            except Exception as error:  # noqa: BLE001  (invariant 3)
+                return _crash_verdict(history, model, error)
+        if not isinstance(model, RevisionKv) or verdict.valid == "invalid" or verdict.has_disagreement:
+            return verdict
+        from splitbrain.checkers.linear.store_scans import StoreScans  # noqa: PLC0415 - few histories need it
+
+        store = StoreScans(history, model, is_atomic=is_atomic)
+        whole = store.in_recorded_terms(
+            check(store.history, model=store.model, budget=budget, explain=explain)
         )
+        notes = tuple(dict.fromkeys((*verdict.notes, *whole.notes)))
+        return replace(whole, operations=verdict.operations, notes=notes)
 
 
 def _check_etcd_report(history: History, budget: Budget) -> Verdict:

@@ -92,7 +92,9 @@ def find_anomalies(
     history = ops if isinstance(ops, History) else History.of(ops)
     if scans.has_scans(history, model):
         by_key = (
-            find_anomalies(projection, model, configurations=configurations, load_end_ns=load_end_ns)
+            find_anomalies(
+                projection, scans.key_model(model), configurations=configurations, load_end_ns=load_end_ns
+            )
             for projection in scans.projections(history, keys).values()
         )
         return sorted(chain.from_iterable(by_key), key=_rank)
@@ -194,7 +196,9 @@ def classify_counterexample(
         ends = (op.complete_index for op in history.operations if op.invoke_index == verdict.failing_index)
         return [Anomaly(scans.TORN_SCAN, None, index) for index in ends if index is not None]
     if scans.has_scans(history, model):
-        *_, history = scans.projections(history, verdict.failing_keys[:1]).values()
+        if not (projections := scans.projections(history, verdict.failing_keys[:1])):
+            return []  # the violation spans the keys of a store
+        (*_, history), model = projections.values(), scans.key_model(model)
     invoke_indexes = set(verdict.proof)
     if verdict.failing_index is not None:
         invoke_indexes = {verdict.failing_index}

@@ -19,8 +19,11 @@ from splitbrain.checkers.linear.columns import columns_of
 from splitbrain.checkers.linear.problem import Exhausted, Meter, groups_of
 from splitbrain.checkers.linear.process_order import OrderSearch, queue_hint
 from splitbrain.checkers.linear.registers import solve
+from splitbrain.checkers.linear.store_scans import StoreScans
 from splitbrain.checkers.linear.witness import WitnessError, verify
-from splitbrain.checkers.models import Model, Register, by_key, model_by_name
+from splitbrain.checkers.models import Model, by_key, model_by_name
+from splitbrain.checkers.models.key_space import KeyModel
+from splitbrain.checkers.models.revisions import RevisionKv
 from splitbrain.checkers.models.validation import (
     as_recorded,
     check_purity,
@@ -68,8 +71,13 @@ def linearizations(
 
 
 def _with_scans(history: History, model: Model, budget: Budget) -> dict[Hashable, tuple[Operation, ...]]:
-    """Return one order of all keys if scans are atomic, and otherwise one for each key, with a read for each scan."""
-    if isinstance(model, Register) and scans.declared_atomicity(history, model):
+    """Return one order of all keys if they depend on each other; otherwise one for each, with scans as reads."""
+    is_atomic = bool(scans.declared_atomicity(history, model))
+    if isinstance(model, RevisionKv):
+        store = StoreScans(history, model, is_atomic=is_atomic)
+        found = _linearizations(store.history, store.model, budget)
+        return {key: tuple(map(store.as_recorded, order)) for key, order in found.items()}
+    if isinstance(model, KeyModel) and is_atomic:
         from splitbrain.checkers.linear import snapshots  # noqa: PLC0415 - few histories need it
 
         order = snapshots.linearization(history, model, budget)

@@ -18,7 +18,7 @@ from itertools import pairwise
 
 from msgspec import structs
 
-from splitbrain.checkers.history import READS, Operation
+from splitbrain.checkers.history import READS, SCAN, Operation
 from splitbrain.checkers.linear.revisions import Found, decide
 from splitbrain.checkers.models.revision_store import commands_of, created_revision, writes_of
 from splitbrain.checkers.models.revisions import RevisionKv, RevisionRegister
@@ -60,7 +60,7 @@ def _accesses(operation: Operation) -> Iterator[Operation]:
         for (name, key, *_), result in commands_of(operation.argument, operation.result):
             if name == "get" and key not in last_values:
                 yield structs.replace(operation, f="get", key=key, result=result, revision=None)
-    else:
+    elif operation.f != SCAN:
         yield operation
 
 

@@ -30,7 +30,7 @@ from typing import Any, NamedTuple
 
 from msgspec import structs
 
-from splitbrain.checkers.history import READS, Operation
+from splitbrain.checkers.history import READS, SCAN, Operation
 from splitbrain.checkers.linear.problem import NEVER, Exhausted, Meter
 from splitbrain.checkers.linear.witness import verify
 from splitbrain.checkers.models.effects import Inconsistent
@@ -106,6 +106,8 @@ def _ret(operation: Operation) -> int:
 
 
 def _keys(operation: Operation) -> set[Hashable]:
+    if operation.f == SCAN:
+        return {key for key, _ in operation.result}
     return keys_of_transaction(operation.argument) if operation.f == "txn" else {operation.key}
 
 

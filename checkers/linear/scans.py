@@ -38,11 +38,11 @@ from splitbrain.checkers.history import (
     paired_places,
 )
 from splitbrain.checkers.history.calls import hashable
-from splitbrain.checkers.history.scans import ATOMIC, NON_ATOMIC, PRESENT, SCAN_NAMES, Scan, parse_scan
+from splitbrain.checkers.history.scans import ATOMIC, NON_ATOMIC, PRESENT, Scan, parse_scan
 from splitbrain.checkers.history.ties import has_ties
 from splitbrain.checkers.history.values import KEY_CHARS, show, thaw
 from splitbrain.checkers.models import Model, Register
-from splitbrain.checkers.models.revisions import RevisionRegister
+from splitbrain.checkers.models.revisions import RevisionKv, RevisionRegister
 from splitbrain.checkers.verdict import Confirmation, Verdict
 
 #: The anomaly of a history in which each key is linearizable, but the scans are not atomic.
@@ -58,12 +58,19 @@ _TIES_NOTE = (
 
 def takes_scans(model: Model) -> bool:
     """Whether the model is one of registers that can be absent."""
+    if isinstance(model, RevisionKv):
+        return not model.start and not model.has_rewritten_scans
     return isinstance(model, RevisionRegister) or (isinstance(model, Register) and model.delete)
 
 
 def has_scans(history: History, model: Model) -> bool:
     """Whether the history has scans, and the model takes them."""
-    return takes_scans(model) and SCAN in history.client_fs()
+    return takes_scans(model) and SCAN in (fs := history.client_fs()) and "txn" not in fs
+
+
+def key_model(model: Model) -> Model:
+    """Return the model of each key's projection."""
+    return RevisionRegister(name=model.name) if isinstance(model, RevisionKv) else model
 
 
 def declared_atomicity(history: History, model: Model) -> bool | None:
@@ -298,23 +305,3 @@ def in_terms_of_scans(verdict: Verdict, history: History, key: Hashable) -> Verd
             else f"the read at index {index} is part of a scan of {scan.text}"
         )
     return replace(verdict, evidence=(*verdict.evidence, *lines))
-
-
-def limited_by_revisions(verdict: Verdict, history: History, *, is_by_key: bool) -> Verdict:
-    """Make a pass unknown if its separate checks of revisions and of scans may have found different orders.
-
-    They cannot if real time alone orders the other operations: all of them, or with `is_by_key` those of each key.
-    """
-    events, ends_ns = history.lines, dict[Hashable, int]()
-    for start, end in sorted(paired_places(history)) if verdict.valid == "valid" else ():
-        if (op := events[start]).f in SCAN_NAMES:
-            continue
-        group = str(op.key) if is_by_key else None
-        if end is None or events[end].type == "info" or (group in ends_ns and op.time_ns <= ends_ns[group]):
-            cause = (
-                "revisions and scans each pass, but cannot be checked together if other operations overlap or time "
-                f"out, as at index {op.index}; a scan may still contradict the order of the revisions"
-            )
-            return replace(verdict, valid="unknown", cause=cause, confirmation=None)
-        ends_ns[group] = events[end].time_ns
-    return verdict

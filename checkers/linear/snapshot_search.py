@@ -15,6 +15,10 @@ Theory of operation
     6. A write that is pending when another overwrites its key becomes *excused*: at its return it may be *hidden*, that
        is, inserted just before the other. So rule 3 holds for writes with a return too, until they are due. Writes that
        must precede an overlapping operation of their process are exempt.
+
+    Under a model of revisions, an operation also waits until a `RevisionTracker` allows it, and rule 6 does not apply.
+    A failed cas that reports a revision may leave no room for an optional update after it, so it is a choice. The other
+    rules know only values, so the search may miss an order: its False is then no proof.
 """
 
 from __future__ import annotations
@@ -27,9 +31,12 @@ from typing import NamedTuple
 
 import msgspec
 
-from splitbrain.checkers.history import Operation
+from splitbrain.checkers.history import SCAN, Operation
 from splitbrain.checkers.linear.problem import NEVER, Meter
-from splitbrain.checkers.linear.witness import WitnessError, verify_client_order
+from splitbrain.checkers.linear.revision_tracker import RevisionTracker
+from splitbrain.checkers.linear.witness import WitnessError, verify, verify_client_order
+from splitbrain.checkers.models import Register
+from splitbrain.checkers.models.revisions import RevisionRegister
 
 #: A key and one of its values.
 Item = tuple[str, Hashable]
@@ -83,15 +90,20 @@ class SnapshotSearch:
 
     Args:
         accesses: in the order of their calls.
-        start: the initial value of every key.
+        model: that of each key.
 
     Attributes:
         returns: the returns in order. The j-th is *level* j.
         furthest: the highest level that the search has reached.
     """
 
-    def __init__(self, accesses: Sequence[Access], start: Hashable) -> None:
-        self._accesses, self._start = accesses, start
+    def __init__(self, accesses: Sequence[Access], model: Register | RevisionRegister) -> None:
+        self._accesses, self._model, start = accesses, model, model.start
+        self._revisions = (
+            RevisionTracker([access.operation for access in accesses], model)
+            if isinstance(model, RevisionRegister)
+            else None
+        )
         self._ret = [NEVER if one.operation.ret is None else one.operation.ret for one in accesses]
         self._due = sorted((n for n, ret in enumerate(self._ret) if ret != NEVER), key=self._ret.__getitem__)
         self.returns = [self._ret[number] for number in self._due]
@@ -100,7 +112,7 @@ class SnapshotSearch:
         self._predecessors = dict(self._tied_predecessors())
         exempt = set(self._predecessors.values())
         self._is_lazy = [
-            one.update is not None and not one.equal and number not in exempt
+            one.update is not None and not one.equal and number not in exempt and not self._revisions
             for number, one in enumerate(accesses)
         ]
         #: For each excused write, the length of the trail before the write that can hide it.
@@ -116,6 +128,11 @@ class SnapshotSearch:
         for number in self._due:
             for item in accesses[number].equal.items():
                 self._observers[item].append(number)
+        self._deferred_reads = {
+            number
+            for number, op in enumerate(access.operation for access in accesses if self._revisions)
+            if op.status == "mismatch" and op.revision and op.key in self._optional
+        }
         self._writes_done: dict[Item, int] = defaultdict(int)
         self._is_done = bytearray(len(accesses))
         #: The steps so far: each operation, and the value that it has overwritten, or `_EXCUSED` or `_HIDDEN`.
@@ -188,7 +205,7 @@ class SnapshotSearch:
         Raises:
             WitnessError: it is none.
         """
-        state = dict.fromkeys(self._state, self._start)
+        state = dict.fromkeys(self._state, self._model.start)
         positions = {
             number: self._excused[number] - 0.5 if old is _HIDDEN else position
             for position, (number, old) in enumerate(self._trail)
@@ -203,20 +220,35 @@ class SnapshotSearch:
             state.update([access.update] if access.update else [])
         order = [self._accesses[number].operation for number in numbers]
         verify_client_order(order, real_time=True)
+        by_key = defaultdict[Hashable, list[Operation]](list)
+        for operation in order if self._revisions else ():
+            by_key[operation.key] += [] if operation.f == SCAN else [operation]
+        for operations in by_key.values():
+            verify(operations, operations, self._model)
         return order
 
     def _is_blocked(self, number: int) -> bool:
+        return self._awaits_predecessor(number) or bool(
+            self._revisions and not self._revisions.allows(number)
+        )
+
+    def _awaits_predecessor(self, number: int) -> bool:
         return number in self._predecessors and not self._is_done[self._predecessors[number]]
+
+    def _mark_done(self, number: int) -> None:
+        self._is_done[number] = True
+        if self._revisions:
+            self._revisions.apply(number)
 
     def _apply_reads(self) -> None:
         """Apply rule 1, and advance to the level of the due operation."""
         is_done, accesses, state = self._is_done, self._accesses, self._state
         while self._level < len(self._due):
             for number in self._pending[self._level]:
-                if not is_done[number]:
+                if not is_done[number] and number not in self._deferred_reads:
                     access = accesses[number]
                     if access.update is None and access.fits(state) and not self._is_blocked(number):
-                        is_done[number] = True
+                        self._mark_done(number)
                         self._trail.append((number, None))
             if not is_done[self._due[self._level]]:
                 return
@@ -225,14 +257,16 @@ class SnapshotSearch:
     def _apply_update(self, move: int, digest: int) -> int | None:
         """Return the hash of the configuration after the move and the reads that it allows; None by rule 4.
 
-        A move is the number of an update, or its complement if the update is hidden.
+        A move is the number of an update or of a deferred read, or its complement if the update is hidden.
         """
         number, length = max(move, ~move), len(self._trail)
         access = self._accesses[number]
-        assert access.update is not None, "reads are no moves"
+        self._mark_done(number)
+        if access.update is None:
+            self._trail.append((number, None))
+            return self._with_reads(digest, length)
         update, (key, value) = access.update, access.update
         old = key, self._state[key]
-        self._is_done[number] = True
         self._writes_done[update] += 1
         if move < 0:
             self._trail.append((number, _HIDDEN))
@@ -244,10 +278,14 @@ class SnapshotSearch:
             return None
         if move >= 0 and not access.equal:
             self._excuse(key, length)
+        return self._with_reads(digest ^ self._hashes[~number] if number in self._excused else digest, length)
+
+    def _with_reads(self, digest: int, length: int) -> int:
+        """Apply the reads that fit, and add the trail after this length to the hash."""
         self._apply_reads()
         for applied, mark in self._trail[length:]:
             digest ^= self._hashes[~applied if mark is _EXCUSED else applied]
-        return digest ^ self._hashes[~number] if number in self._excused else digest
+        return digest
 
     def _excuse(self, key: str, position: int) -> None:
         for number in self._pending[self._level]:
@@ -280,6 +318,8 @@ class SnapshotSearch:
                 del self._excused[number]
                 continue
             self._is_done[number] = False
+            if self._revisions:
+                self._revisions.undo(number)
             if update := self._accesses[number].update:
                 if old is not _HIDDEN:
                     self._state[update[0]] = old
@@ -299,7 +339,7 @@ class SnapshotSearch:
         keys = [self._needed_key(due, ())]
         for key in keys:  # grows while it is iterated
             involved = [number for number in pending if key in accesses[number].keys]
-            helpers = list(self._useful_optional(key, [accesses[number] for number in involved]))
+            helpers = list(self._useful_optional(key, involved))
             for number in (*involved, *helpers):
                 needed = self._needed_key(number, keys)
                 keys += [] if needed in keys else [needed]
@@ -319,9 +359,10 @@ class SnapshotSearch:
     def _is_useful(self, number: int, pending: Sequence[int], helpers: Sequence[int]) -> bool:
         """Whether rule 6 allows an update that is not due."""
         update = self._accesses[number].update
-        assert update is not None, "reads are no moves"
+        if update is None or not self._is_lazy[number]:
+            return True
         key, value = update
-        return not self._is_lazy[number] or any(
+        return any(
             update in access.equal.items() or access.unequal.get(key, value) == self._state[key] != value
             for access in map(self._accesses.__getitem__, (*pending, *helpers))
         )
@@ -334,17 +375,18 @@ class SnapshotSearch:
 
     def _is_move(self, number: int) -> bool:
         access = self._accesses[number]
-        return access.update is not None and access.fits(self._state) and not self._is_blocked(number)
+        is_choice = access.update is not None or number in self._deferred_reads
+        return is_choice and access.fits(self._state) and not self._is_blocked(number)
 
     def _needed_key(self, number: int, preferred: Sequence[str]) -> str:
         """Return a key that is updated before or when this pending operation takes effect."""
-        while self._is_blocked(number):
+        while self._awaits_predecessor(number):
             number = self._predecessors[number]
         access = self._accesses[number]
-        keys = [access.update[0]] if access.update else access.misfits(self._state)
+        keys = [access.update[0]] if access.update else access.misfits(self._state) or access.keys
         return next((key for key in keys if key in preferred), keys[0])
 
-    def _useful_optional(self, key: str, pending: Iterable[Access]) -> Iterator[int]:
+    def _useful_optional(self, key: str, pending: Sequence[int]) -> Iterator[int]:
         """Yield the optional updates of the key that rule 3 allows."""
         if self._level < self._optional_from:
             return
@@ -354,9 +396,17 @@ class SnapshotSearch:
             for number in self._optional.get(key, ())
             if not self._is_done[number] and self._accesses[number].operation.call < now
         }
-        unused = {number: access for number, access in unused.items() if access.update != (key, value)}
+        if self._revisions is None:
+            unused = {number: access for number, access in unused.items() if access.update != (key, value)}
+        elif not self._deferred_reads.isdisjoint(pending):
+            items = (access.update for access in unused.values() if access.update)
+            pending = [
+                *pending,
+                *(self._observers[item][-1] for item in items if self._deadline(item) != NEVER),
+            ]
+        observers = map(self._accesses.__getitem__, pending)
         needed = (
-            observed_items(pending, list(unused.values()), lambda item: item == (key, value))
+            observed_items(observers, list(unused.values()), lambda item: item == (key, value))
             if unused
             else ()
         )
@@ -370,8 +420,8 @@ class ThriftySearch(SnapshotSearch):
     This search skips choices, so its False proves nothing.
     """
 
-    def __init__(self, accesses: Sequence[Access], start: Hashable, effort: int) -> None:
-        super().__init__(accesses, start)
+    def __init__(self, accesses: Sequence[Access], model: Register | RevisionRegister, effort: int) -> None:
+        super().__init__(accesses, model)
         self._effort = self._steps_left = effort
         self._optional_from, self._attempts = NEVER, 0
         #: The path that reached the furthest level, and how many of its choices are still on the current one.

@@ -11,6 +11,9 @@ Theory of operation
 
     The counterexample is such an excerpt, without the keys and reads that it does not need, and with as many updates
     as possible made optional. The graph checker confirms it with the model `KeySpace`, which has the scans' own ranges.
+
+    Under a model of revisions, the search may miss an order. A violation then stands only if the graph checker finds it
+    too, in the counterexample or else in the whole history.
 """
 
 from __future__ import annotations
@@ -22,15 +25,16 @@ from typing import TypeVar
 from msgspec import structs
 
 from splitbrain.checkers.budget import Budget, OverBudget, guarded, now_s, overtime
-from splitbrain.checkers.history import SCAN, History, Operation
+from splitbrain.checkers.history import READS, SCAN, History, Operation
 from splitbrain.checkers.history.scans import PRESENT
 from splitbrain.checkers.history.values import KEY_CHARS, Map, show
-from splitbrain.checkers.linear.explain import call_text, explain_with_reason
+from splitbrain.checkers.linear.explain import call_text, explain_with_reason, with_revision_text
 from splitbrain.checkers.linear.problem import NEVER, Exhausted, Meter
 from splitbrain.checkers.linear.scans import TORN_SCAN, ScanReads
 from splitbrain.checkers.linear.snapshot_search import Access, SnapshotSearch, ThriftySearch, observed_items
-from splitbrain.checkers.models import Register
-from splitbrain.checkers.models.key_space import KeySpace
+from splitbrain.checkers.models import uses_revisions
+from splitbrain.checkers.models.key_space import KeyModel, KeySpace
+from splitbrain.checkers.models.revisions import RevisionRegister
 from splitbrain.checkers.verdict import Confirmation, ConfirmationScope, Verdict
 
 ALGORITHM = "snapshots"
@@ -50,9 +54,10 @@ _NO_TESTS: dict[str, Hashable] = {}
 _Part = TypeVar("_Part")
 
 
-def accesses_of(reads: ScanReads, model: Register) -> list[Access]:
+def accesses_of(reads: ScanReads, model: KeyModel) -> list[Access]:
     """Return the operations that constrain the model, in the order of their calls. A scan's result is its `Scan`."""
     accesses = []
+    code_of = model.code if isinstance(model, RevisionRegister) else model.register_code
     for operation in reads.history.operations:
         key = str(operation.key)
         if operation.f == SCAN:
@@ -62,7 +67,9 @@ def accesses_of(reads: ScanReads, model: Register) -> list[Access]:
                 equal = {name: seen[name] for name in seen if name not in present} if present else seen
                 accesses.append(Access(structs.replace(operation, result=scan), equal, present or _NO_TESTS))
             continue
-        match model.register_code(operation):
+        match code_of(operation):
+            case _ if operation.f == "delete" and operation.revision == 0 and uses_revisions(model):
+                accesses.append(Access(operation, {key: None}, _NO_TESTS))
             case ("read", value) if operation.status == "ok":
                 accesses.append(Access(operation, {key: value}, _NO_TESTS))
             case ("write", value):
@@ -74,15 +81,17 @@ def accesses_of(reads: ScanReads, model: Register) -> list[Access]:
     return accesses
 
 
-def key_space(accesses: Sequence[Access], model: Register) -> tuple[list[Operation], KeySpace]:
+def key_space(accesses: Sequence[Access], model: KeyModel) -> tuple[list[Operation], KeySpace]:
     """Return the operations, each with a description, and the model that has their keys as one object."""
     keys = sorted({key for access in accesses for key in access.keys})
-    return list(map(_described, accesses)), KeySpace(model, tuple(keys))
+    return [_described(access, model) for access in accesses], KeySpace(model, tuple(keys))
 
 
-def _described(access: Access) -> Operation:
+def _described(access: Access, model: KeyModel) -> Operation:
     operation = access.operation
     if operation.f != SCAN:
+        if isinstance(model, RevisionRegister):
+            operation = with_revision_text(operation, operation.key)
         text = f"{show(operation.key, KEY_CHARS)}: {call_text(operation)}"
         return structs.replace(operation, description=text)
     seen = Map(sorted({**access.equal, **dict.fromkeys(access.unequal, "present")}.items()))
@@ -90,18 +99,18 @@ def _described(access: Access) -> Operation:
     return structs.replace(operation, description=text)
 
 
-def linearization(history: History, model: Register, budget: Budget) -> list[Operation] | None:
+def linearization(history: History, model: KeyModel, budget: Budget) -> list[Operation] | None:
     """Return one order of all operations, with their descriptions; None if none was found within the budget."""
     try:
         with guarded(budget, len(history)):
             accesses = accesses_of(ScanReads(history, lambda _key: True), model)
-            search = SnapshotSearch(accesses, model.start)
+            search = SnapshotSearch(accesses, model)
             if not search.run(_meter(budget)):
                 return None
     except (Exhausted, OverBudget):
         return None
     by_index = {access.operation.invoke_index: access for access in accesses}
-    return [_described(by_index[operation.invoke_index]) for operation in search.order()]
+    return [_described(by_index[operation.invoke_index], model) for operation in search.order()]
 
 
 def _meter(budget: Budget) -> Meter:
@@ -111,7 +120,7 @@ def _meter(budget: Budget) -> Meter:
 def check_snapshots(
     by_key: Verdict,
     reads: ScanReads,
-    model: Register,
+    model: KeyModel,
     budget: Budget,
     *,
     algorithm: str,
@@ -126,6 +135,8 @@ def check_snapshots(
             accesses = accesses_of(reads, model)
             refute = _refuted_by_graph if algorithm == "graph" else _refuted_excerpt
             refuted = refute(accesses, model, meter)
+            if refuted is not None and algorithm != "graph" and isinstance(model, RevisionRegister):
+                refuted = _proved(refuted, model) or _refuted_by_graph(accesses, model, meter)
     except (Exhausted, OverBudget) as error:
         limit = {"bytes": "mib"}.get(str(error), str(error))
         reason = error if isinstance(error, OverBudget) else f"reached its limit; raise it with --{limit}"
@@ -138,7 +149,7 @@ def check_snapshots(
     if refuted is not None and (explain or is_confirmed):
         try:
             with overtime(budget):
-                accesses = refuted.shrunk(model.start)
+                accesses = refuted.shrunk(model)
         except OverBudget:
             accesses = list(refuted.accesses)
         verdict = _explained(verdict, accesses, model)
@@ -152,18 +163,18 @@ class _Excerpt:
         self.accesses, self._anchors = accesses, anchors
         self._steps_left = _SHRINK_STEPS
 
-    def shrunk(self, start: Hashable) -> list[Access]:
+    def shrunk(self, model: KeyModel) -> list[Access]:
         """Return the counterexample."""
         for _ in range(2):  # with fewer operations, further keys may be needless
             keys = sorted({key for access in self.accesses for key in access.keys})
-            self._shrink(keys, _without_keys, start)
+            self._shrink(keys, _without_keys, model)
             for is_read in (True, False):
                 indexes = [
                     access.operation.invoke_index
                     for access in reversed(self.accesses)
                     if access.operation.ret is not None and (access.update is None) == is_read
                 ]
-                self._shrink([index for index in indexes if index not in self._anchors], _weakened, start)
+                self._shrink([index for index in indexes if index not in self._anchors], _weakened, model)
         required = [access for access in self.accesses if access.operation.ret is not None]
         optional = [access for access in self.accesses if access.operation.ret is None]
         needed = observed_items(required, optional, lambda _item: True)
@@ -173,7 +184,7 @@ class _Excerpt:
         self,
         parts: list[_Part],
         relax: Callable[[Sequence[Access], set[_Part]], list[Access]],
-        start: Hashable,
+        model: KeyModel,
     ) -> None:
         """Relax ever smaller chunks of the parts, as long as no linearization appears."""
         size = 2 * len(parts)
@@ -184,15 +195,15 @@ class _Excerpt:
                     return
                 candidate = relax(self.accesses, set(parts[offset : offset + size]))
                 meter = Meter(_CANDIDATE_STEPS + len(candidate), _GRAPH_BYTES, float("inf"))
-                if _is_refuted(candidate, start, meter):
+                if _is_refuted(candidate, model, meter):
                     self.accesses = candidate
                     del parts[offset : offset + size]
                 self._steps_left -= len(candidate) + meter.used
 
 
-def _is_refuted(accesses: Sequence[Access], start: Hashable, meter: Meter) -> bool:
+def _is_refuted(accesses: Sequence[Access], model: KeyModel, meter: Meter) -> bool:
     try:
-        return SnapshotSearch(accesses, start).run(meter) is False
+        return SnapshotSearch(accesses, model).run(meter) is False
     except Exhausted:
         return False
 
@@ -222,30 +233,43 @@ def _optional(access: Access) -> Access:
     return structs.replace(access, operation=structs.replace(access.operation, ret=None))
 
 
-def _refuted_by_graph(accesses: Sequence[Access], model: Register, meter: Meter) -> _Excerpt | None:
+def _refuted_by_graph(accesses: Sequence[Access], model: KeyModel, meter: Meter) -> _Excerpt | None:
     is_valid = _by_graph(accesses, model, meter.left, meter.bytes_max)
     if is_valid is None:
         raise Exhausted("configurations")
     return None if is_valid else _Excerpt(accesses, frozenset())
 
 
-def _refuted_excerpt(accesses: Sequence[Access], model: Register, meter: Meter) -> _Excerpt | None:
+def _proved(excerpt: _Excerpt, model: RevisionRegister) -> _Excerpt | None:
+    """Return the excerpt, shrunk, if the graph checker refutes it."""
+    # A read of an absent key may have the revision of a delete that the excerpt lacks.
+    excerpt.accesses = [
+        structs.replace(one, operation=structs.replace(one.operation, revision=None))
+        if one.operation.f in READS and one.operation.result is None
+        else one
+        for one in excerpt.accesses
+    ]
+    excerpt.accesses = excerpt.shrunk(model)
+    return excerpt if _by_graph(excerpt.accesses, model, _GRAPH_STEPS, _GRAPH_BYTES) is False else None
+
+
+def _refuted_excerpt(accesses: Sequence[Access], model: KeyModel, meter: Meter) -> _Excerpt | None:
     """Return operations that have no linearization; None if all of them have one.
 
     Raises:
         Exhausted: the budget is spent.
     """
-    search, patience = SnapshotSearch(accesses, model.start), _PATIENCE
+    search, patience = SnapshotSearch(accesses, model), _PATIENCE
     while not (is_valid := search.run(meter, patience)):
         for excerpt in _excerpts(accesses, search.returns, search.furthest, patience):
             trial = Meter(patience + len(excerpt.accesses), _GRAPH_BYTES, float("inf"))
-            if _is_refuted(excerpt.accesses, model.start, trial):
+            if _is_refuted(excerpt.accesses, model, trial):
                 return excerpt
             meter.count(trial.used)
         if is_valid is False:
             return _Excerpt(accesses, frozenset())
         if any(access.operation.ret is None for access in accesses):
-            thrifty = ThriftySearch(accesses, model.start, patience // _EFFORT_DIVISOR)
+            thrifty = ThriftySearch(accesses, model, patience // _EFFORT_DIVISOR)
             if thrifty.run(meter, patience):
                 search = thrifty
                 break
@@ -294,7 +318,7 @@ def _return_of(access: Access) -> int:
     return NEVER if access.operation.ret is None else access.operation.ret
 
 
-def _explained(verdict: Verdict, accesses: Sequence[Access], model: Register) -> Verdict:
+def _explained(verdict: Verdict, accesses: Sequence[Access], model: KeyModel) -> Verdict:
     """Add the counterexample. Of the optional updates, it shows those whose values its operations observed."""
     required = [access for access in accesses if access.operation.ret is not None]
     unexplained = {item for access in required for item in access.equal.items()}
@@ -323,7 +347,7 @@ def _explained(verdict: Verdict, accesses: Sequence[Access], model: Register) ->
     )
 
 
-def _by_graph(accesses: Sequence[Access], model: Register, steps_max: int, bytes_max: int) -> bool | None:
+def _by_graph(accesses: Sequence[Access], model: KeyModel, steps_max: int, bytes_max: int) -> bool | None:
     from splitbrain.checkers.linear import graph  # noqa: PLC0415 - imports networkx
 
     space = KeySpace(model, tuple(sorted({key for access in accesses for key in access.keys})))
@@ -332,7 +356,7 @@ def _by_graph(accesses: Sequence[Access], model: Register, steps_max: int, bytes
 
 
 def _confirmed(
-    verdict: Verdict, accesses: Sequence[Access], model: Register, scope: ConfirmationScope
+    verdict: Verdict, accesses: Sequence[Access], model: KeyModel, scope: ConfirmationScope
 ) -> Verdict:
     """Let the graph checker decide the counterexample, or the whole of a valid history."""
     is_pass, keys = verdict.valid == "valid", len(verdict.failing_keys) or verdict.keys

@@ -4,19 +4,24 @@ from __future__ import annotations
 
 from collections.abc import Hashable
 from dataclasses import dataclass
+from typing import Any
 
 from splitbrain.checkers.history import SCAN, Operation
-from splitbrain.checkers.history.scans import PRESENT, Scan
-from splitbrain.checkers.history.values import KEY_CHARS, show
+from splitbrain.checkers.history.scans import Scan
 from splitbrain.checkers.models.effects import Effect, Inconsistent, State
 from splitbrain.checkers.models.registers import Register
+from splitbrain.checkers.models.revision_store import wrong_listing
+from splitbrain.checkers.models.revisions import RegisterState, RevisionRegister
+
+#: A model of one key that scans can read.
+KeyModel = Register | RevisionRegister
 
 
 @dataclass(frozen=True, slots=True)
 class KeySpace:
-    """The registers with these keys. A state has their values, in the same order; a scan's result is a `Scan`."""
+    """The registers with these keys. A state has their states, in the same order; a scan's result is a `Scan`."""
 
-    register: Register
+    register: KeyModel
     keys: tuple[str, ...]
     uses_mismatch: bool = True
 
@@ -24,15 +29,19 @@ class KeySpace:
     def name(self) -> str:
         return self.register.name
 
+    @property
+    def uses_revisions(self) -> bool:
+        return isinstance(self.register, RevisionRegister)
+
     def initial(self) -> State:
-        return (self.register.start,) * len(self.keys)
+        return (self.register.initial(),) * len(self.keys)
 
     def effect(self, operation: Operation) -> Effect:
         """See `Effect`."""
         is_pure = operation.f == SCAN or self.register.effect(operation) is Effect.PURE
         return Effect.PURE if is_pure else Effect.GENERAL
 
-    def step(self, state: tuple[Hashable, ...], operation: Operation, /) -> State | Inconsistent:
+    def step(self, state: tuple[Any, ...], operation: Operation, /) -> State | Inconsistent:
         """See `Model.step`."""
         if operation.f == SCAN:
             return self._scan(state, operation.result)
@@ -43,10 +52,9 @@ class KeySpace:
         )
 
     def _scan(self, state: tuple[Hashable, ...], scan: Scan) -> State | Inconsistent:
-        for key, value in zip(self.keys, state, strict=True):
-            seen, expected = scan.listed.get(key), value if scan.covers(key) else None
-            if expected is None if seen is PRESENT else seen != expected:
-                return Inconsistent(
-                    f"saw {show(seen)} for key {show(key, KEY_CHARS)}, and not {show(expected)}"
-                )
+        for key, held in zip(self.keys, state, strict=True):
+            value = held.value if isinstance(held, RegisterState) else held
+            rejection = wrong_listing(key, scan.listed.get(key), value if scan.covers(key) else None)
+            if rejection is not None:
+                return rejection
         return state

@@ -16,8 +16,9 @@ import operator
 from collections.abc import Callable, Hashable, Iterator
 from typing import Any, NamedTuple
 
-from splitbrain.checkers.history import READS, Operation
-from splitbrain.checkers.history.values import Map, freeze, show
+from splitbrain.checkers.history import READS, SCAN, Operation
+from splitbrain.checkers.history.scans import PRESENT
+from splitbrain.checkers.history.values import KEY_CHARS, Map, freeze, show
 from splitbrain.checkers.models.effects import Inconsistent
 from splitbrain.checkers.models.store_origin import (
     ABSENT_IS_NULL,
@@ -117,6 +118,13 @@ def wrong_value(operation: Operation, value: Hashable) -> Inconsistent | None:
     return Inconsistent(f"{verb} {show(expected, VALUE_CHARS)} while the value was {actual}")
 
 
+def wrong_listing(key: str, seen: Hashable, value: Hashable) -> Inconsistent | None:
+    """Return why a scan cannot have seen this for a key with this value, or None."""
+    if value is None if seen is PRESENT else seen != value:
+        return Inconsistent(f"saw {show(seen)} for key {show(key, KEY_CHARS)}, and not {show(value)}")
+    return None
+
+
 class _UndeterminedError(Exception):
     """A comparison may go either way. The arguments are the origins in which it is false and true."""
 
@@ -132,6 +140,8 @@ class Execution:
 
     def apply(self, operation: Operation) -> Store | Inconsistent:
         f, key = operation.f, operation.key
+        if f == SCAN:
+            return self._scan(operation.result)
         if (rejection := wrong_value(operation, self._record(key).value)) is not None:
             return rejection
         if f == "txn":
@@ -152,6 +162,12 @@ class Execution:
                     f"returned revision {operation.revision} while the current revision was {current}"
                 )
         return Store(self._changes, self._records, self._origin)
+
+    def _scan(self, result: Any) -> Store | Inconsistent:
+        for key, seen in result:
+            if (rejection := wrong_listing(key, seen, self._record(key).value)) is not None:
+                return rejection
+        return self._before
 
     def transact(self, txn: Map) -> dict[str, Any]:
         """Execute a transaction, and return its result."""
@@ -254,7 +270,7 @@ def commands_of(txn: Map, result: Any = None) -> Iterator[tuple[tuple[Any, ...],
 def writes_of(operation: Operation) -> list[tuple[Hashable, Hashable]]:
     """Return the keys and values that an operation may have written, in order. A delete writes None."""
     f, argument = operation.f, operation.argument
-    if f in READS or operation.status == "mismatch":
+    if f in READS or f == SCAN or operation.status == "mismatch":
         return []
     if f != "txn":
         return [(operation.key, None if f == "delete" else argument[1] if f == "cas" else argument)]

@@ -16,7 +16,7 @@ from collections.abc import Callable, Hashable, Mapping
 from dataclasses import dataclass, field
 from typing import Any, NamedTuple, cast
 
-from splitbrain.checkers.history import READS, WRITES, Operation
+from splitbrain.checkers.history import READS, SCAN, WRITES, Operation
 from splitbrain.checkers.history.values import Map, freeze, show
 from splitbrain.checkers.models.effects import Effect, Inconsistent, State, Use
 from splitbrain.checkers.models.registers import Register
@@ -166,6 +166,7 @@ class RevisionKv:
     Attributes:
         start: the initial values by key.
         origin: what is known about the revisions before the history; by default, nothing.
+        has_rewritten_scans: whether it takes the scans that `checkers.linear.store_scans` makes.
     """
 
     start: Map = Map()  # noqa: RUF009  (immutable)
@@ -173,6 +174,7 @@ class RevisionKv:
     uses_mismatch: bool = True
     uses_revisions: bool = True
     origin: Origin = field(default_factory=Origin)
+    has_rewritten_scans: bool = False
 
     @property
     def uses(self) -> Mapping[str, Use]:
@@ -183,8 +185,9 @@ class RevisionKv:
         return (Store.holding(self.start, self.origin),)
 
     def effect(self, operation: Operation) -> Effect:
-        # Stores may differ in their values, so even a read without a revision may rule some out.
-        return Effect.PURE if operation.f in READS and operation.status == "info" else Effect.GENERAL
+        # After transactions, stores may differ in their values, so even a read without a revision may rule some out.
+        is_pure = operation.f == SCAN or (operation.f in READS and operation.status == "info")
+        return Effect.PURE if is_pure else Effect.GENERAL
 
     def show_state(self, state: tuple[Store, ...]) -> str:
         return state[0].text() + (" (or similar)" if len(state) > 1 else "")
@@ -196,7 +199,7 @@ class RevisionKv:
             return f"cas needs the pair [old, new], not {show(argument)}"
         if f == "txn":
             return _bad_txn(argument)
-        if f in READS | WRITES or f in {"cas", "delete"}:
+        if f in READS | WRITES or f in {"cas", "delete"} or (f == SCAN and self.has_rewritten_scans):
             return None
         return (
             f"model {self.name} does not support the operation {f!r} (it supports get, put, delete, cas, txn)"

@@ -18,7 +18,10 @@ from splitbrain.checkers.history.values import freeze
 from splitbrain.checkers.linear import check_linearizable, scans
 from splitbrain.checkers.linear.order_verdict import Groups, OrderCheck
 from splitbrain.checkers.linear.problem import groups_of
+from splitbrain.checkers.linear.store_scans import StoreScans
 from splitbrain.checkers.models import Model, MultiRegister, Register, model_by_name, uses_of
+from splitbrain.checkers.models.key_space import KeyModel
+from splitbrain.checkers.models.revisions import RevisionKv
 from splitbrain.checkers.models.validation import ModelError, interrupting_hung_calls, retrying
 from splitbrain.checkers.verdict import Verdict
 from splitbrain.checkers.workloads.causal import check_causal
@@ -109,7 +112,10 @@ def _causal_violation(history: History, model: Model) -> Verdict | None:
 def _search(history: History, model: Model, budget: Budget, *, explain: bool) -> Verdict:
     """Search for a legal order that respects only the order of each process."""
     groups: Groups
-    if isinstance(model, Register) and scans.has_scans(history, model):
+    if isinstance(model, RevisionKv) and scans.has_scans(history, model):
+        store = StoreScans(history, model, is_atomic=True, has_real_time=False)
+        history, model = store.history, store.model
+    if isinstance(model, KeyModel) and scans.has_scans(history, model):
         from splitbrain.checkers.linear import snapshots  # noqa: PLC0415 - few histories need it
 
         reads = scans.ScanReads(history, lambda _key: True, has_real_time=False)

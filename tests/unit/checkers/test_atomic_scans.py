@@ -181,12 +181,12 @@ def test_a_correct_history_passes_each_search_and_so_do_its_excerpts() -> None:
         history = history_of(simulated(Random(seed), 60, torn_share=0.0))
         assert check_linearizable(history, ATOMIC).valid == "valid", seed
         accesses = snapshots.accesses_of(scans.ScanReads(history), ATOMIC)
-        thrifty = snapshots.ThriftySearch(accesses, None, 5)
+        thrifty = snapshots.ThriftySearch(accesses, KV, 5)
         assert thrifty.run(snapshots.Meter(99_999, 1 << 28, 1e9)), seed
         thrifty.order()
         for begin in range(0, 120, 7):
             excerpt = snapshots._excerpt(accesses, begin, begin + 25)
-            assert snapshots.SnapshotSearch(excerpt.accesses, None).run(snapshots.Meter(9_999, 1 << 28, 1e9))
+            assert snapshots.SnapshotSearch(excerpt.accesses, KV).run(snapshots.Meter(9_999, 1 << 28, 1e9))
 
 
 @pytest.mark.integration

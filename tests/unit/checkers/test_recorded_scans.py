@@ -180,24 +180,6 @@ def test_a_model_of_revisions_checks_them_and_atomic_scans(model: str) -> None:
         check(history(4, 5, 2, 3))
 
 
-@pytest.mark.parametrize(
-    ("model", "puts", "results", "valid"),
-    [
-        ("revision-kv", [("a", 1), ("b", 2)], [{"b": 2}], "unknown"),
-        ("revision-register", [("a", 1), ("b", 2)], [{"b": 2}], "valid"),
-        ("revision-kv", [("a", 1), ("a", 2), ("b", 3)], [{"a": 2}, {"a": 1, "b": 3}], "unknown"),
-        ("revision-register", [("a", 1), ("a", 2), ("b", 3)], [{"a": 2}, {"a": 1, "b": 3}], "unknown"),
-    ],
-)
-def test_scans_that_contradict_the_order_of_revisions_do_not_pass(model, puts, results, valid) -> None:
-    rows = [{"f": "put", "key": key, "value": value, "revision": value + 1} for key, value in puts]
-    rows += [{"f": "scan", "key": "", "result": result} for result in results]
-    history = [
-        row | {"process": number, "start": number, "end": 9 + number} for number, row in enumerate(rows)
-    ]
-    assert check(history, model, fields=[ATOMIC]).valid == valid
-
-
 def test_an_option_overrides_the_header(tmp_path: Path) -> None:
     header = {"splitbrain": "history", "version": 1, "fields": [ATOMIC]}
     path = written(tmp_path / "history.jsonl", [header, *torn()])
