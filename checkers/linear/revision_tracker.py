@@ -7,7 +7,6 @@ from collections import defaultdict
 from collections.abc import Hashable, Sequence
 
 from splitbrain.checkers.history import READS, SCAN, Operation
-from splitbrain.checkers.models.effects import Inconsistent
 from splitbrain.checkers.models.revisions import RegisterState, RevisionRegister
 
 
@@ -17,31 +16,32 @@ class RevisionTracker:
     def __init__(self, operations: Sequence[Operation], model: RevisionRegister) -> None:
         self._operations, self._model = operations, model
         self._states: dict[Hashable, list[RegisterState]] = defaultdict(lambda: [model.initial()])
-        #: The operations that must take effect at a revision of their key. At one revision, the change comes first.
-        self._ranks = {
-            number: (-op.revision, op.f not in READS, -number)
+        #: For each key, the remaining operations with a revision, in one list for each `_kind`. An entry is the negated
+        #: revision and the position, so the lowest revision is last.
+        self._remaining: dict[Hashable, list[list[tuple[int, int]]]] = defaultdict(lambda: [[], [], []])
+        self._entries = {
+            number: (-op.revision, number)
             for number, op in enumerate(operations)
-            if op.revision and op.status == "ok" and op.ret is not None and op.f != SCAN
+            if op.revision and op.ret is not None and op.f != SCAN
         }
-        #: For each key, the ranks of those that remain, with the next one last.
-        self._remaining: dict[Hashable, list[tuple[int, bool, int]]] = defaultdict(list)
-        for number in sorted(self._ranks, key=self._ranks.__getitem__):
-            self._remaining[operations[number].key].append(self._ranks[number])
+        for _, number in sorted(self._entries.values()):
+            self._list_of(number).append(self._entries[number])
+
+    def _list_of(self, number: int) -> list[tuple[int, int]]:
+        operation = self._operations[number]
+        return self._remaining[operation.key][_kind(operation)]
 
     def allows(self, number: int) -> bool:
-        """Whether the operation is legal now, and leaves the next revision of its key within reach."""
+        """Whether the operation is legal now, and passes no revision that another one still needs."""
         operation = self._operations[number]
         if operation.f == SCAN:
             return True
         after = self._model.step(self._states[operation.key][-1], operation)
-        if not isinstance(after, RegisterState):
-            return False
-        remaining = (-rank[-1] for rank in reversed(self._remaining[operation.key]))
-        following = next((other for other in remaining if other != number), None)
-        return (
-            following is None
-            or -self._ranks[following][0] > after.store
-            or not isinstance(self._model.step(after, self._operations[following]), Inconsistent)
+        return isinstance(after, RegisterState) and all(
+            isinstance(self._model.step(after, self._operations[other]), RegisterState)
+            for entries in self._remaining[operation.key]
+            for negated, other in entries[-2:]  # the last may be this operation
+            if other != number and -negated <= after.store
         )
 
     def apply(self, number: int) -> None:
@@ -52,14 +52,19 @@ class RevisionTracker:
             after = self._model.step(states[-1], operation)
             assert isinstance(after, RegisterState), "it is allowed"
             states.append(after)
-        if number in self._ranks:
-            remaining = self._remaining[operation.key]
-            del remaining[bisect_left(remaining, self._ranks[number])]
+        if number in self._entries:
+            entries = self._list_of(number)
+            del entries[bisect_left(entries, self._entries[number])]
 
     def undo(self, number: int) -> None:
         """Take back the last operation that was applied."""
         operation = self._operations[number]
         if operation.f != SCAN:
             self._states[operation.key].pop()
-        if number in self._ranks:
-            insort(self._remaining[operation.key], self._ranks[number])
+        if number in self._entries:
+            insort(self._list_of(number), self._entries[number])
+
+
+def _kind(operation: Operation) -> int:
+    """Return 0 for a read, 1 for a failed cas, and 2 for an update."""
+    return 0 if operation.f in READS else 1 if operation.status == "mismatch" else 2

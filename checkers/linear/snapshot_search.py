@@ -131,7 +131,7 @@ class SnapshotSearch:
         self._deferred_reads = {
             number
             for number, op in enumerate(access.operation for access in accesses if self._revisions)
-            if op.status == "mismatch" and op.revision and op.key in self._optional
+            if op.status == "mismatch" and op.revision
         }
         self._writes_done: dict[Item, int] = defaultdict(int)
         self._is_done = bytearray(len(accesses))
