@@ -15,7 +15,7 @@ import enum
 import operator
 import sys
 from collections.abc import Callable, Collection, Sequence
-from functools import lru_cache
+from functools import lru_cache, partial
 from itertools import count, pairwise
 from types import MemberDescriptorType, ModuleType
 from typing import Any
@@ -30,6 +30,7 @@ _SCALARS = frozenset({int, str, float, type(None)})
 _MEMBERS_MAX = 1_000_000  # of a state, at any depth
 _FAILURES = (Inconsistent, Exception)
 _COLLECTIONS = (tuple, frozenset, list, set)
+_TESTED_AND_COMPARED = "tests a value for being a Python bool, and also compares it with a number"
 #: Reads the result without counting as a read by the model.
 raw_result = vars(Operation)["result"].__get__
 
@@ -78,7 +79,7 @@ class _Bit(float):
     """The number 0 or 1, which equals no boolean. Python would not ask a subclass of `int` about ``True == bit``."""
 
     def __eq__(self, other: object) -> bool:
-        return type(other) is not bool and float(self) == other
+        return type(other) not in {bool, _Probe, TypedProbe} and float(self) == other
 
     def __ne__(self, other: object) -> bool:
         return not self == other
@@ -118,13 +119,16 @@ class BooleanAdapter:
         That spares a run for each of them. Those of the operation may also meet a number that the step computes.
         """
         try:
-            own_state = _with_bits(state)
+            own_state = _with_forms(state, _NATIVE, _BITS)
         except Exception:  # noqa: BLE001 - the state is too deep, or cannot be copied
             return False
         values = operation.argument, raw_result(operation)
         forms = [_NATIVE] * _count(values, Bool)
         patterns = (iter(_with_form(forms, n, n + 1, _RECORDED)) for n in range(len(forms)))
-        for variant in (_with_bits(values), *(converted(values, Bool, one.__next__) for one in patterns)):
+        for variant in (
+            _with_forms(values, _NATIVE, _BITS),
+            *(converted(values, Bool, one.__next__) for one in patterns),
+        ):
             after = self._attempt(own_state, operation, *variant)
             if not _is_same(state if after is own_state else after, recorded):
                 return False
@@ -152,20 +156,29 @@ class BooleanAdapter:
         return self._step(state, operation) if _is_same(native, probed) else native
 
     def _step_with_booleans(self, state: State, operation: Operation) -> State:
-        inputs = (state if self._stores_booleans else None, operation.argument, raw_result(operation))
-        in_state, in_argument, in_result = (_count(part, Bool) for part in inputs)
+        inputs = state, (operation.argument, raw_result(operation))
+        in_state = _count(state, Bool) if self._stores_booleans else 0
+        in_argument, in_result = (_count(part, Bool) for part in inputs[1])
         if not (in_state or in_argument or in_result):
             return self._step(state, operation)
 
-        def run(forms: Sequence[_Form]) -> State:
+        def run_on(inputs: Any, forms: Sequence[_Form]) -> State:
             """Attempt the step with the n-th boolean in the n-th form."""
-            own_state, argument, result = converted(inputs, Bool, iter(forms).__next__)
-            after = self._attempt(own_state if in_state else state, operation, argument, result)
-            return state if in_state and after is own_state else after
+            next_form = iter(forms).__next__
+            own_state = converted(inputs[0], Bool, next_form) if in_state else inputs[0]
+            after = self._attempt(own_state, operation, *converted(inputs[1], Bool, next_form))
+            return state if after is own_state else after
 
-        forms, outcome = _with_comparisons_corrected(run, in_state + in_argument + in_result)
-        is_tested = self._find_tested(run, forms, outcome)
-        after = outcome if all(is_tested) else run([_NATIVE if tested else _RECORDED for tested in is_tested])
+        boolean_count, run = in_state + in_argument + in_result, partial(run_on, inputs)
+        # A comparison with a given 0 or 1 could hide the effect of a test, so look for tests with numbers that differ.
+        bits = _with_bits(inputs, run_on, boolean_count)
+        trial = partial(run_on, bits)
+        forms, outcome = _with_comparisons_corrected(trial, boolean_count)
+        is_tested = self._find_tested(trial, forms, outcome)
+        forms = [_NATIVE if tested else _RECORDED for tested in is_tested]
+        after = outcome if all(is_tested) and bits is inputs else run(forms)
+        if any(is_tested) and bits is not inputs and not _is_same(after, trial(forms)):
+            raise AmbiguousBooleanError(_TESTED_AND_COMPARED)
         if isinstance(after, TypeError) and in_state:
             # The model may calculate with flags of its own, which were converted along with the recorded ones.
             is_tested[:in_state] = [True] * in_state
@@ -236,19 +249,28 @@ def _expect_no_number(run: _Run, is_tested: list[bool]) -> None:
         for probe in probes:
             probe.equals_numbers = False
         if not _is_same(outcome, run([probes if tested else _RECORDED for tested in is_tested])):
-            raise AmbiguousBooleanError(
-                "tests a value for being a Python bool, and also compares it with a number"
-            )
+            raise AmbiguousBooleanError(_TESTED_AND_COMPARED)
 
 
-def _with_bits(value: Any) -> Any:
-    """Copy a value, with Python's booleans, and a `_Bit` for each 0 and 1."""
+def _with_bits(inputs: Any, run_on: Callable[[Any, Sequence[_Form]], State], boolean_count: int) -> Any:
+    """Return the inputs with a `_Bit` for each 0 and 1; or unchanged, if the step needs those to be integers."""
+    try:
+        if (bits := _with_forms(inputs, _RECORDED, _BITS)) is inputs:
+            return inputs
+    except Exception:  # noqa: BLE001 - the state is too deep, or cannot be copied
+        return inputs
+    floats, native = _with_forms(inputs, _RECORDED, (0.0, 1.0)), [_NATIVE] * boolean_count
+    return bits if _is_same(run_on(floats, native), run_on(inputs, native)) else inputs
+
+
+def _with_forms(value: Any, booleans: _Form, numbers: _Form) -> Any:
+    """Copy a value, with its recorded booleans in one form, and each 0 and 1 in another."""
     if type(value) is Bool:
-        return value is TRUE
+        return booleans[value is TRUE]
     if type(value) in _SCALARS or type(value) is bool:
-        return _BITS[value == 1] if value in (0, 1) and type(value) is not bool else value
+        return numbers[value == 1] if value in (0, 1) and type(value) is not bool else value
     old = members(value)
-    return _with_members(value, old, list(map(_with_bits, old)))
+    return _with_members(value, old, [_with_forms(member, booleans, numbers) for member in old])
 
 
 def _is_same(one: State, other: State) -> bool:

@@ -141,7 +141,7 @@ def test_a_boolean_that_is_tested_and_compared_with_a_number_is_never_a_pass():
             else Inconsistent("wrong")
         )
 
-    assert validity(step, 1, ("load", None, True)) == "unknown"
+    assert validity(step, 1, ("load", None, True)) == "invalid"
 
 
 def test_a_model_may_count_the_flags_that_it_stores():
@@ -275,3 +275,21 @@ def test_an_immutable_part_of_a_state_is_not_changed():
     operations = [op for value in (True, 1) for op in (("write", value, None), ("read", None, value))]
     assert validity(step, (half, None), *operations) == "valid"
     assert type(half.numerator) is int
+
+
+@pytest.mark.parametrize(
+    "allows",
+    [
+        lambda stored, flag: flag is not True and stored[0] != stored[1],
+        lambda stored, flag: stored[0] != stored[1] and type(flag) is not bool,
+        lambda stored, _: type(stored[1]) is bool and stored[0] == stored[1],
+    ],
+)
+def test_a_comparison_with_a_number_does_not_hide_a_test(allows):
+    def step(stored, operation):
+        if operation.f == "write":
+            return operation.argument
+        return stored if allows(stored, operation.argument) else Inconsistent("not allowed")
+
+    history = ("write", [True, 1], None), ("write", [1, True], None), ("try", True, None)
+    assert validity(step, (), *history) != "valid"
