@@ -260,7 +260,7 @@ def thaw(value: Any) -> Any:
         return {key if isinstance(key, str) else show(key): thaw(member) for key, member in value}
     if isinstance(value, tuple):
         return [thaw(member) for member in value]
-    return value
+    return value.text if isinstance(value, Words) else value
 
 
 _encoder = msgspec.json.Encoder(decimal_format="number")

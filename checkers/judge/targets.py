@@ -8,6 +8,8 @@ from dataclasses import dataclass, replace
 from functools import partial
 from typing import TYPE_CHECKING, Literal
 
+from msgspec import structs
+
 from splitbrain.checkers.budget import OUT_OF_MEMORY, Budget
 from splitbrain.checkers.etcd import schema as etcd
 from splitbrain.checkers.history import (
@@ -230,12 +232,13 @@ def ignored_revisions(
     target: str | CheckerCall = CheckerCall(REVISIONS)
     if isinstance(model, Register | ReportingKv | StringKv) and "append" not in history.client_fs():
         target = "revision-register"
+    trial = replace(request.brief(), is_named=True)
+    if by_target(history, target, trial).verdicts[0].valid == "valid":
+        return None
     # Reads report the revision of their key in some histories, and that of the store in others.
-    for candidate in (target, CheckerCall(REVISIONS, {"reads": "store"})):
-        if (
-            by_target(history, candidate, replace(request.brief(), is_named=True)).verdicts[0].valid
-            == "valid"
-        ):
+    if by_target(history, CheckerCall(REVISIONS, {"reads": "store"}), trial).verdicts[0].valid == "valid":
+        lines = [structs.replace(op, revision=None) if op.f in READS else op for op in history.lines]
+        if by_target(history.with_lines(lines), target, trial).verdicts[0].valid != "invalid":
             return None
     return unchecked_revisions(history, option_of(target))
 

@@ -9,7 +9,7 @@ from typing import Any, NamedTuple
 
 import pytest
 
-from splitbrain.checkers import History, Op, Operation, model_by_name
+from splitbrain.checkers import History, HistoryError, Op, Operation, model_by_name
 from splitbrain.checkers.check import check
 from splitbrain.checkers.history.scans import ATOMIC, NON_ATOMIC
 from splitbrain.checkers.linear import check_linearizable
@@ -227,6 +227,12 @@ def test_scans_must_agree_with_the_order_of_revisions(model, declaration, puts, 
         assert "scan" in evidence
         assert "revision" in evidence.replace(model, "")
         assert verdict.confirmation.counterexample
+
+
+def test_a_strict_check_names_the_revisions_that_scans_contradict() -> None:
+    assert check(history_of(overlapping("aab", [{"a": -1}, {"a": -2, "b": -3}])), "kv", strict=True)
+    with pytest.raises(HistoryError, match="--model revision-register"):
+        check(history_of(overlapping("aab", [{"a": -2}, {"a": -1, "b": -3}])), "kv", strict=True)
 
 
 def test_non_atomic_scans_must_agree_with_the_order_of_a_store() -> None:
