@@ -92,6 +92,10 @@ class Repository:
             raise ConfigError(
                 f"failures {folder}: {error}; give a folder in the checkout of a branch"
             ) from None
+        if not self._git("for-each-ref", f"refs/heads/{self.branch}"):
+            raise ConfigError(
+                f"failures {folder}: the branch {self.branch} has no commit yet; make one first"
+            )
         self._corpus_path = folder.relative_to(self._root).as_posix()
         self.side_branch = f"splitbrain-{re.sub('[^A-Za-z0-9]+', '-', self._corpus_path)}/{self.branch}"
         self._push_error = "other jobs pushed first"

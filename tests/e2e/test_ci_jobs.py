@@ -10,6 +10,9 @@ from pathlib import Path
 import pytest
 import yaml
 
+from splitbrain.harness.errors import ConfigError
+from splitbrain.harness.nightly.publishing import Repository
+
 ROOT = Path(__file__).parents[2]
 SIDE = "splitbrain-failures/main"
 PROTECTION = '#!/bin/sh\n[ "$1" != refs/heads/main ]\n'
@@ -296,3 +299,9 @@ def test_a_commit_wins_over_the_cache_of_the_gitlab_job(project):
     )
     subprocess.run(script, cwd=second, check=True)
     assert contents(second / "failures") == {"confirmed": "committed", "open": "cached", "new": "cached"}
+
+
+def test_publishing_from_a_branch_without_a_commit_names_the_cause(tmp_path):
+    git(tmp_path, "init", "--initial-branch=main")
+    with pytest.raises(ConfigError, match="branch main has no commit"):
+        Repository(tmp_path / "failures")
