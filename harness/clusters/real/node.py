@@ -104,6 +104,12 @@ class RealNode:
         lines = read_tail(self.log, TAIL_BYTES)
         return " / ".join(line.strip() for line in lines[-TAIL_LINES:]) or "nothing"
 
+    def last_output(self) -> str:
+        """Like `log_tail`, but do not pass off the lines of an earlier incarnation as those of the latest."""
+        if lines := self.latest_output()[-TAIL_LINES:]:
+            return " / ".join(line.strip() for line in lines)[-TAIL_BYTES:]
+        return f"nothing since its restart; before that / {self.log_tail()}" if self.log_size() else "nothing"
+
     def quoted_errors(self) -> str:
         """Return the errors of the latest incarnation as further lines of a message; "" if `log_tail` has them all."""
         output = self.latest_output() if self.incarnations else []

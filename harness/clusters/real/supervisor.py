@@ -90,7 +90,7 @@ class Supervisor:
         # Such a node may exit on purpose while a fault affects something that it needs.
         if will_restart and self.restarts.is_explained(name):
             node.expose("dependency")
-        output = node.log_tail() + machines.limits.hint()
+        output = node.last_output() + machines.limits.hint()
         cause: Cause = "clock-skew" if node.has_logged(machines.service.clock_exit_message) else "status"
         crash = machines.crash_of(name) or CrashStack(crash_signal(status))
         if node.possible_removals > 0 and not crash.signal:

@@ -48,3 +48,13 @@ def test_the_smallest_files_are_kept_up_to_the_limit(tmp_path, monkeypatch, is_r
     else:
         retention.tidy(folder, ["*.log"], with_data=with_data)
     assert {file.name for file in folder.iterdir()} == names
+
+
+def test_last_output_does_not_join_incarnations(tmp_path):
+    node = RealNode("n1", tmp_path / "n1.log")
+    node.begin_incarnation()
+    node.log.write_text("serving\nshutting down\n")
+    node.begin_incarnation()
+    assert node.last_output() == "nothing since its restart; before that / serving / shutting down"
+    node.log.write_text("serving\nshutting down\nbad header\n")
+    assert node.last_output() == "bad header"
