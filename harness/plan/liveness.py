@@ -13,7 +13,7 @@ client retries a rejected operation after a pause. It does not retry an indeterm
 With membership changes (`--fault membership`), a majority of all nodes may not be a majority of the current members. So
 during the run `among_members` swaps each core node that is not a member for one that is. The core is then a majority of
 the current members, and stays one while the removed nodes are added back. If too few nodes are certain to be members,
-all nodes are healed.
+all nodes are healed. A node whose files a fault has damaged is swapped in the same way.
 
 Each client (a *worker*) is bound to one node, its *home*. The clients of the core are those whose home is in the core.
 
@@ -107,7 +107,7 @@ def among_members(
     Args:
         plan: the plan as drawn.
         nodes: all nodes.
-        members: the current members of the cluster.
+        members: the current members of the cluster, without those that may be unable to start.
         homes: the node that each worker is bound to.
     """
     non_members = [node for node in plan.core if node not in members]
@@ -128,7 +128,9 @@ def among_members(
         core, outside = {*nodes}, ()
     # The core may have other clients now, so deal out the operations again.
     workers = [worker for worker, home in enumerate(homes) if home in core]
-    ops = tuple(_reassign(op, workers[number % len(workers)]) for number, op in enumerate(plan.ops))
+    ops = tuple(
+        _reassign(op, workers[number % len(workers)]) for number, op in enumerate(plan.ops) if workers
+    )
     return LivenessPlan(
         tuple(node for node in nodes if node in core), outside, ops, plan.needed, plan.bound_ms, plan.by_kind
     )

@@ -56,6 +56,7 @@ from splitbrain.harness.systems.base import Driver
 from splitbrain.harness.verdict import election_safety
 from splitbrain.harness.verdict.findings import ReplicasDiffer
 from splitbrain.nemesis.node_exits import NodeExit, unexcused
+from splitbrain.nemesis.plan.faults import DiskDamage
 from splitbrain.nemesis.plan.schedule import quiet_at_end_ms
 
 PROGRESS_INTERVAL_S = 0.25
@@ -282,7 +283,10 @@ class _Runner:
         await run.sleep_until(run.limit_ns // 1000)
         home_nodes = [nodes[index % len(nodes)] for index in range(self._plan.config.concurrency)]
         # The membership may have changed since the plan was made, and the majority must consist of current members.
-        self._liveness = among_members(liveness, nodes, injector.nemesis.members, home_nodes)
+        # A node with damaged files may refuse to start, so it cannot be part of it either.
+        damages = (record for record in injector.faults if isinstance(record.event.fault, DiskDamage))
+        damaged = {node for record in damages for node in record.reached}
+        self._liveness = among_members(liveness, nodes, {*injector.nemesis.members} - damaged, home_nodes)
         for event in self._liveness.outside:  # the faults for the nodes outside the majority
             await run.sleep_until(event.start_ms * 1000)
             fault = FaultRecord(event)

@@ -160,3 +160,16 @@ def test_members_that_come_and_go_are_no_false_alarm():
     )
     _, checks = run(plans.draw(config, seed=10))
     assert verdicts(checks)["liveness"] == "valid", checks
+
+
+@pytest.mark.parametrize("concurrency", [1, 5])
+def test_a_node_with_damaged_files_is_not_healthy(concurrency):
+    """It may refuse to start."""
+    config = msgspec.structs.replace(LIVE, nodes=3, faults=("bit-flip",), concurrency=concurrency)
+    drawn = (plans.draw(config, seed) for seed in range(99))
+    plan = next(
+        one for one in drawn if one.faults and one.faults[0].fault.nodes == ("n1",) == one.liveness.core[:1]
+    )
+    record, checks = run(plan)
+    assert record.liveness.plan.core == ("n2", "n3")
+    assert [check.valid for check in checks if check.name == "liveness"] == ["valid"]
