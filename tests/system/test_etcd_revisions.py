@@ -8,6 +8,7 @@ import subprocess
 import time
 from base64 import b64decode, b64encode
 from collections import Counter
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
 
 import pytest
@@ -147,3 +148,47 @@ def test_histories_of_etcd_are_valid_and_false_revisions_are_found(etcd, histori
             assert check_linearizable(falsified, model).valid == expected, seed
             verdicts[expected] += 1
     assert verdicts["invalid"] > verdicts["valid"] > 0
+
+
+def scanning_client(port, prefix, seed, pages):
+    """Return the records of a client whose scans make one request for each page. Some responses to updates are lost."""
+    rng, records, process = random.Random(seed), [], 100 * seed
+    with closing(Etcd("127.0.0.1", port, timeout=30)) as client:
+        for number in range(25):
+            f, key = rng.choices(("scan", "put", "delete"), (3, 5, 1))[0], prefix + rng.choice("abcd")
+            record = {"process": process, "f": f, "key": key, "start": time.monotonic_ns()}
+            if f == "scan":
+                ranges = ({"key": encoded(prefix + a), "range_end": encoded(prefix + b)} for a, b in pages)
+                pairs = [pair for bounds in ranges for pair in client.call("range", bounds).get("kvs", ())]
+                listed = {b64decode(one["key"]).decode(): b64decode(one["value"]).decode() for one in pairs}
+                record |= {"key": prefix, "result": listed}
+            else:
+                record |= {"value": f"{seed}.{number}"} if f == "put" else {}
+                client.txn({"then": [[f, key, record["value"]] if f == "put" else [f, key]]})
+                is_lost = rng.random() < 0.05
+                record |= {"outcome": "info"} if is_lost else {"revision": client.revision}
+                process += is_lost
+            records.append(record | {"end": time.monotonic_ns()})
+    return records
+
+
+def history_with_scans(port, seed, pages):
+    with ThreadPoolExecutor(4) as pool:
+        parts = [pool.submit(scanning_client, port, f"{seed}/", 4 * seed + n, pages) for n in range(4)]
+    return [record for part in parts for record in part.result()]
+
+
+@pytest.mark.parametrize("histories", cases([15, 200], default=[15]))
+def test_ranges_of_etcd_are_atomic_and_pages_are_not(etcd, histories):
+    def verdicts(history, scans):
+        models = ("kv", "revision-register", "revision-kv")
+        return {check(history, name, fields=[f"assume={scans}"]).valid for name in models}
+
+    for seed in range(histories):
+        assert verdicts(history_with_scans(etcd.port, seed, ["az"]), "atomic-scans") == {"valid"}, seed
+    for seed in range(histories, histories + 100):
+        paged = history_with_scans(etcd.port, seed, ["ab", "bc", "cd", "dz"])
+        assert verdicts(paged, "non-atomic-scans") == {"valid"}, seed
+        if verdicts(paged, "atomic-scans") == {"invalid"}:
+            return
+    pytest.fail("no scan in pages was torn")
