@@ -161,7 +161,7 @@ def _check_scans(
     *,
     explain: bool,
 ) -> Verdict:
-    """Check each key by itself and then all keys together if scans are atomic or the keys share their revisions."""
+    """Check each key by itself. Then check all together, if scans are atomic or the keys share their revisions."""
     check = partial(check_linearizable, model=scans.key_model(model), algorithm=algorithm, confirm=confirm)
     is_atomic = bool(scans.declared_atomicity(history, model))
     start = getattr(model, "start", None)

@@ -19,7 +19,7 @@ KeyModel = Register | RevisionRegister
 
 @dataclass(frozen=True, slots=True)
 class KeySpace:
-    """The registers with these keys. A state has their states, in the same order; a scan's result is a `Scan`."""
+    """The registers with these keys. A state has one entry for each, in the same order; a scan's result is a `Scan`."""
 
     register: KeyModel
     keys: tuple[str, ...]

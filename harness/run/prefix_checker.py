@@ -48,6 +48,7 @@ def check_prefix(
     if model is not None:
         parts = [ops]
         if scans.has_scans(history := History.of(ops), model):
+            model = scans.key_model(model)
             parts = [
                 part.lines for part in scans.projections(history).values() if part.lines[-1].index >= checked
             ]

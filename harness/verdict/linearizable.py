@@ -287,6 +287,7 @@ def _with_evidence_for(
         return verdict
     if has_scans:
         history, key = scans.projections(history, [label])[anomaly.key], anomaly.key
+        model = scans.key_model(model)
     events = history.lines
     positions = sorted(
         position

@@ -16,6 +16,8 @@ from splitbrain.checkers.linear import check_linearizable
 from splitbrain.checkers.linear.linearization import linearizations
 from splitbrain.checkers.models.effects import Inconsistent
 from splitbrain.checkers.workloads.sequential import check_sequential
+from splitbrain.harness.run.prefix_checker import check_prefix
+from splitbrain.harness.verdict.linearizable import check_model
 
 REGISTER, STORE = "revision-register", "revision-kv"
 CHECKS = [(REGISTER, ATOMIC), (STORE, ATOMIC), (STORE, NON_ATOMIC)]
@@ -285,6 +287,13 @@ def test_a_violation_after_a_long_history_has_a_short_proof(model: str) -> None:
     assert verdict.valid == "invalid"
     assert len(verdict.proof) <= 6
     assert verdict.confirmation.counterexample
+
+
+def test_a_run_checks_the_keys_of_a_store_without_expecting_every_revision() -> None:
+    store = model_by_name(STORE)
+    assert check_prefix(history_of(overlapping("aba", [{"a": -1}])).lines, store, ()) is None
+    ops = history_of(overlapping("aba", [{"a": -9}])).lines
+    assert check_model(ops, store).failure.index == len(ops) - 1
 
 
 @pytest.mark.parametrize(("model", "declaration"), CHECKS)
