@@ -151,7 +151,8 @@ class BooleanAdapter:
         native = self._attempt(state, operation, operation.argument, is_true)
         probed = self._attempt(state, operation, operation.argument, probe)
         is_kept = sys.getrefcount(probe) > references
-        if is_kept or probe.has_met_number or probe.was_asked_for_type or isinstance(native, Exception):
+        has_raised = isinstance(native, Exception) or isinstance(probed, Exception)
+        if is_kept or probe.has_met_number or probe.was_asked_for_type or has_raised:
             return self._step_with_booleans(state, operation)
         return self._step(state, operation) if _is_same(native, probed) else native
 
@@ -175,14 +176,13 @@ class BooleanAdapter:
         trial = partial(run_on, bits)
         forms, outcome = _with_comparisons_corrected(trial, boolean_count)
         is_tested = self._find_tested(trial, forms, outcome)
-        forms = [_NATIVE if tested else _RECORDED for tested in is_tested]
-        after = outcome if all(is_tested) and bits is inputs else run(forms)
-        if any(is_tested) and bits is not inputs and not _is_same(after, trial(forms)):
-            raise AmbiguousBooleanError(_TESTED_AND_COMPARED)
+        if bits is not inputs and any(is_tested):
+            is_tested = _without_needless_tests(run, trial, is_tested)
+        after = outcome if all(is_tested) and bits is inputs else run(_forms_of(is_tested))
         if isinstance(after, TypeError) and in_state:
             # The model may calculate with flags of its own, which were converted along with the recorded ones.
             is_tested[:in_state] = [True] * in_state
-            after = run([_NATIVE if tested else _RECORDED for tested in is_tested])
+            after = run(_forms_of(is_tested))
         if any(is_tested):
             _expect_no_number(run, is_tested)
         if isinstance(after, Exception):
@@ -223,6 +223,21 @@ class BooleanAdapter:
 
 def _with_form(forms: list[_Form], start: int, end: int, new: _Form) -> list[_Form]:
     return [new if start <= n < end and form is _NATIVE else form for n, form in enumerate(forms)]
+
+
+def _forms_of(is_tested: Sequence[bool]) -> list[_Form]:
+    return [_NATIVE if tested else _RECORDED for tested in is_tested]
+
+
+def _without_needless_tests(run: _Run, run_with_bits: _Run, is_tested: list[bool]) -> list[bool]:
+    """Return which booleans must be Python's own, given that they must not equal a number."""
+    expected, is_tested = run_with_bits(_forms_of(is_tested)), list(is_tested)
+    for position in [n for n, tested in enumerate(is_tested) if tested]:
+        is_tested[position] = False  # a test may accept the recorded form too
+        is_tested[position] = not _is_same(run_with_bits(_forms_of(is_tested)), expected)
+    if not _is_same(run(_forms_of(is_tested)), expected):
+        raise AmbiguousBooleanError(_TESTED_AND_COMPARED)
+    return is_tested
 
 
 def _with_comparisons_corrected(run: _Run, boolean_count: int) -> tuple[list[_Form], State]:

@@ -6,6 +6,7 @@ In Python ``False == 0``, so a read of 0 would pass for a stored false. A *bit* 
 1. Some argument has a boolean, and some result has a bit.
 2. One position in the states has held both a boolean and a bit. The search would merge two such states.
 3. A step compares a boolean with an equal bit. To see that, the step is repeated with a `TypedProbe` for the boolean.
+   If the step raises an error for a probe, any bit in an operation or a state counts.
 
 The check then starts again by the rule of `checkers.models.booleans`. That rule also serves the models that were
 written for `TRUE` and `FALSE`.
@@ -68,6 +69,7 @@ class NativeBooleans:
         #: Unique descriptions for operations, which defeat any cache in the model.
         self._tags = map(str, count())
         self._has_booleans = self._has_boolean_argument = self._has_bit_result = False
+        self._rejects_probes = False
         self._early_states = 0
         self._boolean_positions: set[Hashable] = set()
         self._bit_positions: set[Hashable] = set()
@@ -208,17 +210,18 @@ class NativeBooleans:
             false.has_met_number
             or true.has_met_number
             or (self._has_boolean_argument and self._has_bit_result)
+            or (self._rejects_probes and (has_bit or self._bit_positions))
         ):
             raise self._fall_back()
         return after
 
     def _probe(self, state: State, operation: Operation, argument: Any, result: Any) -> None:
-        try:  # noqa: SIM105 - `suppress` is slower
+        try:
             self._step(
                 state, replace(operation, argument=argument, result=result, description=next(self._tags))
             )
-        except Exception:  # noqa: BLE001, S110 - only the comparisons count
-            pass
+        except Exception:  # noqa: BLE001 - the step did not reach its comparisons
+            self._rejects_probes = True
 
     def _with_probes(self, state: State) -> State:
         if type(state) is tuple and _LEAVES.issuperset(map(type, state)):

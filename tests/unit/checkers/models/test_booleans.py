@@ -293,3 +293,16 @@ def test_a_comparison_with_a_number_does_not_hide_a_test(allows):
 
     history = ("write", [True, 1], None), ("write", [1, True], None), ("try", True, None)
     assert validity(step, (), *history) != "valid"
+
+
+@pytest.mark.parametrize(("stored", "compared"), [(True, 1), (1, True)])
+def test_a_step_that_formats_a_boolean_does_not_confuse_it_with_a_number(stored, compared):
+    def step(state, operation):
+        if operation.f == "write":
+            return (operation.argument,)
+        value = operation.result if operation.f == "read" else operation.argument
+        reason = f"compared {show(state[0])} with {show(value)}"
+        return state if state[0] == value else Inconsistent(reason)
+
+    for last in ("expect", compared, None), ("read", None, compared):
+        assert validity(step, (None,), ("write", stored, None), last) == "invalid"
