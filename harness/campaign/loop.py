@@ -175,10 +175,12 @@ def run_tasks(
         on_stored: called then with each failure that a local worker has stored, while its task runs it again.
     """
     stored: Counter[str] = Counter()  # failures, by signature
-    tasks = (
-        replace(task, known_signatures=tuple(text for text, count in stored.items() if count >= REPEATED_MAX))
-        for task in _with_determinism_checks(tasks)
-    )
+
+    def with_known_signatures(task: Task) -> Task:
+        repeated = (text for text, count in stored.items() if count >= REPEATED_MAX)
+        return replace(task, known_signatures=(*task.known_signatures, *repeated))
+
+    tasks = map(with_known_signatures, _with_determinism_checks(tasks))
     if workers is None:
         results = (work(task) for task in tasks)
     elif workers.is_local:
@@ -188,7 +190,7 @@ def run_tasks(
     with contextlib.closing(results):
         for result in results:
             if result.is_failure and result.run_dir and len(stored) < STORED_MAX:
-                stored[result.signature] += 1
+                stored.update(bug.signature for bug in result.by_bug())
             yield result
             if result.signature == DISAGREEMENT:
                 return

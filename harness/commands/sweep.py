@@ -325,9 +325,8 @@ class _Sweep:
         header = file.header
         self._file, self._workers, self._fails_fast = file, workers, args.fail_fast
         self._accepted = accepted
-        self._campaign = Campaign(
-            Task(header.prepared, header.first), until_s=until_s, counted=accepted.counted
-        )
+        task = Task(header.prepared, header.first, known_signatures=accepted.signatures)
+        self._campaign = Campaign(task, until_s=until_s, counted=accepted.counted)
         for result in file.done:
             self._campaign.add(result)
         total = header.last - header.first if until_s is None else None
@@ -366,7 +365,7 @@ class _Sweep:
             has_violation = self._file.header.needs_calibration and tally.valid == "invalid"
             if not (isinstance(error, CutShort) or has_violation):
                 raise
-            tally.is_interrupted = True
+            tally.is_interrupted = isinstance(error, CutShort)  # a resumed sweep would fail to measure again
             self.display.progress.announce(str(error))
 
     def _check_and_calibrate(self, calibrate: Callable[[], Prepared], *, has_spare_core: bool) -> None:
@@ -387,7 +386,7 @@ class _Sweep:
         if not self._campaign.stops_at_failure:
             calibrate_once()
             self._file.update_header(config=calibrated.result().config, needs_calibration=False)
-            self._campaign.task = Task(self._file.header.prepared, self._file.header.first)
+            self._campaign.task = replace(self._campaign.task, prepared=self._file.header.prepared)
 
     def _run(
         self, seeds: Iterable[int], only_check: str = "", idle: Callable[[], None] | None = None

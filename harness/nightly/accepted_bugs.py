@@ -54,6 +54,11 @@ class AcceptedBugs:
             self._rules.append(Acceptance(settings, findings))
             self.entries += settings.accepted
 
+    @property
+    def signatures(self) -> tuple[str, ...]:
+        """The entries that excuse every bug with a signature."""
+        return tuple(filter(is_signature, self.entries))
+
     def entry_for(self, bug: Result) -> str | None:
         """Return the entry that excuses one bug of a run (`Result.by_bug`), or None."""
         return next(filter(None, (rules.entry_for(bug) for rules in self._rules)), None)

@@ -23,6 +23,8 @@ DIFFERENT_REPLICAS = re.compile(" (holds another state|hold other states) than "
 ANOMALY_CHARS = 160
 #: The file and the function with which the anomaly of a panic ends, after release 0.8.0.
 _SOURCE = re.compile(r" \[[\w.+-]+\.[a-z]+(: [^\]]+)?\]$")
+#: What blank lines around a node's last line of output left in the anomaly of a crash, up to release 0.8.0.
+_BLANK_LINES = re.compile(r"^crash: (?:/ )?(.+) /$")
 #: The checks of real nodes that fail without any wrong operation, each with its rule.
 NODE_CHECKS = {
     "invariants": "A term must have at most one leader.",
@@ -125,7 +127,11 @@ def names_anomaly(saved: str, anomaly: str) -> bool:
     True
     >>> [names_anomaly(saved, "panic: gap [log.go: add]") for saved in ("panic: gap", "panic: gap [log.go: cut]")]
     [True, False]
+    >>> names_anomaly("crash: / out of memory /", "crash: out of memory")
+    True
     """
+    if _BLANK_LINES.sub(r"crash: \1", saved) == anomaly:
+        return True
     if DIFFERENT_REPLICAS.search(saved) and DIFFERENT_REPLICAS.search(anomaly):
         return True
     message = _SOURCE.sub("", anomaly)

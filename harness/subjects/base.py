@@ -66,7 +66,7 @@ class Task(msgspec.Struct, frozen=True):
         checks_determinism: a scenario that passes is run twice, and is unknown if the runs differ.
         covered_sites: for each kind of fault, the sites that earlier seeds have covered. Only a search uses it.
         basic_check: the name of the basic check that this task runs, which is copied to the result.
-        known_signatures: a failure with one of these is not run again to check that it replays exactly.
+        known_signatures: a run with no other bugs is not run again to check that it replays exactly.
     """
 
     prepared: Prepared
@@ -89,6 +89,10 @@ class Task(msgspec.Struct, frozen=True):
     def draw(self) -> Plan:
         """Return the given plan, or else draw that of the seed."""
         return self.plan if self.plan is not None else self.prepared.plan(self.seed, self.covered_sites)
+
+    def knows_bugs_of(self, result: Result) -> bool:
+        """Whether every bug of a result has one of the `known_signatures`."""
+        return all(bug.signature in self.known_signatures for bug in result.by_bug())
 
 
 class Result(msgspec.Struct, frozen=True):

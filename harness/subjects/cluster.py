@@ -177,7 +177,7 @@ class ClusterSubject:
                 # The signal that interrupts a run may also end a node, which is no crash.
                 if result.valid == "invalid" or not execution.results.interrupted:
                     note_stored(task, result)
-                if result.signature not in task.known_signatures:
+                if not task.knows_bugs_of(result):
                     execution = self.check_exactness(plan, execution, QuietProgress())
                 present(execution)
                 return result

@@ -29,6 +29,12 @@ class DiesAtRestart(Logged):
     failover_s = restart_s = None
     script = 'if [ $2 = 0 -a -e log ]; then echo cannot recover; exit 1; fi'
 
+class DiesEarly(Logged):
+    script = '(sleep 1; echo disk is gone; echo; echo; kill -ABRT $$) & :'
+
+class DiesEarlyUnmeasured(DiesEarly):
+    failover_s = restart_s = None
+
 class NoProgram(RaftKv):
     def start(self, node):
         return [__file__.replace("db.py", "server")]
@@ -99,3 +105,40 @@ def test_a_node_that_dies_in_the_calibration_is_not_taken_for_a_missing_failover
     assert "lost a node before its failover was measured" in done.stderr
     assert "cannot recover" in done.stderr
     assert "did not fail over" not in done.stderr
+
+
+def test_a_sweep_repeats_no_run_of_an_accepted_bug_and_blank_lines_do_not_name_a_crash(cli, project):
+    signature = "harness: crash: disk is gone (DiesEarly)"
+    options = ("--cluster", "virtual", "--nodes", 3, "--as-stated", "--fault", "none", "--time-limit", 2)
+    done = cli(
+        "sweep",
+        "--system",
+        "db.py:DiesEarly",
+        *options,
+        "--seeds",
+        1,
+        "--accept",
+        signature,
+        "--json",
+        cwd=project,
+    )
+    assert done.json["accepted_runs"] == {signature: 1}
+    assert "exact:" not in (project / "store/latest/report.txt").read_text()
+
+
+@pytest.mark.long
+def test_a_sweep_that_cannot_calibrate_after_a_violation_does_not_advise_to_resume(cli, project):
+    done = cli(
+        "sweep",
+        "--cluster",
+        "virtual",
+        "--system",
+        "db.py:DiesEarlyUnmeasured",
+        "--seeds",
+        1,
+        "--json",
+        cwd=project,
+    )
+    assert (done.returncode, done.json["interrupted"]) == (1, False), done
+    assert "give --failover" in done.stderr
+    assert "--resume" not in done.stderr

@@ -100,9 +100,9 @@ class RealNode:
         return 0
 
     def log_tail(self) -> str:
-        """Return the end of the log, in one line."""
-        lines = read_tail(self.log, TAIL_BYTES)
-        return " / ".join(line.strip() for line in lines[-TAIL_LINES:]) or "nothing"
+        """Return the end of the log without blank lines, in one line."""
+        lines = [line.strip() for line in read_tail(self.log, TAIL_BYTES) if line.strip()]
+        return " / ".join(lines[-TAIL_LINES:]) or "nothing"
 
     def quoted_errors(self) -> str:
         """Return the errors of the latest incarnation as further lines of a message; "" if `log_tail` has them all."""

@@ -373,6 +373,20 @@ def test_only_the_first_stored_failures_of_a_signature_run_again():
     assert repeated == [True, True, True, False, False, True, False]
 
 
+def test_a_new_bug_runs_again_behind_an_accepted_or_frequent_one():
+    bugs, repeated = ["a", "b", "b", "b", "bc", "ac", "ac"], []
+
+    def fail(task):
+        first, *others = bugs[task.seed]
+        result = Result(task.seed, "invalid", first, run_dir="stored", other_signatures=tuple(others))
+        repeated.append(not task.knows_bugs_of(result))
+        return result
+
+    accepting = [msgspec.structs.replace(task, known_signatures=("a",)) for task in tasks(len(bugs))]
+    list(run_tasks(accepting, work=fail))
+    assert repeated == [False, True, True, False, True, True, False]
+
+
 def test_swarmed_configurations_differ_by_seed_and_keep_what_the_user_named():
     named = msgspec.structs.replace(SMALL, faults=("kill", "partition-ring"))
     assert {f for seed in range(30) for f in swarmed(named, seed).faults} == {"kill", "partition-ring"}
