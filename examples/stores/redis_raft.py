@@ -13,7 +13,7 @@ from splitbrain.adapters import decode_value
 
 PORT = 6379
 CAS = "if (redis.call('GET', KEYS[1]) or '') ~= ARGV[1] then return 0 end redis.call('SET', KEYS[1], ARGV[2]) return 1"
-NO_EFFECT = ("MOVED", "NOLEADER", "NOCLUSTER", "LOADING", "CLUSTERDOWN")
+NO_EFFECT = ("MOVED", "NOLEADER", "NOCLUSTER", "LOADING", "CLUSTERDOWN", "NOTLEADER Failed to proxy")
 CHANGE_TIMEOUT_S = 5
 REMOVAL_POLLS, REMOVAL_POLL_S = 20, 0.1
 
@@ -110,6 +110,18 @@ class RedisRaft2020(splitbrain.System):
             raise ServerError(f"the node is {info['state']}")
         return info["role"] == "leader" and int(info["current_term"])
 
+    def digest(self, address):
+        """Only the number of keys: every command that reads data goes through the leader."""
+        return ask(address, "INFO", "keyspace").split()[-1]
+
+    def digests(self, node):
+        before = self.info(node.address)
+        digest = self.digest(node.address)
+        index = self.info(node.address)["last_applied_index"]
+        return (
+            {int(index): digest} if before["state"] == "up" and before["last_applied_index"] == index else {}
+        )
+
     # -- clients
 
     def connect(self, node, timeout_s):
@@ -201,10 +213,5 @@ class RedisRaft(RedisRaft2020):
         node_id = self.info(node.address)["node_id"]
         ask(via.address, "RAFT.TRANSFER_LEADER", node_id, timeout_s=CHANGE_TIMEOUT_S)
 
-    def digests(self, node):
-        before = self.info(node.address)
-        digest = ask(node.address, "RAFT.DEBUG", "EXEC", "DEBUG", "DIGEST")
-        index = self.info(node.address)["last_applied_index"]
-        return (
-            {int(index): digest} if before["state"] == "up" and before["last_applied_index"] == index else {}
-        )
+    def digest(self, address):
+        return ask(address, "RAFT.DEBUG", "EXEC", "DEBUG", "DIGEST")
