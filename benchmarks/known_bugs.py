@@ -31,11 +31,13 @@ class Subject(NamedTuple):
         conda: the package with the server; "" for the one that is installed.
         pypi: a Python package that goes in front of the installed one; it may bring the server. Further arguments
             of pip may follow.
+        accepted: the signatures of other bugs of this version, which the sweep gets past.
     """
 
     options: str
     conda: str = ""
     pypi: str = ""
+    accepted: tuple[str, ...] = ()
 
     @property
     def is_virtual(self) -> bool:
@@ -68,6 +70,8 @@ class Row(NamedTuple):
             return False
         if not self.anomaly and not self.logged:
             return True
+        if result["run_dir"] is None:  # a sweep stores only the first runs of an accepted bug
+            return False
         run_dir = Path(result["run_dir"])
         logs = (log.read_text(errors="replace") for log in run_dir.glob("nodes/*.log"))
         return self.anomaly in (run_dir / "report.txt").read_text() and any(
@@ -137,7 +141,42 @@ def built(project: str, commit: str, adapter: str) -> Subject:
     )
 
 
+#: Bugs that many of RedisRaft's versions of 2020 share. A row accepts all but those with its own signature.
+REDISRAFT_KNOWN = (
+    "linearizable: stale read",
+    "recovery: reads fail",
+    "logs: Assertion `ret == #' failed. [raft.c: callRaftPeriodic]",
+    "logs: Assertion `raft_node_is_voting(me_)' failed. [raft_node.c: raft_node_set_voting]",
+    "logs: '(c->flags & CLIENT_BLOCKED) == #' is not true [module.c]",
+)
+
+
+def redisraft_fix(fix: str, parent: str, signature: str, **evidence: str) -> dict[str, Row]:
+    """Return the row of a commit that fixed a bug of RedisRaft in 2020, under its name."""
+    accepted = tuple(
+        f"{known} (RedisRaft2020)" for known in REDISRAFT_KNOWN if not re.search(signature, known)
+    )
+    affected, control = (
+        built("redisraft", commit, "redis_raft.py:RedisRaft2020")._replace(accepted=accepted)
+        for commit in (parent, fix)
+    )
+    return {f"redisraft-{fix}": Row(signature, affected, control, **evidence)}
+
+
 ROWS = {
+    **redisraft_fix("634d9a5", "1b3fbf6", "CLIENT_BLOCKED", logged=r"\(raft_apply_entry\+"),
+    # Stale reads after a removal have another cause.
+    **redisraft_fix("1149155", "e101cce", "stale read", command="^(?!.*membership)"),
+    **redisraft_fix("d1d728d", "51c1b78", "EntryCacheAppend"),
+    **redisraft_fix("dcc2fea", "353e15b", "replicas: .* another state", logged="Cannot load snapshot"),
+    **redisraft_fix("0779f60", "aa4f4c7", "callRaftPeriodic", logged=r"log_count=0,.*\n.*callRaftPeriodic"),
+    **redisraft_fix("694de6e", "619e623", "raft_node_set_voting", logged=r"\(raft_recv_entry\+"),
+    # No sweep has shown the next three. Their signatures follow from the fixes, so trace any match.
+    **redisraft_fix("b2e4669", "3c576b9", "availability"),
+    **redisraft_fix(
+        "bec180f", "bc9552f", "recovery: (?!reads fail)", command="membership", logged="Log is complete"
+    ),
+    **redisraft_fix("dfe4a3e", "49d4cb2", "raft_set_commit_idx"),
     "redisraft-empty-log-page": Row(
         "node not ready",
         built("redisraft", "ade4aa8", "redis_raft.py:RedisRaft"),

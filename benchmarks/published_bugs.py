@@ -92,6 +92,7 @@ def install(subject: Subject, folder: Path, python: str) -> tuple[list[str], dic
         [word.format(DIR=folder, ROOT=ROOT) for word in subject.options.split()],
         dict(os.environ),
     )
+    options += [f"--accept={signature}" for signature in subject.accepted]
     if subject.conda:
         prefix = folder / "releases" / subject.conda.replace("=", "-")
         if not (prefix / "bin").is_dir():
