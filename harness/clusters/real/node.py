@@ -100,9 +100,9 @@ class RealNode:
         return 0
 
     def log_tail(self) -> str:
-        """Return the end of the log, in one line."""
-        lines = read_tail(self.log, TAIL_BYTES)
-        return " / ".join(line.strip() for line in lines[-TAIL_LINES:]) or "nothing"
+        """Return the end of the log without blank lines, in one line."""
+        lines = [line.strip() for line in read_tail(self.log, TAIL_BYTES) if line.strip()]
+        return " / ".join(lines[-TAIL_LINES:]) or "nothing"
 
     def last_output(self) -> str:
         """Like `log_tail`, but do not pass off the lines of an earlier incarnation as those of the latest."""
