@@ -101,14 +101,14 @@ class RealNode:
 
     def log_tail(self) -> str:
         """Return the end of the log without blank lines, in one line."""
-        lines = [line.strip() for line in read_tail(self.log, TAIL_BYTES) if line.strip()]
-        return " / ".join(lines[-TAIL_LINES:]) or "nothing"
+        return _last_lines(read_tail(self.log, TAIL_BYTES)) or "nothing"
 
     def last_output(self) -> str:
         """Like `log_tail`, but do not pass off the lines of an earlier incarnation as those of the latest."""
-        if lines := self.latest_output()[-TAIL_LINES:]:
-            return " / ".join(line.strip() for line in lines)[-TAIL_BYTES:]
-        return f"nothing since its restart; before that / {self.log_tail()}" if self.log_size() else "nothing"
+        if own := _last_lines(self.latest_output()):
+            return own[-TAIL_BYTES:]
+        earlier = _last_lines(read_tail(self.log, TAIL_BYTES))
+        return f"nothing since its restart; before that / {earlier}" if earlier else "nothing"
 
     def quoted_errors(self) -> str:
         """Return the errors of the latest incarnation as further lines of a message; "" if `log_tail` has them all."""
@@ -149,3 +149,7 @@ class RealNode:
         if self.damaged_from is not None:
             faults["damaged-data"] = self.damaged_from
         return tuple(fault for fault, since in faults.items() if since <= offset)
+
+
+def _last_lines(lines: list[str]) -> str:
+    return " / ".join([line.strip() for line in lines if line.strip()][-TAIL_LINES:])
