@@ -29,7 +29,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable
 from dataclasses import replace
 from functools import partial
-from typing import TYPE_CHECKING, Any, cast
+from typing import Any, cast
 
 from splitbrain.checkers.budget import OUT_OF_MEMORY, Budget, OverBudget, guarded
 from splitbrain.checkers.etcd import schema as etcd
@@ -43,7 +43,7 @@ from splitbrain.checkers.linear.check import Check
 from splitbrain.checkers.linear.columns import as_register
 from splitbrain.checkers.models import Model, MultiRegister, Register, StringKv, by_key, model_by_name
 from splitbrain.checkers.models.objects import Counter
-from splitbrain.checkers.models.revisions import RevisionKv
+from splitbrain.checkers.models.revisions import KeyModel, RevisionKv
 from splitbrain.checkers.models.validation import (
     ModelError,
     NewTraitError,
@@ -52,9 +52,6 @@ from splitbrain.checkers.models.validation import (
     validate_model,
 )
 from splitbrain.checkers.verdict import ConfirmationScope, Verdict
-
-if TYPE_CHECKING:
-    from splitbrain.checkers.models.key_space import KeyModel
 
 #: For transactions, the number of search steps to try before falling back on the dependency graph.
 _TRANSACTION_SEARCH_STEPS = 5_000

@@ -22,8 +22,7 @@ from splitbrain.checkers.linear.registers import solve
 from splitbrain.checkers.linear.store_scans import StoreScans
 from splitbrain.checkers.linear.witness import WitnessError, verify
 from splitbrain.checkers.models import Model, by_key, model_by_name
-from splitbrain.checkers.models.key_space import KeyModel
-from splitbrain.checkers.models.revisions import RevisionKv
+from splitbrain.checkers.models.revisions import KeyModel, RevisionKv
 from splitbrain.checkers.models.validation import (
     as_recorded,
     check_purity,

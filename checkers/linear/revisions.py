@@ -51,8 +51,8 @@ from heapq import heappop, heappush
 from splitbrain.checkers.history import Operation
 from splitbrain.checkers.history.values import show
 from splitbrain.checkers.linear.problem import NEVER
-from splitbrain.checkers.models import Model, Register, RegisterCode, uses_revisions
-from splitbrain.checkers.models.revisions import RevisionRegister
+from splitbrain.checkers.models import Model, RegisterCode, uses_revisions
+from splitbrain.checkers.models.revisions import KeyModel, code_function
 from splitbrain.checkers.verdict.words import counted
 
 _VALUE_CHARS = 48  # the most characters of a value in a message
@@ -116,7 +116,7 @@ def decide(operations: Sequence[Operation], model: Model) -> Found | None:
     Returns:
         None if this module cannot decide, which includes every model but `Register` and `RevisionRegister`.
     """
-    if not isinstance(model, Register | RevisionRegister) or not has_revisions(operations):
+    if not isinstance(model, KeyModel) or not has_revisions(operations):
         return None
     check = _Check(model)
     try:
@@ -152,7 +152,7 @@ def _text(operation: Operation, code: RegisterCode) -> str:
 class _Check:
     """One run of `decide`. Its methods are the phases, and each may raise `_Clash` or `_UndecidedError`."""
 
-    def __init__(self, model: Register | RevisionRegister) -> None:
+    def __init__(self, model: KeyModel) -> None:
         self.model = model
         #: Whether nothing was guessed, so that a conflict proves a violation.
         self.is_exact = True
@@ -180,7 +180,7 @@ class _Check:
     def read(self, operations: Sequence[Operation]) -> None:
         """Sort the operations into changes, reads, loose operations and indeterminate writes."""
         model = self.model
-        code_of = model.code if isinstance(model, RevisionRegister) else model.register_code
+        code_of = code_function(model)
         for operation in operations:
             code = code_of(operation)
             if code is None:

@@ -34,9 +34,8 @@ import msgspec
 from splitbrain.checkers.history import SCAN, Operation
 from splitbrain.checkers.linear.problem import NEVER, Meter
 from splitbrain.checkers.linear.revision_tracker import RevisionTracker
-from splitbrain.checkers.linear.witness import WitnessError, verify, verify_client_order
-from splitbrain.checkers.models import Register
-from splitbrain.checkers.models.revisions import RevisionRegister
+from splitbrain.checkers.linear.witness import WitnessError, verify_client_order, verify_interleaving
+from splitbrain.checkers.models.revisions import KeyModel, RevisionRegister
 
 #: A key and one of its values.
 Item = tuple[str, Hashable]
@@ -97,7 +96,7 @@ class SnapshotSearch:
         furthest: the highest level that the search has reached.
     """
 
-    def __init__(self, accesses: Sequence[Access], model: Register | RevisionRegister) -> None:
+    def __init__(self, accesses: Sequence[Access], model: KeyModel) -> None:
         self._accesses, self._model, start = accesses, model, model.start
         self._revisions = (
             RevisionTracker([access.operation for access in accesses], model)
@@ -220,11 +219,9 @@ class SnapshotSearch:
             state.update([access.update] if access.update else [])
         order = [self._accesses[number].operation for number in numbers]
         verify_client_order(order, real_time=True)
-        by_key = defaultdict[Hashable, list[Operation]](list)
-        for operation in order if self._revisions else ():
-            by_key[operation.key] += [] if operation.f == SCAN else [operation]
-        for operations in by_key.values():
-            verify(operations, operations, self._model)
+        if self._revisions:
+            steps = [(operation.key, operation) for operation in order if operation.f != SCAN]
+            verify_interleaving(steps, {key: () for key, _ in steps}, self._model, real_time=True)
         return order
 
     def _is_blocked(self, number: int) -> bool:
@@ -420,7 +417,7 @@ class ThriftySearch(SnapshotSearch):
     This search skips choices, so its False proves nothing.
     """
 
-    def __init__(self, accesses: Sequence[Access], model: Register | RevisionRegister, effort: int) -> None:
+    def __init__(self, accesses: Sequence[Access], model: KeyModel, effort: int) -> None:
         super().__init__(accesses, model)
         self._effort = self._steps_left = effort
         self._optional_from, self._attempts = NEVER, 0

@@ -33,8 +33,8 @@ from splitbrain.checkers.linear.problem import NEVER, Exhausted, Meter
 from splitbrain.checkers.linear.scans import TORN_SCAN, ScanReads
 from splitbrain.checkers.linear.snapshot_search import Access, SnapshotSearch, ThriftySearch, observed_items
 from splitbrain.checkers.models import uses_revisions
-from splitbrain.checkers.models.key_space import KeyModel, KeySpace
-from splitbrain.checkers.models.revisions import RevisionRegister
+from splitbrain.checkers.models.key_space import KeySpace
+from splitbrain.checkers.models.revisions import KeyModel, RevisionRegister, code_function
 from splitbrain.checkers.verdict import Confirmation, ConfirmationScope, Verdict
 
 ALGORITHM = "snapshots"
@@ -57,7 +57,7 @@ _Part = TypeVar("_Part")
 def accesses_of(reads: ScanReads, model: KeyModel) -> list[Access]:
     """Return the operations that constrain the model, in the order of their calls. A scan's result is its `Scan`."""
     accesses = []
-    code_of = model.code if isinstance(model, RevisionRegister) else model.register_code
+    code_of = code_function(model)
     for operation in reads.history.operations:
         key = str(operation.key)
         if operation.f == SCAN:

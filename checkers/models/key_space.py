@@ -9,12 +9,8 @@ from typing import Any
 from splitbrain.checkers.history import SCAN, Operation
 from splitbrain.checkers.history.scans import Scan
 from splitbrain.checkers.models.effects import Effect, Inconsistent, State
-from splitbrain.checkers.models.registers import Register
 from splitbrain.checkers.models.revision_store import wrong_listing
-from splitbrain.checkers.models.revisions import RegisterState, RevisionRegister
-
-#: A model of one key that scans can read.
-KeyModel = Register | RevisionRegister
+from splitbrain.checkers.models.revisions import KeyModel, RegisterState, RevisionRegister
 
 
 @dataclass(frozen=True, slots=True)

@@ -19,6 +19,7 @@ from typing import Any, NamedTuple, cast
 from splitbrain.checkers.history import READS, SCAN, WRITES, Operation
 from splitbrain.checkers.history.values import Map, freeze, show
 from splitbrain.checkers.models.effects import Effect, Inconsistent, State, Use
+from splitbrain.checkers.models.protocol import RegisterCode
 from splitbrain.checkers.models.registers import Register
 from splitbrain.checkers.models.revision_store import (
     RELATIONS,
@@ -115,6 +116,15 @@ class RevisionRegister:
         if reported is None or (reported == 0 and state.value is None):
             return state
         return _after_observation(state, operation, reported)
+
+
+#: A model of one key.
+KeyModel = Register | RevisionRegister
+
+
+def code_function(model: KeyModel) -> Callable[[Operation], RegisterCode | None]:
+    """Return the method that gives an operation's normal form."""
+    return model.code if isinstance(model, RevisionRegister) else model.register_code
 
 
 def _after_observation(

@@ -20,8 +20,7 @@ from splitbrain.checkers.linear.order_verdict import Groups, OrderCheck
 from splitbrain.checkers.linear.problem import groups_of
 from splitbrain.checkers.linear.store_scans import StoreScans
 from splitbrain.checkers.models import Model, MultiRegister, Register, model_by_name, uses_of
-from splitbrain.checkers.models.key_space import KeyModel
-from splitbrain.checkers.models.revisions import RevisionKv
+from splitbrain.checkers.models.revisions import KeyModel, RevisionKv
 from splitbrain.checkers.models.validation import ModelError, interrupting_hung_calls, retrying
 from splitbrain.checkers.verdict import Verdict
 from splitbrain.checkers.workloads.causal import check_causal
