@@ -42,6 +42,11 @@ def tls_context_of(ca_file: str) -> ssl.SSLContext | None:
     return ssl.create_default_context(cafile=ca_file) if ca_file else None
 
 
+def url_host(address: str) -> str:
+    """Put an IPv6 address in brackets."""
+    return f"[{address}]" if ":" in address else address
+
+
 def open_socket(address: str, port: int, timeout_s: float, ca_file: str) -> socket.socket:
     """Connect, with TLS unless `ca_file` is "". Its error names a cause that a retrying driver would hide."""
     tls, plain = tls_context_of(ca_file), socket.create_connection((address, port), timeout_s)

@@ -21,7 +21,7 @@ from pymongo.errors import (
 from pymongo.read_concern import ReadConcern
 from pymongo.write_concern import WriteConcern
 
-from splitbrain.harness.systems.adapters.http import open_socket
+from splitbrain.harness.systems.adapters.http import open_socket, url_host
 from splitbrain.harness.systems.contract import PANICS, Aborted, Node, Refused, System
 
 Client = MongoClient[Any]
@@ -375,7 +375,7 @@ def _step_down(db: Client) -> None:
 
 def _connect_directly(address: str, port: int, timeout_s: float, **login: Any) -> Client:
     return MongoClient(
-        f"[{address}]" if ":" in address else address,
+        url_host(address),
         port,
         directConnection=True,
         retryWrites=False,

@@ -14,7 +14,7 @@ from nats.js.errors import BucketNotFoundError, KeyNotFoundError, KeyWrongLastSe
 from nats.js.kv import KeyValue
 
 from splitbrain.harness.systems.adapters.derived import derived
-from splitbrain.harness.systems.adapters.http import Http, tls_context_of
+from splitbrain.harness.systems.adapters.http import Http, tls_context_of, url_host
 from splitbrain.harness.systems.contract import Node, Refused, System, client_state
 from splitbrain.harness.systems.damaged_values import decode_value
 
@@ -120,7 +120,7 @@ class Nats(System):
         if self.external_prefix:
             login = {"user": self.role, "password": self.password, "token": self.token}
             login["tls"] = tls_context_of(self.tls_ca_file)
-        host = f"[{node.address}]" if ":" in node.address else node.address
+        host = url_host(node.address)
         return await nats.connect(
             f"{'tls' if login.get('tls') else 'nats'}://{host}:{self.port}", allow_reconnect=False,
             connect_timeout=timeout_s, max_reconnect_attempts=1, reconnect_time_wait=0,

@@ -13,7 +13,7 @@ from kazoo.client import KazooClient
 from kazoo.exceptions import BadVersionError, NodeExistsError, NoNodeError
 
 from splitbrain.harness.systems.adapters.guarded import OneKey
-from splitbrain.harness.systems.adapters.http import open_socket
+from splitbrain.harness.systems.adapters.http import open_socket, url_host
 from splitbrain.harness.systems.adapters.leases import Leases
 from splitbrain.harness.systems.contract import Node
 from splitbrain.harness.systems.damaged_values import decode_value
@@ -78,7 +78,7 @@ class Znodes(Leases, OneKey):
             zk.close()
 
     def _client(self, host: str, port: int, timeout_s: float) -> KazooClient:
-        address = f"[{host}]:{port}" if ":" in host else f"{host}:{port}"
+        address = f"{url_host(host)}:{port}"
         if not self.external_prefix:
             return _start_client(address, timeout_s)
         login: dict[str, Any] = (
