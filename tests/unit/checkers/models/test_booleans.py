@@ -306,3 +306,15 @@ def test_a_step_that_formats_a_boolean_does_not_confuse_it_with_a_number(stored,
 
     for last in ("expect", compared, None), ("read", None, compared):
         assert validity(step, (None,), ("write", stored, None), last) == "invalid"
+
+
+def test_a_step_that_looks_up_the_type_of_a_result_does_not_confuse_it_with_a_number():
+    kinds = {bool: "flag", type(TRUE): "flag", int: "number"}
+
+    def step(state, operation):
+        if operation.f == "write":
+            return (operation.argument,)
+        reason = f"read another {kinds[type(operation.result)]}"
+        return state if state[0] == operation.result else Inconsistent(reason)
+
+    assert validity(step, (None,), ("write", 1, None), ("read", None, True)) == "invalid"
