@@ -13,7 +13,8 @@ With --correct, so many seeds of each correct system are run, and their verdicts
 With --hunt, each of the newest releases gets so many sweeps of the full budget; only the first has the basic checks.
 
 Times and budgets are CPU seconds of the whole process tree on `virtual` and in a hunt, and wall seconds otherwise.
-They include calibration and basic checks, but no installation or compilation.
+They include calibration and basic checks, but no installation or compilation. The clock stops at the first failure,
+before the second run that checks it.
 
 DIR holds the installed releases, the runs and the results; starting again with the same DIR continues where the last
 run stopped. Instances with the same DIR share the work. Rows on real time need the machine for themselves.
@@ -47,6 +48,7 @@ SEEDS_MAX = 1_000  # of one attempt
 # A sweep takes its kinds of run in rounds. No length of a round divides all of these.
 FIRST_SEEDS = (0, 1001, 2003)
 HUNT_STRIDE = 1_001  # between the first seeds of a hunt's sweeps
+MARKS_S = (15, 60, 180)  # the findings until each of these times are counted
 VERDICTS = ("valid", "unknown", "invalid")
 
 Record = dict[str, Any]
@@ -136,7 +138,7 @@ def measure(attempt: Attempt, folder: Path, extra_options: list[str], python: st
             if attempt.row is not None and attempt.row.is_shown_by(result):
                 found_by = result.get("basic_check") or f"seed {result['seed']}"
                 break
-        took_s = clock_s()
+        took_s = sweep.cpu_s_until(result) if found_by and attempt.subject.is_virtual else clock_s()
         basic_checks += sweep.passed_checks()
         results = [*basic_checks, *seeds]
         return {
@@ -241,7 +243,11 @@ def table_of_bugs(records: list[Record]) -> str:
                 "; ".join(sorted(other for other in signatures if not re.search(row.signature, other))),
             ]
         )
-    return markdown(["row", "version", "found", "seconds", "found by", "control", "other failures"], rows)
+    table = markdown(["row", "version", "found", "seconds", "found by", "control", "other failures"], rows)
+    attempts = [record for record in records if record["row"] in ROWS and record["attempt"] != "control"]
+    times = [record["seconds"] for record in attempts if record["shown"]]
+    counts = ", ".join(f"{sum(time <= mark for time in times)} in {mark} s" for mark in MARKS_S)
+    return f"{table}\n\nFound, of {len(attempts)} attempts: {counts}"
 
 
 def table_of_correct_systems(records: list[Record]) -> str:

@@ -18,6 +18,7 @@ from typing import Any, Self
 import psutil
 
 from splitbrain.harness.errors import EXIT_CODES
+from splitbrain.harness.record.files import RESULTS
 from splitbrain.nemesis.linux.programs import PR_SET_CHILD_SUBREAPER
 
 POLL_S = 0.3
@@ -69,6 +70,7 @@ class TimedSweep:
         self._command = [python, "-Pm", "splitbrain", "sweep", "--cluster", "local", "--jobs", "1"]
         self._command += [*options, "--seeds", f"{seeds.start}:{seeds.stop}", "--store", str(self.store)]
         self._output = self.store / "output.txt"
+        self._judged_cpu_s: dict[str, float] = {}  # by the name of the run directory
 
     def __enter__(self) -> Self:
         adopt_orphans()
@@ -94,22 +96,40 @@ class TimedSweep:
     def wall_s(self) -> float:
         return time.monotonic() - self._started_s
 
+    def cpu_s_until(self, result: dict[str, Any]) -> float:
+        """Return the CPU time until a stored run had its verdict. Its line appears only after the run was repeated."""
+        return self._judged_cpu_s.get(Path(result["run_dir"] or "").name) or self.cpu_s()
+
+    def _note_verdicts(self) -> set[str]:
+        """Return the names of the stored runs that have a verdict."""
+        names = {
+            run.name for run in self.store.iterdir() if (run / RESULTS).exists() and not run.is_symlink()
+        }
+        for name in names - self._judged_cpu_s.keys():
+            self._judged_cpu_s[name] = self.cpu_s()
+        return names
+
     def passed_checks(self) -> list[dict[str, Any]]:
         """Return the basic checks that have no line in the results file."""
         headers = (file.read_text().partition("\n")[0] for file in self.store.glob("*-sweep-*.jsonl"))
         return [check for header in headers for check in json.loads(header).get("basic_checks", ())]
 
     def results(self, should_stop: Callable[[], bool]) -> Iterator[dict[str, Any]]:
-        """Yield the lines of the results file as they appear, until the sweep ends or `should_stop`."""
+        """Yield the lines of the results file as they appear, until the sweep ends or `should_stop`.
+
+        A run that already has its verdict then is awaited.
+        """
         count = 0
+        reported: set[str] = set()
         deadline_s = time.monotonic() + RUN_TIMEOUT_S
-        while not should_stop():
+        while self._note_verdicts() - reported or not should_stop():
             time.sleep(POLL_S)
             status = self._process.poll()  # before reading, so that no last line is missed
             for file in self.store.glob("*-sweep-*.jsonl"):
                 for line in file.read_text().split("\n")[1 + count : -1]:
                     count += 1
                     deadline_s = time.monotonic() + RUN_TIMEOUT_S
+                    reported |= self._note_verdicts()
                     yield json.loads(line)
             if status in EXIT_CODES.values() and count:
                 return

@@ -11,28 +11,48 @@ import splitbrain
 from splitbrain.adapters import client_state, time_left_s
 from splitbrain.harness.systems.adapters.http import BadStatus, Http, NotConnected
 
-#: Never tune the search on these. They are `random.Random(100).sample` of the sorted names of the 91 seeded bugs that
-#: need no change of membership, and that break more than leases, watches and transactions.
+#: This adapter cannot trigger these. Nor can it trigger a bug that needs a change of membership, or one that breaks
+#: only leases, watches or transactions.
+OUT_OF_REACH = {
+    "apply-uses-clock": "it opens no lease or session",
+    "duplicate-vote-counted": "TCP duplicates no message",
+    "expired-session-runs": "it opens no session",
+    "lease-expired-locally": "it opens no lease",
+    "leases-not-in-snapshot": "it opens no lease",
+    "names-not-in-snapshot": "it opens no lease or session",
+    "session-expiry-not-replicated": "it opens no session",
+}
+#: Never tune the search on these. They are `random.Random(137).sample` of the sorted names of the other 84 seeded bugs.
 BUGS = (
-    "apply-uses-clock",
+    "abandoned-reported-done",
+    "ack-before-fsync",
+    "ack-own-last-index",
     "commit-index-falls",
-    "durable-index-kept",
-    "entry-cache-stale",
-    "follower-commits-what-it-receives",
-    "follower-reads-at-own-commit",
+    "definite-error-for-maybe",
+    "follower-read-not-waited",
+    "inflight-leak",
     "last-entry-cut-at-restart",
-    "lease-checked-on-timer",
+    "leader-counts-unsynced",
     "lease-too-long",
-    "names-not-in-snapshot",
-    "own-vote-before-fsync",
-    "prevote-leader-kept",
+    "lease-without-promise",
+    "quorum-even-off-by-one",
+    "quorum-of-answers",
     "quorum-order-broken",
-    "read-round-reused",
+    "read-then-confirm",
+    "recovering-follower-elects",
     "refusal-counted-as-vote",
-    "session-expiry-not-replicated",
-    "snapshot-drops-right-tail",
-    "uptodate-by-term",
-    "uptodate-wrong-order",
+    "rejection-ignored",
+    "self-vote-twice",
+    "snapshot-counted-when-sent",
+    "snapshot-keeps-wrong-tail",
+    "stale-read",
+    "stale-snapshot-installed",
+    "stale-suffix-retained",
+    "term-not-persisted",
+    "uncommitted-bytes-leak",
+    "uptodate-skipped",
+    "vote-cleared-same-term",
+    "vote-not-persisted",
     "vote-twice",
 )
 PEER_PORT, PORT = 7000, 8000
