@@ -46,10 +46,10 @@ _SINGLE_RUN_COMMANDS = frozenset({"run", "replay"})
 
 
 class _HelpAction(argparse._HelpAction):  # noqa: SLF001 - tools recognize the help option by this class
-    """`-h` prints the short help, and `--help` the complete one."""
+    """`--help` prints the short help, and `--help all` the complete one."""
 
-    def __call__(self, parser: Any, _namespace: object, _values: object, flag: str | None = None) -> None:
-        sys.stdout.write(parser.format_short_help() if flag == "-h" else parser.format_help())
+    def __call__(self, parser: Any, _namespace: object, value: object, _flag: str | None = None) -> None:
+        sys.stdout.write(parser.format_help() if value == "all" else parser.format_short_help())
         parser.exit()
 
 
@@ -61,8 +61,9 @@ class _Parser(argparse.ArgumentParser):
     def __init__(self, **keywords: Any) -> None:
         super().__init__(add_help=False, **keywords)
         self._common_flags = COMMON_OPTIONS.get(self.prog.removeprefix("splitbrain "), "").split()
-        text = "show the common options (-h), or all (--help)" if self._common_flags else "show this help"
-        self.add_argument("-h", "--help", action=_HelpAction, help=text)
+        action = self.add_argument("-h", "--help", action=_HelpAction, help="show this help")
+        if self._common_flags:
+            action.nargs, action.metavar, action.help = "?", "all", "show the common options, or all"
 
     def format_short_help(self) -> str:
         """Return the help with only the positional arguments and the command's `COMMON_OPTIONS`, if it has any."""
@@ -79,7 +80,8 @@ class _Parser(argparse.ArgumentParser):
             formatter.start_section(title)
             formatter.add_arguments(actions)
             formatter.end_section()
-        formatter.add_text(f"`{self.prog} --help` lists all options.")
+        formatter.add_text(f"`{self.prog} --help all` lists all options.")
+        formatter.add_text(self.epilog)
         return formatter.format_help()
 
     def parse_known_args(self, args: Any = None, namespace: Any = None) -> Any:
@@ -127,7 +129,7 @@ def parser(names: Sequence[str] = tuple(COMMANDS)) -> argparse.ArgumentParser:
         + "".join(map(_group_help, GROUPS))
         + f"\nother commands: {', '.join(OTHERS)}\n",
         epilog=textwrap.fill(
-            f"`splitbrain COMMAND -h` lists the common options, and --help all. {EXIT_CODES_HELP}", HELP_WIDTH
+            f"`splitbrain COMMAND --help` lists the options of a command. {EXIT_CODES_HELP}", HELP_WIDTH
         ),
         formatter_class=argparse.RawDescriptionHelpFormatter,
     )

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 
 from splitbrain._lazily import lazy_pattern
 
@@ -98,6 +98,15 @@ def counted(count: int, noun: str, plural: str | None = None) -> str:
     ('1 operation', '0 operations', '2 histories')
     """
     return f"{count} {noun if count == 1 else plural or f'{noun}s'}"
+
+
+def listed(items: Sequence[str], conjunction: str = "and") -> str:
+    """Join items as a sentence does.
+
+    >>> listed(["a"]), listed(["a", "b", "c"], "or")
+    ('a', 'a, b or c')
+    """
+    return f"{', '.join(items[:-1])} {conjunction} {items[-1]}" if len(items) > 1 else "".join(items)
 
 
 def with_model(name: str) -> str:

@@ -7,6 +7,8 @@ from typing import Any, Literal, NamedTuple
 
 from msgspec.structs import replace
 
+from splitbrain.harness.config import obstacles
+from splitbrain.harness.config.obstacles import Cause, Obstacle
 from splitbrain.harness.config.situations import NOT_REACHED
 from splitbrain.harness.errors import Valid
 from splitbrain.harness.subjects.base import Result, Task
@@ -53,15 +55,13 @@ class Checklist:
     def __init__(self) -> None:
         self.results: dict[str, Result] = {}
         self.unreached: set[str] = set()
-        self._why_skipped: dict[str, str] = {}
-        self._why_no_failover = ""
+        self._why_skipped: dict[str, Obstacle | None] = {}
         self._lengths_s: dict[str, float] = {}  # of the load of each check that can run
 
     def open(self, template: Task) -> list[Task]:
         """Decide which checks apply to a campaign, and return a task for each that has no result yet."""
         prepared = template.prepared
         self._why_skipped = prepared.basic_checks()
-        self._why_no_failover = prepared.sweep().why_no_failover() if self._why_skipped else ""
         checks = {
             name: prepared.for_basic_check(name, template.seed)
             for name, why in self._why_skipped.items()
@@ -76,7 +76,7 @@ class Checklist:
 
     def skip(self, name: str, why: str) -> None:
         """Mark a check of an opened checklist as skipped."""
-        self._why_skipped[name] = why
+        self._why_skipped[name] = Obstacle(Cause.SETTING, why)
 
     def entries(self) -> list[Entry]:
         """Return the outcomes of all checks."""
@@ -85,9 +85,9 @@ class Checklist:
     def applicable(self) -> list[Entry]:
         """Like `entries`, but without the checks of a leader if the system has no failover."""
         return [
-            entry
-            for entry in self.entries()
-            if (entry.status, entry.reason) != ("skipped", self._why_no_failover)
+            self.entry(name)
+            for name, why in self._why_skipped.items()
+            if not (why and why.subject == obstacles.LEADS)
         ]
 
     def estimated_s(self) -> float:
@@ -109,7 +109,7 @@ class Checklist:
         if result is None and name in self.unreached:
             return Entry(*about, "not reached", "the budget ended first")
         if result is None:
-            why = self._why_skipped.get(name, "")
+            why = str(self._why_skipped.get(name) or "")
             return Entry(*about, "skipped" if why else "not run", why)
         if result.broken:  # a failure that the user accepts has no signature
             failed = Signature.parse(result.signature).check
@@ -141,7 +141,9 @@ class Checklist:
             names.setdefault(entry.status, []).append(entry.name)
         if names:
             passed = f"basic checks: {len(names.pop('passed', ()))} of {len(entries)} passed"
-            yield "; ".join([passed, *(f"{status}: {', '.join(group)}" for status, group in names.items())])
+            others = [f"{status}: {', '.join(group)}" for status, group in names.items()]
+            examples = [f"each forced one situation, such as {entry.title}" for entry in entries[1:2]]
+            yield "; ".join([passed, *(others or examples)])
 
     def lines(self) -> Iterator[str]:
         """Yield the overview, and a line for each check."""

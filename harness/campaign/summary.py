@@ -44,7 +44,6 @@ class Summary:
         coverage = [
             *reach.tested_lines(self.exercise),
             *reach.progress_lines(self.exercise),
-            *reach.lines(self.exercise, is_campaign=True, is_brief=True),
         ]
         return [*self.checklist.overview(), *coverage, *hints, *self._caveats(), *self._unknowns()]
 

@@ -60,13 +60,14 @@ COMMANDS: Mapping[str, str] = {
     name: summary for group in (*GROUPS.values(), OTHERS, HIDDEN) for name, summary in group.items()
 }
 
-#: The options that `-h` shows, for each command whose `--help` is longer than a screen.
+#: The options that `--help` shows, for each command whose complete help is longer than a screen.
 COMMON_OPTIONS: Mapping[str, str] = {
-    "run": "--system --cluster --nodes --workload --fault --time-limit --rate --seed --config --json",
-    "sweep": "--system --system-option --cluster --nodes --workload --fault --seeds --budget --jobs --config --json",
+    "run": "--system --cluster --nodes --workload --fault --time-limit --rate --seed --bug --config --verbose --json",
+    "sweep": "--system --system-option --cluster --nodes --workload --fault --add-fault --seeds --budget "
+    "--jobs --fail-fast --accept --config --verbose --json",
     "sim run": "--seeds --seed --fault --time-limit --watch --jobs --json",
     "maelstrom": "--workload --bin --node-count --rate --time-limit --nemesis --latency --test-count --seed",
-    "verify": "--cluster --nodes --system-option --binaries --image --file --json",
+    "verify": "--cluster --nodes --system-option --binaries --image --file --verbose --json",
     "check": "--model --checker --strict --explain --convert --report --json",
     "report": "--output --model --checker --convert",
     "workloads": "--workload --measure --system --cluster --json",

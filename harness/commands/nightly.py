@@ -25,6 +25,7 @@ from splitbrain.harness.nightly.findings import Night
 from splitbrain.harness.nightly.settings import Settings
 from splitbrain.harness.record import left_behind
 from splitbrain.harness.record.files import command, try_lock
+from splitbrain.harness.verdict import reach
 
 # GitHub Actions names a file in this variable, and shows what is appended to it.
 JOB_SUMMARY_VARIABLE = "GITHUB_STEP_SUMMARY"
@@ -130,23 +131,25 @@ def _run_and_report(args: argparse.Namespace, config: Settings, jobs: int) -> in
     artifacts, failures = from_here(config.artifacts), from_here(config.failures)
     print_line(one_line(f"reports are in {artifacts}; saved failures are in {failures}"))
     console.print_verdict(result.valid, reports.totals(result))
-    print_line(one_line(_next_step(result, config)))
+    print_line(*map(one_line, _next_steps(result, config)))
     if args.json:
         sys.stdout.write(json.dumps(reports.to_json(result)) + "\n")
     return EXIT_INTERNAL if result.has_disagreement else EXIT_CODES[result.valid]
 
 
-def _next_step(result: Night, config: Settings) -> str:
+def _next_steps(result: Night, config: Settings) -> list[str]:
     for finding in plain_text.deciding_failures(result):
         if finding.saved is not None:
-            return f"next, replay a failure: {command('replay', from_here(finding.saved.directory))}"
+            return [f"next, replay a failure: {command('replay', from_here(finding.saved.directory))}"]
     if any(finding.state == "not-reproduced" and finding.accepted is None for finding in result.findings):
-        return "next, run the remaining trials of the saved failures: splitbrain confirm"
+        return ["next, run the remaining trials of the saved failures: splitbrain confirm"]
     if result.valid != "valid":
-        return "next, fix the cause that is reported above, and run again"
+        return ["next, fix the cause that is reported above, and run again"]
     if any(campaign.missing_checks for campaign in result.campaigns):
-        return "next, run again or raise the budget: the missing basic checks come before any seed"
-    return f"next, read in {from_here(config.artifacts) / reports.SUMMARY} how to test more"
+        return ["next, run again or raise the budget: the missing basic checks come before any seed"]
+    if len(result.campaigns) == 1 and (figures := result.campaigns[0].tally.exercise).profile:
+        return reach.next_steps(figures, "run more nights, or raise the budget")
+    return [f"next, read in {from_here(config.artifacts) / reports.SUMMARY} how to test more"]
 
 
 def _prune_runs(result: Night, config: Settings) -> None:

@@ -25,7 +25,7 @@ from splitbrain.harness.report import summary
 from splitbrain.harness.run.execute import Execution
 from splitbrain.harness.subjects import settings, single_run, subject_of
 from splitbrain.harness.subjects.prepare import CONCURRENCY_ONLY, Prepared, prepare
-from splitbrain.harness.verdict import report
+from splitbrain.harness.verdict import exercise, reach, report
 from splitbrain.harness.verdict.signature import describe_and_quote
 
 EXAMPLES = """\
@@ -154,12 +154,16 @@ def print_summary(
 ) -> None:
     """Print the evidence and the conclusion of a run."""
     console.print_plain("", *summary.evidence(execution, is_verbose=is_verbose), "")
-    steps = [f"{name} it: {files.command(name, execution.results.run_dir)}" for name in ("replay", "shrink")]
+    results, figures, steps = execution.results, exercise.of_checks(execution.checks), []
+    if results.failure is not None:
+        steps = [f"{name} it: {files.command(name, results.run_dir)}" for name in ("replay", "shrink")]
+    elif results.verdict == "valid" and figures and figures.profile:
+        steps = reach.next_steps(figures, "run `splitbrain sweep` on this system, with its default faults")
     print_conclusion(
         execution,
         console,
-        execution.results.verdict,
-        steps if execution.results.failure is not None else (),
+        results.verdict,
+        steps,
         is_verbose=is_verbose,
         is_seed_random=is_seed_random,
     )

@@ -39,8 +39,18 @@ from splitbrain.harness.subjects import settings, subject_of
 from splitbrain.harness.subjects.base import Result, Task, result_of
 from splitbrain.harness.subjects.code_version import code_version
 from splitbrain.harness.subjects.prepare import Prepared, Variation, prepare
+from splitbrain.harness.verdict import reach
 from splitbrain.harness.verdict.checks import Check
 
+EXAMPLES = """\
+examples:
+  splitbrain sweep --bug stale-read --seeds 20
+      find a deliberate bug of the built-in Raft store, in the simulator
+  splitbrain sweep --system mydb.py:MyDb --cluster virtual --budget 10m
+      test your own server for ten minutes; see docs/own-system.md
+  splitbrain sweep --system etcd --cluster local --fail-fast
+      test an installed etcd on real time, until the first failure
+"""
 SEEDS_DEFAULT = "0:100"
 SEEDS_UNTIL = f"0:{10**9}"  # the practically endless range of a sweep with --budget
 UNTIL_UNKNOWN_S = 60.0  # the time limit for resuming such a sweep, if its results file has none
@@ -55,6 +65,8 @@ replace = msgspec.structs.replace
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
     """Add the options of `run`, and those of a sweep."""
+    parser.description = f"{parser.description}\n\n{EXAMPLES}"
+    parser.formatter_class = argparse.RawDescriptionHelpFormatter
     flags.add_run_flags(parser, hidden=("seed", "fault_plan"))
     parser.add_argument(
         "--json", action="store_true", help="print one JSON object as the last line of standard output"
@@ -63,8 +75,8 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
     add(
         "--verbose",
         action="store_true",
-        help="also print the source of each changed setting, each basic check and failing seed, the statistics, and "
-        "the remedy for each gap",
+        help="also print the source of the settings that all seeds share, each basic check and failing seed, the "
+        "statistics, and all that was not tested",
     )
     add("--fail-fast", action="store_true", help="start no run after the first failure")
     add(
@@ -83,7 +95,7 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
             f"99 (default {SEEDS_DEFAULT})"
         ),
     )
-    add("--budget", metavar="TIME", help="start no run after this time, as in 90s, 10m, 2h")
+    add("--budget", metavar="TIME", help="end the sweep after about this time, as in 90s, 10m, 2h")
     add("--until", help=argparse.SUPPRESS)  # the name of --budget up to release 0.8.0
     add(
         "--jobs",
@@ -166,7 +178,7 @@ def main(args: argparse.Namespace) -> int:
         if command := _command_past((bug for bug in display.bugs() if not accepted.entry_for(bug)), args):
             console.print_plain(f"to look for other bugs: {command}")
         console.print_verdict(display.tally.valid, display.totals())
-        console.print_plain(_next_step(display, file, args, until_s))
+        console.print_plain(*_next_steps(display, file, args, until_s))
         if args.json:
             sys.stdout.write(json.dumps(display.to_json() | {"results_file": str(file.path)}) + "\n")
     return display.tally.exit_code
@@ -196,9 +208,9 @@ def _command_past(bugs: Iterable[Result], args: argparse.Namespace) -> str:
     return mask(shell_command("splitbrain", *args.arguments, *options)) if options else ""
 
 
-def _next_step(
+def _next_steps(
     display: SweepDisplay, file: ResultsFile, args: argparse.Namespace, until_s: float | None
-) -> str:
+) -> list[str]:
     tally = display.tally
     resume_command = ["splitbrain", "sweep", "--resume", str(file.path)]
     if file.header.config.cluster_kind.is_external:
@@ -211,15 +223,15 @@ def _next_step(
     if args.resume is not None and budget is not None and until_s:  # the results file lacks this value
         resume_command += [flag, budget]
     if tally.is_interrupted:
-        return f"interrupted; resume with: {shell_command(*resume_command)}"
+        return [f"interrupted; resume with: {shell_command(*resume_command)}"]
     if run_dir := display.first_stored_failure():
-        return f"next, shrink the failure: {files.command('shrink', run_dir)}"
+        return [f"next, shrink the failure: {files.command('shrink', run_dir)}"]
     if tally.valid != "valid":
-        return "next, fix the cause that is reported above, and sweep again"
+        return ["next, fix the cause that is reported above, and sweep again"]
     first, last = file.header.first, file.header.last
     if tally.seeds < last - first:
-        return f"next, test more seeds: {shell_command(*resume_command)}"
-    return f"next, test more seeds with --seeds {last}:{2 * last - first}"
+        return reach.next_steps(tally.exercise, f"test more seeds: {shell_command(*resume_command)}")
+    return reach.next_steps(tally.exercise, f"test more seeds with --seeds {last}:{2 * last - first}")
 
 
 def _stored_until_s(header: Header, console: Console) -> float | None:

@@ -1,8 +1,8 @@
 """`splitbrain verify`: start a database, and test that its adapter reports outcomes correctly.
 
 An adapter is the user's class that connects splitbrain to a database. The checks are in `adapter_checks`. The exit code
-is 0 if all that apply pass, 1 if one fails, and 2 if one could not be made. It also prints
-the adapter's capabilities.
+is 0 if all that apply pass, 1 if one fails, and 2 if one could not be made.
+A pass ends with the next steps.
 """
 
 from __future__ import annotations
@@ -17,6 +17,7 @@ import time
 from collections.abc import Iterator
 from dataclasses import replace
 from pathlib import Path
+from typing import NamedTuple
 
 from rich.markup import escape
 
@@ -32,8 +33,9 @@ from splitbrain.harness.commands.adapter_checks import Finding, Verifier
 from splitbrain.harness.commands.console import Console
 from splitbrain.harness.commands.isolation_check import check_isolation
 from splitbrain.harness.commands.member_checks import check_members
-from splitbrain.harness.config import Resolved, flags
+from splitbrain.harness.config import Config, Resolved, flags
 from splitbrain.harness.config.cluster_kinds import CLUSTER_KINDS
+from splitbrain.harness.config.obstacles import WITHOUT_FAULTS
 from splitbrain.harness.config.resolve import overlay, resolve
 from splitbrain.harness.config.table import DEPLOYMENT_SETTINGS, SETTINGS
 from splitbrain.harness.errors import EXIT_INVALID, EXIT_UNKNOWN, EXIT_VALID, ConfigError, SplitbrainError
@@ -43,7 +45,10 @@ from splitbrain.harness.run.settling import declared_settle_s
 from splitbrain.harness.subjects.prepare import prepare
 from splitbrain.harness.systems import adapter_errors
 from splitbrain.harness.systems.capabilities import Capability, capabilities_of
+from splitbrain.harness.systems.contract import System
 from splitbrain.harness.systems.tuning import system_of
+from splitbrain.harness.verdict import gaps
+from splitbrain.harness.verdict.exercise import Exercise
 
 DEFAULTS = {"cluster": "local", "nodes": 3, "faults": (), "time_limit_s": 1.0, "rate_hz": 1.0}
 _CLUSTER = replace(  # the simulator cannot run an adapter
@@ -75,6 +80,11 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
     )
     add("--suite", metavar="NAME", help="the suite to verify, if the TOML file has several")
     flags.add_flags(parser, _SETTINGS, DEFAULTS)
+    add(
+        "--verbose",
+        action="store_true",
+        help="also list all that the adapter lets a sweep test, and all that it does not",
+    )
     add("--json", action="store_true", help="print one JSON object as the last line of standard output")
 
 
@@ -149,28 +159,49 @@ def main(args: argparse.Namespace) -> int:
             duration = cluster.run(verify)
         node_errors = commonest_exceptions(node.log for node in cluster.machines.nodes.values())
         _print_logged_errors(cluster, findings, console)
+    return _conclude(
+        args, config, adapter, _Outcome(findings, node_errors, duration and duration + budget, directory)
+    )
+
+
+class _Outcome(NamedTuple):
+    """The findings, the exceptions that the nodes logged, a remark on the time of a sweep, and the logs' place."""
+
+    findings: list[Finding]
+    node_errors: str
+    duration: str
+    directory: Path
+
+
+def _conclude(args: argparse.Namespace, config: Config, adapter: System, outcome: _Outcome) -> int:
+    """Print all that follows the findings, and return the exit code."""
+    findings, node_errors, duration, directory = outcome
+    console = Console(stderr=args.json)
     results = {finding.result for finding in findings}
     exit_code = EXIT_INVALID if "wrong" in results else EXIT_UNKNOWN if "unknown" in results else EXIT_VALID
     logs = str(directory / "nodes") if exit_code == EXIT_INVALID else None
     capabilities = capabilities_of(adapter)
-    _print_capabilities(capabilities, console)
+    if args.verbose:
+        _print_capabilities(capabilities, console)
     untested = UNTESTED_ON_EXTERNAL if config.cluster_kind.is_external else ""
     for note in filter(
         None,
         (
             untested,
             node_errors and f"the nodes logged exceptions: {node_errors}",
-            duration and duration + budget,
+            duration,
         ),
     ):
         console.print_plain(f"note: {note}")
     if logs:
         console.print_plain(f"the logs of the nodes and the clients are in {logs}")
+    if exit_code == EXIT_VALID:
+        console.print_plain(*_next_steps(args, config, capabilities))
     if args.json:
         summary = {
-            "system": system.name,
+            "system": system_of(config).name,
             "findings": [item._asdict() for item in findings],
-            "capabilities": [item._asdict() | {"is_on": item.is_on} for item in capabilities],
+            "capabilities": [item.to_json() for item in capabilities],
             "code": "step-not-tested" if exit_code == EXIT_UNKNOWN else "",
             "node_errors": node_errors,
             "not_tested": untested,
@@ -238,6 +269,22 @@ def _print_logged_errors(cluster: RealCluster, findings: list[Finding], console:
             console.print_plain(line)
 
 
+def _next_steps(args: argparse.Namespace, config: Config, capabilities: list[Capability]) -> list[str]:
+    if args.system.endswith(".toml"):
+        words = ["nightly", args.system]
+    else:
+        given = {"system", "cluster", *flags.options_of(args)}
+        words = ["sweep", *flags.words_of(config, given), "--budget", "5m"]
+    has_faults = not config.cluster_kind.is_external
+    off = {
+        item.subject: item.obstacle
+        for item in capabilities
+        if item.obstacle and (has_faults or item.subject in WITHOUT_FAULTS)
+    }
+    untested = gaps.gaps_of(Exercise(obstacles=off), is_campaign=True)
+    return gaps.next_steps(untested, f"look for bugs: {shell_command('splitbrain', *words)}")
+
+
 def _print_capabilities(capabilities: list[Capability], console: Console) -> None:
     console.print_plain("\nwhat the adapter allows a sweep to test:")
     if titles := [item.title for item in capabilities if item.is_on]:
@@ -248,8 +295,10 @@ def _print_capabilities(capabilities: list[Capability], console: Console) -> Non
 
 
 def _print_finding(finding: Finding, console: Console) -> None:
-    console.print(f"{MARKS[finding.result]}  {escape(finding.what)}", highlight=False)
-    if finding.why:
+    is_brief = finding.result in ("ok", "skipped")
+    text = f"{finding.what}: {finding.why}" if finding.why and is_brief else finding.what
+    console.print(f"{MARKS[finding.result]}  {escape(text)}", highlight=False, soft_wrap=True)
+    if finding.why and not is_brief:
         console.print_plain(f"         {finding.why}")
     if finding.result == "wrong":
         culprit = (

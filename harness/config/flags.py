@@ -15,6 +15,7 @@ from typing import Any
 from msgspec.structs import replace
 
 from splitbrain.checkers.verdict.text import shell_command
+from splitbrain.checkers.verdict.words import listed
 from splitbrain.harness.assume_flag import add_assume_flag
 from splitbrain.harness.config import durations
 from splitbrain.harness.config.credentials.settings import concealed
@@ -107,7 +108,7 @@ def _help(row: Setting, default: Any) -> str:
     if row.type is not bool and default not in (None, "", (), {}):
         unit = row.unit if row.metavar == "TIME" else ""
         notes.append(f"default {', '.join(_arguments(row, default))}{unit}")
-    condition = f"with --cluster {' or '.join(row.clusters)}: " if row.clusters else ""
+    condition = f"with --cluster {listed(row.clusters, 'or')}: " if row.clusters else ""
     return condition + row.help + (f" ({'; '.join(notes)})" if notes else "")
 
 
@@ -128,8 +129,7 @@ def command_of(
     >>> command_of(Config(nodes=3, faults=("kill",), require_effect=False, workload_options={"cas": False}), 8)
     'splitbrain run --seed 8 --option cas=false --nodes 3 --fault kill --no-require-effect'
     """
-    # Hide secrets, and make paths relative so that the command also works in another checkout.
-    config = map_paths(concealed(config), lambda _row, path: from_here(path))
+    config = _printable(config)
     scenario = config.scenario
     if scenario is not None and config.is_scenario:
         words, values = ["sim", "run", scenario.test], _scenario_values(config, scenario)
@@ -142,6 +142,19 @@ def command_of(
         word for name, value in values.items() if value is not None for word in _words(SETTINGS[name], value)
     )
     return shell_command("splitbrain", *words, "--seed", str(seed), *flags)
+
+
+def words_of(config: Config, names: Collection[str]) -> list[str]:
+    """Return the flags that give these settings their values, without secrets."""
+    config = _printable(config)
+    return [
+        word for name, row in SETTINGS.items() if name in names for word in _words(row, getattr(config, name))
+    ]
+
+
+def _printable(config: Config) -> Config:
+    """Hide secrets, and make paths relative so that a command also works in another checkout."""
+    return map_paths(concealed(config), lambda _row, path: from_here(path))
 
 
 def _run_values(config: Config, pinned: Collection[str]) -> dict[str, Any]:

@@ -275,14 +275,12 @@ GROUPS: Mapping[str, tuple[Setting, ...]] = {
     "faults": (
         Setting(
             "faults", "--fault", "NAME", scope="both",
-            help="the faults to inject: a name from `splitbrain faults`, or `none`; repeatable. any(A,B) injects "
-            "both, and they may overlap; mix(A,B) injects one at a time; phases(A,B) injects A in the first "
-            "half of the run and B in the second. A:ROLE aims at a role or node, and A:ROLE/ROLE at the links "
-            "between two. They replace the defaults, and most of a sweep's kinds of run; see --add-fault",
+            help="the faults to inject: a name from `splitbrain faults`, or `none`; repeatable. They replace the "
+            "default faults, and those that a sweep would choose. To combine or aim them, see docs/nemesis.md",
         ),
         Setting(
             "added_faults", "--add-fault", "NAME",
-            help="inject this fault beside the default ones; repeatable. A sweep keeps all its kinds of run",
+            help="inject this fault beside the default ones; repeatable",
         ),
         Setting(
             "fault_interval_s", "--fault-interval", "TIME", limits=(0.001, 86_400),

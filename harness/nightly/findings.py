@@ -21,6 +21,7 @@ from typing import Literal, NamedTuple
 from splitbrain.checkers.verdict.words import counted
 from splitbrain.harness.campaign.tally import Tally
 from splitbrain.harness.config.credentials.masking import mask
+from splitbrain.harness.config.obstacles import Cause
 from splitbrain.harness.config.requirements import Requirements
 from splitbrain.harness.errors import RefusedCall, Valid
 from splitbrain.harness.nightly import quotas
@@ -32,7 +33,6 @@ from splitbrain.harness.reproduce.evidence import CONFIDENCE, Evidence
 from splitbrain.harness.reproduce.forms import FormName
 from splitbrain.harness.reproduce.trials import Kind
 from splitbrain.harness.subjects.base import Result
-from splitbrain.harness.verdict.gaps import TOO_FEW_SEEDS
 
 PROBLEMS_MAX = 100
 
@@ -264,8 +264,8 @@ class SuiteCampaign:
         for status, outcome in (("not reached", "did not reach the situation"), ("skipped", "could not run")):
             if names := [check.name for check in checks if check.status == status]:
                 yield f"{len(names)} of {len(checks)} basic checks {outcome} ({', '.join(names)})"
-        if kinds := sum(why == TOO_FEW_SEEDS for why in self.tally.exercise.left_out.values()):
-            yield f"{counted(kinds, 'kind')} of run got no seed"
+        if kinds := sum(why.cause is Cause.SEEDS for why in self.tally.exercise.skipped.values()):
+            yield f"{counted(kinds, 'pattern')} of faults got no seed"
         yield from self.caveats()
 
     def stall_trend(self) -> Iterator[str]:

@@ -10,8 +10,9 @@ from functools import partial
 from typing import Any
 
 from splitbrain.harness import workloads
-from splitbrain.harness.config import Config
+from splitbrain.harness.config import Config, obstacles
 from splitbrain.harness.config.choices import Choices
+from splitbrain.harness.config.obstacles import Obstacle, lack, setting
 from splitbrain.harness.config.requirements import waived
 from splitbrain.harness.config.seeds import Streams, pick
 from splitbrain.harness.config.system_profiles import APPLICATION
@@ -85,16 +86,26 @@ def is_replicated(config: Config) -> bool:
     return service is not None and (service.has_leader or profile_of(config).name != APPLICATION.name)
 
 
-def why_no_failover(config: Config) -> str:
-    """Return why the leader of a replicated system cannot be replaced by a majority; "" if it can."""
-    service = system_of(config).service
-    if service is None or not service.has_leader:
-        return "the adapter has no `leads`"
+def why_no_failover(config: Config) -> Obstacle | None:
+    """Return why the leader of a replicated system cannot be replaced by a majority."""
+    system = system_of(config)
     if config.leaderless:
-        return "the system has no leader"
-    if config.failover_s == 0:
-        return "the system has no failover"
-    return "there are fewer than 3 nodes" if config.nodes < 3 else ""
+        obstacle: Obstacle | None = lack("the system has no leader")
+    elif system.service is None or not system.service.has_leader:
+        obstacle = system.obstacle_to("leads")
+    elif config.failover_s == 0:
+        obstacle = lack("the system has no failover")
+    else:
+        obstacle = why_no_majority(config)
+    return obstacle and obstacle.about(obstacles.LEADS)
+
+
+def why_no_majority(config: Config) -> Obstacle | None:
+    """Return why a majority cannot do without some node."""
+    if config.nodes >= 3:
+        return None
+    reason = "there are fewer than 3 nodes"
+    return setting(reason, "give --nodes 3") if has_free_size(config) else lack(reason)
 
 
 def has_free_size(config: Config) -> bool:

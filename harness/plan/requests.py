@@ -13,6 +13,7 @@ Rules
 from __future__ import annotations
 
 import math
+from functools import partial
 
 from msgspec.structs import replace
 
@@ -20,6 +21,7 @@ from splitbrain.checkers.history import SCAN
 from splitbrain.harness import workloads
 from splitbrain.harness.config import Config
 from splitbrain.harness.config.choices import Choices
+from splitbrain.harness.config.obstacles import Cause, Obstacle, setting
 from splitbrain.harness.config.seeds import Streams, below
 from splitbrain.harness.plan.replication import has_rare_operations
 from splitbrain.harness.plan.search import WORKLOAD_OPS_MIN
@@ -84,22 +86,22 @@ def propose_operations(choices: Choices, *, needs_early_keys: bool = False) -> N
         propose(paged_scans=False)
 
 
-def why_not_sent(config: Config, f: str) -> str:
-    """Return why a sweep leaves one of `OPTIONAL_OPERATIONS` out of a run, or the remedy; "" if it does not."""
-    system = system_of(config)
-    why_not_offered = system.why_not_offered(config.workload, f)
+def why_not_sent(config: Config, f: str) -> Obstacle | None:
+    """Return why a sweep leaves one of `OPTIONAL_OPERATIONS` out of a run."""
+    system, switch = system_of(config), f"give --option {f}=true"
+    optional = partial(Obstacle, Cause.SETTING, remedy=switch)
     obstacles = (
-        (config.workload_options.get(f) is False, f"the workload's option `{f}` is false"),
-        (why_not_offered, why_not_offered),
+        (config.workload_options.get(f) is False, setting(f"the workload's option `{f}` is false", switch)),
         (
             config.cluster_kind.is_external and costs_foreign_keys(system.adapter, f),
-            f"each walks all keys of the server; if it can bear that, give --option {f}=true",
+            optional(condition="if the server can bear that each walks all its keys"),
         ),
-        (config.checkers, f"if your checkers understand them, give --option {f}=true"),
-        (config.online or config.with_log, "remove --online and --with-log"),
+        (config.checkers, optional(condition="if your checkers understand them")),
+        (config.online or config.with_log, setting("", "remove --online and --with-log")),
         (
             f == "delete" and system.reuses_versions and workloads.settings_of(config).get("cas"),
-            "the adapter sets `reuses_versions`, so give --option cas=false",
+            setting("the adapter sets `reuses_versions`", "give --option cas=false"),
         ),
     )
-    return next((reason for applies, reason in obstacles if applies), "")
+    by_settings = next((obstacle for applies, obstacle in obstacles if applies), None)
+    return system.obstacle_to_operation(config.workload, f) or by_settings

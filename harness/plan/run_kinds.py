@@ -9,7 +9,7 @@ Rules
     4. In the simulator, on an external cluster, for Maelstrom nodes and for a user's test, all seeds are of one kind.
 
 >>> kinds = kinds_of(Sweep(Config(cluster="local", nodes=1)))
->>> [(kind.name, kind.why_skipped) for kind in kinds][0]
+>>> kinds[0].name, kinds[0].why_skipped.reason
 ('crashes', 'failpoints need --cluster virtual')
 """
 
@@ -24,6 +24,7 @@ from typing import Any
 
 from splitbrain.harness.config import Config
 from splitbrain.harness.config.choices import Choices
+from splitbrain.harness.config.obstacles import Obstacle, setting
 from splitbrain.harness.config.requirements import with_added_faults
 from splitbrain.harness.config.seeds import Streams
 from splitbrain.harness.config.situations import OPENING_SEEDS
@@ -51,14 +52,14 @@ class RunKind:
     """A kind of run in one sweep.
 
     Attributes:
-        why_skipped: why the sweep leaves it out; "" if it runs.
+        why_skipped: why the sweep leaves it out; None if it runs.
         cycle: the number of seeds after which the kinds repeat.
         offsets: its seeds among the first `cycle`; none for a basic check.
     """
 
     name: str
     group: Group
-    why_skipped: str = ""
+    why_skipped: Obstacle | None = None
     cycle: int = 1
     offsets: Sequence[int] = ()
 
@@ -90,7 +91,11 @@ def basic_checks_of(sweep: Sweep) -> list[RunKind]:
     kinds = []
     for row in run_table.BASIC_CHECKS:
         if not _has_one_kind(sweep.config) and row.concerns(sweep):
-            why = "" if sweep.config.basic_checks else "`basic_checks` is off (--no-basic-checks)"
+            why = (
+                None
+                if sweep.config.basic_checks
+                else setting("`basic_checks` is off", "omit --no-basic-checks")
+            )
             why = (
                 why
                 or row.why_skipped(sweep)

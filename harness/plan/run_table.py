@@ -14,6 +14,7 @@ from enum import StrEnum
 from functools import partial
 
 from splitbrain.harness.config import Config
+from splitbrain.harness.config.obstacles import Obstacle
 from splitbrain.harness.config.seeds import Streams
 from splitbrain.harness.config.situations import NO_FAULTS_CHECK, Situation
 from splitbrain.harness.config.system_profiles import CLOCK, DISK_ERROR, POWER_LOSS
@@ -46,7 +47,7 @@ class Row:
 
     Attributes:
         concerns: whether it means anything for a system. If not, it is neither run nor reported.
-        needs: each returns a reason to leave it out, or "".
+        needs: each returns a reason to leave it out, or None.
         families: the families of faults that the sweep must allow.
         focus: its fault and its load.
         rule: for a basic check, the rule that it tests.
@@ -59,7 +60,7 @@ class Row:
     title: str
     group: Group
     concerns: Callable[[Sweep], bool] = Sweep.is_replicated
-    needs: tuple[Callable[[Sweep], str], ...] = ()
+    needs: tuple[Callable[[Sweep], Obstacle | None], ...] = ()
     families: tuple[str, ...] = ()
     focus: ReplicationFocus | storage.StorageFocus = storage.StorageFocus()  # noqa: RUF009 - immutable
     rule: str = ""
@@ -67,10 +68,10 @@ class Row:
     situations: tuple[Situation, ...] = ()
     needs_early_keys: bool = False
 
-    def why_skipped(self, sweep: Sweep) -> str:
-        """Return the first reason to leave it out of a sweep; "" if it runs."""
+    def why_skipped(self, sweep: Sweep) -> Obstacle | None:
+        """Return the first reason to leave it out of a sweep."""
         reasons = (*(need(sweep) for need in self.needs), *map(sweep.why_not_allowed, self.families))
-        return next(filter(None, reasons), "")
+        return next(filter(None, reasons), None)
 
 
 # -- basic checks

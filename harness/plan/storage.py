@@ -18,6 +18,7 @@ from msgspec.structs import replace
 from splitbrain.harness import workloads
 from splitbrain.harness.config import Config
 from splitbrain.harness.config.choices import Choices
+from splitbrain.harness.config.obstacles import Obstacle, other_cluster
 from splitbrain.harness.config.seeds import Streams, pick
 from splitbrain.harness.config.system_profiles import DISK_ERROR, LARGE_BYTES, MEDIUM_BYTES, POWER_LOSS
 from splitbrain.harness.plan import replication
@@ -257,20 +258,20 @@ def for_seed(focus: StorageFocus, sweep: Sweep, choices: Choices, seed: int) -> 
     choices.propose(choices.by_kind, payload_bytes=_payload_bytes(choices.config, focus, seed))
 
 
-def why_no_disk_fault(name: str, sweep: Sweep) -> str:
-    """Return why no seed injects `POWER_LOSS` or `DISK_ERROR`; "" if some do."""
+def why_no_disk_fault(name: str, sweep: Sweep) -> Obstacle | None:
+    """Return why no seed injects `POWER_LOSS` or `DISK_ERROR`."""
     config = sweep.config
     if name not in sweep.system.survives:
-        return sweep.system.why_no(name)
+        return sweep.system.obstacle_to(name)
     if config.cluster_kind.is_traced:
         return sweep.why_no_failpoints()
     if why := _why_faults_are_fixed(sweep):
         return why
     with_fault = replace(config, faults=(*config.faults, TIMED_DISK_FAULTS[name]))
-    return "" if sweep.can_inject_disk_faults(with_fault) else "the nodes get no FUSE disks"
+    return None if sweep.can_inject_disk_faults(with_fault) else other_cluster("the nodes get no FUSE disks")
 
 
-def _why_faults_are_fixed(sweep: Sweep) -> str:
+def _why_faults_are_fixed(sweep: Sweep) -> Obstacle | None:
     return sweep.why_chosen("faults", "require_effect", "upgrade_to", "fault_interval_s", "fault_intensity")
 
 

@@ -1,4 +1,4 @@
-"""The settings of a sweep, and what they allow it to do. Each `why_` method returns a reason, or "" for none."""
+"""The settings of a sweep, and what they allow it to do. Each `why_` method returns an obstacle, or None."""
 
 from __future__ import annotations
 
@@ -8,15 +8,16 @@ from functools import cached_property
 
 from msgspec.structs import replace
 
-from splitbrain.harness.config import Config
+from splitbrain.harness.config import Config, obstacles
 from splitbrain.harness.config.choices import Choices
+from splitbrain.harness.config.obstacles import Cause, Obstacle, lack, other_cluster, setting
 from splitbrain.harness.config.requirements import draws_failpoints, fault_kinds, with_added_faults
 from splitbrain.harness.config.system_profiles import CLOCK
 from splitbrain.harness.config.table import SETTINGS
 from splitbrain.harness.plan import replication
 from splitbrain.harness.plan.model import has_leader, has_several_roles, member_traits_of, profile_of
 from splitbrain.harness.systems.base import Driver
-from splitbrain.harness.systems.capabilities import KILLS, TOTAL_OUTAGES
+from splitbrain.harness.systems.capabilities import KILLS, TOTAL_OUTAGES, for_user
 from splitbrain.harness.systems.tuning import system_of
 from splitbrain.nemesis.plan.families import family_of
 
@@ -39,7 +40,7 @@ class Sweep:
     config: Config
     explicit: Collection[str] = ()
     can_inject_disk_faults: Callable[[Config], bool] = lambda _config: True
-    why_not_runnable: Callable[[Config], str] = lambda _config: ""
+    why_not_runnable: Callable[[Config], Obstacle | None] = lambda _config: None
     reasons: Mapping[str, str] = field(default_factory=dict)
 
     def choices(self, kind: str) -> Choices:
@@ -92,17 +93,17 @@ class Sweep:
         """Whether the system is an application, or has a fixed primary."""
         return profile_of(self.config).has_dependent_roles
 
-    def why_chosen(self, *names: str) -> str:
+    def why_chosen(self, *names: str) -> Obstacle | None:
         """Name the first of these settings that the user has chosen."""
         for name in names:
             if getattr(self.config, name) if name in _SWITCHES else name in self.explicit:
-                return f"`{name}` is set ({SETTINGS[name].flag})"
-        return ""
+                return setting(f"`{name}` is set", f"omit {SETTINGS[name].flag}")
+        return None
 
-    def why_not_allowed(self, family: str) -> str:
+    def why_not_allowed(self, family: str) -> Obstacle | None:
         """A family of faults is allowed if the sweep has a built-in kind of it that may hit any node."""
         if self.config.spared:
-            return "some nodes are spared"
+            return self.why_chosen("spared")
         adapter_faults = self.system.service.faults if self.system.service is not None else {}
         families = {
             family_of(name)
@@ -116,67 +117,72 @@ class Sweep:
         if "faults" not in self.explicit:
             families.add("membership")
         if family == "kill" and not self.system.persists_data:
-            return self.system.why_no(KILLS)
+            return self.system.obstacle_to(KILLS)
         if family in families:
-            return ""
+            return None
         if "faults" in self.explicit:
-            return f"`faults` is set (--fault), and has no {family} of any node"
-        return f"the fault {family} does not apply to the system"
+            return setting(f"`faults` is set, and has no {family} of any node", "omit --fault")
+        return lack(f"the fault {family} does not apply to the system")
 
-    def why_no_failover(self) -> str:
+    def why_no_failover(self) -> Obstacle | None:
         return replication.why_no_failover(self.config)
 
-    def why_no_total_outage(self) -> str:
-        return "" if self.system.survives_total_outage else self.system.why_no(TOTAL_OUTAGES)
+    def why_no_total_outage(self) -> Obstacle | None:
+        return None if self.system.survives_total_outage else self.system.obstacle_to(TOTAL_OUTAGES)
 
-    def why_no_majority(self) -> str:
-        return "there are fewer than 3 nodes" if self.config.nodes < 3 else ""
+    def why_no_majority(self) -> Obstacle | None:
+        return replication.why_no_majority(self.config)
 
-    def why_not_long(self) -> str:
+    def why_not_long(self) -> Obstacle | None:
         """A run of minutes needs virtual time and a low rate."""
         return self.why_no_scripts() or self.why_not_virtual() or self.why_chosen("time_limit_s", "rate_hz")
 
-    def why_no_scripts(self) -> str:
+    def why_no_scripts(self) -> Obstacle | None:
         """Scripts replace the faults and the load of a seed, and leave the system few calm periods."""
         if why := self.why_chosen("faults", *_SWITCHES):
             return why
         if not self.is_replicated() or self.has_dependent_roles():
-            return "the nodes are not equal replicas"
+            return lack("the nodes are not equal replicas")
         if replication.has_rare_operations(self.config):
-            return f"the workload {self.config.workload} needs calm periods"
+            return Obstacle(Cause.SETTING, f"the workload {self.config.workload} needs calm periods")
         return self.why_not_allowed("partition") or self.why_not_allowed("latency")
 
-    def why_no_leader_changes(self) -> str:
+    def why_no_leader_changes(self) -> Obstacle | None:
         return self.why_no_failover() or self.why_no_scripts()
 
-    def why_no_requests(self) -> str:
+    def why_no_requests(self) -> Obstacle | None:
         if self.config.compose_file:
-            return "the nodes come from a Compose file"
-        return "the nodes have different roles" if has_several_roles(self.config) else ""
+            return lack("the nodes come from a Compose file")
+        return lack("the nodes have different roles") if has_several_roles(self.config) else None
 
-    def why_no_outage_of_voters(self) -> str:
+    def why_no_outage_of_voters(self) -> Obstacle | None:
         """While a node is removed, all voters may be killed. An operator's step would wait for that node too."""
         service = self.system.service
         has_step = service is not None and service.has_operator_step
-        return "a total outage needs the adapter's step" if has_step else self.why_no_total_outage()
+        return lack("a total outage needs the adapter's step") if has_step else self.why_no_total_outage()
 
-    def why_no_new_members(self) -> str:
+    def why_no_new_members(self) -> Obstacle | None:
         """A user's image may lack the programs of `start_empty`."""
         if self.config.image and not self.why_no_requests():
             return self.why_not_runnable(replace(self.config, faults=("basic-replaced-node",)))
         return self.why_no_requests()
 
-    def why_no_snapshots(self) -> str:
+    def why_no_snapshots(self) -> Obstacle | None:
         service = self.system.service
         is_visible = service is not None and (service.logs_events or service.snapshot_patterns)
-        return "" if is_visible else "the adapter has no `snapshot_patterns`"
+        obstacle = lack("the adapter has no `snapshot_patterns`", 'snapshot_patterns = ["LOG LINE"]')
+        return None if is_visible else for_user(self.system.adapter, obstacle)
 
-    def why_no_failpoints(self) -> str:
+    def why_no_failpoints(self) -> Obstacle | None:
         if draws_failpoints(self.config, self.explicit):
-            return ""
+            return None
         if not self.config.cluster_kind.is_traced:
-            return "failpoints need --cluster virtual"
-        return self.why_chosen("faults", "require_effect", "upgrade_to") or "failpoints need kills and pauses"
+            return obstacles.NO_FAILPOINTS
+        return self.why_chosen("faults", "require_effect", "upgrade_to") or lack(
+            "failpoints need kills and pauses"
+        )
 
-    def why_not_virtual(self) -> str:
-        return "" if self.config.cluster_kind.is_traced else "only --cluster virtual has time for them"
+    def why_not_virtual(self) -> Obstacle | None:
+        return (
+            None if self.config.cluster_kind.is_traced else other_cluster("they take too long on real time")
+        )

@@ -14,13 +14,18 @@ import copy
 import dataclasses
 from collections.abc import Sequence
 from pathlib import Path
+from typing import Any
 
-from msgspec.structs import replace
+from msgspec.structs import asdict, replace
 
 from splitbrain.checkers import read_history
 from splitbrain.harness import clusters
 from splitbrain.harness.clusters.base import Cluster
 from splitbrain.harness.config.deadline import Deadline
+from splitbrain.harness.config.obstacles import (
+    TOO_FEW_SEEDS,
+    setting,
+)
 from splitbrain.harness.config.requirements import fault_kinds
 from splitbrain.harness.errors import (
     JSON_VALID,
@@ -54,11 +59,10 @@ from splitbrain.harness.subjects.circumstances import with_circumstances
 from splitbrain.harness.subjects.coverage import Observer
 from splitbrain.harness.subjects.settings import rerun_command
 from splitbrain.harness.subjects.stored_failures import note_stored
-from splitbrain.harness.subjects.variation import NARROWING_SETTINGS, cause_of_skip
+from splitbrain.harness.subjects.variation import NARROWING_SETTINGS
 from splitbrain.harness.verdict import exercise
 from splitbrain.harness.verdict.checks import Check
 from splitbrain.harness.verdict.failures import failures_of
-from splitbrain.harness.verdict.gaps import TOO_FEW_SEEDS
 from splitbrain.harness.verdict.signature import Signature
 
 
@@ -234,26 +238,23 @@ def _with_kinds(result: Result, task: Task) -> Result:
     """Add the kind of run that a seed of a search was, and the kinds that it leaves out."""
     if result.exercise is None or task.plan is not None or task.basic_check:
         return result
-    if task.prepared.variation != "search":
-        reason = (
-            "--swarm is given" if task.prepared.variation == "swarm" else "all seeds have the same settings"
-        )
-        return replace(
-            result, exercise=replace(result.exercise, narrowed_by=reason * bool(result.exercise.profile))
-        )
-    sweep = task.prepared.sweep()
-    kinds = kinds_of_seeds(sweep)
-    seeds = {kind.name: 1 for kind in kinds if kind.has(task.seed)}
-    left_out = {kind.name: kind.why_skipped or TOO_FEW_SEEDS for kind in kinds if kind.name not in seeds}
-    skipped = {kind.why_skipped: kind.name for kind in kinds if kind.why_skipped}
-    figures = replace(
-        result.exercise,
-        kinds=seeds,
-        left_out=left_out,
-        left_out_causes={reason: cause_of_skip(name, sweep) for reason, name in skipped.items()},
-        narrowed_by=sweep.why_chosen(*NARROWING_SETTINGS) if result.exercise.profile else "",
-    )
-    return replace(result, exercise=figures)
+    sweep, seeds, skipped = task.prepared.sweep(), {}, {}
+    if task.prepared.variation == "search":
+        kinds = kinds_of_seeds(sweep)
+        seeds = {kind.name: 1 for kind in kinds if kind.has(task.seed)}
+        skipped = {kind.name: kind.why_skipped or TOO_FEW_SEEDS for kind in kinds if kind.name not in seeds}
+        narrowing = sweep.why_chosen(*NARROWING_SETTINGS)
+    elif task.prepared.variation == "swarm":
+        narrowing = setting("--swarm is given", "omit --swarm")
+    else:
+        narrowing = setting("all seeds have the same settings", "omit --as-stated")
+    changes: dict[str, Any] = {
+        "kinds": seeds,
+        "skipped": skipped,
+        "narrowing": narrowing if result.exercise.profile else None,
+    }
+    # Unlike `replace` in some versions of msgspec, the constructor derives the released fields.
+    return replace(result, exercise=exercise.Exercise(**asdict(result.exercise) | changes))
 
 
 def _run_simulated(plan: Plan, task: Task) -> Result:

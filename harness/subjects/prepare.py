@@ -23,6 +23,7 @@ from msgspec.structs import asdict, replace
 from splitbrain.harness.config import Config, Resolved
 from splitbrain.harness.config.choices import IMPLIED, Choices, Fit
 from splitbrain.harness.config.credentials.settings import concealed
+from splitbrain.harness.config.obstacles import Obstacle
 from splitbrain.harness.config.own_code import MAELSTROM
 from splitbrain.harness.config.requirements import (
     fault_kinds,
@@ -93,8 +94,8 @@ class Prepared(msgspec.Struct, frozen=True):
 
         return kinds_of(self.sweep())
 
-    def basic_checks(self) -> dict[str, str]:
-        """Return the checks that open a campaign, each with "" or the reason why it cannot run."""
+    def basic_checks(self) -> dict[str, Obstacle | None]:
+        """Return the checks that open a campaign, each with None or the reason why it cannot run."""
         if (
             self.variation != "search"
             or self.config.cluster_kind.is_simulated

@@ -26,6 +26,7 @@ from typing import TYPE_CHECKING, Any, Literal, NamedTuple, Protocol, runtime_ch
 import msgspec
 
 from splitbrain._compat.attributes import OldAttributeNames
+from splitbrain.harness.config.obstacles import Obstacle, lack
 from splitbrain.harness.config.seeds import HasRandom
 from splitbrain.harness.config.system_profiles import DATABASE
 from splitbrain.harness.errors import ConfigError
@@ -412,13 +413,21 @@ class Driver(OldAttributeNames, ABC):
         del contract
         return None
 
+    def obstacle_to_operation(self, workload: str, f: str) -> Obstacle | None:
+        """Return why sweeps must not add this optional operation to a workload."""
+        return None if f in self.contracts.get(workload, ()) else lack(f"the system has no {f}")
+
+    def obstacle_to(self, name: str) -> Obstacle | None:
+        """Return why the system lacks one of `harness.systems.capabilities`, which its attributes show to be off."""
+        return lack(f"only an adapter can declare {name}")
+
     def why_not_offered(self, workload: str, f: str) -> str:
-        """Return why sweeps must not add this optional operation to a workload; "" if they may."""
-        return "" if f in self.contracts.get(workload, ()) else f"the system has no {f}"
+        """Return `obstacle_to_operation` as text."""
+        return str(self.obstacle_to_operation(workload, f) or "")
 
     def why_no(self, name: str) -> str:
-        """Return why the system lacks one of `harness.systems.capabilities`, which its attributes show to be off."""
-        return f"only an adapter can declare {name}"
+        """Return `obstacle_to` as text."""
+        return str(self.obstacle_to(name) or "")
 
     def why_not(self, workload: str, operations: Iterable[str]) -> str:
         """Return why the system cannot serve a workload with these operations; "" if no reason is known."""

@@ -1,4 +1,4 @@
-"""The table of what an adapter allows a sweep to do. Each capability is on, or off with a reason and a line to add.
+"""The table of what an adapter allows a sweep to do. Each capability is on, or has an obstacle.
 
 A capability is off if the adapter lacks its members, or if a user's class inherits them from a built-in adapter and may
 have changed what they rest on. Such a class keeps a member by naming it again, as in `survives = Etcd.survives`.
@@ -8,8 +8,8 @@ A method counts only if it has the documented parameters.
 
 >>> class Db(System):
 ...     survives = ["power-loss"]
->>> capability(Db(), POWER_LOSS).is_on, capability(Db(), DISK_ERROR).line
-(True, "survives = ['power-loss', 'disk-error']")
+>>> capability(Db(), POWER_LOSS).is_on, capability(Db(), DISK_ERROR).obstacle.lines
+(True, ("survives = ['power-loss', 'disk-error']",))
 """
 
 from __future__ import annotations
@@ -19,6 +19,11 @@ from collections.abc import Callable, Mapping
 from functools import partial
 from typing import Any, NamedTuple
 
+from msgspec.structs import replace
+
+from splitbrain.harness.config import obstacles
+from splitbrain.harness.config.obstacles import Cause, Obstacle, lack
+from splitbrain.harness.config.situations import Situation
 from splitbrain.harness.config.system_profiles import CLOCK, DISK_ERROR, POWER_LOSS
 from splitbrain.harness.systems import adapters
 from splitbrain.harness.systems.contract import System, condition_of, has_operation
@@ -39,31 +44,32 @@ class Capability(NamedTuple):
     """A row of the table, for one adapter.
 
     Attributes:
-        title: what sweeps test with it.
-        reason: why it is off; "" if it is on.
-        line: what to add to the adapter's class against that reason; "" if the adapter has turned it off itself.
-        is_lost: whether the reason is that it was not inherited.
+        subject: the entry of `SUBJECTS` that sweeps test with it.
+        is_lost: whether it is off because it was not inherited.
     """
 
     name: str
-    title: str
-    reason: str = ""
-    line: str = ""
+    subject: str
+    obstacle: Obstacle | None = None
     is_lost: bool = False
 
     @property
+    def title(self) -> str:
+        return obstacles.SUBJECTS[self.subject].title
+
+    @property
     def is_on(self) -> bool:
-        return not self.reason
+        return self.obstacle is None
 
     @property
     def why_off(self) -> str:
         """The reason with its remedy; "" if it is on."""
-        return f"{self.reason} (add `{self.line}`)" if self.line else self.reason
+        return str(self.obstacle or "")
 
-
-class _Lack(NamedTuple):
-    reason: str
-    line: str = ""
+    def to_json(self) -> dict[str, Any]:
+        reason, lines = (self.obstacle.reason, self.obstacle.lines) if self.obstacle else ("", ())
+        about = {"name": self.name, "title": self.title, "is_on": self.is_on, "is_lost": self.is_lost}
+        return about | {"reason": reason, "line": "".join(lines[:1])}
 
 
 class _Row(NamedTuple):
@@ -76,8 +82,8 @@ class _Row(NamedTuple):
         concerns: whether it means anything for the adapter.
     """
 
-    title: str
-    lack: Callable[[System], _Lack | None]
+    subject: str
+    lack: Callable[[System], Obstacle | None]
     member: str = ""
     loss: Callable[[System], str] = lambda _system: "since a subclass may have changed what it rests on"
     concerns: Callable[[System], bool] = lambda _system: True
@@ -86,15 +92,20 @@ class _Row(NamedTuple):
 def capability(system: System, name: str) -> Capability:
     """Decide one capability."""
     row = _TABLE[name]
-    if lack := row.lack(system):
-        return Capability(name, row.title, *lack)
+    if obstacle := row.lack(system):
+        return Capability(name, row.subject, for_user(system, obstacle.about(row.subject)))
     if loss := _loss(system, row):
-        base = next(base for base in type(system).__mro__ if _is_built_in(base) and hasattr(base, row.member))
-        reason = f"`{row.member}` is not inherited from {base.__name__}, {loss}"
-        return Capability(
-            name, row.title, reason, f"{row.member} = {base.__name__}.{row.member}", is_lost=True
-        )
-    return Capability(name, row.title)
+        reason = f"`{row.member}` is not inherited from {_base_of(system, row.member)}, {loss}"
+        line = f"{row.member} = {_base_of(system, row.member)}.{row.member}"
+        obstacle = _survival_advice(name, reason, system) if row.member == "survives" else lack(reason, line)
+        return Capability(name, row.subject, obstacle.about(row.subject), is_lost=True)
+    return Capability(name, row.subject)
+
+
+def for_user(system: System | None, obstacle: Obstacle) -> Obstacle:
+    """Remove advice on an adapter that is not the user's."""
+    is_fixed = obstacle.cause is Cause.ADAPTER and (system is None or _is_built_in(type(system)))
+    return obstacle.without_advice() if is_fixed else obstacle
 
 
 def capabilities_of(system: System) -> list[Capability]:
@@ -156,6 +167,12 @@ def _owner(system: System, name: str) -> type:
     return next((klass for klass in type(system).__mro__ if name in vars(klass)), type(system))
 
 
+def _base_of(system: System, member: str) -> str:
+    return next(
+        base.__name__ for base in type(system).__mro__ if _is_built_in(base) and hasattr(base, member)
+    )
+
+
 def _is_built_in(klass: type) -> bool:
     return klass.__module__.startswith(f"{adapters.__name__}.")
 
@@ -163,43 +180,53 @@ def _is_built_in(klass: type) -> bool:
 # -- declarations
 
 
-def _lack_of_value(member: str, example: str, system: System) -> _Lack | None:
+def _lack_of_value(member: str, example: str, system: System) -> Obstacle | None:
     return (
-        None if getattr(system, member) else _Lack(f"the adapter sets no `{member}`", f"{member} = {example}")
+        None if getattr(system, member) else lack(f"the adapter sets no `{member}`", f"{member} = {example}")
     )
 
 
-def _lack_of_survival(fault: str, system: System) -> _Lack | None:
+def _lack_of_survival(fault: str, system: System) -> Obstacle | None:
     if fault in system.survives:
         return None
-    listed = [*declared(system, "survives"), fault]
-    return _Lack("the adapter's `survives` does not list the fault", f"survives = {listed!r}")
+    return _survival_advice(fault, "the adapter's `survives` does not list the fault", system)
 
 
-def _lack_of_guarantee(member: str, system: System) -> _Lack | None:
-    return None if getattr(system, member) else _Lack(f"the adapter sets {member} = False")
+def _survival_advice(fault: str, reason: str, system: System) -> Obstacle:
+    """A class has one `survives`, so both faults of disks get the same line."""
+    if fault == CLOCK:
+        return replace(obstacles.NO_CLOCK_FAULTS, reason=reason)
+    faults = [*dict.fromkeys((*system.survives, POWER_LOSS, DISK_ERROR))]
+    value = (
+        f"{_base_of(system, 'survives')}.survives" if set(faults) == set(system.survives) else repr(faults)
+    )
+    return lack(reason, f"survives = {value}", condition=obstacles.IF_SURVIVED)
 
 
-def _lack_of_snapshots(system: System) -> _Lack | None:
+def _lack_of_guarantee(member: str, system: System) -> Obstacle | None:
+    return None if getattr(system, member) else lack(f"the adapter sets {member} = False")
+
+
+def _lack_of_snapshots(system: System) -> Obstacle | None:
     reason = "the adapter does not say that `scan` returns a snapshot"
-    return None if system.atomic_scans else _Lack(reason, "atomic_scans = True")
+    return None if system.atomic_scans else lack(reason, "atomic_scans = True")
 
 
-def _lack_of_quorums(system: System) -> _Lack | None:
+def _lack_of_quorums(system: System) -> Obstacle | None:
     if sets_attribute(system, "serves_with_majority"):
         return _lack_of_guarantee("serves_with_majority", system)
     reason = "without a failover, the system may have a fixed primary that needs its standby"
-    return None if system.failover_s else _Lack(reason, "serves_with_majority = True")
+    return None if system.failover_s else lack(reason, "serves_with_majority = True")
 
 
-def _lack_of_fault(fault: str, system: System) -> _Lack | None:
-    return _Lack(why) if (why := system.inapplicable_faults.get(fault)) else None
+def _lack_of_fault(fault: str, system: System) -> Obstacle | None:
+    return lack(why) if (why := system.inapplicable_faults.get(fault)) else None
 
 
-def _lack_of_operator(system: System) -> _Lack | None:
+def _lack_of_operator(system: System) -> Obstacle | None:
     if system.total_outage_needs_operator and not _overrides(system, "recover_from_total_outage"):
         reason = "the adapter says that a total outage needs an operator"
-        return _Lack(reason, "def recover_from_total_outage(self, node)")
+        return lack(reason, "def recover_from_total_outage(self, node)")
     return None
 
 
@@ -210,43 +237,51 @@ def _overrides(system: System, method: str) -> bool:
     return getattr(type(system), method) is not getattr(System, method)
 
 
-def _lack_of_override(method: str, system: System) -> _Lack | None:
+def _lack_of_override(method: str, system: System) -> Obstacle | None:
     return (
         None
         if _overrides(system, method)
-        else _Lack(f"the adapter has no `{method}`", f"def {method}(self, node)")
+        else lack(f"the adapter has no `{method}`", f"def {method}(self, node)")
     )
 
 
-def _lack_of_leader(system: System) -> _Lack | None:
+def _lack_of_leader(system: System) -> Obstacle | None:
     """A client program answers `leads` in place of the adapter, unless the adapter has `client_roles`."""
-    return None if system.client_command and not system.client_roles else _lack_of_override("leads", system)
+    if (system.client_command and not system.client_roles) or _overrides(system, "leads"):
+        return None
+    obstacle = lack(
+        "the adapter has no `leads`", "def leads(self, node)", condition="if the system has a leader"
+    )
+    has_quorums = sets_attribute(system, "serves_with_majority") and not system.failover_s
+    is_leaderless = system.is_eventually_consistent or system.failover_s == 0 or has_quorums
+    return obstacle.without_advice() if is_leaderless else obstacle
 
 
-def _lack_of_request(workload: str, f: str, method: str, system: System) -> _Lack | None:
+def _lack_of_request(workload: str, f: str, method: str, system: System) -> Obstacle | None:
     """`f` is the operation, and the workload's option that turns it on."""
     parameter = "prefix" if f == "scan" else "key"
     line = f"def {method}(self, db, {parameter})"
     if system.workload_defaults.get(workload, {}).get(f) is False:
-        return _Lack(f"the adapter's `workload_defaults` turn the option `{f}` off")
+        return lack(f"the adapter's `workload_defaults` turn the option `{f}` off")
     if f == "scan" and system.is_eventually_consistent:
-        return _Lack("under eventual consistency, scans need not be current")
+        return lack("under eventual consistency, scans need not be current")
     if not has_operation(system, method):
         if system.client_command:
-            line = f"client_operations = {[*system.client_operations, method]!r}"
-        return _Lack(
-            f"the {'client program' if system.client_command else 'adapter'} has no `{method}`", line
-        )
+            optional = [
+                name for name in ("delete", "scan", "delete_watched") if _TABLE[name].concerns(system)
+            ]
+            line = f"client_operations = {[*dict.fromkeys((*system.client_operations, *optional))]!r}"
+        return lack(f"the {'client program' if system.client_command else 'adapter'} has no `{method}`", line)
     # An adapter may have its own name for a key, which `read` then shows.
     names = [parameter] if f == "scan" else [parameter, *_parameters(system, "read", 2)[-1:]]
     if system.client_command or set(names).intersection(_parameters(system, method, 2)[-1:]):
         return None
-    return _Lack(f"the adapter's `{method}` has other parameters, so it needs --option {f}=true", line)
+    return lack(f"the adapter's `{method}` has other parameters, so it needs --option {f}=true", line)
 
 
-def _lack_of_member_methods(fault: str, methods: tuple[str, ...], system: System) -> _Lack | None:
-    if lack := _lack_of_fault(fault, system):
-        return lack
+def _lack_of_member_methods(fault: str, methods: tuple[str, ...], system: System) -> Obstacle | None:
+    if obstacle := _lack_of_fault(fault, system):
+        return obstacle
     wanted = {method: ["node"] if method == "voters" else ["node", "via"] for method in methods}
     missing = [
         f"{method}({', '.join(names)})"
@@ -255,7 +290,8 @@ def _lack_of_member_methods(fault: str, methods: tuple[str, ...], system: System
     ]
     if missing:
         reason = f"the adapter has no {' and no '.join(f'`{signature}`' for signature in missing)}"
-        return _Lack(reason, f"def {missing[0].replace('(', '(self, ')}")
+        lines = [f"def {signature.replace('(', '(self, ')}" for signature in missing]
+        return lack(reason) if _lack_of_leader(system) else lack(reason, *lines)
     return _lack_of_leader(system)
 
 
@@ -266,7 +302,7 @@ def _takes(system: System, method: str, names: list[str]) -> bool:
     return bool(parameters) and parameters[1:] == names[1:]
 
 
-def _lack_of_wipes(system: System) -> _Lack | None:
+def _lack_of_wipes(system: System) -> Obstacle | None:
     return None if system.removed_node_needs_wipe else _lack_of_override("start_empty", system)
 
 
@@ -282,22 +318,22 @@ def _parameters(system: System, method: str, count: int) -> list[str]:
 # -- the table
 
 
-def _request(title: str, workload: str, f: str, method: str, writer: str) -> _Row:
-    lack = partial(_lack_of_request, workload, f, method)
-    return _Row(title, lack, method, _loss_of_request, lambda system: has_operation(system, writer))
+def _request(subject: str, workload: str, f: str, method: str, writer: str) -> _Row:
+    decide = partial(_lack_of_request, workload, f, method)
+    return _Row(subject, decide, method, _loss_of_request, lambda system: has_operation(system, writer))
 
 
-def _declaration(title: str, member: str, example: str) -> _Row:
-    return _Row(title, partial(_lack_of_value, member, example), member)
+def _declaration(subject: str, member: str, example: str) -> _Row:
+    return _Row(subject, partial(_lack_of_value, member, example), member)
 
 
-def _survival(title: str, fault: str) -> _Row:
-    return _Row(title, partial(_lack_of_survival, fault), "survives")
+def _survival(subject: str, fault: str) -> _Row:
+    return _Row(subject, partial(_lack_of_survival, fault), "survives")
 
 
-def _member_request(title: str, fault: str, *methods: str) -> _Row:
-    lack = partial(_lack_of_member_methods, fault, methods)
-    return _Row(title, lack, "removed_node_needs_wipe", partial(_loss_by, ("start",)), _is_cluster)
+def _member_request(subject: str, fault: str, *methods: str) -> _Row:
+    decide = partial(_lack_of_member_methods, fault, methods)
+    return _Row(subject, decide, "removed_node_needs_wipe", partial(_loss_by, ("start",)), _is_cluster)
 
 
 def _is_cluster(system: System) -> bool:
@@ -312,43 +348,49 @@ def _has_equal_nodes(system: System) -> bool:
 _of_cluster = partial(_Row, concerns=_is_cluster)
 
 _TABLE: Mapping[str, _Row] = {
-    "delete": _request("deletes", "register", "delete", "delete", "write"),
-    "scan": _request("scans", "register", "scan", "scan", "write"),
+    "delete": _request(obstacles.DELETES, "register", "delete", "delete", "write"),
+    "scan": _request(obstacles.SCANS, "register", "scan", "scan", "write"),
     "atomic_scans": _Row(
-        "atomic scans",
+        obstacles.ATOMIC_SCANS,
         _lack_of_snapshots,
         "atomic_scans",
         _loss_of_snapshots,
         lambda system: capability(system, "scan").is_on,
     ),
-    "delete_watched": _request("deletes in watches", "watch", "delete", "delete_watched", "write_watched"),
-    PAYLOADS: _declaration("large values", "takes_payloads", "True"),
-    OPTIONS: _declaration("several values of options", "option_values", '{"OPTION": [DEFAULT, LOW]}'),
-    WORKLOADS: _declaration("several workloads", "sweep_workloads", '["WORKLOAD", "WORKLOAD"]'),
-    POWER_LOSS: _survival("power losses", POWER_LOSS),
-    DISK_ERROR: _survival("disk errors", DISK_ERROR),
-    CLOCK: _survival("steps of a leader's clock", CLOCK)._replace(concerns=_is_cluster),
-    KILLS: _Row(
-        "kills", lambda system: _lack_of_guarantee("persists_data", system) or _lack_of_fault("kill", system)
+    "delete_watched": _request(
+        obstacles.WATCHED_DELETES, "watch", "delete", "delete_watched", "write_watched"
     ),
-    TOTAL_OUTAGES: _of_cluster("total outages", _lack_of_operator),
+    PAYLOADS: _declaration(obstacles.PAYLOADS, "takes_payloads", "True"),
+    OPTIONS: _declaration(obstacles.REWRITES, "option_values", '{"THRESHOLD": [DEFAULT, LOW]}'),
+    WORKLOADS: _declaration(obstacles.WORKLOADS, "sweep_workloads", '["WORKLOAD", "WORKLOAD"]'),
+    POWER_LOSS: _survival(POWER_LOSS, POWER_LOSS),
+    DISK_ERROR: _survival(DISK_ERROR, DISK_ERROR),
+    CLOCK: _survival(Situation.LEADER_CLOCK, CLOCK)._replace(
+        concerns=lambda system: _is_cluster(system) and not _lack_of_leader(system)
+    ),
+    KILLS: _Row(
+        "kill", lambda system: _lack_of_guarantee("persists_data", system) or _lack_of_fault("kill", system)
+    ),
+    TOTAL_OUTAGES: _of_cluster(Situation.FULL_RESTART, _lack_of_operator),
     MAJORITIES: _Row(
-        "bare majorities", partial(_lack_of_guarantee, "serves_with_majority"), concerns=_has_equal_nodes
+        Situation.BARE_MAJORITIES,
+        partial(_lack_of_guarantee, "serves_with_majority"),
+        concerns=_has_equal_nodes,
     ),
     QUORUMS: _Row(
-        "bare majorities that have not served before",
+        obstacles.QUORUMS,
         _lack_of_quorums,
         concerns=lambda system: _has_equal_nodes(system) and bool(_lack_of_leader(system)),
     ),
-    "leads": _of_cluster("faults of a leader", _lack_of_leader),
-    "digests": _of_cluster("equal replicas", partial(_lack_of_override, "digests")),
+    "leads": _of_cluster(obstacles.LEADS, _lack_of_leader),
+    "digests": _of_cluster(obstacles.DIGESTS, partial(_lack_of_override, "digests")),
     MEMBER_CHANGES: _member_request(
-        "changes of members", "membership", "add_member", "remove_member", "voters"
+        Situation.MEMBER_REMOVED, "membership", "add_member", "remove_member", "voters"
     ),
     WIPES: _Row(
-        "members that join with an empty disk",
+        obstacles.WIPES,
         _lack_of_wipes,
         concerns=lambda system: capability(system, MEMBER_CHANGES).is_on,
     ),
-    TRANSFERS: _member_request("transfers of leadership", "transfer", "transfer_leadership"),
+    TRANSFERS: _member_request(Situation.LEADER_TRANSFER, "transfer", "transfer_leadership"),
 }

@@ -29,6 +29,7 @@ from pathlib import Path
 from typing import Any
 
 from splitbrain.harness.config.credentials.masking import known, mask
+from splitbrain.harness.config.obstacles import Obstacle
 from splitbrain.harness.config.table import SETTINGS
 from splitbrain.harness.errors import ConfigError, SetupError
 from splitbrain.harness.sim.properties import SDK_OUTPUT_VARIABLE
@@ -323,13 +324,13 @@ class ExternalDriver(Driver):
         """Create a client that runs in the network of the nodes."""
         return ExternalClient(transport, nodes, home, client_id, options)
 
-    def why_not_offered(self, workload: str, f: str) -> str:
-        """Return why sweeps must not add this optional operation to a workload; "" if they may."""
-        return self.why_no(operation_of(workload, f).method)
+    def obstacle_to_operation(self, workload: str, f: str) -> Obstacle | None:
+        """Return why sweeps must not add this optional operation to a workload."""
+        return self.obstacle_to(operation_of(workload, f).method)
 
-    def why_no(self, name: str) -> str:
-        """Return why the adapter lacks one of `harness.systems.capabilities`; "" if it has it."""
-        return capability(self.system, name).why_off
+    def obstacle_to(self, name: str) -> Obstacle | None:
+        """Return why the adapter lacks one of `harness.systems.capabilities`."""
+        return capability(self.system, name).obstacle
 
     def why_not(self, workload: str, operations: Iterable[str]) -> str:
         """Say why the system cannot serve a workload with these operations; return "" if it can."""

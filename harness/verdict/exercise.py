@@ -21,6 +21,7 @@ from itertools import islice
 import msgspec
 
 from splitbrain.checkers.verdict.words import counted
+from splitbrain.harness.config.obstacles import Cause, Obstacle, setting
 from splitbrain.harness.record.stall import Stall
 from splitbrain.harness.verdict.checks import Check
 from splitbrain.nemesis.sites import KILL, POWER_LOSS, SITES_MAX, SiteFaults, added, can_inject
@@ -37,15 +38,6 @@ FIXED_PRIMARY_NOTE = (
     "FAILOVER WAS NOT TESTED: no node took over from a paused leader, so the primary is assumed to be fixed. If it "
     "is, set failover_s = 0 in the adapter or give --failover 0; if it should fail over, give --require-failover"
 )
-
-
-class Cause(StrEnum):
-    """The cause of a gap. With `SEEDS`, a sweep with the default settings reaches it in time."""
-
-    SEEDS = "seeds"
-    SETTING = "setting"
-    ADAPTER = "adapter"
-    CLUSTER = "cluster"
 
 
 class Disruption(StrEnum):
@@ -75,7 +67,7 @@ class Exercise(msgspec.Struct, frozen=True, omit_defaults=True):
         services: each service of a deployment, with the number of faults that affected it or its traffic.
         site_faults: the faults of each kind at each site.
         profile: the profile of real servers, with the reason for it.
-        gaps: what no run on real servers has tried, each with its remedy; see `harness.verdict.gaps`.
+        obstacles: by subject, why no run on real servers has tried it; see `harness.verdict.gaps`.
         situations: for a replicated system, how often each `harness.config.situations.Situation` arose.
         armed, fired: by description, how many faults waited for an event, and how many of those were injected.
         unaimed: likewise, how many were injected at their deadline, because the event had not come.
@@ -84,18 +76,19 @@ class Exercise(msgspec.Struct, frozen=True, omit_defaults=True):
         disk_limits: what the crash model leaves out (`harness.verdict.disk.model_limits`).
         name_words: of a single run; see `nemesis.live.site_names.SiteNames.words`.
         kinds: in a search of real servers, the number of seeds of each kind of run (`harness.plan.run_table`).
-        left_out: the kinds that the search skips, or of which no seed has run, each with the reason.
+        skipped: the kinds that the search skips, or of which no seed has run, each with the reason.
         hints: declarations that would explain a failure (`harness.verdict.hints`).
         workloads: on real servers, the number of runs of each workload that the system supports.
         successes: on real servers, the number of `ok` operations of each kind.
         isolated_errors: see the function of that name in `harness.verdict.request_gaps`.
         switches: for each of those kinds of operation, the setting that turns it off, if there is one.
-        causes, left_out_causes: the cause of each of the `gaps`, and of each reason in `left_out`.
-        narrowed_by: the setting that keeps a campaign from choosing its faults, if there is one.
+        narrowing: the setting that keeps a campaign from choosing its faults, if there is one.
         awaited: for each description in `armed`, the fault and the event in words.
         sweep_workloads: those of the `workloads` that a sweep draws.
         silent_nodes: the error of each node that never answered a client.
         disruptions: the count of each `Disruption`.
+        gaps, causes, left_out, left_out_causes, narrowed_by: the released form of `obstacles`, `skipped` and
+            `narrowing`. It is derived from them, and only read from the files of earlier releases.
     """
 
     failover_s: float | None = None
@@ -138,16 +131,49 @@ class Exercise(msgspec.Struct, frozen=True, omit_defaults=True):
     silent_nodes: dict[str, str] = {}
     longest_stall: Stall | None = None
     disruptions: dict[str, int] = {}
+    obstacles: dict[str, Obstacle] = {}
+    skipped: dict[str, Obstacle] = {}
+    narrowing: Obstacle | None = None
+
+    def __post_init__(self) -> None:
+        fields = (
+            self._released_form() if self.obstacles or self.skipped or self.narrowing else self._migrated()
+        )
+        for name, value in fields.items():
+            msgspec.structs.force_setattr(self, name, value)
+
+    def _released_form(self) -> dict[str, object]:
+        return {
+            "gaps": {key: str(obstacle) for key, obstacle in self.obstacles.items()},
+            "causes": {key: obstacle.cause for key, obstacle in self.obstacles.items()},
+            "left_out": {kind: str(obstacle) for kind, obstacle in self.skipped.items()},
+            "left_out_causes": {str(obstacle): obstacle.cause for obstacle in self.skipped.values()},
+            "narrowed_by": self.narrowing.reason if self.narrowing else "",
+        }
+
+    def _migrated(self) -> dict[str, object]:
+        causes = self.left_out_causes | {"too few seeds ran": Cause.SEEDS}
+        return {
+            "obstacles": {
+                key: Obstacle(self.causes.get(key, Cause.SETTING), remedy=text)
+                for key, text in self.gaps.items()
+            },
+            "skipped": {
+                kind: Obstacle(causes.get(text, Cause.ADAPTER), text) for kind, text in self.left_out.items()
+            },
+            "narrowing": setting(self.narrowed_by, "change that") if self.narrowed_by else None,
+        }
 
     def __add__(self, other: Exercise) -> Exercise:
         changes = [count for count in (self.leader_changes, other.leader_changes) if count is not None]
-        # A run that did not aim at a gap cannot see its obstacle, so any other cause overrides `SEEDS`.
-        sources = {
-            name: self
-            if name not in other.gaps or self.causes.get(name, Cause.SEEDS) != Cause.SEEDS
-            else other
-            for name in self.gaps | other.gaps
-            if not (self.profile and other.profile) or (name in self.gaps and name in other.gaps)
+        # A run that did not aim at a subject cannot see its obstacle, so any other cause overrides `SEEDS`.
+        seen = {
+            key: obstacle for key, obstacle in self.obstacles.items() if obstacle.cause is not Cause.SEEDS
+        }
+        obstacles = {
+            key: obstacle
+            for key, obstacle in (self.obstacles | other.obstacles | seen).items()
+            if not (self.profile and other.profile) or (key in self.obstacles and key in other.obstacles)
         }
         kinds = _summed(self.kinds, other.kinds)
         answers = _summed(self.answers, other.answers)
@@ -166,15 +192,11 @@ class Exercise(msgspec.Struct, frozen=True, omit_defaults=True):
             },
             switches=self.switches | other.switches,
             hints=tuple(dict.fromkeys((*self.hints, *other.hints))),
-            left_out={
-                name: why for name, why in (self.left_out | other.left_out).items() if name not in kinds
-            },
+            skipped={name: why for name, why in (self.skipped | other.skipped).items() if name not in kinds},
             site_faults=added(self.site_faults, other.site_faults),
             profile=self.profile or other.profile,
-            gaps={name: source.gaps[name] for name, source in sources.items()},
-            causes={name: source.causes[name] for name, source in sources.items() if name in source.causes},
-            left_out_causes=self.left_out_causes | other.left_out_causes,
-            narrowed_by=self.narrowed_by or other.narrowed_by,
+            obstacles=obstacles,
+            narrowing=self.narrowing or other.narrowing,
             awaited=self.awaited | other.awaited,
             sweep_workloads=self.sweep_workloads or other.sweep_workloads,
             refused_calls=sorted({*self.refused_calls, *other.refused_calls}),

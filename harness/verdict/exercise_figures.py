@@ -6,7 +6,8 @@ from collections import Counter
 from collections.abc import Collection, Iterator, Mapping, Sequence
 
 from splitbrain.checkers import Op
-from splitbrain.harness.config import Config
+from splitbrain.harness.config import Config, obstacles
+from splitbrain.harness.config.obstacles import Cause, Obstacle, by_sweep
 from splitbrain.harness.config.situations import Situation
 from splitbrain.harness.config.system_profiles import CLOCK, DISK_ERROR, POWER_LOSS
 from splitbrain.harness.plan import replication
@@ -16,19 +17,26 @@ from splitbrain.harness.record.facts import RunRecord, triggered_ids
 from splitbrain.harness.record.node_events import has_election
 from splitbrain.harness.record.refused_calls import without_probes
 from splitbrain.harness.systems import payloads
-from splitbrain.harness.systems.capabilities import KILLS, PAYLOADS, TOTAL_OUTAGES
+from splitbrain.harness.systems.capabilities import (
+    KILLS,
+    MEMBER_CHANGES,
+    OPTIONS,
+    PAYLOADS,
+    TOTAL_OUTAGES,
+    TRANSFERS,
+    WIPES,
+    for_user,
+)
 from splitbrain.harness.systems.tuning import system_of
-from splitbrain.harness.verdict import gaps
 from splitbrain.harness.verdict.availability import Availability
 from splitbrain.harness.verdict.disk import limits_of_run
-from splitbrain.harness.verdict.exercise import FIXED_PRIMARY_NOTE, Cause, Exercise
+from splitbrain.harness.verdict.exercise import FIXED_PRIMARY_NOTE, Exercise
 from splitbrain.harness.verdict.request_gaps import isolated_errors, operation_gaps, switches
 from splitbrain.harness.verdict.situations import count_situations
 from splitbrain.nemesis.node_exits import count_excused
 from splitbrain.nemesis.plan import faults
 from splitbrain.nemesis.plan.kinds import kind
 from splitbrain.nemesis.plan.trigger import Trigger
-from splitbrain.nemesis.target import MemberTraits
 
 _MAIN_FAULTS: dict[str, tuple[type, ...]] = {
     "partition": (faults.Partition,),
@@ -48,7 +56,23 @@ _EVENTS = {
     "activity": "an acknowledgement or a log line",
 }
 
-_Gaps = dict[str, tuple[Cause, str]]  # with their causes and remedies
+_NO_OWN_NODES = Obstacle(
+    Cause.CLUSTER,
+    remedy="let splitbrain start the nodes in a separate sweep, or write a fault of your own (docs/external.md)",
+)
+_NO_TERMS = Obstacle(
+    Cause.ADAPTER,
+    "`leads` returns no term",
+    "return the term from `leads`",
+    condition="if the system has terms",
+)
+_NO_INTERRUPTION = Obstacle(
+    Cause.ADAPTER,
+    "no node was hit between the log lines of a transfer",
+    "check the adapter's `option_values`, `snapshot_patterns` and `snapshot_end_patterns` (docs/membership.md)",
+)
+
+_Gaps = dict[str, Obstacle | None]  # by subject
 
 
 def exercise_of(ops: Sequence[Op], config: Config, record: RunRecord, availability: Availability) -> Exercise:
@@ -69,7 +93,7 @@ def exercise_of(ops: Sequence[Op], config: Config, record: RunRecord, availabili
         situations = count_situations(ops, record, config.op_timeout_ms)
         untried |= _replication_gaps(config, record, situations)
     if config.cluster_kind.is_external:
-        untried |= dict.fromkeys(untried.keys() - gaps.WITHOUT_FAULTS, (Cause.CLUSTER, gaps.ON_OWN_NODES))
+        untried |= dict.fromkeys(untried.keys() - obstacles.WITHOUT_FAULTS, _NO_OWN_NODES)
     waiting = _waiting_faults(record) if record.profile else {}
     armed = {fault_id: description for fault_id, (description, _) in waiting.items()}
     return Exercise(
@@ -85,8 +109,7 @@ def exercise_of(ops: Sequence[Op], config: Config, record: RunRecord, availabili
         sites=record.sites,
         site_faults=record.site_faults,
         profile=f"{record.profile.name}, because {record.profile.reason}" if record.profile else "",
-        gaps={name: remedy for name, (_, remedy) in untried.items()},
-        causes={name: cause for name, (cause, _) in untried.items()},
+        obstacles={key: for_user(system_of(config).adapter, why) for key, why in untried.items() if why},
         workloads=workloads,
         sweep_workloads=tuple(system_of(config).sweep_workloads) if workloads else (),
         awaited=dict(waiting.values()),
@@ -122,25 +145,19 @@ def _restarts(record: RunRecord) -> int:
     return sum(min(count, observed.get(node, count)) for node, count in kills.items())
 
 
-def _by_sweep(flag: str) -> tuple[Cause, str]:
-    """Return the cause and the remedy of a gap that a sweep closes by itself, and one run with this flag."""
-    return Cause.SEEDS, f"{gaps.DEFAULT_SWEEP}; a single run takes {flag}"
+def _by_fault(name: str, config: Config) -> Obstacle:
+    return by_sweep("a longer --time-limit" if name in config.faults else f"--add-fault {name}")
 
 
-def _by_fault(name: str, config: Config) -> tuple[Cause, str]:
-    return _by_sweep("a longer --time-limit" if name in config.faults else f"--add-fault {name}")
-
-
-def _by_clock_fault(config: Config) -> tuple[Cause, str]:
-    """A system may assume bounded clocks, so no sweep changes them by itself."""
-    if CLOCK in (*config.faults, *config.added_faults):
-        return _by_fault(CLOCK, config)
-    return Cause.SETTING, f"if the system must survive that, give --add-fault {CLOCK}"
+def _by_clock_fault(config: Config) -> Obstacle:
+    is_named = CLOCK in (*config.faults, *config.added_faults)
+    return _by_fault(CLOCK, config) if is_named else obstacles.NO_CLOCK_FAULTS
 
 
 def _untried_faults(config: Config, record: RunRecord) -> _Gaps:
     """Return the main kinds of fault that apply to the system but were not injected."""
-    system, untried = system_of(config), {}
+    system = system_of(config)
+    untried: _Gaps = {}
     injected = [fault.event.fault for fault in record.faults if fault.started_ns is not None]
     for name, fault_types in _MAIN_FAULTS.items():
         flag = TIMED_DISK_FAULTS.get(name, name)
@@ -150,32 +167,31 @@ def _untried_faults(config: Config, record: RunRecord) -> _Gaps:
         if name == CLOCK:
             untried[name] = _by_clock_fault(config)
         elif name in TIMED_DISK_FAULTS and name not in system.survives and flag not in config.faults:
-            untried[name] = Cause.ADAPTER, system.why_no(name)
+            untried[name] = system.obstacle_to(name)
         elif name == "kill" and not system.persists_data:
-            untried[name] = Cause.ADAPTER, system.why_no(KILLS)
+            untried[name] = system.obstacle_to(KILLS)
         else:
             untried[name] = _by_fault(flag, config)
     return untried
 
 
 def _other_gaps(config: Config, record: RunRecord) -> _Gaps:
-    system, untried = system_of(config), {}
+    system = system_of(config)
+    untried: _Gaps = {}
     if not record.site_faults:
         is_traced = config.cluster_kind.is_traced
-        untried[gaps.FAILPOINTS] = (
-            _by_fault("failpoint", config) if is_traced else (Cause.CLUSTER, gaps.ON_VIRTUAL)
+        untried[obstacles.FAILPOINTS] = (
+            _by_fault("failpoint", config) if is_traced else obstacles.NO_FAILPOINTS
         )
     if config.workload in payloads.WORKLOADS and not config.payload_bytes:
-        untried[gaps.PAYLOADS] = (
-            _by_sweep("--payload-bytes")
-            if system.payload_bytes_max
-            else (Cause.ADAPTER, system.why_no(PAYLOADS))
+        untried[obstacles.PAYLOADS] = (
+            by_sweep("--payload-bytes") if system.payload_bytes_max else system.obstacle_to(PAYLOADS)
         )
     if not record.has_rewritten_files:
-        untried[gaps.REWRITES] = (
-            _by_sweep("a low threshold as --system-option")
+        untried[obstacles.REWRITES] = (
+            by_sweep("a low threshold as --system-option")
             if system.option_values
-            else (Cause.ADAPTER, "if the system compacts, list a low threshold in `option_values`")
+            else system.obstacle_to(OPTIONS)
         )
     return untried
 
@@ -186,28 +202,28 @@ def _replication_gaps(config: Config, record: RunRecord, situations: Mapping[str
     has_failover = not replication.why_no_failover(config) and not record.facts.is_leaderless
     untried: _Gaps = {}
     if not system.service.tells_digests:
-        untried[gaps.DIGESTS] = Cause.ADAPTER, "define `digests`"
+        untried[obstacles.DIGESTS] = system.obstacle_to("digests")
     if not system.service.has_leader:
-        untried[gaps.LEADS] = Cause.ADAPTER, "if the system has one, define `leads`"
+        untried[obstacles.LEADS] = replication.why_no_failover(config)
     elif has_failover and all(term is None for term in record.facts.first_leaders.values()):
-        untried[gaps.TERMS] = Cause.ADAPTER, "return the term from `leads`, to find two leaders of one term"
+        untried[obstacles.TERMS] = _NO_TERMS
     if has_failover and system.service.member_traits is not None:
-        untried |= _member_gaps(system.service.member_traits, config, situations)
-    outage = _by_fault("kill-all", config)
-    if not system.survives_total_outage:
-        outage = Cause.ADAPTER, system.why_no(TOTAL_OUTAGES)
-    majorities = _by_sweep("--bare-majorities")
+        untried |= _member_gaps(config, situations)
+    outage = (
+        _by_fault("kill-all", config) if system.survives_total_outage else system.obstacle_to(TOTAL_OUTAGES)
+    )
+    majorities = by_sweep("--bare-majorities")
     if config.bare_majorities:
-        majorities = (
+        majorities = Obstacle(
             Cause.ADAPTER if record.facts.assumes_shards else Cause.SEEDS,
             "that needs three undamaged nodes, no shards, and unconditional writes that succeed in some majority",
         )
-    clock = (Cause.SEEDS, gaps.DEFAULT_SWEEP) if CLOCK in system.survives else _by_clock_fault(config)
+    clock = by_sweep() if CLOCK in system.survives else _by_clock_fault(config)
     lacking = system.inapplicable_faults
-    for situation, applies, remedy in (
+    for situation, applies, obstacle in (
         (Situation.DEPOSED_LEADER, has_failover, _by_fault("succession", config)),
         (Situation.FULL_RESTART, system.persists_data and "kill" not in lacking, outage),
-        (Situation.LONG_PARTITION, "partition" not in lacking, _by_sweep("--fault-length 60s")),
+        (Situation.LONG_PARTITION, "partition" not in lacking, by_sweep("--fault-length 60s")),
         (
             Situation.BARE_MAJORITIES,
             config.bare_majorities or replication.serves_with_majority(config),
@@ -216,30 +232,22 @@ def _replication_gaps(config: Config, record: RunRecord, situations: Mapping[str
         (Situation.LEADER_CLOCK, has_failover and CLOCK not in lacking, clock),
     ):
         if applies and not situations[situation]:
-            untried[situation.value] = remedy
+            untried[situation.value] = obstacle
     return untried
 
 
-def _member_gaps(traits: MemberTraits, config: Config, situations: Mapping[str, int]) -> _Gaps:
-    def by_request(why_not: str, fault: str) -> tuple[Cause, str]:
-        return (Cause.ADAPTER, why_not) if why_not else _by_fault(fault, config)
-
-    untried = {
-        Situation.MEMBER_REMOVED.value: by_request(traits.why_no_changes, "membership"),
-        Situation.LEADER_TRANSFER.value: by_request(traits.why_no_transfers, "transfer"),
-        Situation.SNAPSHOT_INTERRUPTED.value: (
-            Cause.ADAPTER,
-            (
-                "that needs a low threshold in `option_values`, a log line at the start of a transfer that matches "
-                "`snapshot_patterns`, and a later one that matches `snapshot_end_patterns`"
-            ),
-        ),
+def _member_gaps(config: Config, situations: Mapping[str, int]) -> _Gaps:
+    system = system_of(config)
+    no_changes = system.obstacle_to(MEMBER_CHANGES)
+    untried: _Gaps = {
+        Situation.MEMBER_REMOVED.value: no_changes or _by_fault("membership", config),
+        Situation.LEADER_TRANSFER.value: system.obstacle_to(TRANSFERS) or _by_fault("transfer", config),
+        Situation.SNAPSHOT_INTERRUPTED.value: _NO_INTERRUPTION,
     }
-    if not traits.why_no_changes:
+    if not no_changes:
         untried[Situation.MEMBER_ADDED.value] = _by_fault("membership", config)
-        if traits.why_no_wipes:
-            untried[gaps.WIPES] = Cause.ADAPTER, traits.why_no_wipes
-    return {name: remedy for name, remedy in untried.items() if not situations.get(name)}
+        untried[obstacles.WIPES] = system.obstacle_to(WIPES)
+    return {name: obstacle for name, obstacle in untried.items() if not situations.get(name)}
 
 
 def _waiting_faults(record: RunRecord) -> dict[str, tuple[str, tuple[str, str]]]:

@@ -33,7 +33,7 @@ def to_json(figures: Exercise | None, *, is_campaign: bool = False) -> dict[str,
         "profile": figures.profile,
         "sites_seen": seen,
         "sites_crashed": crashed,
-        "gaps": {str(gap.key): gap.remedy for gap in listed if gap.key},
+        "gaps": {str(gap.key): str(gap.obstacle) for gap in listed if gap.key},
         "kinds": figures.kinds,
         "left_out": figures.left_out,
         "workloads": figures.workloads,
@@ -43,26 +43,29 @@ def to_json(figures: Exercise | None, *, is_campaign: bool = False) -> dict[str,
         "service_faults": figures.service_faults,
         "refused_calls": figures.refused_calls,
         "not_tested": [
-            {"subject": gap.title, "cause": gap.cause.value, "remedy": gap.remedy} for gap in listed
+            {"subject": gap.title, "cause": gap.obstacle.cause.value, "remedy": str(gap.obstacle)}
+            for gap in listed
         ],
     }
 
 
-def lines(figures: Exercise | None, *, is_campaign: bool = False, is_brief: bool = False) -> list[str]:
-    """Return the reach for a summary. The brief form has only the first gaps."""
+def lines(figures: Exercise | None, *, is_campaign: bool = False) -> list[str]:
+    """Return the reach and all gaps, for a full report."""
     if figures is None or not figures.profile:
         return []
-    listed = gaps.gaps_of(figures, is_campaign=is_campaign)
-    untested = gaps.lines(listed, is_campaign=is_campaign, is_brief=is_brief)
-    if is_brief:
-        return untested
+    untested = gaps.lines(gaps.gaps_of(figures, is_campaign=is_campaign), is_campaign=is_campaign)
     return [*_reached(figures), *untested, *(f"note: {hint}" for hint in figures.hints)]
+
+
+def next_steps(figures: Exercise, more_seeds: str) -> list[str]:
+    """Return the lines that end a pass; see `gaps.next_steps`."""
+    return gaps.next_steps(gaps.gaps_of(figures, is_campaign=False) if figures.profile else [], more_seeds)
 
 
 def _reached(figures: Exercise) -> Iterator[str]:
     yield f"profile: {figures.profile}"
     if figures.kinds:
-        yield f"seeds by kind of run: {', '.join(f'{name} {count}' for name, count in figures.kinds.items())}"
+        yield f"seeds by pattern of faults: {', '.join(f'{name} {count}' for name, count in figures.kinds.items())}"
     crashed, seen = figures.crashed_sites()
     if seen:
         yield f"reach: nodes were crashed at {crashed} of {counted(seen, 'site')}"
@@ -71,7 +74,7 @@ def _reached(figures: Exercise) -> Iterator[str]:
     if changes := _changes(figures):
         yield f"members and snapshots: {', '.join(changes)}"
     if unaimed := [f"{name} ({counted(count, 'time')})" for name, count in figures.unaimed.items()]:
-        yield f"injected without its aim, because the event had not come: {', '.join(unaimed)}"
+        yield f"injected at its deadline, because the event did not come: {', '.join(unaimed)}"
     if services := [
         f"{name} ({', '.join(kinds) or 'none'})" for name, kinds in figures.service_faults.items()
     ]:
@@ -115,5 +118,5 @@ def _replication_line(counts: Mapping[str, int], *, has_leader: bool) -> str:
         f"replication: {deposed}{counted(counts[Situation.FULL_RESTART], 'restart')} of all nodes, "
         f"{counted(counts[Situation.LAGGING_FOLLOWER], 'lagging follower' if has_leader else 'lagging replica')} "
         f"({counts[Situation.SNAPSHOT_TRANSFER]} logged a snapshot), "
-        f"each node in a bare majority in {counted(counts[Situation.BARE_MAJORITIES], 'run')}"
+        f"each node served in a smallest majority in {counted(counts[Situation.BARE_MAJORITIES], 'run')}"
     )

@@ -215,7 +215,7 @@ def confirmed_fault_lines(result: Results) -> list[str]:
 
 
 def coverage(result: Results, checks: Sequence[Check], *, is_brief: bool = False) -> list[str]:
-    """Return lines on what was tested. The brief form has no statistics, and only the first gaps."""
+    """Return lines on what was tested. The brief form has no statistics and no gaps."""
     version, figures = result.facts.server_version, exercise.of_checks(checks)
     version_changes = ", ".join(
         f"{change.node} to {change.version} at {change.at_s:.1f} s"
@@ -234,7 +234,7 @@ def coverage(result: Results, checks: Sequence[Check], *, is_brief: bool = False
         restarts and f"restarts by a restart policy: {restarts}",
         figures and not is_brief and figures.summary(),
         *(reach.progress_lines(figures) if result.valid is True else ()),
-        *(reach.lines(figures, is_brief=is_brief) if result.valid is not False else ()),
+        *(reach.lines(figures) if result.valid is not False and not is_brief else ()),
         *node_clock_lines(result.facts),
         *exactness(result.facts),
         result.valid is not True and result.facts.date_advice,

@@ -9,42 +9,38 @@ from itertools import groupby
 from splitbrain.checkers import Op
 from splitbrain.checkers.history import SCAN
 from splitbrain.harness import workloads
-from splitbrain.harness.config import Config
+from splitbrain.harness.config import Config, obstacles
+from splitbrain.harness.config.obstacles import Cause, Obstacle, by_sweep, setting
 from splitbrain.harness.plan.requests import OPTIONAL_OPERATIONS, why_not_sent
 from splitbrain.harness.systems.contract import UNSUPPORTED
 from splitbrain.harness.systems.tuning import system_of
-from splitbrain.harness.verdict import gaps
-from splitbrain.harness.verdict.exercise import MANY_ERRORS, Cause, commonest
+from splitbrain.harness.verdict.exercise import MANY_ERRORS, commonest
 from splitbrain.harness.verdict.signature import normalize
 
-_GAPS = {"delete": gaps.DELETES, SCAN: gaps.SCANS}
+_GAPS = {"delete": obstacles.DELETES, SCAN: obstacles.SCANS}
 
 
-def operation_gaps(ops: Sequence[Op], config: Config) -> dict[str, tuple[Cause, str]]:
-    """Return a cause and a remedy for deletes and scans, unless one succeeded or the system has no registers."""
+def operation_gaps(ops: Sequence[Op], config: Config) -> dict[str, Obstacle]:
+    """Return the obstacles to deletes and scans, unless one succeeded or the system has no registers."""
     if "register" not in system_of(config).contracts:
         return {}
     succeeded = {op.f for op in ops if op.type == "ok"}
-    return {gap: _remedy(ops, config, f) for f, gap in _GAPS.items() if f not in succeeded}
+    return {gap: _obstacle(ops, config, f) for f, gap in _GAPS.items() if f not in succeeded}
 
 
-def _remedy(ops: Sequence[Op], config: Config, f: str) -> tuple[Cause, str]:
-    why_not_offered = system_of(config).why_not_offered("register", f)
+def _obstacle(ops: Sequence[Op], config: Config, f: str) -> Obstacle:
+    system = system_of(config)
     errors = {op.error for op in ops if op.f == f and config.workload == "register"}
     if UNSUPPORTED in errors:
-        return Cause.ADAPTER, f"the adapter's `{f}` is not implemented" + ", or returns no mapping" * (
-            f == SCAN
-        )
+        reason = f"the adapter's `{f}` is not implemented" + ", or returns no mapping" * (f == SCAN)
+        return Obstacle(Cause.ADAPTER, reason, f"complete the adapter's `{f}`")
     if errors:
-        return Cause.SEEDS, "none succeeded, so look at their errors in the history"
-    if why_not_offered:
-        return Cause.ADAPTER, why_not_offered
-    if config.workload != "register":
-        is_drawn = "register" in system_of(config).sweep_workloads
-        return Cause.SEEDS if is_drawn else Cause.SETTING, "give --workload register in a separate sweep"
-    if why := why_not_sent(config, f):
-        return Cause.SETTING, why
-    return Cause.SEEDS, f"{gaps.DEFAULT_SWEEP}; a single run takes --option {f}=true"
+        return Obstacle(Cause.SEEDS, "none succeeded", "look at their errors in the history")
+    if config.workload == "register":
+        return why_not_sent(config, f) or by_sweep(f"--option {f}=true")
+    flag = "--workload register"
+    other_workload = by_sweep(flag) if "register" in system.sweep_workloads else setting("", f"give {flag}")
+    return system.obstacle_to_operation("register", f) or other_workload
 
 
 def isolated_errors(ops: Sequence[Op], config: Config) -> dict[str, dict[str, int]]:

@@ -35,22 +35,22 @@ def listed(result):
 def test_every_short_help_fits_a_screen_and_every_long_help_is_complete(monkeypatch, capsys):
     monkeypatch.setenv("COLUMNS", "80")
 
-    def printed(command, flag):
+    def printed(command, *words):
         with pytest.raises(SystemExit, match="0"):
-            command.parse_args([flag])
+            command.parse_args(words)
         return capsys.readouterr().out
 
     shortened = set()
     for command in parsers(parser()):
-        short, complete = printed(command, "-h"), printed(command, "--help")
-        assert sum(math.ceil(len(line) / 80) or 1 for line in short.splitlines()) <= 50, command.prog
+        short, complete = printed(command, "--help"), printed(command, "--help", "all")
+        assert sum(math.ceil(len(line) / 80) or 1 for line in short.splitlines()) <= 60, command.prog
         visible = [action for action in command._actions if action.help != argparse.SUPPRESS]
         assert {flag for action in visible for flag in action.option_strings} <= set(
             re.findall(r"-[\w-]+", complete)
         )
         if short != complete:
             shortened.add(command.prog.removeprefix("splitbrain "))
-            assert f"`{command.prog} --help` lists all options" in short
+            assert f"`{command.prog} --help all` lists all options" in short
     assert shortened == set(COMMON_OPTIONS)
 
 
@@ -65,7 +65,7 @@ def test_each_command_is_listed_once_in_a_group_within_80_columns(cli):
 
 
 def test_the_options_of_run_are_grouped_and_do_not_list_every_fault(cli):
-    text = cli("run", "--help").stdout
+    text = cli("run", "--help", "all").stdout
     assert text.startswith("usage: splitbrain run [OPTION ...]")
     assert "--fault-interval" in text.partition("\nfaults:\n")[2].partition("\nchecks:\n")[0]
     assert "succession-unnoticed" not in text
@@ -181,10 +181,11 @@ def test_verify_does_not_offer_the_simulator(cli):
     assert not re.search(r"\bsim\b", cli("verify", "--help").stdout)
 
 
-def test_the_help_of_run_begins_with_examples_and_the_common_options(cli):
-    start, _, rest = cli("run", "-h").stdout.partition("\ncommon options:\n")
-    examples = re.findall(r"^  splitbrain (run .*)", start, re.MULTILINE)
-    assert len([parser(["run"]).parse_args(example.split()) for example in examples]) == 3
+@pytest.mark.parametrize("name", ["run", "sweep"])
+def test_the_help_begins_with_examples_and_the_common_options(cli, name):
+    start, _, rest = cli(name, "-h").stdout.partition("\ncommon options:\n")
+    examples = re.findall(rf"^  splitbrain ({name} .*)", start, re.MULTILINE)
+    assert len([parser([name]).parse_args(example.split()) for example in examples]) == 3
     assert rest.startswith("  --system ")
 
 

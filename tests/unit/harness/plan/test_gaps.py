@@ -4,12 +4,14 @@ import itertools
 import re
 import shlex
 
+import msgspec
 import pytest
 from msgspec.structs import replace
 
 from splitbrain.harness import cli
 from splitbrain.harness.campaign.tally import Tally
-from splitbrain.harness.config import DEFAULT_FAULTS, flags
+from splitbrain.harness.config import DEFAULT_FAULTS, flags, obstacles
+from splitbrain.harness.config.obstacles import Cause, Obstacle
 from splitbrain.harness.errors import ConfigError
 from splitbrain.harness.plan.model import profile_of
 from splitbrain.harness.plan.run_table import ROWS
@@ -19,7 +21,7 @@ from splitbrain.harness.subjects.base import Result, Task
 from splitbrain.harness.subjects.cluster import _with_kinds
 from splitbrain.harness.subjects.prepare import prepare
 from splitbrain.harness.verdict import availability, gaps, reach
-from splitbrain.harness.verdict.exercise import Cause, Exercise
+from splitbrain.harness.verdict.exercise import Exercise
 from splitbrain.harness.verdict.exercise_figures import exercise_of
 
 ADAPTER = """
@@ -30,23 +32,17 @@ class Db(System):
   def read(self, db, key): ...
   def write(self, db, key, value): ...
 """
-#: The lines for the remedies that name a member, but cannot know its value.
-MEMBERS = {
-    "define `digests`": "def digests(self, node): ...",
-    "`option_values`": "option_values = {'limit': [0, 5]}",
-    "`snapshot_patterns`": "snapshot_patterns = ['receives a snapshot']",
-    "`snapshot_end_patterns`": "snapshot_end_patterns = ['installed a snapshot']",
-    "return the term from `leads`": "def leads(self, node): return 1",
-}
+#: For the placeholders in the advised lines.
+VALUES = {'"THRESHOLD"': '"limit"', "DEFAULT": "0", "LOW": "5"}
 
 
 @pytest.fixture
 def prepared(tmp_path):
     numbers = itertools.count()
 
-    def prepared(words="", lines=(), purpose="campaign", variation="search"):
+    def prepared(words="", lines=(), purpose="campaign", variation="search", adapter=ADAPTER):
         file = tmp_path / f"db{next(numbers)}.py"
-        file.write_text(ADAPTER + "".join(f"  {line}\n" for line in lines))
+        file.write_text(adapter + "".join(f"  {line}\n" for line in lines))
         arguments = ["sweep", "--system", f"{file}:Db", "--cluster", "virtual", *shlex.split(words)]
         resolved = settings.load(None, flags.options_of(cli.parser(["sweep"]).parse_args(arguments)))
         return prepare(resolved, purpose, variation=variation, times="declared")
@@ -71,51 +67,116 @@ def running(sweep):
     return {kind.name for kind in sweep.kinds() if not ROWS[kind.name].why_skipped(sweep.sweep())}
 
 
-@pytest.mark.integration
+def pasted(listed):
+    """Return the advised lines as a user would complete them."""
+    lines = [line for gap in listed for line in gap.obstacle.lines]
+    lines = [re.sub("|".join(VALUES), lambda match: VALUES[match[0]], line) for line in lines]
+    return [line + ": ..." * line.startswith("def ") for line in lines]
+
+
 @pytest.mark.parametrize("cluster", ["virtual", "local"])
-def test_no_remedy_of_a_default_sweep_loses_a_kind_of_run(prepared, cluster):
-    sweep = prepared(f"--cluster {cluster}")
-    listed = gaps_of(sweep)
-    assert len({gap.title for gap in listed}) == len(listed) > 10
-    for remedy in {gap.remedy for gap in listed if "in a separate sweep" not in gap.remedy}:
-        words = re.findall(
-            r"(?:give|add|takes) (--[a-z-]+ \S+)", remedy.replace("raise the budget", "give --seeds 999")
-        )
-        lines = [line + ": ..." * line.startswith("def ") for line in re.findall(r"\(add `(.*)`\)", remedy)]
-        lines += [line for phrase, line in MEMBERS.items() if phrase in remedy]
-        assert words or lines, f"cannot apply: {remedy}"
-        assert running(prepared(f"--cluster {cluster} {' '.join(words)}", lines)) >= running(sweep), remedy
+@pytest.mark.parametrize("order", [list, reversed])
+@pytest.mark.parametrize(
+    "adapter",
+    [
+        ADAPTER,
+        ADAPTER + "  survives = ['disk-error']\n",
+        (
+            "from splitbrain.harness.systems.adapters.etcd import Etcd\n"
+            "class Db(Etcd):\n  failover_s, restart_s, limit = 1.0, 1.0, 0\n"
+        ),
+    ],
+    ids=["bare", "partly-declared", "subclass"],
+)
+def test_all_remedies_together_close_their_gaps_and_lose_no_kind_of_run(prepared, cluster, order, adapter):
+    before = prepared(f"--cluster {cluster}", adapter=adapter)
+    listed = gaps_of(before)
+    assert len({gap.key for gap in listed if gap.key}) > 10
+    after = prepared(f"--cluster {cluster} --add-fault clock", pasted(order(listed)), adapter=adapter)
+    closed = {gap.key for gap in listed if gap.obstacle.lines or gap.obstacle == obstacles.NO_CLOCK_FAULTS}
+    remaining = {gap.key for gap in gaps_of(after) if gap.obstacle.cause in (Cause.ADAPTER, Cause.SETTING)}
+    assert closed >= {"power-loss", "clock"}
+    assert not closed & remaining - {""}
+    assert running(after) > running(before)
+
+
+@pytest.mark.parametrize("words", ["", "--cluster local", "--fault pause", "--nodes 2 --rate 5"])
+def test_rewording_changes_no_cause(prepared, words):
+    def reworded(by_name):
+        return {name: replace(obstacle, reason="too few seeds ran") for name, obstacle in by_name.items()}
+
+    def causes(figures):
+        return {(gap.key, gap.obstacle.cause) for gap in gaps.gaps_of(figures + figures, is_campaign=True)}
+
+    figures = figures_of(prepared(words))
+    changed = replace(figures, obstacles=reworded(figures.obstacles), skipped=reworded(figures.skipped))
+    assert causes(changed) == causes(figures)
+
+
+def test_the_released_fields_alone_give_the_same_causes(prepared):
+    figures = figures_of(prepared("--fault pause"))
+    fields = msgspec.to_builtins(figures)
+    old = msgspec.convert(
+        {name: fields[name] for name in fields.keys() - {"obstacles", "skipped", "narrowing"}}, Exercise
+    )
+    before, after = (
+        {gap.key: gap.obstacle.cause for gap in gaps.gaps_of(one, is_campaign=True) if gap.key}
+        for one in (figures, Exercise() + old)
+    )
+    assert before == after
+    assert (old.gaps, old.left_out) == (figures.gaps, figures.left_out)
+
+
+@pytest.mark.parametrize("system", ["raft", "redis", "pysyncobj"])
+def test_a_built_in_system_is_not_asked_for_lines_of_an_adapter(prepared, system):
+    figures = figures_of(prepared(f"--system {system} --nodes 3"))
+    text = "\n".join([*reach.lines(figures), *reach.next_steps(figures, "go on")])
+    assert "not tested" in text
+    assert not re.search("your adapter|add `", text)
+
+
+@pytest.mark.parametrize(
+    ("words", "line", "is_asked"),
+    [
+        ("", "", True),
+        ("--leaderless", "", False),
+        ("", "is_eventually_consistent = True", False),
+        ("", "failover_s, serves_with_majority = None, True", False),
+    ],
+)
+def test_a_system_without_a_leader_is_not_asked_for_one(prepared, words, line, is_asked):
+    sweep = prepared(words, [line], adapter=ADAPTER.replace("def leads", "def other"))
+    assert ("def leads" in "".join(reach.lines(figures_of(sweep)))) == is_asked
 
 
 @pytest.mark.parametrize(
     ("words", "key", "cause"),
     [
-        ("", gaps.FAILPOINTS, Cause.SEEDS),
+        ("", obstacles.FAILPOINTS, Cause.SEEDS),
         ("", "power-loss", Cause.ADAPTER),
         ("", "clock", Cause.SETTING),
         ("--add-fault clock", "clock", Cause.SEEDS),
-        ("--cluster local", gaps.FAILPOINTS, Cause.CLUSTER),
-        ("--fault pause", gaps.FAILPOINTS, Cause.SETTING),
+        ("--cluster local", obstacles.FAILPOINTS, Cause.CLUSTER),
+        ("--fault pause", obstacles.FAILPOINTS, Cause.SETTING),
         ("--fault pause", "kill", Cause.SETTING),
         ("--time-limit 20", "long-partitions", Cause.SETTING),
     ],
 )
 def test_a_gap_has_the_cause_that_the_sweep_gives_it(prepared, words, key, cause):
-    assert {gap.key: gap.cause for gap in gaps_of(prepared(words))}[key] is cause
+    assert {gap.key: gap.obstacle.cause for gap in gaps_of(prepared(words))}[key] is cause
 
 
-def test_the_brief_list_is_short_and_counts_what_it_leaves_out(prepared):
-    figures = figures_of(prepared())
-    heading, *brief = reach.lines(figures, is_campaign=True, is_brief=True)
-    shown = sum(len(line.partition(";")[0].split(", ")) for line in brief)
-    assert len(brief) <= gaps.LINES_MAX * len(Cause)
-    assert f"lists {len(reach.to_json(figures)['not_tested']) - shown} more" in heading
-    assert brief[0].startswith("  needs more seeds: partitions, kills")
+def test_a_pass_has_three_steps_which_join_the_gaps_of_one_instruction(prepared):
+    seeds, methods, survives = reach.next_steps(figures_of(prepared()), "go on")
+    assert re.fullmatch("next, to reach partitions, kills, .*, go on", seeds)
+    assert all(name in methods for name in ("def digests(", "def delete(", "takes_payloads"))
+    assert survives.count("survives = ['power-loss', 'disk-error']") == 1
+    assert "--verbose lists" in survives
 
 
 def test_a_run_that_saw_the_obstacle_decides_the_cause():
     blind, seeing = (
-        Exercise(profile="p", gaps={gaps.DELETES: cause.value}, causes={gaps.DELETES: cause})
+        Exercise(profile="p", obstacles={obstacles.DELETES: Obstacle(cause)})
         for cause in (Cause.SEEDS, Cause.ADAPTER)
     )
     for total in (blind + seeing, seeing + blind):
@@ -143,11 +204,11 @@ def test_an_external_cluster_is_not_advised_the_faults_that_it_rejects(prepared)
     record = RunRecord(nodes=("n1", "n2", "n3"), profile=profile_of(config))
     figures = exercise_of([], replace(config, cluster="external"), record, availability.measure([], [], 1))
     assert {figures.causes[key] for key in ("kill", "clock", "power-loss")} == {Cause.CLUSTER}
-    assert figures.causes[gaps.DELETES] is Cause.ADAPTER
+    assert figures.causes[obstacles.DELETES] is Cause.ADAPTER
 
 
-def test_many_unused_workloads_are_counted_in_the_brief_form_and_named_in_the_full_one():
+def test_unused_workloads_need_only_a_setting():
     figures = Exercise(workloads={"register": 1, "set": 0, "bank": 0, "queue": 0, "log": 0})
     (gap,) = gaps.gaps_of(figures, is_campaign=True)
-    assert gap.title == "4 more workloads"
+    assert gap.obstacle.cause is Cause.SETTING
     assert gap.description.endswith("set, bank, queue, log")

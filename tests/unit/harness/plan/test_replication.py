@@ -12,6 +12,7 @@ from splitbrain.harness.campaign.loop import Campaign
 from splitbrain.harness.campaign.tally import Tally
 from splitbrain.harness.campaign.time_budget import TimeBudget
 from splitbrain.harness.commands import run
+from splitbrain.harness.config import obstacles
 from splitbrain.harness.errors import ConfigError
 from splitbrain.harness.plan import run_kinds, run_table
 from splitbrain.harness.plan.sweep import Sweep
@@ -19,7 +20,7 @@ from splitbrain.harness.subjects import settings
 from splitbrain.harness.subjects.base import Result, Task
 from splitbrain.harness.subjects.cluster import _with_kinds
 from splitbrain.harness.subjects.prepare import Prepared, prepare
-from splitbrain.harness.verdict import gaps, reach
+from splitbrain.harness.verdict import reach
 from splitbrain.harness.verdict.exercise import Exercise
 from splitbrain.nemesis.plan.faults import Kill, Partition, PowerLoss
 from splitbrain.nemesis.plan.kinds import DEFAULT_MIX
@@ -131,7 +132,7 @@ def test_the_reach_names_each_kind_that_no_seed_has_run(sweep_of):
     found = reach.to_json(first + second)
     assert found["kinds"] == {"leader-changes": 1, "crashes": 1}
     assert not found["kinds"].keys() & found["left_out"].keys()
-    assert found["left_out"]["retries"] == gaps.TOO_FEW_SEEDS
+    assert found["left_out"]["retries"] == obstacles.TOO_FEW_SEEDS.reason
     assert any("needs your adapter" in line and "disk-errors" in line for line in reach.lines(first + second))
 
 

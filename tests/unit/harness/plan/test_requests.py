@@ -10,7 +10,7 @@ import pytest
 
 from splitbrain.checkers import Op
 from splitbrain.harness import plan as plans
-from splitbrain.harness.config import Config, Resolved
+from splitbrain.harness.config import Config, Resolved, obstacles
 from splitbrain.harness.config.choices import Choices
 from splitbrain.harness.errors import ConfigError
 from splitbrain.harness.plan.components import resolve
@@ -19,7 +19,7 @@ from splitbrain.harness.subjects.prepare import Prepared, prepare
 from splitbrain.harness.systems import declarations, serving
 from splitbrain.harness.systems.adapters.etcd import Etcd
 from splitbrain.harness.systems.contract import UNSUPPORTED, Node, System
-from splitbrain.harness.verdict import gaps, reach
+from splitbrain.harness.verdict import reach
 from splitbrain.harness.verdict.exercise import Exercise
 from splitbrain.harness.verdict.request_gaps import excused_operations, operation_gaps
 from splitbrain.nemesis.plan.faults import Custom
@@ -149,7 +149,7 @@ def test_deletes_that_all_fail_are_a_gap_and_only_faults_excuse_them(error: str,
     config = Config(system="etcd", cluster="local", workload_options=BOTH)
     ops = [Op(0, 0, 0, "info", "write", error="timeout"), Op(1, 1, 1, "info", "delete", error=error)]
     assert ("delete" in excused_operations(ops, config)) == is_excused
-    assert set(operation_gaps([*ops, Op(2, 2, 2, "ok", "scan")], config)) == {gaps.DELETES}
+    assert set(operation_gaps([*ops, Op(2, 2, 2, "ok", "scan")], config)) == {obstacles.DELETES}
 
 
 def test_the_reach_names_workloads_that_no_run_had() -> None:

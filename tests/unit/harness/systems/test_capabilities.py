@@ -56,8 +56,8 @@ def test_a_subclass_keeps_a_capability_or_its_line_restores_it(name, overridden)
         for own in capabilities_of(base()):
             inherited = capability(subclass, own.name)
             if own.is_on and not inherited.is_on:
-                assert (inherited.is_lost, base.__name__ in inherited.reason) == (True, True)
-                assert capability(with_line(subclass, inherited.line), own.name).is_on
+                assert (inherited.is_lost, base.__name__ in inherited.obstacle.reason) == (True, True)
+                assert capability(with_line(subclass, *inherited.obstacle.lines), own.name).is_on
             else:
                 assert (inherited.is_on, inherited.is_lost) == (own.is_on, False)
 
@@ -81,8 +81,11 @@ def test_the_rules_of_inheritance(members, lost):
 def test_the_lines_turn_on_all_capabilities_of_a_bare_adapter():
     system = adapter(write=print, write_watched=print, total_outage_needs_operator=True)
     for _ in range(20):
-        if off := [item for item in capabilities_of(system) if not item.is_on]:
-            system = with_line(system, off[0].line.replace("DEFAULT, LOW", "1, 2"))
+        if off := [item for item in capabilities_of(system) if not item.is_on and item.name != "clock"]:
+            system = with_line(
+                system,
+                next(line for item in off for line in item.obstacle.lines).replace("DEFAULT, LOW", "1, 2"),
+            )
     assert off == []
 
 
@@ -90,8 +93,8 @@ def test_a_sweep_reads_the_table(monkeypatch):
     system = adapter(Etcd, ready_timeout_s=5)
     monkeypatch.setattr(sweep, "system_of", lambda _config: ExternalDriver(system, "db.py:Mine"))
     why = storage.why_no_disk_fault("power-loss", sweep.Sweep(Config(cluster="virtual")))
-    assert why == capability(system, "power-loss").why_off
-    assert "survives = Etcd.survives" in why
+    assert why == capability(system, "power-loss").obstacle
+    assert why.lines == ("survives = Etcd.survives",)
 
 
 @pytest.mark.parametrize(

@@ -1,0 +1,167 @@
+"""The subjects that a run on real servers can test, and the reasons why it does not.
+
+The code that decides against a test returns an `Obstacle`. Its cause and its subject are values, so no other code needs
+to read its sentences.
+
+>>> str(lack("the adapter has no `digests`", "def digests(self, node)"))
+'the adapter has no `digests` (add `def digests(self, node)`)'
+"""
+
+from __future__ import annotations
+
+from enum import StrEnum
+from typing import NamedTuple
+
+import msgspec
+
+from splitbrain.checkers.verdict.words import listed
+from splitbrain.harness.config.situations import Situation
+from splitbrain.harness.config.system_profiles import CLOCK, DISK_ERROR, POWER_LOSS
+
+
+class Cause(StrEnum):
+    """Where an obstacle lies. With `SEEDS`, a sweep with the default settings gets past it in time."""
+
+    SEEDS = "seeds"
+    SETTING = "setting"
+    ADAPTER = "adapter"
+    CLUSTER = "cluster"
+
+
+class Obstacle(msgspec.Struct, frozen=True, omit_defaults=True):
+    """A reason for not testing something. If it has neither a remedy nor lines, the user cannot remove it.
+
+    Attributes:
+        remedy: an instruction.
+        lines: to add to the adapter's class. Two obstacles of one adapter never give one member different values.
+        condition: when the advice applies, as a clause that begins with "if".
+        subject: the entry of `SUBJECTS` that is missing, if other tests depend on it.
+    """
+
+    cause: Cause
+    reason: str = ""
+    remedy: str = ""
+    lines: tuple[str, ...] = ()
+    condition: str = ""
+    subject: str = ""
+
+    @property
+    def instruction(self) -> str:
+        """The remedy, or else the lines; "" if there is nothing to do."""
+        return self.remedy or (f"add {listed([f'`{line}`' for line in self.lines])}" if self.lines else "")
+
+    def without_advice(self) -> Obstacle:
+        return Obstacle(self.cause, self.reason, subject=self.subject)
+
+    def about(self, subject: str) -> Obstacle:
+        return msgspec.structs.replace(self, subject=subject)
+
+    def __str__(self) -> str:
+        advice = ", ".join(filter(None, (self.condition, self.instruction)))
+        return f"{self.reason} ({advice})" if self.reason and advice else self.reason or advice
+
+
+def lack(reason: str, *lines: str, condition: str = "") -> Obstacle:
+    """Return an obstacle in the adapter, or in the design of its system."""
+    return Obstacle(Cause.ADAPTER, reason, lines=lines, condition=condition)
+
+
+def setting(reason: str, change: str) -> Obstacle:
+    """Return a choice of the user as an obstacle. It may have its purpose, so the change is for another sweep."""
+    return Obstacle(Cause.SETTING, reason, f"{change} in a separate sweep")
+
+
+def other_cluster(reason: str, name: str = "virtual") -> Obstacle:
+    """Return an obstacle that the named cluster does not have."""
+    return Obstacle(Cause.CLUSTER, reason, f"give --cluster {name} in a separate sweep")
+
+
+def by_sweep(flag: str = "") -> Obstacle:
+    """Return the obstacle to something that a sweep tests by itself, and one run with this flag."""
+    return Obstacle(Cause.SEEDS, remedy="run `splitbrain sweep`" + (flag and f"; a single run takes {flag}"))
+
+
+TOO_FEW_SEEDS = Obstacle(Cause.SEEDS, "too few seeds ran")
+IF_SURVIVED = "if the system must survive them"
+#: A system may assume bounded clocks, so no sweep changes them by itself.
+NO_CLOCK_FAULTS = Obstacle(Cause.SETTING, remedy=f"give --add-fault {CLOCK}", condition=IF_SURVIVED)
+NO_FAILPOINTS = other_cluster("failpoints need --cluster virtual")
+
+#: The subjects that are neither a kind of fault nor a situation.
+FAILPOINTS, PAYLOADS, REWRITES = "failpoints", "payloads", "rewritten-files"
+DIGESTS, LEADS, TERMS, QUORUMS = "digests", "leads", "terms", "quorums"
+DELETES, SCANS, ATOMIC_SCANS, WATCHED_DELETES = "deletes", "scans", "atomic-scans", "watched-deletes"
+WIPES, WORKLOADS = "wiped-members", "workloads"
+#: The subjects that need no built-in fault.
+WITHOUT_FAULTS = frozenset({DIGESTS, TERMS, DELETES, SCANS, ATOMIC_SCANS, PAYLOADS, REWRITES, WORKLOADS})
+
+
+class Subject(NamedTuple):
+    """Something to test: its name for users, a sentence on its absence, and the kinds of run that aim at it."""
+
+    title: str
+    description: str
+    kinds: tuple[str, ...] = ()
+
+
+#: First come the subjects on which most rules of a replicated store depend.
+SUBJECTS: dict[str, Subject] = {
+    LEADS: Subject("faults of a leader", "no fault was aimed at a leader"),
+    "partition": Subject("partitions", "no partition was injected"),
+    "kill": Subject("kills", "no node was killed"),
+    Situation.DEPOSED_LEADER: Subject(
+        "replaced leaders", "no leader was replaced while it was alive", ("leader-changes",)
+    ),
+    FAILPOINTS: Subject(
+        "crashes between system calls",
+        "no node was crashed between two system calls",
+        ("crashes", "rare-crashes"),
+    ),
+    Situation.FULL_RESTART: Subject("restarts of all nodes", "the nodes were never all restarted at once"),
+    DIGESTS: Subject("equal replicas", "replicas were not compared, so a node may diverge or stay behind"),
+    POWER_LOSS: Subject("power losses", "no node lost its unsynced data", ("power-losses",)),
+    REWRITES: Subject(
+        "compactions",
+        "no file was truncated, renamed or removed under load, as in a checkpoint or compaction",
+    ),
+    "pause": Subject("pauses", "no node was paused"),
+    TERMS: Subject("one leader for each term", "two leaders of one term would not be noticed"),
+    Situation.BARE_MAJORITIES: Subject(
+        "service by each smallest majority",
+        "not every node had to serve while the cluster was down to its smallest majority",
+    ),
+    DELETES: Subject("deletes", "deletes were not tested"),
+    PAYLOADS: Subject("large values", "all values were small integers"),
+    DISK_ERROR: Subject("disk errors", "no write or sync failed", ("disk-errors",)),
+    Situation.MEMBER_REMOVED: Subject(
+        "changes of members",
+        "no change of members succeeded (`splitbrain verify` shows any refusal)",
+        ("member-changes",),
+    ),
+    Situation.SNAPSHOT_INTERRUPTED: Subject(
+        "interrupted snapshots", "no transfer of a snapshot was interrupted", ("interrupted-snapshots",)
+    ),
+    Situation.LONG_PARTITION: Subject(
+        "long partitions",
+        "no partition lasted 10 s, so failure detectors may not have fired",
+        ("long-partitions",),
+    ),
+    "latency": Subject("delays", "no message was delayed"),
+    SCANS: Subject("scans", "scans were not tested"),
+    Situation.MEMBER_ADDED: Subject("returning members", "no removed node became a voter again", ("joins",)),
+    WIPES: Subject("members with empty disks", "no node joined with an empty disk"),
+    Situation.LEADER_TRANSFER: Subject(
+        "transfers of leadership",
+        "no transfer of leadership succeeded (`splitbrain verify` shows any refusal)",
+        ("transfers",),
+    ),
+    Situation.LEADER_CLOCK: Subject(
+        "steps of a leader's clock",
+        "the clock of a cut-off leader was never set back, so leases may rely on it",
+    ),
+    CLOCK: Subject("clock faults", "no clock was changed"),
+    ATOMIC_SCANS: Subject("atomic scans", "a scan did not have to see all keys at one instant"),
+    WATCHED_DELETES: Subject("deletes in watches", "no watched key was deleted"),
+    QUORUMS: Subject("service by any majority", "a majority had to serve only if it had served before"),
+    WORKLOADS: Subject("more workloads", "supported workloads that did not run"),
+}
