@@ -84,7 +84,9 @@ def test_the_lines_turn_on_all_capabilities_of_a_bare_adapter():
         if off := [item for item in capabilities_of(system) if not item.is_on and item.name != "clock"]:
             system = with_line(
                 system,
-                next(line for item in off for line in item.obstacle.lines).replace("DEFAULT, LOW", "1, 2"),
+                next(line for item in reversed(off) for line in item.obstacle.lines).replace(
+                    "DEFAULT, LOW", "1, 2"
+                ),
             )
     assert off == []
 
