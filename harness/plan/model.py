@@ -42,6 +42,7 @@ from splitbrain.harness.sim.kernel.network import NetworkParams
 from splitbrain.harness.sim.messages.disk import DiskParams
 from splitbrain.harness.systems.base import Service
 from splitbrain.harness.systems.node_roles import roles_of
+from splitbrain.harness.systems.options import ON_NODE
 from splitbrain.harness.systems.tuning import system_of
 from splitbrain.harness.workloads.base import OpTuple
 from splitbrain.harness.workloads.register import RegisterWorkload
@@ -161,7 +162,8 @@ def draw(config: Config, seed: int | None = None) -> Plan:
         msgspec.to_builtins(located(msgspec.structs.replace(config, seed=root_seed))), Config
     )
     streams = Streams(root_seed)
-    nodes = _node_names(config)
+    nodes = node_names(config)
+    _require_nodes_of_options(config, nodes)
     profile = profile_of(config)
     network = NetworkParams(slow_start_ms=SLOW_START_MS if config.depth == "whole" else 0.0)
     # A Maelstrom node (a program that speaks the protocol of Jepsen's Maelstrom) gets its names and network.
@@ -259,7 +261,15 @@ def cpu_model_of(config: Config) -> str:
     return config.cpu_model if config.cluster_kind.is_traced else ""
 
 
-def _node_names(config: Config) -> tuple[str, ...]:
+def _require_nodes_of_options(config: Config, nodes: Sequence[str]) -> None:
+    for name in config.system_options:
+        if ON_NODE in name and name.partition(ON_NODE)[2] not in nodes:
+            raise ConfigError(
+                f"the option {name} names no node of the run; give one of {', '.join(nodes)}, or --nodes"
+            )
+
+
+def node_names(config: Config) -> tuple[str, ...]:
     return (
         config.hosts if config.cluster_kind.names_nodes else tuple(f"n{i + 1}" for i in range(config.nodes))
     )
@@ -267,7 +277,7 @@ def _node_names(config: Config) -> tuple[str, ...]:
 
 def layout_of(config: Config, nodes: Sequence[str] = ()) -> Layout:
     """Return the roles of a configuration's nodes."""
-    nodes = nodes or _node_names(config)
+    nodes = nodes or node_names(config)
     roles = _roles(config, nodes) or {node: node for node in nodes}
     return Layout(roles, config.spared, profile_of(config, nodes).has_dependent_roles)
 
@@ -298,7 +308,7 @@ def _roles(config: Config, nodes: Sequence[str]) -> Mapping[str, str]:
 
 def has_several_roles(config: Config, nodes: Sequence[str] = ()) -> bool:
     """Return whether the nodes differ in their roles."""
-    return len(set(_roles(config, nodes or _node_names(config)).values())) > 1
+    return len(set(_roles(config, nodes or node_names(config)).values())) > 1
 
 
 def profile_of(config: Config, nodes: Sequence[str] = ()) -> SystemProfile:

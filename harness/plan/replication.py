@@ -7,7 +7,6 @@ import math
 from collections.abc import Callable, Collection, Sequence
 from dataclasses import dataclass
 from functools import partial
-from typing import Any
 
 from splitbrain.harness import workloads
 from splitbrain.harness.config import Config, obstacles
@@ -18,6 +17,7 @@ from splitbrain.harness.config.seeds import Streams, pick
 from splitbrain.harness.config.system_profiles import APPLICATION
 from splitbrain.harness.config.table import SETTINGS
 from splitbrain.harness.plan.model import has_leader, has_several_roles, profile_of, turn_s
+from splitbrain.harness.plan.option_values import low_thresholds
 from splitbrain.harness.plan.search import WORKLOAD_OPS_MIN
 from splitbrain.harness.systems.tuning import system_of
 from splitbrain.nemesis.plan.failovers import WINDOW
@@ -53,6 +53,8 @@ class ReplicationFocus:
         follows: whether registers have the option `follow` in place of those three, if the settings allow it.
         timeout_failovers: the least timeout of an operation.
         has_low_thresholds: whether the adapter's `option_values` take their lowest values.
+        doublings: how often those values are doubled.
+        payload_bytes: the size of a seed's largest values, if the system takes payloads.
         stop_after_faults: the setting of that name.
         bare_majorities: the setting of that name, if any majority must serve.
     """
@@ -74,6 +76,8 @@ class ReplicationFocus:
     follows: bool = False
     timeout_failovers: float = 2.0
     has_low_thresholds: bool = False
+    doublings: Sequence[int] = (0,)
+    payload_bytes: int = 0
     bare_majorities: bool = False
     stop_after_faults: bool = False
 
@@ -174,7 +178,8 @@ def _propose_focus(focus: ReplicationFocus, choices: Choices, seed: int) -> None
         options |= {"follow": True, "reads": FOLLOWING_READ_PERCENT} if focus.follows else {}
         propose(workload_options=options)
     if focus.has_low_thresholds:
-        propose(system_options=_low_thresholds(config))
+        doublings = pick(streams.stream("search/doublings"), focus.doublings)
+        propose(system_options=low_thresholds(config, doublings))
     if focus.bare_majorities and serves_with_majority(choices.config):
         propose(bare_majorities=True)
 
@@ -253,16 +258,3 @@ def _propose_load(focus: ReplicationFocus, choices: Choices) -> None:
         choices.propose(choices.by_kind, concurrency=focus.concurrency, via=focus.via)
     if choices.config.workload == "register":
         choices.propose(choices.by_kind, keys=focus.keys, ops_per_key=focus.ops_per_key, unique_values=True)
-
-
-def _low_thresholds(config: Config) -> dict[str, Any]:
-    """Return the lowest of the adapter's values for each numeric option. A leading 0 stands for the default."""
-    numbers = {
-        name: [
-            value
-            for value in values
-            if type(value) in (int, float) and (value > 0 or value == 0 != values[0])
-        ]
-        for name, values in system_of(config).option_values.items()
-    }
-    return {name: min(values) for name, values in numbers.items() if values}

@@ -1,9 +1,9 @@
 """Deals the seeds of a sweep to its kinds of run (`harness.plan.run_table`).
 
 Rules
-    1. Each *pass* of consecutive seeds is divided among the groups that have something to run, so that replication and
-       storage each keep a third of the time. A new kind takes seeds only from its own group. The division depends on
-       the settings alone, so a seed has the same kind on every machine.
+    1. Each *pass* of consecutive seeds is divided among the groups that have something to run. Replication, storage,
+       and members with snapshots each get about a third of the time; the last has one seed for each entry of its round
+       that the adapter allows. The division depends only on the settings, so a seed has one kind on every machine.
     2. A group gives its turns to the entries of its round, in order.
     3. Each row that concerns the system either runs or has a reason why it is left out.
     4. In the simulator, on an external cluster, for Maelstrom nodes and for a user's test, all seeds are of one kind.
@@ -15,7 +15,6 @@ Rules
 
 from __future__ import annotations
 
-import itertools
 import math
 from collections import defaultdict
 from collections.abc import Mapping, Sequence
@@ -26,16 +25,13 @@ from splitbrain.harness.config import Config
 from splitbrain.harness.config.choices import Choices
 from splitbrain.harness.config.obstacles import Obstacle, setting
 from splitbrain.harness.config.requirements import with_added_faults
-from splitbrain.harness.config.seeds import Streams
 from splitbrain.harness.config.situations import OPENING_SEEDS
-from splitbrain.harness.plan import replication, requests, run_table, search, storage
+from splitbrain.harness.plan import option_values, replication, requests, run_table, search, storage
 from splitbrain.harness.plan.focus import PERIOD, ROUND
 from splitbrain.harness.plan.model import catalogue_of, profile_of
 from splitbrain.harness.plan.run_table import Group, Row
 from splitbrain.harness.plan.storage import StorageFocus
 from splitbrain.harness.plan.sweep import Sweep
-from splitbrain.harness.systems.tuning import system_of
-from splitbrain.nemesis.draws import deck
 from splitbrain.nemesis.plan.composition import names_in
 from splitbrain.nemesis.plan.kinds import kind
 
@@ -43,8 +39,7 @@ from splitbrain.nemesis.plan.kinds import kind
 REPLICATION_SEEDS = 8
 #: On virtual time, by the number of nodes in a storage run.
 VIRTUAL_STORAGE_SEEDS = {3: 10, 4: 7, 5: 5}
-MINOR_SEEDS = {Group.TIMEOUTS: 3, Group.MEMBERS: 1}
-MINOR_SEEDS_WITH_CHANGES = {Group.TIMEOUTS: 1, Group.MEMBERS: 4}  # if the adapter can change members
+TIMEOUT_SEEDS, TIMEOUT_SEEDS_WITH_CHANGES = 3, 1  # the latter if the adapter can change members
 
 
 @dataclass(frozen=True, slots=True)
@@ -131,11 +126,13 @@ def configure_seed(sweep: Sweep, seed: int, times: Mapping[str, Any] = {}) -> Ch
         requests.propose_workload(choices, turn, has_calm_periods=isinstance(row.focus, StorageFocus))
     if isinstance(row.focus, StorageFocus):
         # An application has time for few runs, so its full and short ones share the values of its options.
-        _propose_options(choices, seed if sweep.has_dependent_roles() else turn)
+        option_values.propose(choices, seed if sweep.has_dependent_roles() else turn)
         storage.for_seed(row.focus, sweep, choices, seed)
     else:
         replication.for_seed(row.focus, choices, seed)
-        _propose_options(choices, turn)
+        option_values.propose(choices, turn)
+    storage.propose_payloads(choices, row.focus.payload_bytes, seed)
+    option_values.propose_for_nodes(choices, sweep.config, seed)
     if choices.config.workload == "watch":  # a compaction discards the events that watches read
         storage.add_harmless_faults(choices, sweep)
     requests.propose_operations(choices)
@@ -195,11 +192,15 @@ class _Dealer:
             Group.TIMEOUTS: runnable(run_table.TIMEOUTS_ROUND),
             Group.MEMBERS: runnable(run_table.MEMBERS_ROUND),
         }
-        counts = {group: count for group, count in _seeds_per_pass(sweep).items() if self._rounds[group]}
-        # Spread each group's seeds evenly over the pass, which on virtual time opens with replication.
-        head_starts = {Group.REPLICATION: OPENING_SEEDS - 1} if sweep.config.cluster_kind.is_traced else {}
+        counts = _seeds_per_pass(sweep) | {Group.MEMBERS: len(self._rounds[Group.MEMBERS])}
+        counts = {group: count for group, count in counts.items() if self._rounds[group]}
+        # Spread each group's seeds evenly over the pass. With a head start, so many more come at its beginning.
+        head_starts = {
+            Group.REPLICATION: OPENING_SEEDS - 1 if sweep.config.cluster_kind.is_traced else 0,
+            Group.MEMBERS: int(sweep.changes_members() or sweep.transfers_leadership()),
+        }
         slots = [
-            ((turn - head_starts.get(group, 0)) / count, group)
+            (max(0, turn - head_starts.get(group, 0)) / count, group)
             for group, count in counts.items()
             for turn in range(count)
         ]
@@ -225,15 +226,5 @@ def _seeds_per_pass(sweep: Sweep) -> dict[Group, int]:
         Group.REPLICATION: REPLICATION_SEEDS,
         Group.FULL: storage_seeds,
         Group.STORAGE: storage_seeds,
-        **(MINOR_SEEDS_WITH_CHANGES if sweep.changes_members() else MINOR_SEEDS),
+        Group.TIMEOUTS: TIMEOUT_SEEDS_WITH_CHANGES if sweep.changes_members() else TIMEOUT_SEEDS,
     }
-
-
-def _propose_options(choices: Choices, turn: int) -> None:
-    """Give each option all its values in each block of consecutive turns, in a random order."""
-    drawn = {}
-    for name, values in system_of(choices.config).option_values.items():
-        block, position = divmod(turn, len(values))
-        rng = Streams(block).stream(f"search/option/{name}")
-        drawn[name] = next(itertools.islice(deck(rng, values), position, None))
-    choices.propose("drawn from the adapter's `option_values`", system_options=drawn)

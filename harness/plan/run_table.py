@@ -454,7 +454,6 @@ _member_changes = partial(
 _CHANGES = ReplicationFocus(fault="membership-interrupted", ops_per_key=12, bare_majorities=True)
 _CATCH_UP = ReplicationFocus(
     fault="snapshot-interrupted",
-    failovers=24,
     ops_per_failover=10,
     concurrency=6,
     via="leader",
@@ -482,19 +481,27 @@ _JOINS = _member_changes(
     title="the first snapshot of a new member is interrupted",
     focus=replace(_CATCH_UP, fault="membership-snapshot"),
 )
+_SNAPSHOTS = _interruptions(
+    name="interrupted-snapshots",
+    title="the receiver or the sender of a snapshot is killed, paused or cut off",
+    needs=(Sweep.why_no_leader_changes, Sweep.why_no_snapshots),
+    focus=_CATCH_UP,
+)
+#: Clients ask the node that catches up for the latest writes. Each write has a new key, so that a dozen of them make a
+#: snapshot too large for the buffers of a new connection.
+_LARGE_CATCH_UP = replace(
+    _CATCH_UP, follows=True, via="nodes", concurrency=18, ops_per_failover=24, payload_bytes=32 << 10
+)
 MEMBERS_ROUND = (
     _MEMBER_CHANGES,
-    _JOINS,
+    _SNAPSHOTS,
     _TRANSFERS,
+    _JOINS,
     _CHANGES_AMONG_FOUR,
-    _JOINS,
+    replace(_SNAPSHOTS, focus=_LARGE_CATCH_UP),
+    # With a higher threshold, the snapshot may be older than the node's removal.
+    replace(_JOINS, focus=replace(_LARGE_CATCH_UP, fault="membership-snapshot", doublings=(1, 2))),
     _TRANSFERS,
-    _interruptions(
-        name="interrupted-snapshots",
-        title="the receiver or the sender of a snapshot is killed, paused or cut off",
-        needs=(Sweep.why_no_leader_changes, Sweep.why_no_snapshots),
-        focus=_CATCH_UP,
-    ),
 )
 
 # -- storage

@@ -255,7 +255,6 @@ def for_seed(focus: StorageFocus, sweep: Sweep, choices: Choices, seed: int) -> 
         choices.propose(choices.by_kind, faults=_failpoint_faults(choices.config, focus))
     elif not sweep.has_dependent_roles():  # services need a full run to recover from the user's faults
         _propose_light_load(focus, choices, streams)
-    choices.propose(choices.by_kind, payload_bytes=_payload_bytes(choices.config, focus, seed))
 
 
 def why_no_disk_fault(name: str, sweep: Sweep) -> Obstacle | None:
@@ -275,19 +274,20 @@ def _why_faults_are_fixed(sweep: Sweep) -> Obstacle | None:
     return sweep.why_chosen("faults", "require_effect", "upgrade_to", "fault_interval_s", "fault_intensity")
 
 
-def _payload_bytes(config: Config, focus: StorageFocus, seed: int) -> int:
-    """Return the focus's size, as far as it fits the system's limit for one key and ours for a run."""
+def propose_payloads(choices: Choices, wanted_bytes: int, seed: int) -> None:
+    """Propose a size of payloads, as far as it fits the system's limit for one key and ours for a run."""
+    config = choices.config
     key_bytes_max = system_of(config).payload_bytes_max
-    if not (focus.payload_bytes and key_bytes_max and config.workload in payloads.WORKLOADS):
-        return config.payload_bytes
+    if not (wanted_bytes and key_bytes_max and config.workload in payloads.WORKLOADS):
+        return
     planned, _ = workloads.by_name(config.workload).plan(config, workloads.settings_of(config), Streams(seed))
     operations = [(op.f, op.key, op.value) for op in itertools.starmap(PlannedOp, planned)]
     size = min(
-        focus.payload_bytes,
+        wanted_bytes,
         key_bytes_max // payloads.values_per_key(config.workload, operations),
         DATA_BYTES_MAX // max(1, len(operations) * config.nodes),
     )
-    return size if size >= payloads.BYTES_MIN else 0
+    choices.propose(choices.by_kind, payload_bytes=size if size >= payloads.BYTES_MIN else 0)
 
 
 def _propose_light_load(focus: StorageFocus, choices: Choices, streams: Streams) -> None:

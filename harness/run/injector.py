@@ -173,7 +173,11 @@ class Injector:
             self._cluster.subscribe(self._on_event)
         if isinstance(self._cluster, OutputTarget):
             self._cluster.watch_output(self.activity.on_output)
-        if any(record.event.when and record.event.when.on in ACTIVITY for record in self.faults):
+        if any(
+            when.on in ACTIVITY or when.after in ACTIVITY
+            for record in self.faults
+            if (when := record.event.when)
+        ):
             self.activity.listeners.append(self._reactor.on_event)
         if isinstance(self._cluster, SiteTarget) and any(record.event.is_at_site for record in self.faults):
             self._cluster.watch_sites(self._reactor.on_visit)

@@ -93,6 +93,9 @@ def option_values(system: System) -> Mapping[str, Sequence[Any]]:
                 with_options(system, {name: value})
         except ValueError as error:
             raise _bad(system, "option_values", str(error)) from None
+    names: Any = system.per_node_options
+    if not isinstance(names, list | tuple) or any(name not in tuple(options_of(system)) for name in names):
+        raise _bad(system, "per_node_options", "give a list with names of the adapter's options")
     return table
 
 

@@ -48,7 +48,13 @@ from splitbrain.harness.systems.contract import (
 )
 from splitbrain.harness.systems.custom_faults import faults_of
 from splitbrain.harness.systems.embedded.adapter import Embedded, host_commands
-from splitbrain.harness.systems.options import options_of, register_secrets_of, sets_attribute, with_options
+from splitbrain.harness.systems.options import (
+    for_node,
+    options_of,
+    register_secrets_of,
+    sets_attribute,
+    with_options,
+)
 from splitbrain.harness.systems.transport import Transport
 from splitbrain.nemesis.linux.programs import ENTRY_POINT, Order, executables_of, is_library
 
@@ -150,7 +156,7 @@ class ExternalService(Service):
 
         Programs are looked for in `first_path` before anywhere else. A node that `is_wiped` has lost its files once.
         """
-        system = self.system
+        system = for_node(self.system, node.name)
         # The search path: the programs' directories on this machine, then the one that they are copied to on others.
         path = [directory for directory in (first_path, self.binaries) if directory]
         path += [str(program.parent) for program in self.programs]

@@ -12,6 +12,7 @@ from splitbrain.harness.config.credentials.masking import mask_value, register_s
 from splitbrain.harness.errors import TYPE_NAMES
 from splitbrain.harness.systems.contract import System
 
+ON_NODE = "@"  # between an option's name and a node's, for a value of that node alone
 _JSON_NAMES: dict[type, str] = {
     **dict.fromkeys((list, tuple), 'a list, such as ["a", "b"]'),
     dict: 'a table, such as {"a": "b"}',
@@ -71,7 +72,7 @@ def with_options(system: System, options: Mapping[str, Any]) -> System:
         return system
     changed = copy.copy(system)
     for name, value in options.items():
-        option_type = _type_of(system, name) or type(value)
+        option_type = _type_of(system, name.partition(ON_NODE)[0]) or type(value)
         if not _is_data(value) or (
             type(value) is not option_type and (option_type, type(value)) not in _CONVERSIONS
         ):
@@ -79,6 +80,14 @@ def with_options(system: System, options: Mapping[str, Any]) -> System:
             raise ValueError(f"{name} is {json.dumps(mask_value(name, value), default=str)}; give {wanted}")
         setattr(changed, name, value if type(value) is option_type else option_type(value))
     return changed
+
+
+def for_node(system: System, node: str) -> System:
+    """Return the adapter with the options that `with_options` has set for one node."""
+    keys = {name: f"{name}{ON_NODE}{node}" for name in system.per_node_options}
+    return with_options(
+        system, {name: getattr(system, key) for name, key in keys.items() if key in vars(system)}
+    )
 
 
 def _type_of(system: System, name: str) -> type | None:

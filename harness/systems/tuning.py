@@ -17,6 +17,7 @@ from splitbrain.harness.config.credentials.detection import is_secret
 from splitbrain.harness.config.credentials.references import resolve
 from splitbrain.harness.errors import ConfigError
 from splitbrain.harness.systems.base import Driver
+from splitbrain.harness.systems.options import ON_NODE
 
 
 def tuned(system: Driver, options: Mapping[str, Any]) -> Driver:
@@ -25,20 +26,28 @@ def tuned(system: Driver, options: Mapping[str, Any]) -> Driver:
         return system
     if not system.tunables:
         raise ConfigError(f"the system {system.name} has no options; remove --system-option")
-    unknown = next((name for name in options if name not in system.tunables), None)
+    names = {key: key.partition(ON_NODE)[0] for key in options}
+    unknown = next((name for name in names.values() if name not in system.tunables), None)
     if unknown is not None:
         similar_names = difflib.get_close_matches(unknown, system.tunables, n=1)
         hint = (
             f"did you mean {similar_names[0]!r}?" if similar_names else f"it has {', '.join(system.tunables)}"
         )
         raise ConfigError(f"the system {system.name} has no option {unknown!r}; {hint}")
+    for key, option in names.items():
+        if key != option and not (system.adapter and option in system.adapter.per_node_options):
+            raise ConfigError(
+                f"the option {option} of {system.name} is not among its `per_node_options`; give {option}, not {key}"
+            )
     # A stored plan conceals a secret only if it is the whole value of an option.
     if name := next((name for name, value in options.items() if _nests_secret(name, value)), None):
         raise ConfigError(
             f"the option {name} contains a secret; give its JSON in a variable, as {name}=env:VARIABLE"
         )
     # A value may be a reference to a secret, which `resolve` replaces by the secret itself.
-    resolved = {name: resolve(name, value, system.tunables[name][0]) for name, value in options.items()}
+    resolved = {
+        name: resolve(name, value, system.tunables[names[name]][0]) for name, value in options.items()
+    }
     try:
         return system.with_options(resolved)
     except ValueError as error:

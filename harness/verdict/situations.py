@@ -16,11 +16,12 @@ from splitbrain.harness.record.member_requests import JOINED, LEFT, REQUEST, RES
 from splitbrain.harness.record.node_events import RECEIVING, RESTORED, NodeEvent, leaderships
 from splitbrain.harness.verdict.availability import is_read
 from splitbrain.harness.verdict.effect import NEVER_NS
-from splitbrain.nemesis.plan.faults import ClockSkew, Loss, Membership, Partition
+from splitbrain.nemesis.plan.faults import ClockSkew, Latency, Loss, Membership, Partition
 from splitbrain.nemesis.target import CLIENTS
 
 LAG_MIN = 20  # a follower lags if it has missed this many acknowledged writes
 LONG_PARTITION_NS = 10 * 10**9
+HEAL_NS = 200_000_000  # on real time, a link may be open this long before its heal is recorded
 _ENDS_PROCESS = ("killed", "exited", "crashed", "started")
 _CHANGES = {LEFT: Situation.MEMBER_REMOVED, JOINED: Situation.MEMBER_ADDED}
 
@@ -64,6 +65,8 @@ class _Run:
         self._leaders = [] if record.facts.is_leaderless else leaderships(record.events)
         self._process_events = [event for event in record.events if event.event in _ENDS_PROCESS]
         self._snapshot_events = [event for event in record.events if event.event in (RECEIVING, RESTORED)]
+        if self._snapshot_events and any(map(self._has_ordinary_matches, [None, *self._faults])):
+            self._snapshot_events = []
 
     def situations(self) -> Iterator[Situation]:
         nodes, recovery = set(self._record.nodes), self._record.recovery
@@ -117,6 +120,31 @@ class _Run:
                 isinstance(fault, Membership) and fault.change == "transfer" and elected_ns <= stop_ns
             )
         return is_prompt and requested_s <= elected_s
+
+    def _has_ordinary_matches(self, fault: FaultRecord | None) -> bool:
+        """Whether the pattern for snapshots matches ordinary log lines, during an outage or before the first fault.
+
+        While writes are acknowledged, some connected follower keeps up, so they cannot all need a snapshot.
+        """
+        if fault is None:
+            starts_ns = (_period(one)[0] for one in self._faults if not isinstance(one.event.fault, Latency))
+            start_ns, stop_ns = 0, min(starts_ns, default=NEVER_NS)
+        else:
+            start_ns, stop_ns = _period(fault) if fault.cut_off else (0, 0)
+        writes = (request for request in self._between(start_ns, stop_ns) if request.is_acknowledged_write)
+        from_ns = min((write.end_ns for write in writes), default=NEVER_NS)
+        excepted = {self._leader_at(from_ns / 1e9), *(fault.cut_off if fault else ())}
+        followers = set(self._record.nodes) - excepted
+        return bool(followers) and followers <= self._nodes_with_matches(from_ns, stop_ns)
+
+    def _nodes_with_matches(self, from_ns: int, to_ns: int) -> set[str]:
+        """Return the nodes that logged a snapshot in a period. After a restart, a node restores its own."""
+        return {
+            event.node
+            for event in self._snapshot_events
+            if from_ns < event.at_s * 1e9 < to_ns
+            and not self._has_died(event.node, from_ns / 1e9, event.at_s)
+        }
 
     def _of_snapshots(self, events: Sequence[NodeEvent]) -> Iterator[Situation]:
         """Look for a fault that hit the receiver or the leader in a transfer, and was healed before the transfer ended.
@@ -230,23 +258,23 @@ class _Run:
         if not fault.cut_off or len(self._writes_of_majority(fault)) < LAG_MIN:
             return
         start_ns, stop_ns = _period(fault)
+        healed_ns = stop_ns - HEAL_NS
+        too_early = self._nodes_with_matches((start_ns + stop_ns) // 2, healed_ns)
         for node in fault.cut_off:
             yield Situation.LAGGING_FOLLOWER
             if self._was_needed(node, stop_ns):
                 yield Situation.FOLLOWER_NEEDED
-            # After a restart, a node restores its own snapshot. In some systems, only the leader logs a transfer.
+            # In some systems, only the leader logs a transfer. Neither party can have one during the outage.
             if any(
-                event.node in (node, self._sender_at(event.at_s, stop_ns))
-                and event.at_s > start_ns / 1e9
+                event.node in {node, self._leader_at(event.at_s)} - too_early
+                and event.at_s > healed_ns / 1e9
                 and not self._has_died(event.node, start_ns / 1e9, event.at_s)
                 for event in self._snapshot_events
             ):
                 yield Situation.SNAPSHOT_TRANSFER
 
-    def _sender_at(self, at_s: float, healed_ns: int) -> str | None:
-        """Return the leader, if it could reach the lagging nodes at that time."""
-        leaders = [period.node for period in self._leaders if period.start_s <= at_s]
-        return leaders[-1] if leaders and at_s >= healed_ns / 1e9 else None
+    def _leader_at(self, at_s: float) -> str | None:
+        return next((period.node for period in reversed(self._leaders) if period.start_s <= at_s), None)
 
     def _was_needed(self, node: str, after_ns: int) -> bool:
         """Whether the node was later part of a bare majority that acknowledged a write."""

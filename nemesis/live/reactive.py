@@ -83,6 +83,8 @@ class _Armed:
     waits_since_ms: float = 0.0  # when it was armed, or a fault last reacted to its kind of event
     has_begun: bool = False  # whether an injection has
     node: str | None = None  # the latest that triggered it
+    #: With `after`, for each node that has had the event: the sites that it has visited since, with their callers.
+    visited: dict[str, set[tuple[str, int]]] = field(default_factory=dict)
 
     @property
     def is_reacting(self) -> bool:
@@ -94,6 +96,14 @@ class _Armed:
         """How many more events its first injection needs; 0 if it has no deadline any longer."""
         has_deadline = not (self.tasks or self.when.on == "site" or self.when.turn)
         return self.when.skip + 1 - self.match_count if has_deadline else 0
+
+    def note_first_visit(self, visit: Visit) -> bool:
+        """Return whether this is the node's first visit of the site since the event `after`."""
+        sites, site = self.visited.get(visit.node), (visit.site, visit.callers)
+        if sites is None or site in sites:
+            return False
+        sites.add(site)
+        return True
 
     def end(self) -> None:
         """With `until_next`, end its latest injection."""
@@ -203,6 +213,8 @@ class Reactor:
     def on_event(self, cluster_event: ClusterEvent) -> None:
         """Trigger the faults that wait for this kind of event, without blocking."""
         for armed in tuple(self._armed.values()):
+            if armed.when.after == cluster_event.kind:
+                armed.visited.setdefault(cluster_event.node, set())
             if armed.when.on == cluster_event.kind and self._has_turn(armed, cluster_event.node):
                 self._trigger(armed, cluster_event.node)
 
@@ -232,6 +244,8 @@ class Reactor:
             if armed.injection_count >= armed.when.times or not (
                 armed.event.may_hit(visit.node) and _matches(armed, visit)
             ):
+                continue
+            if armed.when.after and not armed.note_first_visit(visit):
                 continue
             if armed.when.new_sites and not self._is_new_site(armed, visit):
                 continue

@@ -14,10 +14,10 @@ from itertools import chain
 from random import Random
 from typing import Literal
 
-from splitbrain.nemesis.draws import chance, deck, integer, pick, shuffled, uniform
+from splitbrain.nemesis.draws import chance, deck, integer, log_uniform, pick, shuffled, uniform
 from splitbrain.nemesis.plan.failovers import DrawSteps, Step
 from splitbrain.nemesis.plan.fault_base import Aim
-from splitbrain.nemesis.plan.faults import Change, Fault, Kill, Latency, Membership, Partition, Pause
+from splitbrain.nemesis.plan.faults import Change, Fault, Hold, Kill, Latency, Membership, Partition, Pause
 from splitbrain.nemesis.plan.grudges import majority
 from splitbrain.nemesis.plan.trigger import Trigger
 from splitbrain.nemesis.plan.variants import Nodes
@@ -52,6 +52,10 @@ SNAPSHOT_CALLS = (
 )
 #: The thread waits there, so that the node's other threads get ahead of it.
 SITE_DELAY = 0.05
+#: The first fault inside the receiver of a snapshot comes after up to so many different calls. So many kills follow.
+INSTALL_STEPS, INSTALL_KILLS = 7, 4
+#: A thread is held there while more messages arrive, or until the sender gives up.
+INSTALL_HOLD = (0.1, ELECTION)
 
 Outage = Literal["kill", "pause", "cut"]
 Party = Literal["trigger", "leader"]  # the node that an action is about, or the one that performs it
@@ -116,6 +120,17 @@ class _Episode:
                 on="site", site=site, skip=skip, delay_ms=self.ms(SITE_DELAY), hold_ms=self.ms(RESTART)
             )
             yield self.at(start, MOMENT, Kill(aim="named", nodes=self.order[:1]), when)
+
+    def inside_receiver(self, fault: type[Kill | Hold]) -> Step:
+        """Return faults at successive calls of a node that receives a snapshot, whatever its files are named."""
+        at_step = partial(
+            Trigger, on="site", after="snapshot-receiving", skip=integer(self.random, 0, INSTALL_STEPS)
+        )
+        if fault is Kill:
+            when = at_step(effects=("file",), times=INSTALL_KILLS, hold_ms=self.ms(RESTART))
+        else:
+            when = at_step(times=2, hold_ms=self.ms(log_uniform(self.random, *INSTALL_HOLD)))
+        return self.at(0, MOMENT, fault(aim="trigger", nodes=self.order[:1]), when)
 
 
 _Action = Callable[[_Episode], Iterator[Step]]
@@ -223,6 +238,25 @@ def _lag_and_crash_at_files(episode: _Episode) -> Iterator[Step]:
     yield from episode.kills_at_snapshot_files(LAG)
 
 
+def _lag_and_interrupt_inside(fault: type[Kill | Hold], episode: _Episode) -> Iterator[Step]:
+    yield episode.inside_receiver(fault)
+    yield from _miss_entries(episode)
+
+
+def _lag_with_held_thread(episode: _Episode) -> Iterator[Step]:
+    """One thread still works on old entries, or on the node's own snapshot, when the leader's snapshot arrives."""
+    nodes = episode.order[:1]
+    when = Trigger(
+        on="site",
+        effects=("file",),
+        rate_hz=round(1000 / episode.ms(ABSENCE), 3),
+        seed=integer(episode.random, 0, 1 << 30),
+        hold_ms=episode.ms(2 * LAG),
+    )
+    yield episode.at(0, MOMENT, Hold(aim="named", nodes=nodes), when)
+    yield episode.at(2 * ABSENCE, LAG, Partition(topology="one", nodes=nodes))
+
+
 def _join(party: Party, outage: Outage | None, episode: _Episode) -> Iterator[Step]:
     yield from episode.interrupt_snapshot(party, outage)
     yield episode.leave("follower", "replace")
@@ -231,6 +265,11 @@ def _join(party: Party, outage: Outage | None, episode: _Episode) -> Iterator[St
 def _join_and_crash_at_files(episode: _Episode) -> Iterator[Step]:
     yield episode.leave("named", "replace")
     yield from episode.kills_at_snapshot_files(ABSENCE)
+
+
+def _join_and_interrupt_inside(fault: type[Kill | Hold], episode: _Episode) -> Iterator[Step]:
+    yield episode.inside_receiver(fault)
+    yield episode.leave("follower", "replace")
 
 
 def _slow_links(nodes: Nodes, failover_ms: float) -> Latency:
@@ -289,10 +328,23 @@ transfers = _script(
     has_slow_links=False,
 )
 snapshots = _script(
-    (partial(_lag, "trigger", "kill"), partial(_lag_after_restart, "trigger", None)),
-    (_lag_and_crash_at_files, partial(_lag_after_restart, "leader", None), partial(_lag, "leader", None)),
+    (partial(_lag, "trigger", "kill"), partial(_lag_and_interrupt_inside, Kill)),
+    (
+        _lag_and_crash_at_files,
+        *[_lag_with_held_thread] * 2,
+        partial(_lag_and_interrupt_inside, Hold),
+        partial(_lag_after_restart, "trigger", None),
+        partial(_lag_after_restart, "leader", None),
+        partial(_lag, "leader", None),
+    ),
 )
 joins = _script(
     (_join_and_crash_at_files, partial(_join, "trigger", "kill")),
-    (_join_and_crash_at_files, partial(_join, "trigger", None), partial(_join, "leader", None), _restart_all),
+    (
+        *[partial(_join_and_interrupt_inside, Kill)] * 2,
+        partial(_join_and_interrupt_inside, Hold),
+        partial(_join, "trigger", None),
+        partial(_join, "leader", None),
+        _restart_all,
+    ),
 )

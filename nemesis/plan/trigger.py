@@ -44,6 +44,8 @@ class Trigger(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=T
         guided: with `rate_hz`, whether the sample prefers the sites that have not had this kind of fault yet.
         new_sites: with `guided`, only such sites match: `all` of them, or the `structural` ones. Those truncate,
             rename, remove or sync a file, or follow the creation, truncation, renaming or removal of one.
+        after: if set, only a node that has had this event matches, and only at its first visit of each site since.
+            So `skip` counts the steps of the code that follows the event, and each further injection is a step later.
     """
 
     on: EventKind
@@ -62,6 +64,7 @@ class Trigger(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=T
     linger_ms: float = 0.0
     new_sites: Literal["", "all", "structural"] = ""
     turn: int = 0
+    after: EventKind | None = None
 
     def __post_init__(self) -> None:
         require_above_zero("trigger", "hold_ms", self.hold_ms)
@@ -76,6 +79,10 @@ class Trigger(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=T
         ):
             raise FaultError(
                 f"trigger: on is {self.on!r}, but site, effects, recovering and rate_hz need on = 'site'"
+            )
+        if self.after and (self.on != "site" or self.after == "site"):
+            raise FaultError(
+                f"trigger: after is {self.after!r}; give on = 'site', and another event as after"
             )
         if self.on == "site" and self.until_next:
             raise FaultError("trigger: until_next is set, but on is 'site'; remove until_next")

@@ -32,7 +32,7 @@ from splitbrain.harness.record.facts import LogMatch
 from splitbrain.harness.record.files import HISTORY
 from splitbrain.harness.record.refused_calls import explanation, quoted_in
 from splitbrain.harness.sim.kernel import loop as sim_loop
-from splitbrain.nemesis.sites import SiteListener
+from splitbrain.nemesis.sites import SiteListener, Visit
 from splitbrain.nemesis.target import ClockRule, Ruleset
 
 T = TypeVar("T")
@@ -197,7 +197,16 @@ class VirtualCluster(RealCluster):
         return None if self._is_cut_short else super().log_matches()
 
     def watch_sites(self, listener: SiteListener) -> None:
-        self.machines.site_listener = lambda visit: listener(visit) if self._is_open else None
+        follows_events = any(event.when and event.when.after for event in self.machines.plan.faults)
+
+        def on_visit(visit: Visit) -> asyncio.Future[None] | None:
+            if not self._is_open:
+                return None
+            if follows_events:  # the node may have logged the event in this very step
+                self._note_output(visit.node)
+            return listener(visit)
+
+        self.machines.site_listener = on_visit
 
     async def set_network(self, rules: Ruleset) -> None:
         # `links.met` counts the packets that each link has carried while it had a fault.

@@ -9,6 +9,7 @@ from splitbrain.nemesis.live.reactive import Reactor
 from splitbrain.nemesis.plan.faults import FaultError, Kill
 from splitbrain.nemesis.plan.schedule import FaultEvent
 from splitbrain.nemesis.plan.trigger import Trigger
+from splitbrain.nemesis.sites import Visit
 from splitbrain.nemesis.target import ClusterEvent
 
 
@@ -128,3 +129,26 @@ def test_faults_with_turns_replace_each_other():
 def test_a_turn_is_taken_once(fields):
     with pytest.raises(FaultError, match="turn is"):
         Trigger(**{"on": "activity", "hold_ms": 1} | fields)
+
+
+def test_faults_after_an_event_walk_through_the_code_of_its_node():
+    async def nothing(*_):
+        pass
+
+    async def main():
+        reactor = Reactor(nothing, nothing, nothing, lambda: 0)
+        when = Trigger(on="site", after="snapshot-receiving", skip=1, times=2, hold_ms=1)
+        kill = Kill(aim="trigger", nodes=("n1",))
+        await reactor.arm(FaultEvent(id="f", start_ms=0, stop_ms=9, fault=kill, when=when))
+
+        def hits(node):
+            return [call for call in "aababcd" if reactor.on_visit(Visit(node, "file", call, call))]
+
+        before = hits("n2")
+        reactor.on_event(ClusterEvent("snapshot-receiving", "n2", 0.0))
+        assert (before, hits("n1"), hits("n2")) == ([], [], ["b", "c"])
+        await reactor.disarm_all()
+
+    asyncio.run(main())
+    with pytest.raises(FaultError, match="after is"):
+        Trigger(on="leader", after="started", hold_ms=1)

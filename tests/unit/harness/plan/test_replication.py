@@ -6,7 +6,7 @@ import shlex
 
 import pytest
 
-from splitbrain import System
+from splitbrain import Node, System
 from splitbrain.harness import cli
 from splitbrain.harness.campaign.loop import Campaign
 from splitbrain.harness.campaign.tally import Tally
@@ -20,6 +20,7 @@ from splitbrain.harness.subjects import settings
 from splitbrain.harness.subjects.base import Result, Task
 from splitbrain.harness.subjects.cluster import _with_kinds
 from splitbrain.harness.subjects.prepare import Prepared, prepare
+from splitbrain.harness.systems.tuning import system_of
 from splitbrain.harness.verdict import reach
 from splitbrain.harness.verdict.exercise import Exercise
 from splitbrain.nemesis.plan.faults import Kill, Partition, PowerLoss
@@ -234,10 +235,10 @@ def test_only_a_successful_snapshot_counts_by_default(line, is_install):
 
 
 @pytest.mark.parametrize("lines", [[LEADS], [], [LEADS, *CHANGES, TRANSFERS]])
-def test_replication_and_storage_each_keep_a_third_of_equally_long_runs(sweep_of, lines):
+def test_replication_and_storage_each_keep_about_a_third_of_equally_long_runs(sweep_of, lines):
     kinds = kinds_of(sweep_of(*lines, cluster="local"))
     for group in (run_table.Group.REPLICATION, run_table.Group.STORAGE):
-        assert sum(kind.share for kind in kinds if kind.group is group) > 1 / 3
+        assert sum(kind.share for kind in kinds if kind.group is group) > 0.3
 
 
 @pytest.mark.parametrize("name", ["long-partitions", "long-outages"])
@@ -386,3 +387,58 @@ def test_a_virtual_sweep_opens_with_replication_and_has_each_such_kind_in_its_fi
 def test_on_real_time_only_a_leaderless_system_gets_a_partition_of_minutes(sweep_of, lines, is_long):
     (cut,) = sweep_of(*lines, cluster="local").for_basic_check("long-partition", 0).plan(0).faults
     assert (cut.stop_ms - cut.start_ms > 90_000) == is_long
+
+
+@pytest.mark.parametrize("cluster", ["virtual", "local"])
+@pytest.mark.parametrize("lines", [[], [TRANSFERS], [*CHANGES], [*CHANGES, TRANSFERS]])
+def test_members_snapshots_and_transfers_come_within_ten_seeds(sweep_of, lines, cluster):
+    kinds = kinds_of(sweep_of(LEADS, *lines, cluster=cluster))
+    kinds = [kind for kind in kinds if kind.group is run_table.Group.MEMBERS]
+    assert max(kind.offsets[0] for kind in kinds if kind.name != "joins") < 10
+    assert sum(kind.share for kind in kinds) > 0.07 * len(kinds)
+
+
+def test_some_snapshots_exceed_the_socket_buffers_while_clients_ask_the_receiver(sweep_of):
+    sweep = sweep_of(LEADS, "takes_payloads = True")
+    kind = next(kind for kind in kinds_of(sweep) if kind.name == "interrupted-snapshots")
+    plan = sweep.plan(kind.offsets[1])
+    assert plan.follows_acknowledgements
+    assert plan.config.payload_bytes * len({op.key for op in plan.ops[:70] if not op.is_read}) > 1 << 19
+
+
+@pytest.mark.parametrize(("values", "between"), [([4096, 512], {1024, 2048}), ([0, 1, 5], set())])
+def test_seeds_draw_between_extremes_that_are_far_apart(sweep_of, values, between):
+    sweep = sweep_of(LEADS, f"option_values = {{'limit': {values}}}")
+    assert {sweep.config_of(seed).system_options["limit"] for seed in range(60)} == {*values, *between}
+
+
+PER_NODE = "per_node_options = ['limit']"
+
+
+@pytest.mark.parametrize(
+    ("line", "given", "differ"), [(PER_NODE, {}, True), (PER_NODE, {"limit": 3}, False), ("", {}, False)]
+)
+def test_nodes_get_their_own_values_if_the_adapter_allows_it(sweep_of, line, given, differ):
+    start = "def start(self, node): return ['db', self.limit]"
+    sweep = sweep_of(LEADS, start, "option_values = {'limit': [99, 5]}", line, system_options=given)
+    counts = []
+    for plan in map(sweep.plan, range(8)):
+        service = system_of(plan.config).service
+        counts.append(len({service.order(Node(name, "", "/d", {})).encode() for name in plan.nodes}))
+        words = shlex.split(settings.rerun_command(plan.config, plan.seed))[1:]
+        assert run.plan_of(cli.parser(["run"]).parse_args(words))[0] == plan
+    assert (max(counts) > 1) == differ
+
+
+@pytest.mark.parametrize(
+    ("line", "options", "message"),
+    [
+        ("", {"limit@n1": 1}, "not among"),
+        (PER_NODE, {"limit@n9": 1}, "names no node"),
+        (PER_NODE, {"limit@n1": "x"}, "whole number"),
+        ("per_node_options = 'limit'", {}, "give a list"),
+    ],
+)
+def test_a_wrong_option_of_one_node_is_rejected(sweep_of, line, options, message):
+    with pytest.raises(ConfigError, match=message):
+        sweep_of(LEADS, line, system_options=options).plan(0)

@@ -78,7 +78,7 @@ def test_the_settings_of_a_workload_keep_it(settings: dict[str, Any], sent: set[
 
 @pytest.mark.parametrize("cluster", ["virtual", "local"])
 def test_seeds_draw_the_listed_workloads_and_harmless_faults(cluster: str) -> None:
-    configs = list(map(sweep(cluster=cluster).config_of, range(20)))
+    configs = list(map(sweep(cluster=cluster).config_of, range(27)))
     counts = Counter(config.workload for config in configs)
     assert set(counts) == set(Etcd.sweep_workloads)
     assert counts["register"] > len(configs) / 2

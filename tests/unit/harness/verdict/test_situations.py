@@ -211,3 +211,22 @@ def test_an_unaimed_fault_that_hits_the_leader_requires_no_failover(is_unaimed, 
     fault.pinned = fault.event if is_unaimed else None
     figures = exercise_of([], Config(), RunRecord([fault], nodes=NODES), availability.measure([], [], 1))
     assert figures.leader_hits == hits
+
+
+@pytest.mark.parametrize(
+    ("matches", "counts"),
+    [
+        ({"n3": [6]}, True),
+        ({"n3": [0.1, 6], "n2": [0.1]}, True),  # the cluster was forming
+        ({"n3": [6], "n1": [4]}, True),  # the leader tried in vain
+        ({"n3": [6], "n2": [3]}, False),
+        ({"n3": [0.8, 6], "n2": [0.8]}, False),
+        ({"n3": [4, 6]}, False),
+        ({"n1": [4, 6]}, False),
+    ],
+)
+def test_a_pattern_that_matches_where_no_snapshot_is_sent_shows_no_transfer(matches, counts):
+    writes = [(at_s, "n1", "write", "ok") for at_s in (0.2, *(2 + number / 10 for number in range(20)))]
+    logs = ([NodeEvent(at_s, node, "receiving") for at_s in times] for node, times in matches.items())
+    events = merge(ELECTIONS[:1], *logs)
+    assert (Situation.SNAPSHOT_TRANSFER in arisen(cut_off("n3"), writes, events)) == counts
