@@ -11,17 +11,18 @@ import functools
 import itertools
 import math
 import time
-from collections import Counter
+from collections import Counter, defaultdict
 from collections.abc import Callable, Generator, Iterable, Iterator, Sequence
 from dataclasses import dataclass, field
 from typing import Protocol
 
 from msgspec.structs import replace
 
+from splitbrain.harness.campaign.proof_budget import ProofBudget
 from splitbrain.harness.campaign.tally import GIVEN_UP_AFTER, Tally
 from splitbrain.harness.campaign.time_budget import QUICK_S, TimeBudget
 from splitbrain.harness.config.requirements import for_single_run
-from splitbrain.harness.config.situations import OPENING_CHECKS, OPENING_SEEDS
+from splitbrain.harness.config.situations import OPENING_CHECKS, OPENING_SEEDS, SLOW_DISKS_CHECK
 from splitbrain.harness.process.interrupts import postponed
 from splitbrain.harness.subjects import run_task
 from splitbrain.harness.subjects.base import DISAGREEMENT, Result, Task, error_result
@@ -130,7 +131,8 @@ class Campaign:
         )
         timely_seeds = self._seed_tasks(seeds)
         if self.task.config.cluster_kind.is_traced:
-            yield from itertools.islice(timely_checks, OPENING_CHECKS)
+            has_slow_disks = any(check.basic_check == SLOW_DISKS_CHECK for check in checks)
+            yield from itertools.islice(timely_checks, OPENING_CHECKS + has_slow_disks)
             yield from itertools.islice(timely_seeds, OPENING_SEEDS)
         yield from timely_checks
         yield from timely_seeds
@@ -176,12 +178,18 @@ def run_tasks(
         on_stored: called then with each failure that a local worker has stored, while its task runs it again.
     """
     stored: Counter[str] = Counter()  # failures, by signature
+    proofs: dict[str, ProofBudget] = defaultdict(ProofBudget)  # by suite
 
-    def with_known_signatures(task: Task) -> Task:
+    def with_experience(task: Task) -> Task:
         repeated = (text for text, count in stored.items() if count >= REPEATED_MAX)
-        return replace(task, known_signatures=(*task.known_signatures, *repeated))
+        return replace(
+            task,
+            known_signatures=(*task.known_signatures, *repeated),
+            may_prove=proofs[task.suite].has_time,
+            harmless_suspicions=proofs[task.suite].harmless_kinds(),
+        )
 
-    tasks = map(with_known_signatures, _with_determinism_checks(tasks))
+    tasks = map(with_experience, _with_determinism_checks(tasks))
     if workers is None:
         results = (work(task) for task in tasks)
     elif workers.is_local:
@@ -190,6 +198,7 @@ def run_tasks(
         results = workers.results(tasks, work=work, failed=error_result, idle=idle)
     with contextlib.closing(results):
         for result in results:
+            proofs[result.suite].observe(result)
             if result.is_failure and result.run_dir and len(stored) < STORED_MAX:
                 stored.update(bug.signature for bug in result.by_bug())
             yield result

@@ -43,6 +43,7 @@ class Summary:
             return [*self.checklist.overview(), *hints]
         coverage = [
             *reach.tested_lines(self.exercise),
+            *reach.quorum_lines(self.exercise),
             *reach.progress_lines(self.exercise),
         ]
         return [*self.checklist.overview(), *coverage, *hints, *self._caveats(), *self._unknowns()]
@@ -52,6 +53,7 @@ class Summary:
         versions = f"server version: {', '.join(self.server_versions)}" if self.server_versions else ""
         coverage = [
             *reach.tested_lines(self.exercise),
+            *reach.quorum_lines(self.exercise),
             *reach.progress_lines(self.exercise),
             *reach.lines(self.exercise, is_campaign=True),
         ]

@@ -13,6 +13,7 @@ from typing import Any, Protocol, TypeVar
 
 from splitbrain.harness.record.facts import DiskLoss, LogMatch, Recovery
 from splitbrain.harness.record.node_events import NodeEvent
+from splitbrain.harness.record.quorums import Step
 from splitbrain.harness.record.replicas import Replicas
 from splitbrain.harness.systems.base import CommittedRequests
 from splitbrain.harness.systems.invariants import InvariantViolation
@@ -50,6 +51,7 @@ class Observations:
         problems: what went wrong while the cluster was closed, including resources that were left behind.
         node_errors: the commonest exceptions in the nodes' output, with their counts.
         answered_polls_s: when each real node answered the regular poll of its status.
+        steps: on a virtual cluster, the segments between hosts, and the syncs if the run has disk faults.
     """
 
     exits: Sequence[NodeExit] = ()
@@ -64,6 +66,7 @@ class Observations:
     problems: Sequence[str] = ()
     node_errors: str = ""
     answered_polls_s: Mapping[str, Sequence[float]] = field(default_factory=dict)
+    steps: Sequence[Step] = ()
 
 
 class OptionalFeatures(Protocol):

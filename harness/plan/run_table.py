@@ -16,7 +16,7 @@ from functools import partial
 from splitbrain.harness.config import Config
 from splitbrain.harness.config.obstacles import Obstacle
 from splitbrain.harness.config.seeds import Streams
-from splitbrain.harness.config.situations import NO_FAULTS_CHECK, Situation
+from splitbrain.harness.config.situations import NO_FAULTS_CHECK, SLOW_DISKS_CHECK, Situation
 from splitbrain.harness.config.system_profiles import CLOCK, DISK_ERROR, POWER_LOSS
 from splitbrain.harness.plan import storage
 from splitbrain.harness.plan.model import has_leader
@@ -171,6 +171,20 @@ BASIC_CHECKS = (
             ops_per_failover=8,
             via="nodes",
             read_percents=(40,),
+        ),
+    ),
+    _check(
+        name=SLOW_DISKS_CHECK,
+        title="syncs that take longer than a round trip",
+        rule="A write must be on the disks of a majority before it is acknowledged.",
+        concerns=Sweep.follows_syncs,
+        focus=ReplicationFocus(
+            fault="basic-slow-disks",
+            failovers=8,
+            ops_per_failover=10,
+            via="leader",
+            read_percents=(20,),
+            concurrency=6,
         ),
     ),
     _leader_check(

@@ -12,7 +12,7 @@ from splitbrain.harness.config import Config, obstacles
 from splitbrain.harness.config.choices import Choices
 from splitbrain.harness.config.obstacles import Cause, Obstacle, lack, other_cluster, setting
 from splitbrain.harness.config.requirements import draws_failpoints, fault_kinds, with_added_faults
-from splitbrain.harness.config.system_profiles import CLOCK
+from splitbrain.harness.config.system_profiles import CLOCK, POWER_LOSS
 from splitbrain.harness.config.table import SETTINGS
 from splitbrain.harness.plan import replication
 from splitbrain.harness.plan.model import has_leader, has_several_roles, member_traits_of, profile_of
@@ -77,6 +77,13 @@ class Sweep:
             and self.is_replicated()
             and has_leader(config)
             and replication.serves_with_majority(config)
+        )
+
+    def follows_syncs(self) -> bool:
+        """Whether a majority must sync each write, and the sweep can see that and cut the power if it does not."""
+        is_durable = POWER_LOSS in self.system.survives and not self.system.is_eventually_consistent
+        return is_durable and not (
+            self.why_not_virtual() or self.why_no_scripts() or self.why_no_outage_of_voters()
         )
 
     def changes_members(self) -> bool:

@@ -7,6 +7,8 @@ from typing import Any
 
 import msgspec
 
+from splitbrain.harness.record.quorums import Quorums
+
 
 class VersionChange(msgspec.Struct, frozen=True):
     """The version that a node has had since a time of the run."""
@@ -61,6 +63,7 @@ class Facts(msgspec.Struct, frozen=True, kw_only=True):
     is_exact: bool | None = None
     divergence: tuple[str, ...] = ()
     fails_on_ext4: bool | None = None
+    quorums: Quorums = Quorums()
 
     clock: str = ""
     clock_reason: str = ""

@@ -54,6 +54,7 @@ from splitbrain.harness.run.majorities import probe_majorities
 from splitbrain.harness.run.node_probe import NodeProbe
 from splitbrain.harness.run.opening import Opening
 from splitbrain.harness.run.progress import Announcer, Progress, waiting
+from splitbrain.harness.run.quorum_facts import quorum_facts
 from splitbrain.harness.run.recovery import FAILED_RUN_READS_S, FinalPhase, check_liveness, wait_under_load
 from splitbrain.harness.run.work_limit import WorkLimit
 from splitbrain.harness.run.worker import Worker
@@ -448,6 +449,7 @@ class _Runner:
         record.add_problems(*record.crashes, code="node-crashed")
         record.node_errors = observed.node_errors
         record.stored_facts = observed.facts
+        record.stored_facts |= quorum_facts(self._run, observed.steps)
         record.replicas = observed.replicas
         record.log_matches = observed.log_matches
         record.log_times = observed.log_times

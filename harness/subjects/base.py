@@ -71,6 +71,8 @@ class Task(msgspec.Struct, frozen=True):
         covered_sites: for each kind of fault, the sites that earlier seeds have covered. Only a search uses it.
         basic_check: the name of the basic check that this task runs, which is copied to the result.
         known_signatures: a run with no other bugs is not run again to check that it replays exactly.
+        may_prove, harmless_suspicions: whether a valid run may be followed by a proof (`harness.subjects.proofs`), and
+            the kinds of suspicion that are not worth one.
     """
 
     prepared: Prepared
@@ -85,6 +87,8 @@ class Task(msgspec.Struct, frozen=True):
     basic_check: str = ""
     known_signatures: tuple[str, ...] = ()
     deadline: Deadline | None = None
+    may_prove: bool = False
+    harmless_suspicions: tuple[str, ...] = ()
 
     @property
     def config(self) -> Config:

@@ -12,6 +12,7 @@ from __future__ import annotations
 
 import copy
 import dataclasses
+import time
 from collections.abc import Sequence
 from pathlib import Path
 from typing import Any
@@ -41,10 +42,12 @@ from splitbrain.harness.process.interrupts import UNINTERRUPTED
 from splitbrain.harness.record import files, node_events, store
 from splitbrain.harness.record.divergence import events_of, events_sha256
 from splitbrain.harness.record.ending import BUDGET_CHECK
+from splitbrain.harness.record.quorums import Suspicion
 from splitbrain.harness.report.artifacts import present
 from splitbrain.harness.run.execute import Execution, execute, online_check
 from splitbrain.harness.run.in_memory import run_in_memory
 from splitbrain.harness.run.progress import Announcer, Progress, QuietProgress
+from splitbrain.harness.subjects import proofs
 from splitbrain.harness.subjects.base import (
     Reduction,
     Rerun,
@@ -167,6 +170,7 @@ class ClusterSubject:
 
     def _run_stored(self, plan: Plan, task: Task) -> Result:
         self.validate(plan)
+        started_s = time.monotonic()
         with UNINTERRUPTED:
             run_dir = store.create(Path(plan.config.store), plan)
             execution = self._record(plan, run_dir, QuietProgress(), task.deadline)
@@ -193,8 +197,35 @@ class ClusterSubject:
                     execution = self.check_exactness(plan, execution, QuietProgress())
                 present(execution)
                 return result
+            proof = _proof_of(execution, task) if result.valid == "valid" else None
             store.discard(run_dir)
-        return replace(result, run_dir=None)
+        result = replace(result, run_dir=None)
+        # A proof takes about as long as its run, and would show nothing if a deadline cut it short.
+        if proof is None or (task.deadline and 2 * (time.monotonic() - started_s) > task.deadline.seconds):
+            return result
+        return self._with_proof(result, *proof, task)
+
+    def _with_proof(self, result: Result, kind: Suspicion, plan: Plan, task: Task) -> Result:
+        """Return the result of a proof if it fails, and else that of its run. The figures are those of the run."""
+        started_s = time.monotonic()
+        proof = self._run_stored(plan, replace(task, plan=plan, deadline=None, may_prove=False))
+        assert result.exercise is not None, "a run with suspects has clients"
+        figures = replace(result.exercise, proofs_s=round(time.monotonic() - started_s, 3))
+        if proof.is_failure:
+            return replace(proof, exercise=figures)
+        if proof.run_dir:
+            store.discard(Path(proof.run_dir))
+        return replace(result, exercise=replace(figures, harmless_proofs={kind.value: 1}))
+
+
+def _proof_of(execution: Execution, task: Task) -> tuple[Suspicion, Plan] | None:
+    """Choose a proof, as far as the sweep may inject its faults."""
+    is_search = task.plan is None and (task.basic_check or task.prepared.variation == "search")
+    suspects = execution.results.facts.quorums.suspects
+    if not (suspects and task.may_prove and is_search):
+        return None
+    kinds = proofs.possible_kinds(task.prepared.sweep()).difference(task.harmless_suspicions)
+    return proofs.choose(execution.plan, execution.run_dir, suspects, kinds)
 
 
 def summarize(execution: Execution) -> Result:

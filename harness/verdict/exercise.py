@@ -87,6 +87,8 @@ class Exercise(msgspec.Struct, frozen=True, omit_defaults=True):
         sweep_workloads: those of the `workloads` that a sweep draws.
         silent_nodes: the error of each node that never answered a client.
         disruptions: the count of each `Disruption`.
+        judged_writes, backed_writes: see `harness.record.quorums.Quorums`.
+        harmless_proofs, proofs_s: by kind of suspicion, the proofs that showed nothing; and the time of all proofs.
         gaps, causes, left_out, left_out_causes, narrowed_by: the released form of `obstacles`, `skipped` and
             `narrowing`. It is derived from them, and only read from the files of earlier releases.
     """
@@ -134,6 +136,10 @@ class Exercise(msgspec.Struct, frozen=True, omit_defaults=True):
     obstacles: dict[str, Obstacle] = {}
     skipped: dict[str, Obstacle] = {}
     narrowing: Obstacle | None = None
+    judged_writes: int = 0
+    backed_writes: int = 0
+    harmless_proofs: dict[str, int] = {}
+    proofs_s: float = 0.0
 
     def __post_init__(self) -> None:
         fields = (
@@ -196,6 +202,10 @@ class Exercise(msgspec.Struct, frozen=True, omit_defaults=True):
             site_faults=added(self.site_faults, other.site_faults),
             profile=self.profile or other.profile,
             obstacles=obstacles,
+            judged_writes=self.judged_writes + other.judged_writes,
+            backed_writes=self.backed_writes + other.backed_writes,
+            harmless_proofs=_summed(self.harmless_proofs, other.harmless_proofs),
+            proofs_s=self.proofs_s + other.proofs_s,
             narrowing=self.narrowing or other.narrowing,
             awaited=self.awaited | other.awaited,
             sweep_workloads=self.sweep_workloads or other.sweep_workloads,

@@ -106,6 +106,8 @@ def exercise_of(ops: Sequence[Op], config: Config, record: RunRecord, availabili
         has_unexpected_election=config.assume_fixed_primary
         and config.failover_s == 0
         and has_election(record.facts.first_leaders, record.events),
+        judged_writes=record.facts.quorums.writes,
+        backed_writes=record.facts.quorums.backed_writes,
         sites=record.sites,
         site_faults=record.site_faults,
         profile=f"{record.profile.name}, because {record.profile.reason}" if record.profile else "",

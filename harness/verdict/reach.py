@@ -95,6 +95,16 @@ def tested_lines(figures: Exercise) -> list[str]:
     return [f"tested: {', '.join(events)}; {operations}" if events else operations]
 
 
+def quorum_lines(figures: Exercise | None) -> list[str]:
+    """Return a line on the writes that had a majority behind them, if any were judged."""
+    if figures is None or not figures.judged_writes:
+        return []
+    line = f"{figures.backed_writes} of {counted(figures.judged_writes, 'write')} waited for a majority"
+    if proofs := sum(figures.harmless_proofs.values()):
+        line += f"; faults right after early responses did no harm in {counted(proofs, 'further run')}"
+    return [line]
+
+
 def progress_lines(figures: Exercise | None) -> list[str]:
     """Return the longest stall, and a note on needless disruptions; nothing for a test without a load."""
     if figures is None or not figures.load_s:

@@ -233,6 +233,7 @@ def coverage(result: Results, checks: Sequence[Check], *, is_brief: bool = False
         jobs and f"finished as one-shot jobs: {jobs}",
         restarts and f"restarts by a restart policy: {restarts}",
         figures and not is_brief and figures.summary(),
+        *(reach.quorum_lines(figures) if result.valid is True else ()),
         *(reach.progress_lines(figures) if result.valid is True else ()),
         *(reach.lines(figures) if result.valid is not False and not is_brief else ()),
         *node_clock_lines(result.facts),

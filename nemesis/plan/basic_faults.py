@@ -10,7 +10,7 @@ from random import Random
 
 from splitbrain.nemesis.draws import log_uniform, shuffled
 from splitbrain.nemesis.plan.failovers import Step, Turn
-from splitbrain.nemesis.plan.faults import ClockSkew, Kill, Membership, Partition, Pause
+from splitbrain.nemesis.plan.faults import ClockSkew, Disk, Kill, Membership, Partition, Pause
 from splitbrain.nemesis.plan.grudges import majority
 from splitbrain.nemesis.plan.variants import Nodes
 
@@ -20,6 +20,8 @@ CLOCK_STEP = (3.0, 100.0)  # far enough to extend a lease beyond the next electi
 #: The start of a long partition, as a fraction of the time for faults. It lasts for all the rest.
 LONG_PARTITION_START = 0.1
 QUORUM_LOSS = 6.0  # long enough for a leader to step down
+SYNC_DELAY = (0.02, 0.15)  # longer than a round trip, and up to the usual time between heartbeats
+SYNC_PHASES = 4
 TRANSFERS, TRANSFER_GAP = 4, 2.5
 
 
@@ -68,6 +70,19 @@ def lost_response(nodes: Nodes, random: Random, span_ms: float, failover_ms: flo
 def restart(nodes: Nodes, _random: Random, span_ms: float, _failover_ms: float) -> Iterator[Step]:
     """Kill all nodes, whatever they are doing."""
     yield Step(0.4 * span_ms, 0.42 * span_ms, Kill(aim="all", nodes=tuple(nodes)))
+
+
+def slow_disks(nodes: Nodes, random: Random, span_ms: float, failover_ms: float) -> Iterator[Step]:
+    """Slow down the syncs of the leader, and then those of all nodes: equally, and each by its own amounts."""
+    phase_ms, (least_ms, most_ms) = span_ms / SYNC_PHASES, (failover_ms * delay for delay in SYNC_DELAY)
+    yield Step(0, phase_ms, Disk(aim="leader", nodes=shuffled(random, nodes)[:1], sync_delay_ms=2 * least_ms))
+    yield Step(phase_ms, 2 * phase_ms, Disk(aim="all", nodes=tuple(nodes), sync_delay_ms=most_ms))
+    for phase in range(2, SYNC_PHASES):
+        for node in nodes:
+            fault = Disk(
+                aim="named", nodes=(node,), sync_delay_ms=round(log_uniform(random, least_ms, most_ms), 1)
+            )
+            yield Step(phase * phase_ms, (phase + 1) * phase_ms, fault)
 
 
 def lagging_follower(nodes: Nodes, random: Random, span_ms: float, _failover_ms: float) -> Iterator[Step]:

@@ -750,6 +750,10 @@ _BASIC_KINDS = (
         draw_kills(("all",)), category="process", draw_steps=basic_faults.restart,
     ),
     FaultKind(
+        "basic-slow-disks", "syncs take longer than a round trip, first on the leader and then on all nodes",
+        draw_disks, category="disk", draw_steps=basic_faults.slow_disks,
+    ),
+    FaultKind(
         "basic-lagging-follower", "followers are cut off for half of the run, and later the leader is",
         draw_partitions(("leader-in-majority",)), nodes_min=3, draw_steps=basic_faults.lagging_follower,
     ),

@@ -8,6 +8,7 @@ gdb, and a fault can be injected just before a chosen system call (a *site*; see
 from __future__ import annotations
 
 import asyncio
+import dataclasses
 import functools
 import hashlib
 import platform
@@ -18,6 +19,7 @@ from datetime import UTC, datetime
 from pathlib import Path
 from typing import Any, TypeVar
 
+from splitbrain.harness.clusters.base import Observations
 from splitbrain.harness.clusters.real.cluster import RealCluster
 from splitbrain.harness.clusters.real.run_loop import RunLoop
 from splitbrain.harness.clusters.virtual import cpu
@@ -183,6 +185,11 @@ class VirtualCluster(RealCluster):
     def discard_data(self) -> None:
         if not self.machines.keeps_all_data:
             super().discard_data()
+
+    def observations(self) -> Observations:
+        return dataclasses.replace(
+            super().observations(), steps=self.machines.traffic.steps(self._loop.opened_ns // 1000)
+        )
 
     def facts(self) -> dict[str, Any]:
         return super().facts() | {

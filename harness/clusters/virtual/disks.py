@@ -216,8 +216,14 @@ class VirtualDisk:
         self.counts["sync_delay_ms"] += bool(self.rule.sync_delay_ms)
         self._count_down(call.path)
         normal_delay_us = call.size // 1000  # in a sync, this field holds the duration in nanoseconds
+        began_us = self._loop.now_us
+
+        def finish() -> None:
+            commit()
+            self._host.interface.internet.traffic.add_sync(self._host.name, began_us)
+
         self._hold_thread(
-            call.tid, normal_delay_us + round(1000 * self.rule.sync_delay_ms), commit, resources
+            call.tid, normal_delay_us + round(1000 * self.rule.sync_delay_ms), finish, resources
         )
         return error
 

@@ -25,11 +25,13 @@ from splitbrain.checkers.formats.unpack import open_lines
 from splitbrain.checkers.history import HistoryError, Op
 from splitbrain.checkers.verdict.words import counted
 from splitbrain.harness.config.own_code import short
+from splitbrain.harness.errors import ConfigError
 from splitbrain.harness.record import files, member_requests, node_events, node_logs
 from splitbrain.harness.record.events import NEMESIS, Event, Kind
 from splitbrain.harness.record.failure import CRASH, INVARIANT, Failure
 from splitbrain.harness.record.fault_events import KILLS, FaultJournal, event_id
 from splitbrain.harness.record.node_events import Leadership
+from splitbrain.harness.record.results import read_results
 from splitbrain.harness.report.timeline import blamed_node
 from splitbrain.harness.report.timeline.operations import VIOLATION_MARK, describe_completion, process_name
 from splitbrain.harness.report.timeline.roles import STARTUP_S, NodeRoles
@@ -164,15 +166,25 @@ def read(
     `inevitable_s` is the interval in which `splitbrain bisect` saw the failure become certain. Each end gets a row.
     """
     ops = _relevant_lines(run_dir / files.HISTORY, failure)
+    added = _early_response(run_dir, failure)
     excerpt = select(
-        failure, ops, node_events.read(run_dir / files.EVENTS), rows_max, node_logs.read(run_dir)
+        failure, ops, node_events.read(run_dir / files.EVENTS), rows_max - len(added), node_logs.read(run_dir)
     )
-    if inevitable_s is None:
-        return excerpt
-    rare_ns, certain_ns = (round(at_s * 1e9) for at_s in inevitable_s)
-    ends = [Event(rare_ns, BISECTION, "the failure is still rare")] if rare_ns else []
-    ends.append(Event(certain_ns, BISECTION, "the failure is certain"))
-    return excerpt._replace(events=sorted([*excerpt.events, *ends], key=lambda event: event.time_ns))
+    if inevitable_s is not None:
+        rare_ns, certain_ns = (round(at_s * 1e9) for at_s in inevitable_s)
+        added += [Event(rare_ns, BISECTION, "the failure is still rare")] if rare_ns else []
+        added.append(Event(certain_ns, BISECTION, "the failure is certain"))
+    return excerpt._replace(events=sorted([*excerpt.events, *added], key=lambda event: event.time_ns))
+
+
+def _early_response(run_dir: Path, failure: Failure) -> list[Event]:
+    """Return a row for the last of the failure's operations that had no majority behind it."""
+    try:
+        suspects = read_results(run_dir).facts.quorums.suspects
+    except ConfigError:  # the run is not sealed
+        return []
+    shown = [suspect for suspect in suspects if suspect.index in failure.operations][-1:]
+    return [Event(1000 * suspect.completed_us, suspect.node, suspect.describe()) for suspect in shown]
 
 
 def _relevant_lines(history: Path, failure: Failure) -> Iterator[Op]:
