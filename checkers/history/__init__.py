@@ -180,8 +180,8 @@ class Operation(msgspec.Struct, frozen=True, gc=False):
 
 #: The usual name of each step of a transaction.
 STEP_NAMES = {
-    **dict.fromkeys(("r", "read"), "r"),
-    **dict.fromkeys(("w", "write"), "w"),
+    **dict.fromkeys(("r", "read", "get"), "r"),
+    **dict.fromkeys(("w", "write", "put"), "w"),
     "append": "append",
     **dict.fromkeys(("delete", "del", "d"), "delete"),
     **dict.fromkeys((SCAN, "range"), SCAN),

@@ -29,6 +29,11 @@ def initial_rows(initial: Any, results: Iterable[Any]) -> InitialRows | None:
     return InitialRows((str(key), value) for key, value in initial.items())
 
 
+def are_lists(initial: Any) -> bool:
+    """Whether an initial value gives a list for each of some keys."""
+    return isinstance(initial, Mapping) and all(isinstance(value, list | tuple) for value in initial.values())
+
+
 def with_rows_written(history: History, f: str) -> History:
     """For a model of one key, let the history begin with an operation `f` that writes each initial row."""
     lines = [op for op in history.lines if type(op.process) is int]

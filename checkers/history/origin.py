@@ -57,6 +57,10 @@ class Origin:
         """Return the history, with the statements of its input grouped into transactions."""
         return history
 
+    def transaction_field(self) -> str:
+        """Return the field of the input that may group its statements; "" if there is none."""
+        return ""
+
     def read_anew(self, fields: Sequence[str], order: str = "") -> History:
         """Like `read`, but exactly as the command with those options would, which is slower."""
         return self.read(fields, order)

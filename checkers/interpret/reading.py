@@ -49,7 +49,7 @@ from splitbrain.checkers.interpret.order.clocks import (
 from splitbrain.checkers.interpret.order.times import NoTimeError, moments
 from splitbrain.checkers.interpret.recorded import UNNAMED, may_have_keys, with_keys
 from splitbrain.checkers.interpret.records import complete, is_client, named_txn
-from splitbrain.checkers.interpret.statements import Grouping, Tag, may_have_statements, tagged
+from splitbrain.checkers.interpret.statements import Grouping, Tag, id_field, may_have_statements, tagged
 
 #: Processes are left out on all lines of clients or on none, so a sample of this size shows which.
 _SAMPLE = 100
@@ -143,6 +143,9 @@ class ParsedOrigin(Origin):
                 reading, lines=parts[0], extras=parts[1], tags=parts[2], is_complete=False, regular=False
             )
             return self._rewritten(history, reading, lambda other: other.origin.with_transactions(other))
+
+    def transaction_field(self) -> str:
+        return id_field(self.conditional[0].extras, self.mapping) if self.conditional else ""
 
     def _rewritten(
         self, history: History, reading: Reading, rewrite: Callable[[History], History]

@@ -61,7 +61,8 @@ def _usual_name(f: str) -> str:
     return _USUAL_NAMES.get(name := field_of(f), name)
 
 
-def _id_field(names: Collection[str], mapping: FieldMapping) -> str:
+def id_field(names: Collection[str], mapping: FieldMapping) -> str:
+    """Return the name of the field with the ID of a transaction; "" if there is none."""
     return next(
         (name for name in names if re.fullmatch(_ID_NAME, leaf(name)) and name not in mapping.ignored), ""
     )
@@ -71,7 +72,7 @@ def may_have_statements(fs: Collection[str], names: Collection[str], mapping: Fi
     """Whether operations with these names and extra fields may be the statements of transactions."""
     usual = set(map(_usual_name, fs))
     has_ends = not usual.isdisjoint((COMMIT, ROLLBACK)) or BEGIN in fs
-    return not usual.isdisjoint(STATEMENTS) and (has_ends or bool(_id_field(names, mapping)))
+    return not usual.isdisjoint(STATEMENTS) and (has_ends or bool(id_field(names, mapping)))
 
 
 def tagged(
@@ -83,7 +84,7 @@ def tagged(
     """
     columns = {name: column for name, column in extras.items() if name not in mapping.ignored}
     nothing = [None] * len(lines)
-    ids = columns.pop(_id_field(columns, mapping), nothing)
+    ids = columns.pop(id_field(columns, mapping), nothing)
     connections = next((columns.pop(name) for name in CONNECTIONS if name in columns), nothing)
     events = [op if op.process == "nemesis" else _renamed(op) for op in lines]
     if any(op.key is not None for op in events):

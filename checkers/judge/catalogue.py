@@ -25,6 +25,7 @@ from splitbrain.checkers.budget import Budget, OverBudget, guarded
 from splitbrain.checkers.etcd import schema as etcd
 from splitbrain.checkers.history import CheckerCall, CheckerCallError, History
 from splitbrain.checkers.history.calls import UnknownFormError, calls_of
+from splitbrain.checkers.history.initial_rows import are_lists
 from splitbrain.checkers.history.synonyms import in_terms_of
 from splitbrain.checkers.history.ties import with_client_order
 from splitbrain.checkers.history.values import freeze, show
@@ -407,6 +408,8 @@ def _checked(entry: CheckerEntry, history: History, options: dict[str, Any], bud
     # In SQL and in Adya's definitions, only phantoms distinguish this level from serializability.
     allows_phantoms = all(canonical(name).endswith("repeatable-read") for name in models_in(options["model"]))
     history = rows.with_single_keys(history, sees_phantoms=not allows_phantoms)
+    if entry is CHECKERS["list-append"]:
+        history = rows.without_initial_elements(history)
     verdict = _of_transactions(check, history, options, budget)
     if verdict.valid == "invalid" and (cause := rows.why_writes_are_unknown(history, verdict.anomalies)):
         return Verdict(
@@ -508,7 +511,9 @@ def _unsupported_initial(checker: str, history: History) -> str:
     """Explain that the checker cannot use the history's initial value; return "" if that does not apply."""
     if checker not in _BEGIN_EMPTY or history.initial in (None, [], ()):
         return ""
+    if checker == "list-append" and are_lists(history.initial):
+        return ""
     return (
         f"the history has the initial value {show(freeze(history.initial), 40)}, but this checker "
-        "requires objects that start empty"
+        "requires objects that start empty; give a model, such as --model set, or for transactions a list for each key"
     )

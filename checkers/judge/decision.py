@@ -21,6 +21,7 @@ from splitbrain.checkers.budget import Budget, OverBudget, overtime
 from splitbrain.checkers.history import (
     CheckerCall,
     History,
+    HistoryError,
     refusal,
 )
 from splitbrain.checkers.history.assumptions import Alternative, Assumption, notes_on, option_of
@@ -115,13 +116,9 @@ def judge(  # noqa: PLR0913 - all but two are keyword-only
             history = recorded if are_user_code and all(are_user_code) else interpreted(recorded)
         if not any(are_user_code):
             history = history.origin.with_conditions_as_cas(history)
-        grouped = _grouped(history, (request.model or request.header_model, *calls))
-        judged = replace(_under_every_reading(grouped, request), is_requested=is_requested)
-        if grouped is not history:
-            history, judged = (
-                grouped,
-                replace(judged, history=judged.history or grouped).noting([GROUPED_NOTE]),
-            )
+        targets = [target for target in (request.model or request.header_model, *calls) if target is not None]
+        history, judged = _with_statements(history, targets, request)
+        judged = replace(judged, is_requested=is_requested)
     is_pass = _validity(judged, history) == "valid"
     if strict and is_pass and (revisions := ignored_revisions(history, judged, calls, request)):
         judged = replace(judged, unchecked={**judged.unchecked, revisions: None})
@@ -135,10 +132,40 @@ def judge(  # noqa: PLR0913 - all but two are keyword-only
     return _with_anomaly_names(judged, request.budget) if detail == "all" else judged
 
 
-def _grouped(history: History, targets: Sequence[str | Model | CheckerCall | None]) -> History:
-    """Group statements into transactions, unless a target takes them one by one."""
-    is_wanted = all(target is None or takes_transactions(target) for target in targets)
-    return history.origin.with_transactions(history) if is_wanted else history
+def _with_statements(
+    history: History, targets: Sequence[str | Model | CheckerCall], request: Request
+) -> tuple[History, Judgement]:
+    """Check the history with its statements grouped into transactions, unless a target takes them one by one."""
+    if not all(map(takes_transactions, targets)):
+        judged = _under_every_reading(history, request)
+        if not any(map(is_user_code, targets)):
+            _expect_same_as_transactions(history, judged, request)
+        return history, judged
+    grouped = history.origin.with_transactions(history)
+    judged = _under_every_reading(grouped, request)
+    if grouped is not history:
+        judged = replace(judged, history=judged.history or grouped).noting([GROUPED_NOTE])
+    return grouped, judged
+
+
+def _expect_same_as_transactions(history: History, judged: Judgement, request: Request) -> None:
+    """Ask about a field that groups the statements, if the transactions have the opposite verdict."""
+    if not (field := history.origin.transaction_field()):
+        return
+    trial = replace(request.brief(), model="kv", checkers=())
+    try:
+        grouped = history.origin.with_transactions(history)
+        other = (
+            "" if grouped is history else _validity(decide(grouped, select(trial, grouped), trial), grouped)
+        )
+    except HistoryError:  # its operations are no statements
+        return
+    if {other, own := _validity(judged, history)} == {"valid", "invalid"}:
+        raise refusal(
+            history,
+            f'the verdict depends on the field "{field}": it is {own} with --field ignore={shlex.quote(field)}, and '
+            f"{other} with --model kv, which takes the operations with the same {field} as one transaction",
+        )
 
 
 def _as_in_run(history: History) -> History | None:

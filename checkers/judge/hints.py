@@ -67,29 +67,28 @@ def hints(
     # The operations whose results are examined. An excerpt may hold others only for the values that they write.
     readers = [call for call in calls if excerpt.readers is None or call.invoke.index in excerpt.readers]
     notes = [*_hints_on_failed_writes(calls, readers, bare=history.bare_mismatch)]
-    written = {item for call in calls for item in values_written(call)}
-    has_unwritten = len(history) <= WHOLE_EVENTS or any(
-        item not in written and item[1] is not None for call in readers for item in values_seen(call)
-    )
     if history.initial is not None:
         return tuple(notes)
-    if model is None:
-        level = verdict.model.replace(" and ", "+") if verdict else "strict-serializable"
-        is_of_registers = (
-            verdict.checker == "rw-register"
-            if verdict
-            else has_transactions(history) and transaction_checker(history) == "rw-register"
-        )
-        notes += (
-            _initial_rows(history, CheckerCall("rw-register", {"model": level}))
-            if is_of_registers and has_unwritten
-            else ()
-        )
-    elif (initial := other_initial(history, model, excerpt.history)) is not None:
-        notes.append(_initial_value_hint(initial))
-    elif has_unwritten and model.name in MODELS and not isinstance(model, UserModel):
-        notes += _initial_rows(history, model.name)
+    if model is not None and (initial := other_initial(history, model, excerpt.history)) is not None:
+        return (*notes, _initial_value_hint(initial))
+    target = _target_with_rows(history, model, verdict)
+    # The whole history is searched only if an initial row could explain the excerpt.
+    if target is not None and (len(history) <= WHOLE_EVENTS or _unwritten(calls, readers)):
+        notes += _initial_rows(history, target)
     return tuple(notes)
+
+
+def _target_with_rows(
+    history: History, model: Model | None, verdict: Verdict | None
+) -> str | CheckerCall | None:
+    """Return the check that has failed, if it is one of registers or of a built-in model."""
+    if model is not None:
+        return model.name if model.name in MODELS and not isinstance(model, UserModel) else None
+    if verdict is not None:
+        call = CheckerCall(verdict.checker, {"model": verdict.model.replace(" and ", "+")})
+    else:
+        call = CheckerCall(transaction_checker(history) if has_transactions(history) else "")
+    return call if call.name == "rw-register" else None
 
 
 def _hints_on_failed_writes(calls: Sequence[Call], readers: Sequence[Call], *, bare: bool) -> Iterator[str]:
@@ -189,7 +188,8 @@ def initial_candidate(history: History, model: Model) -> Any:
 
 def _initial_rows(history: History, target: str | CheckerCall) -> Iterator[str]:
     """Suggest that the values without a writer existed before the history, if that makes it valid."""
-    rows = _unwritten(history)
+    calls = calls_of(history)
+    rows = _unwritten(calls, calls)
     values = set(rows.values())
     # One value may be that of every key, which is shorter to say.
     candidates = [*values] if len(values) == 1 and isinstance(target, CheckerCall) else []
@@ -215,21 +215,20 @@ def _initial_rows_hint(rows: dict[str, Any]) -> str:
     return f"the history is valid if {counted(len(rows), 'key')} had a value before it began; if so, pass {option}"
 
 
-def _unwritten(history: History) -> dict[str, Hashable]:
-    """Return, by the text of its key, the first value that is read although no operation writes it."""
-    written: set[tuple[str, Hashable]] = set()
-    seen: list[tuple[str, Hashable]] = []
-    for call in calls_of(history) if len(history) <= EVENTS_MAX else ():
-        is_ok = call.status == "ok"
-        if is_transaction(call.argument) or is_transaction(call.result):
-            for is_read, (_, key), value in (*accesses(call.invoke), *accesses(call.complete)):
-                if not is_read:
-                    written.add((str(key), hashable(value)))
-                elif is_ok:
-                    seen.append((str(key), hashable(value)))
-        elif call.f == SCAN:
-            seen += ((str(key), value) for key, value in listed_items(call.result) if is_ok)
-        elif call.key is not None:
-            written.update((str(key), value) for key, value in values_written(call))
-            seen += ((str(key), value) for key, value in islice(values_seen(call), 1))
+def _unwritten(calls: Sequence[Call], readers: Sequence[Call]) -> dict[str, Hashable]:
+    """Return, by the text of its key, the first value that a reader has seen although no call writes it."""
+    written = {item for call in calls for is_read, item in _items_of(call) if not is_read}
+    seen = [item for call in readers if call.status == "ok" for is_read, item in _items_of(call) if is_read]
     return dict(item for item in reversed(seen) if item not in written and item[1] not in (None, PRESENT))
+
+
+def _items_of(call: Call) -> Iterator[tuple[bool, tuple[str, Hashable]]]:
+    """Yield whether it reads, and the key with the value, for each access of a call."""
+    if is_transaction(call.argument) or is_transaction(call.result):
+        for is_read, (_, key), value in (*accesses(call.invoke), *accesses(call.complete)):
+            yield is_read, (str(key), hashable(value))
+    elif call.f == SCAN:
+        yield from ((True, (str(key), value)) for key, value in listed_items(call.result))
+    elif call.key is not None:
+        yield from ((False, (str(key), value)) for key, value in values_written(call))
+        yield from ((True, (str(key), value)) for key, value in islice(values_seen(call), 1))

@@ -6,7 +6,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, replace
 from functools import partial
-from typing import TYPE_CHECKING, Literal
+from typing import TYPE_CHECKING, Literal, cast
 
 from msgspec import structs
 
@@ -24,11 +24,12 @@ from splitbrain.checkers.history import (
 )
 from splitbrain.checkers.history.assumptions import assume_option, option_of
 from splitbrain.checkers.history.calls import calls_of
-from splitbrain.checkers.history.initial_rows import with_rows_written
+from splitbrain.checkers.history.initial_rows import InitialRows, with_rows_written
 from splitbrain.checkers.history.scans import ATOMIC, NON_ATOMIC, as_scans
 from splitbrain.checkers.history.summaries import own_results
 from splitbrain.checkers.history.synonyms import REMOVALS, in_terms_of
 from splitbrain.checkers.history.values import freeze, show
+from splitbrain.checkers.judge.initial_objects import by_initial_value
 from splitbrain.checkers.judge.judgement import Judgement
 from splitbrain.checkers.judge.leniency import (
     REVISIONS,
@@ -125,6 +126,17 @@ def by_target(history: History, target: str | Model | CheckerCall, request: Requ
         uses = uses_of(model_by_name(target)) or {}
         if write := next((f for f in ("write", "put") if f in uses), None):
             history = with_rows_written(history, write)
+        elif (
+            "txn" not in uses
+            and not request.is_sequential
+            and any(op.key is not None for op in history.samples)
+        ):
+            rows = InitialRows((str(key), value) for key, value in history.initial.items())
+            return by_initial_value(
+                history,
+                rows,
+                lambda part: _judged_by_model(part, model_by_name(target, part.initial), request),
+            )
     model = model_by_name(target, history.initial) if isinstance(target, str) else target
     return _judged_by_model(history, model, request)
 
@@ -317,6 +329,12 @@ def _with_atomic_ranges(history: History, model: Model, request: Request) -> Ver
     }
     rest = history.with_lines([op for op in by_key.lines if id(op) not in failed])
     whole = _by_checker(rest, CheckerCall("rw-register"), request).verdicts[0]
+    if whole.valid == "valid" and any(operation.status == "mismatch" for operation in history.operations):
+        # A failed cas has observed its key too, which no transaction can express.
+        from splitbrain.checkers.linear.atomic_scans import with_range_deletes  # noqa: PLC0415 - few histories need it
+
+        register = model if isinstance(model, Register) else cast("Register", model_by_name("kv"))
+        whole = with_range_deletes(history, register, request.budget, explain=request.detail != "verdict")
     return verdict if whole.valid == "valid" else whole
 
 

@@ -7,7 +7,7 @@ the two intervals then look concurrent, although the client ran the operations i
 Invariants
     1. Objects that the model treats as independent (keys) are checked separately: a history is linearizable iff each
        of its objects is (Herlihy and Wing 1990, locality). Locality does not hold for a history with ties, which may
-       need a search of all keys together (`checkers.linear.tied`), nor for atomic scans (`checkers.linear.snapshots`).
+       need a search of all keys together (`checkers.linear.tied`), nor for atomic scans (`atomic_scans`).
     2. Every linearization that an algorithm finds is verified (`checkers.linear.witness`), and every violation is
        explained (`checkers.linear.explain`). For transactions, the verdict may rest on the dependency graph instead
        (`checkers.linear.transactions`).
@@ -173,7 +173,7 @@ def _check_scans(
             reads, check, budget, explain=explain, is_atomic=is_atomic and bool(reads.scans)
         )
         if is_atomic and reads.scans and verdict.valid == "valid":
-            from splitbrain.checkers.linear.snapshots import check_snapshots  # noqa: PLC0415 - few histories need it
+            from splitbrain.checkers.linear.atomic_scans import check_atomic_scans  # noqa: PLC0415 - few histories need it
 
             # For a whole store, this only serves to find a torn scan quickly, and with a short proof.
             of_key = (
@@ -182,7 +182,7 @@ def _check_scans(
                 else cast("KeyModel", model)
             )
             try:
-                verdict = check_snapshots(
+                verdict = check_atomic_scans(
                     verdict, reads, of_key, budget, algorithm=algorithm, explain=explain, confirm=confirm
                 )
             except Exception as error:  # noqa: BLE001  (invariant 3)

@@ -74,6 +74,7 @@ import msgspec
 from splitbrain.checkers.history import Operation
 from splitbrain.checkers.history.values import FALSE
 from splitbrain.checkers.linear import sets
+from splitbrain.checkers.linear.chunks import remove_chunks
 from splitbrain.checkers.linear.problem import NEVER
 from splitbrain.checkers.models import Model
 from splitbrain.checkers.models.objects import Machine
@@ -208,24 +209,20 @@ def smallest(
     operations: Sequence[Operation], model: Model, found: Found
 ) -> tuple[list[Operation], list[Hashable]]:
     """Minimize the values of a violation, and return their operations (see `_project`) and the values."""
-    # Delta debugging: try to remove chunks of values, and halve the chunk size after each pass.
-    needed_values = sorted(found.values, key=repr)
-    chunk_size = max(1, len(needed_values) // 2)
-    part = _project(operations, needed_values)
+    values = set(found.values)
+    part = _project(operations, values)
     open_takes = with_open_takes(operations, []) if found.lacks_takes else []
-    while True:
-        chunk_start = 0
-        while chunk_start < len(needed_values):
-            rest = needed_values[:chunk_start] + needed_values[chunk_start + chunk_size :]
-            candidate = _project(part, rest)
-            result = decide(with_open_takes(open_takes, candidate) if open_takes else candidate, model)
-            if result is not None and not result.valid:
-                needed_values, part = rest, candidate
-            else:
-                chunk_start += chunk_size
-        if chunk_size == 1:
-            return part, needed_values
-        chunk_size = max(1, chunk_size // 2)
+
+    def try_removing(chunk: set[Hashable]) -> bool:
+        nonlocal values, part
+        candidate = _project(part, values - chunk)
+        result = decide(with_open_takes(open_takes, candidate) if open_takes else candidate, model)
+        if result is not None and not result.valid:
+            values, part = values - chunk, candidate
+        return part is candidate
+
+    needed = remove_chunks(sorted(values, key=repr), try_removing)
+    return part, needed
 
 
 def _project(operations: Sequence[Operation], values: Iterable[Hashable]) -> list[Operation]:

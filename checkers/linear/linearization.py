@@ -77,9 +77,9 @@ def _with_scans(history: History, model: Model, budget: Budget) -> dict[Hashable
         found = _linearizations(store.history, store.model, budget)
         return {key: tuple(map(store.as_recorded, order)) for key, order in found.items()}
     if isinstance(model, KeyModel) and is_atomic:
-        from splitbrain.checkers.linear import snapshots  # noqa: PLC0415 - few histories need it
+        from splitbrain.checkers.linear import atomic_scans  # noqa: PLC0415 - few histories need it
 
-        order = snapshots.linearization(history, model, budget)
+        order = atomic_scans.linearization(history, model, budget)
         return {} if order is None else {None: tuple(order)}
     reads = scans.ScanReads(history)
     orders = (_linearizations(reads.projection(key), model, budget) for key in reads.keys)

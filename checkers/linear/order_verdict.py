@@ -16,6 +16,7 @@ import msgspec
 from splitbrain.checkers.budget import OVERTIME_S, Budget, OverBudget, guarded, now_s
 from splitbrain.checkers.history import Operation
 from splitbrain.checkers.history.values import KEY_CHARS, show
+from splitbrain.checkers.linear.chunks import remove_chunks
 from splitbrain.checkers.linear.explain import explain_with_reason
 from splitbrain.checkers.linear.explain.weakening import weaken_selected
 from splitbrain.checkers.linear.problem import Exhausted, Meter
@@ -106,25 +107,24 @@ class OrderCheck:
     def _shrink(self, counterexample: Groups, deadline_s: float) -> Groups:
         """Weaken ever smaller chunks of operations, reads and late ones first, while the rest has no order."""
         completed = [op for operations in counterexample.values() for op in operations if op.ret is not None]
-        # Chunks are tried from the end of this list, so put the reads last, and otherwise sort by call.
-        completed.sort(key=lambda op: (effect_of(self._model, op) is Effect.PURE, op.call))
-        chunk_size, steps_left = len(completed), _SHRINK_STEPS
-        while chunk_size > 1:
-            chunk_size = (chunk_size + 1) // 2
-            for start in reversed(range(0, len(completed), chunk_size)):
-                if steps_left <= 0 or now_s() > deadline_s:
-                    return counterexample
-                chunk = {op.invoke_index for op in completed[start : start + chunk_size]}
-                candidate = {
-                    key: weaken_selected(operations, chunk, self._model)
-                    for key, operations in counterexample.items()
-                }
-                count = sum(map(len, candidate.values()))
-                meter = Meter(_CANDIDATE_STEPS + 4 * count, Budget().bytes_max, deadline_s)
-                if self._has_no_order(candidate, meter):
-                    counterexample = candidate
-                    del completed[start : start + chunk_size]
-                steps_left -= count + meter.used
+        completed.sort(key=lambda op: (effect_of(self._model, op) is Effect.PURE, op.call), reverse=True)
+        steps_left = _SHRINK_STEPS
+
+        def try_weakening(chunk: set[int]) -> bool:
+            nonlocal counterexample, steps_left
+            candidate = {
+                key: weaken_selected(operations, chunk, self._model)
+                for key, operations in counterexample.items()
+            }
+            count = sum(map(len, candidate.values()))
+            meter = Meter(_CANDIDATE_STEPS + 4 * count, Budget().bytes_max, deadline_s)
+            if self._has_no_order(candidate, meter):
+                counterexample = candidate
+            steps_left -= count + meter.used
+            return counterexample is candidate
+
+        indexes = [op.invoke_index for op in completed]
+        remove_chunks(indexes, try_weakening, lambda: steps_left <= 0 or now_s() > deadline_s)
         return counterexample
 
     def _reduce_to_one_process(self, counterexample: Groups, deadline_s: float) -> Groups:

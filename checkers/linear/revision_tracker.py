@@ -1,4 +1,4 @@
-"""The states of registers with revisions, along the path of a `checkers.linear.snapshot_search`."""
+"""The states of registers with revisions, along the path of a `checkers.linear.atomic_scan_search`."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Checks registers with scans (`checkers.history.scans`) one key at a time. Atomic scans need `snapshots` as well.
+"""Checks registers with scans (`checkers.history.scans`) one key at a time. Atomic scans need `atomic_scans` too.
 
 Rules
     1. A scan is one read of each key that it covers, present or not. Every algorithm checks one key's *projection*:
@@ -110,6 +110,7 @@ class ScanReads:
 
     Attributes:
         scans: by the index of its invocation, each successful scan and the value that it read for each key.
+        deleted_ranges: likewise, the range of each delete.
 
     Raises:
         HistoryError: the events cannot be paired, or a scan is malformed.
@@ -124,6 +125,7 @@ class ScanReads:
     ) -> None:
         self.history, self._lines = history, list(history.lines)
         self.scans: dict[int, tuple[Scan, dict[Any, Hashable]]] = {}
+        self.deleted_ranges: dict[int, Scan] = {}
         #: For each key, the positions of its own operations, and the scans that read it.
         self._own: dict[Any, list[tuple[int, int | None]]] = defaultdict(list)
         self._readers: dict[Hashable, list[_Completed]] = defaultdict(list)
@@ -154,6 +156,7 @@ class ScanReads:
                 if event.f == SCAN:
                     self._completed.append(_Completed(start, end or start, scan))
                 else:
+                    self.deleted_ranges[lines[start].index] = scan
                     for key in scan.among(keys):
                         self._own[key].append((start, end))
         except HistoryError as error:

@@ -6,7 +6,7 @@ from collections.abc import Hashable
 from dataclasses import dataclass
 from typing import Any
 
-from splitbrain.checkers.history import SCAN, Operation
+from splitbrain.checkers.history import DELETE_RANGE, SCAN, Operation
 from splitbrain.checkers.history.scans import Scan
 from splitbrain.checkers.models.effects import Effect, Inconsistent, State
 from splitbrain.checkers.models.revision_store import wrong_listing
@@ -34,6 +34,8 @@ class KeySpace:
 
     def effect(self, operation: Operation) -> Effect:
         """See `Effect`."""
+        if operation.f == DELETE_RANGE:
+            return Effect.GENERAL
         is_pure = operation.f == SCAN or self.register.effect(operation) is Effect.PURE
         return Effect.PURE if is_pure else Effect.GENERAL
 
@@ -41,6 +43,9 @@ class KeySpace:
         """See `Model.step`."""
         if operation.f == SCAN:
             return self._scan(state, operation.result)
+        if operation.f == DELETE_RANGE:  # only of registers without revisions
+            is_deleted = map(operation.argument.covers, self.keys)
+            return tuple(None if deleted else value for deleted, value in zip(is_deleted, state, strict=True))
         position = self.keys.index(operation.key)
         value = self.register.step(state[position], operation)
         return (

@@ -57,6 +57,7 @@ from splitbrain.checkers.transactions import (
 
 #: The keys in all ranges together. Each costs about 200 bytes.
 RANGE_KEYS_MAX = 10_000_000
+_NO_INITIAL = "a list without its initial elements"
 _RANGES = (SCAN, DELETE_RANGE)
 
 
@@ -76,6 +77,31 @@ def with_single_keys(history: History, *, sees_phantoms: bool = True) -> History
         rewritten = TransactionHistory(history, [part for one in recorded for part in rewriter.parts_of(one)])
     rewritten.initial = history.initial if rewriter.rows is None else rewriter.rows
     return rewritten
+
+
+def without_initial_elements(history: History) -> History:
+    """Let the lists of a result of `with_single_keys` start empty. A read that lacks a row's elements stays wrong."""
+    rows = history.initial
+    if not (isinstance(history, TransactionHistory) and isinstance(rows, InitialRows)):
+        return history
+
+    def appended(key: Any, result: Any) -> Any:
+        initial: Any = rows.of(key)
+        if not initial or not isinstance(result, list | tuple | None):
+            return result
+        return (
+            result[len(initial) :]
+            if result and hashable(result[: len(initial)]) == initial
+            else [_NO_INITIAL]
+        )
+
+    def rewritten(one: Transaction) -> Transaction:
+        ops = tuple((f, key, appended(key, value) if f == "r" else value) for f, key, value in one.ops)
+        return replace(one, ops=ops, recorded=one.recorded or one.ops) if one.committed else one
+
+    emptied = TransactionHistory(history, [*map(rewritten, history.transactions)])
+    emptied.initial = None
+    return emptied
 
 
 def has_ranges(history: History) -> bool:

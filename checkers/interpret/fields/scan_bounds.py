@@ -42,6 +42,11 @@ _NAMES = {
 #: These names may follow the direction of a scan, and then have the other meaning in a reverse one.
 _DIRECTED_NAME = r"(?:start|from|end|to|stop|until|after|startafter|exclusivestart)(?:key)?"
 _REVERSED = {"start": "last", "after": "end", "end": "after", "last": "start"}
+_DIRECTION_NAME = "(?:sort)?(?:order|dir|direction)|sort"
+_IS_REVERSE = {
+    **dict.fromkeys(("asc", "ascend", "ascending", "forward"), False),
+    **dict.fromkeys(("desc", "descend", "descending", "backward", "reverse"), True),
+}
 _DESCENDING = "descending_bounds"  # in `NAMED_ASSUMPTIONS`
 #: The names that make a range of a read or a delete. Shorter ones, such as ``to``, may mean anything there.
 _RANGE_NAME = (
@@ -61,6 +66,7 @@ def apply_bounds(table: FieldTable, mapping: FieldMapping) -> list[Assumption]:
     """Change the table's events, remove the bounds from its columns, and return the assumptions."""
     single_keys = _single_keys(table, _scans_of(table)) if "range_end" not in mapping.ignored else []
     _mark_ranges(table, mapping)
+    _directions_as_flags(table, mapping)
     scans = _scans_of(table)
     found, fields, assumptions = _take_bounds(table, scans, mapping)
     for start in single_keys:
@@ -126,6 +132,19 @@ def _take_bounds(
         if not is_shared:
             del table.columns[name]
     return found, fields, assumptions
+
+
+def _directions_as_flags(table: FieldTable, mapping: FieldMapping) -> None:
+    """Replace a field such as ``order: "desc"``, which only scans have, by the flag ``reverse``."""
+    taken = {*mapping.ignored, *(source.path for source in mapping.sources)}
+    for name, column in list(table.columns.items()):
+        if name in taken or "reverse" in table.columns or not re.fullmatch(_DIRECTION_NAME, _spelling(name)):
+            continue
+        words = {at: str(value).lower() for at, value in enumerate(column) if value not in _UNSET}
+        if all(word in _IS_REVERSE and table.events[at].f in SCAN_NAMES for at, word in words.items()):
+            del table.columns[name]
+            if any(map(_IS_REVERSE.get, words.values())):
+                table.columns["reverse"] = [_IS_REVERSE.get(words.get(at, "")) for at in range(len(column))]
 
 
 def _spelling(name: str) -> str:

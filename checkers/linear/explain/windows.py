@@ -10,6 +10,7 @@ from typing import Any, cast
 from splitbrain.checkers.budget import now_s
 from splitbrain.checkers.history import READS, Operation
 from splitbrain.checkers.history.values import Words
+from splitbrain.checkers.linear.chunks import remove_chunks
 from splitbrain.checkers.linear.explain.text import (
     STEPS_SHOWN,
     is_cas,
@@ -191,21 +192,17 @@ def _rivals(failing: Operation, outcome: Outcome, model: Model) -> tuple[State, 
 def core_of(window: Window, model: Model, is_impossible: ImpossibilityCheck) -> list[Operation]:
     """Return the core: the window's operations, with as many as possible weakened while they stay impossible."""
     current = window.operations
+
+    def try_weakening(chunk: set[int]) -> bool:
+        nonlocal current
+        candidate = weaken_selected(current, chunk, model)
+        if is_impossible(candidate, (*window.rivals, *window.starts)):
+            current = candidate
+        return current is candidate
+
     completed = [o.invoke_index for o in current if o.ret is not None]
-    chunk_size = max(1, len(completed) // 2)
-    while True:
-        offset = 0
-        while offset < len(completed) and not is_impossible.is_spent:
-            chunk = set(completed[offset : offset + chunk_size])
-            candidate = weaken_selected(current, chunk, model)
-            if is_impossible(candidate, (*window.rivals, *window.starts)):
-                current = candidate
-                del completed[offset : offset + chunk_size]
-            else:
-                offset += chunk_size
-        if chunk_size == 1:
-            return current
-        chunk_size = max(1, chunk_size // 2)
+    remove_chunks(completed, try_weakening, lambda: is_impossible.is_spent)
+    return current
 
 
 def with_context(

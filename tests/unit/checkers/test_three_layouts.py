@@ -192,3 +192,81 @@ def test_a_whole_document_is_proposed_as_the_value(layout):
 def test_a_write_may_be_read_before_its_failure_is_reported(layout):
     verdict = verdict_of([put("k", 1), put("k", 2, status="fail", end=90), get("k", 2, **OTHER)], layout)
     assert verdict.anomaly_names == ("read of a failed write",)
+
+
+@pytest.mark.parametrize("model", ["register", "cas-register", "kv-with-results", "string-kv"])
+@pytest.mark.parametrize("second_read", ["a", "b"])
+def test_a_model_of_single_operations_does_not_contradict_the_transactions(layout, model, second_read):
+    log = [
+        put("k", "a", txn=1),
+        get("k", "a", txn=2, **OTHER),
+        put("k", "b", txn=3),
+        get("k", second_read, txn=2, **OTHER),
+    ]
+    grouped = verdict_of(log, layout, "kv").valid
+    alone = verdict_of(log, layout, model, fields=["ignore=txn"]).valid
+    assert grouped == ("valid" if second_read == "a" else "invalid")
+    if alone == grouped:
+        assert verdict_of(log, layout, model).valid == grouped
+    else:
+        with pytest.raises(
+            HistoryError, match=f"{alone} with --field ignore=txn, and {grouped} with --model kv"
+        ):
+            verdict_of(log, layout, model)
+
+
+@pytest.mark.parametrize(
+    ("model", "update", "look", "initial", "right", "wrong"),
+    [
+        ("fifo-queue", "enqueue", "dequeue", [7], (7, 1), 1),
+        ("set", "add", "read", [7], ([7, 1], [1]), [1]),
+        ("append-list", "append", "read", [7], ([7, 1], [1]), [1, 7]),
+        ("counter", "add", "read", 7, (8, 1), 1),
+    ],
+)
+def test_each_object_has_its_own_initial_value(layout, model, update, look, initial, right, wrong):
+    def valid(of_a, of_b):
+        log = [
+            op(update, "a", value=1),
+            op(update, "b", value=1),
+            op(look, "a", result=of_a),
+            op(look, "b", result=of_b),
+        ]
+        return verdict_of(log, layout, model, initial={"a": initial}).valid
+
+    assert [valid(*right), valid(wrong, right[1]), valid(right[0], right[0])] == [
+        "valid",
+        "invalid",
+        "invalid",
+    ]
+
+
+@pytest.mark.parametrize(
+    ("seen", "valid"), [([7, 1], "valid"), ([7], "valid"), ([1], "invalid"), ([], "invalid")]
+)
+def test_a_list_of_transactions_begins_with_its_initial_elements(layout, seen, valid):
+    log = [BEGIN, op("append", "x", value=1), COMMIT, get("x", seen, **OTHER)]
+    assert verdict_of(log, layout, "serializable", initial={"x": [7]}).valid == valid
+
+
+@pytest.mark.parametrize(("seen", "valid"), [(None, "valid"), (12, "invalid")])
+def test_a_failed_cas_shows_that_an_atomic_delete_has_happened(layout, seen, valid):
+    clear = op("delete", "a", range_end="c", end=100, **OTHER)
+    log = [*ABC, clear, op("cas", "a", value=[11, 5], result=False), get("b", seen)]
+    assert verdict_of(log, layout, "kv", fields=["assume=atomic-scans"]).valid == valid
+
+
+@pytest.mark.parametrize(("order", "valid"), [("DESC", "valid"), ("asc", "invalid")])
+def test_the_direction_of_a_scan_may_be_a_word(layout, order, valid):
+    assert verdict_of([*ABC, op("scan", "", order=order, limit=1, result={"c": 13})], layout).valid == valid
+
+
+@pytest.mark.parametrize(
+    ("seen", "valid"), [({"a": 5, "c": 13}, "valid"), ({"a": 5, "b": 12, "c": 13}, "invalid")]
+)
+def test_a_batch_may_have_puts(layout, seen, valid):
+    batch = op("batch", value=[["put", "a", 5], ["delete", "b"]], end=100, **OTHER)
+    assert (
+        verdict_of([*ABC, batch, op("scan", "", result=seen)], layout, fields=["assume=atomic-scans"]).valid
+        == valid
+    )

@@ -1,7 +1,7 @@
 """Decides whether scans are atomic, in a history whose keys are each linearizable, and builds the counterexample.
 
 Theory of operation
-    `checkers.linear.snapshot_search` finds a linearization quickly if there is one, but to show that there is none it
+    `atomic_scan_search` finds a linearization quickly if there is one, but to show that there is none it
     would have to revisit every earlier choice. So whenever it is stuck, *excerpts* around that place are searched. An
     excerpt is a relaxation: if it has no linearization, neither has the history.
 
@@ -25,13 +25,20 @@ from typing import Any, TypeVar
 from msgspec import structs
 
 from splitbrain.checkers.budget import Budget, OverBudget, guarded, now_s, overtime
-from splitbrain.checkers.history import READS, SCAN, History, Operation
+from splitbrain.checkers.history import DELETE_RANGE, READS, SCAN, History, Operation
 from splitbrain.checkers.history.scans import PRESENT
 from splitbrain.checkers.history.values import KEY_CHARS, Map, show
+from splitbrain.checkers.linear.atomic_scan_search import (
+    Access,
+    AtomicScanSearch,
+    ThriftySearch,
+    observed_items,
+)
+from splitbrain.checkers.linear.chunks import remove_chunks
 from splitbrain.checkers.linear.explain import call_text, explain_with_reason, with_revision_text
+from splitbrain.checkers.linear.order_verdict import OrderCheck
 from splitbrain.checkers.linear.problem import NEVER, Exhausted, Meter
 from splitbrain.checkers.linear.scans import TORN_SCAN, ScanReads
-from splitbrain.checkers.linear.snapshot_search import Access, SnapshotSearch, ThriftySearch, observed_items
 from splitbrain.checkers.models import uses_revisions
 from splitbrain.checkers.models.key_space import KeySpace
 from splitbrain.checkers.models.revisions import KeyModel, RevisionRegister, code_function
@@ -57,11 +64,29 @@ _Part = TypeVar("_Part")
 def accesses_of(reads: ScanReads, model: KeyModel) -> list[Access]:
     """Return the operations that constrain the model, in the order of their calls. A scan's result is its `Scan`."""
     reads.expect_no_range_deletes()
+    return _accesses(reads, model)
+
+
+def with_range_deletes(history: History, model: KeyModel, budget: Budget, *, explain: bool) -> Verdict:
+    """Check a short history by a general search, in which the delete of a range is one step too."""
+    reads = ScanReads(history, lambda _key: True)
+    operations, space = key_space(_accesses(reads, model), model)
+    for operation in history.operations:
+        if scan := reads.deleted_ranges.get(operation.invoke_index):
+            operations.append(structs.replace(operation, argument=scan, description=f"delete of {scan.text}"))
+    check = OrderCheck(
+        {None: sorted(operations, key=lambda operation: operation.call)}, space, real_time=True
+    )
+    verdict = check.decide(budget)
+    return check.explained(verdict, budget) if explain and verdict.valid == "invalid" else verdict
+
+
+def _accesses(reads: ScanReads, model: KeyModel) -> list[Access]:
     accesses = []
     code_of = code_function(model)
     for operation in reads.history.operations:
         key: Any = operation.key
-        if operation.f == SCAN:
+        if operation.f in (SCAN, DELETE_RANGE):
             if operation.invoke_index in reads.scans:
                 scan, seen = reads.scans[operation.invoke_index]
                 present = {name: None for name, value in seen.items() if value is PRESENT}
@@ -105,7 +130,7 @@ def linearization(history: History, model: KeyModel, budget: Budget) -> list[Ope
     try:
         with guarded(budget, len(history)):
             accesses = accesses_of(ScanReads(history, lambda _key: True), model)
-            search = SnapshotSearch(accesses, model)
+            search = AtomicScanSearch(accesses, model)
             if not search.run(_meter(budget)):
                 return None
     except (Exhausted, OverBudget):
@@ -118,7 +143,7 @@ def _meter(budget: Budget) -> Meter:
     return Meter(budget.configurations, budget.bytes_max, now_s() + budget.seconds_left())
 
 
-def check_snapshots(
+def check_atomic_scans(
     by_key: Verdict,
     reads: ScanReads,
     model: KeyModel,
@@ -188,23 +213,21 @@ class _Excerpt:
         model: KeyModel,
     ) -> None:
         """Relax ever smaller chunks of the parts, as long as no linearization appears."""
-        size = 2 * len(parts)
-        while size > 1:
-            size = (min(size, len(parts) + 1) + 1) // 2
-            for offset in reversed(range(0, len(parts), size)):
-                if self._steps_left <= 0:
-                    return
-                candidate = relax(self.accesses, set(parts[offset : offset + size]))
-                meter = Meter(_CANDIDATE_STEPS + len(candidate), _GRAPH_BYTES, float("inf"))
-                if _is_refuted(candidate, model, meter):
-                    self.accesses = candidate
-                    del parts[offset : offset + size]
-                self._steps_left -= len(candidate) + meter.used
+
+        def try_relaxing(chunk: set[_Part]) -> bool:
+            candidate = relax(self.accesses, chunk)
+            meter = Meter(_CANDIDATE_STEPS + len(candidate), _GRAPH_BYTES, float("inf"))
+            if _is_refuted(candidate, model, meter):
+                self.accesses = candidate
+            self._steps_left -= len(candidate) + meter.used
+            return self.accesses is candidate
+
+        remove_chunks(reversed(parts), try_relaxing, lambda: self._steps_left <= 0)
 
 
 def _is_refuted(accesses: Sequence[Access], model: KeyModel, meter: Meter) -> bool:
     try:
-        return SnapshotSearch(accesses, model).run(meter) is False
+        return AtomicScanSearch(accesses, model).run(meter) is False
     except Exhausted:
         return False
 
@@ -260,7 +283,7 @@ def _refuted_excerpt(accesses: Sequence[Access], model: KeyModel, meter: Meter) 
     Raises:
         Exhausted: the budget is spent.
     """
-    search, patience = SnapshotSearch(accesses, model), _PATIENCE
+    search, patience = AtomicScanSearch(accesses, model), _PATIENCE
     while not (is_valid := search.run(meter, patience)):
         for excerpt in _excerpts(accesses, search.returns, search.furthest, patience):
             trial = Meter(patience + len(excerpt.accesses), _GRAPH_BYTES, float("inf"))

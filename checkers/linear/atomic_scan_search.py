@@ -8,13 +8,23 @@ Theory of operation
     1. A read that fits the state takes effect at once, and is no choice.
     2. Updates of different keys commute, so only those of a *stubborn set* of keys are tried. It has a key whose update
        the due operation is or needs. If a pending operation involves a key of the set, so does it have one for that.
+       Here the scan is due and needs a, so the write of b is not tried before it:
+
+           |---------- write a = 1 ----------|
+           |---------- write b = 1 ----------|
+              |-- scan -> {a: 1} --|
+
     3. An optional update can wait until just before the first operation that observes it. So it is tried only if a
        pending operation needs its value, perhaps by way of optional compare-and-sets.
     4. A value is not overwritten if an operation must still observe it, and no update can restore it in time.
     5. No configuration is entered twice. It is identified by a Zobrist hash of 128 bits.
     6. A write that is pending when another overwrites its key becomes *excused*: at its return it may be *hidden*, that
        is, inserted just before the other. So rule 3 holds for writes with a return too, until they are due. Writes that
-       must precede an overlapping operation of their process are exempt.
+       must precede an overlapping operation of their process are exempt. Here the write of 2 excuses that of 1, and
+       the scan then needs it hidden:
+
+           |---------- write a = 1 ----------|
+              |-- write a = 2 --|               |-- scan -> {a: 2} --|
 
     Under a model of revisions, an operation also waits until a `RevisionTracker` allows it, and rule 6 does not apply.
     A failed cas that reports a revision may leave no room for an optional update after it, so it is a choice. The other
@@ -23,6 +33,7 @@ Theory of operation
 
 from __future__ import annotations
 
+import operator
 from bisect import bisect_left
 from collections import defaultdict
 from collections.abc import Callable, Collection, Hashable, Iterable, Iterator, Mapping, Sequence
@@ -41,6 +52,9 @@ from splitbrain.checkers.models.revisions import KeyModel, RevisionRegister
 Item = tuple[str, Hashable]
 _HASH_BITS = 128
 _EXCUSED, _HIDDEN = object(), object()
+_JUST_BEFORE, _IN_PLACE = range(2)  # a hidden write precedes the one that has excused it
+#: From the number of an update to the move that hides it, which is negative, and back.
+_hiding = operator.invert
 
 
 class Access(msgspec.Struct, frozen=True, gc=False):
@@ -84,7 +98,7 @@ class _Choice(NamedTuple):
     tried: int
 
 
-class SnapshotSearch:
+class AtomicScanSearch:
     """One search, which can be resumed. Operations are named by their positions in `accesses`.
 
     Args:
@@ -206,7 +220,7 @@ class SnapshotSearch:
         """
         state = dict.fromkeys(self._state, self._model.start)
         positions = {
-            number: self._excused[number] - 0.5 if old is _HIDDEN else position
+            number: (self._excused[number], _JUST_BEFORE) if old is _HIDDEN else (position, _IN_PLACE)
             for position, (number, old) in enumerate(self._trail)
             if old is not _EXCUSED
         }
@@ -254,9 +268,9 @@ class SnapshotSearch:
     def _apply_update(self, move: int, digest: int) -> int | None:
         """Return the hash of the configuration after the move and the reads that it allows; None by rule 4.
 
-        A move is the number of an update or of a deferred read, or its complement if the update is hidden.
+        A move is the number of an update or of a deferred read, or `_hiding` of it.
         """
-        number, length = max(move, ~move), len(self._trail)
+        number, length = max(move, _hiding(move)), len(self._trail)
         access = self._accesses[number]
         self._mark_done(number)
         if access.update is None:
@@ -275,13 +289,15 @@ class SnapshotSearch:
             return None
         if move >= 0 and not access.equal:
             self._excuse(key, length)
-        return self._with_reads(digest ^ self._hashes[~number] if number in self._excused else digest, length)
+        return self._with_reads(
+            digest ^ self._hashes[_hiding(number)] if number in self._excused else digest, length
+        )
 
     def _with_reads(self, digest: int, length: int) -> int:
         """Apply the reads that fit, and add the trail after this length to the hash."""
         self._apply_reads()
         for applied, mark in self._trail[length:]:
-            digest ^= self._hashes[~applied if mark is _EXCUSED else applied]
+            digest ^= self._hashes[_hiding(applied) if mark is _EXCUSED else applied]
         return digest
 
     def _excuse(self, key: str, position: int) -> None:
@@ -328,7 +344,7 @@ class SnapshotSearch:
         wanted: Collection[Item | None] = accesses[due].equal.items()
         first = [due] if self._is_move(due) else []
         if due in self._excused:
-            first = [due, ~due] if self._is_observed_next(due) else [~due, due]
+            first = [due, _hiding(due)] if self._is_observed_next(due) else [_hiding(due), due]
         if is_first and first:
             return first
         pending = [number for number in self._pending[self._level] if not self._is_done[number]]
@@ -410,7 +426,7 @@ class SnapshotSearch:
         yield from (number for number, access in unused.items() if access.update in needed)
 
 
-class ThriftySearch(SnapshotSearch):
+class ThriftySearch(AtomicScanSearch):
     """A search that uses an optional update only after `effort` steps have found no way without one.
 
     If values repeat, an optional update that was spent needlessly may be missed much later, too late to backtrack.
