@@ -61,6 +61,13 @@ class Components:
         return tuple(dict.fromkeys((*self.config.fields, *(["assume=atomic-scans"] if is_atomic else []))))
 
     @property
+    def keeps_writes(self) -> bool:
+        """Whether its check demands every write from the moment of its acknowledgement."""
+        return not self.is_eventual and (
+            self.model is not None or self.config.workload in ("set", "set-full")
+        )
+
+    @property
     def model_name(self) -> str:
         return "" if self.model is None else self.workload.model
 

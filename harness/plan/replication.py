@@ -161,7 +161,7 @@ def _propose_focus(focus: ReplicationFocus, choices: Choices, seed: int) -> None
     if focus.fault and config.failover_s is None:  # our own store, which is never measured
         propose(failover_s=turn_s(config))
     propose(fault_intensity=config.fault_intensity * focus.fault_intensity)
-    if focus.nodes and has_free_size(config):
+    if focus.nodes and config.nodes > 1 and has_free_size(config):
         propose(nodes=pick(streams.stream("search/nodes"), focus.nodes))
     timeout_ms = max(
         config.op_timeout_ms,

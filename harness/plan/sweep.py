@@ -15,6 +15,7 @@ from splitbrain.harness.config.requirements import draws_failpoints, fault_kinds
 from splitbrain.harness.config.system_profiles import CLOCK, POWER_LOSS
 from splitbrain.harness.config.table import SETTINGS
 from splitbrain.harness.plan import replication
+from splitbrain.harness.plan.components import resolve
 from splitbrain.harness.plan.model import has_leader, has_several_roles, member_traits_of, profile_of
 from splitbrain.harness.systems.base import Driver
 from splitbrain.harness.systems.capabilities import KILLS, TOTAL_OUTAGES, for_user
@@ -81,10 +82,12 @@ class Sweep:
 
     def follows_syncs(self) -> bool:
         """Whether a majority must sync each write, and the sweep can see that and cut the power if it does not."""
-        is_durable = POWER_LOSS in self.system.survives and not self.system.is_eventually_consistent
-        return is_durable and not (
-            self.why_not_virtual() or self.why_no_scripts() or self.why_no_outage_of_voters()
-        )
+        is_durable = POWER_LOSS in self.system.survives and resolve(self.config).keeps_writes
+        if not is_durable or self.why_not_virtual():
+            return False
+        if self.config.nodes == 1:
+            return not (self.why_chosen("faults", *_SWITCHES) or replication.has_rare_operations(self.config))
+        return not (self.why_no_scripts() or self.why_no_outage_of_voters())
 
     def changes_members(self) -> bool:
         """Whether the adapter has the methods for that. If not, the reach names them."""

@@ -16,15 +16,11 @@ from splitbrain.harness.run import early_responses
 from splitbrain.harness.run.context import RunContext
 from splitbrain.nemesis.plan.faults import Membership
 
-#: These have no model, but their checkers also demand every acknowledged write.
-_SET_WORKLOADS = ("set", "set-full")
-
 
 def quorum_facts(run: RunContext, steps: Sequence[quorums.Step]) -> dict[str, Any]:
     """Return the fact `quorums`, if the nodes are equal replicas that promise to keep each write."""
     plan, components, record = run.plan, run.components, run.record
-    is_strong = components.model is not None or plan.config.workload in _SET_WORKLOADS
-    if not (steps and is_strong) or components.is_eventual or record.facts.assumes_shards:
+    if not (steps and components.keeps_writes) or record.facts.assumes_shards:
         return {}
     needs_syncs = bool(record.facts.disk_backend) and POWER_LOSS in components.system.survives
     has_roles = has_several_roles(plan.config) or profile_in(plan).has_dependent_roles

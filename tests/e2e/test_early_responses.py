@@ -1,0 +1,82 @@
+"""A response without a majority behind it is put to the proof, and only that second run can fail."""
+
+import json
+from pathlib import Path
+
+import pytest
+
+from splitbrain.harness.config.resolve import resolve
+from splitbrain.harness.subjects import run_task
+from splitbrain.harness.subjects.base import Task
+from splitbrain.harness.subjects.prepare import prepare
+
+pytestmark = [pytest.mark.usefixtures("host_tracer"), pytest.mark.integration]
+ADAPTER = f"{Path(__file__).parents[1]}/support/hasty/adapter.py:Hasty"
+
+
+@pytest.fixture
+def check(tmp_path):
+    def check(haste, name="no-faults", settings=(), **fields):
+        options = {
+            "system": ADAPTER,
+            "cluster": "virtual",
+            "system_options": {"bugs": haste},
+            "store": str(tmp_path),
+        }
+        sweep = prepare(
+            resolve(None, options | dict(settings)), "campaign", variation="search", times="declared"
+        )
+        return run_task(
+            Task(sweep.for_basic_check(name, 0), 0, basic_check=name, **{"may_prove": True} | fields)
+        )
+
+    return check
+
+
+@pytest.mark.parametrize(
+    ("haste", "name", "anomaly", "row"),
+    [
+        ("late-replication", "no-faults", "lost write", "had received it"),
+        ("late-syncs", "slow-disks", "lost write", "had synced it"),
+        ("local-reads", "no-faults", "stale read", "had confirmed it"),
+    ],
+)
+def test_a_proof_turns_a_suspicion_into_an_exact_failure(check, haste, name, anomaly, row):
+    result = check(haste, name)
+    assert (result.valid, anomaly in result.signature, result.command) == ("invalid", True, "")
+    assert result.exercise.proofs_s > 0
+    assert row in Path(result.run_dir, "report.txt").read_text()
+    assert json.loads(Path(result.run_dir, "results.json").read_text())["facts"]["is_exact"]
+
+
+def test_a_proof_replays_and_shrinks_like_any_run(check, cli):
+    run_dir = check("late-replication").run_dir
+    assert cli("replay", run_dir).returncode == 1
+    shrunk = cli("shrink", run_dir, "--budget", "8s")
+    assert "had received it" in shrunk.stdout, shrunk
+
+
+@pytest.mark.parametrize(
+    "limit",
+    [
+        {"may_prove": False},
+        {"harmless_suspicions": ("unreplicated-write",)},
+        {"settings": {"faults": ["pause"]}},
+    ],
+)
+def test_a_suspicion_alone_is_no_failure(check, limit):
+    result = check("late-replication", **limit)
+    assert (result.valid, result.exercise.proofs_s) == ("valid", 0)
+    assert result.exercise.backed_writes < result.exercise.judged_writes / 2
+
+
+def test_a_correct_lease_survives_its_proof(check, tmp_path):
+    result = check("leases")
+    assert (result.valid, result.exercise.harmless_proofs) == ("valid", {"unconfirmed-read": 1})
+    assert not list(tmp_path.glob("*/plan.json"))
+
+
+def test_all_writes_of_a_correct_store_have_a_majority(check):
+    figures = check("none", "slow-disks").exercise
+    assert (figures.backed_writes, figures.proofs_s) == (figures.judged_writes, 0)
+    assert figures.judged_writes > 20

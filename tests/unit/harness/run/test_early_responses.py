@@ -1,0 +1,77 @@
+"""The spread of one request, in invented runs, and the budget for proofs."""
+
+import pytest
+
+from splitbrain.checkers import Op
+from splitbrain.harness.campaign.proof_budget import HARMLESS_MAX, ProofBudget
+from splitbrain.harness.record.quorums import Step
+from splitbrain.harness.run.early_responses import FIRST_READS, judge
+from splitbrain.harness.subjects.base import Result
+from splitbrain.harness.verdict.exercise import Exercise
+
+ROUND_TRIP = "ab 10 20, ba 40 50"
+
+
+def judged(f, *requests, nodes="abc", needs_syncs=False):
+    """Each request reaches the node a at 10, which answers at 80. "ab 10 20" is a segment, and "aa 10 20" a sync."""
+    ops, steps = [], []
+    for number, text in enumerate(requests):
+        at = 10_000 * number
+        ops += [Op(2 * number, 1000 * at, 0, "invoke", f), Op(2 * number + 1, 1000 * (at + 99), 0, "ok", f)]
+        steps += [Step(at, at + 10, "clients", "a"), Step(at + 80, at + 90, "a", "clients")]
+        for ends, began, ended in map(str.split, filter(None, text.split(", "))):
+            steps.append(Step(at + int(began), at + int(ended), *ends))
+    quorums = judge(ops, sorted(steps, key=lambda step: step.ended_us), nodes, needs_syncs=needs_syncs)
+    return [(suspect.kind, "".join(suspect.holders)) for suspect in quorums.suspects]
+
+
+@pytest.mark.parametrize(
+    ("steps", "nodes", "holders"),
+    [
+        (ROUND_TRIP, "abc", None),
+        (ROUND_TRIP, "abcd", "ab"),
+        ("ab 10 20, bc 20 30, ca 30 40", "abcde", None),  # a chain
+        ("ab 10 20, ac 10 20", "abc", "a"),
+        ("ab 10 20, ba 15 30", "abc", "a"),  # they crossed
+        ("ab 5 20, ba 20 30", "abc", "a"),  # the answer to an earlier message
+        ("ab 10 20, ba 70 85", "abc", "a"),  # too late
+    ],
+)
+def test_a_write_must_be_known_to_have_reached_a_majority(steps, nodes, holders):
+    assert judged("write", steps, nodes=nodes) == ([("unreplicated-write", holders)] if holders else [])
+
+
+@pytest.mark.parametrize(
+    ("syncs", "holders"),
+    [
+        ("aa 10 80, bb 20 40", None),
+        ("aa 10 81, bb 20 40", "b"),
+        ("aa 10 30, bb 19 40", "a"),
+        ("aa 10 30, bb 20 41", "a"),
+    ],
+)
+def test_a_sync_counts_if_it_lies_between_the_news_and_the_answer(syncs, holders):
+    assert judged("write", f"{ROUND_TRIP}, {syncs}", needs_syncs=True) == (
+        [("unsynced-write", holders)] if holders else []
+    )
+
+
+def test_a_single_node_is_its_own_majority():
+    assert judged("write", "aa 10 70", "aa 10 90", nodes="a", needs_syncs=True) == [("unsynced-write", "")]
+
+
+def test_reads_are_judged_only_if_the_first_ones_ask_a_majority():
+    assert judged("read", *[ROUND_TRIP] * FIRST_READS, "") == [("unconfirmed-read", "a")]
+    assert judged("read", "", *[ROUND_TRIP] * FIRST_READS, "") == []
+
+
+def test_proofs_get_a_fifth_of_the_time_until_they_have_proved_harmless():
+    budget = ProofBudget()
+    for _ in range(HARMLESS_MAX):
+        assert (budget.has_time, budget.harmless_kinds()) == (True, ())
+        budget.observe(
+            Result(0, "valid", wall_seconds=2, exercise=Exercise(proofs_s=1, harmless_proofs={"k": 1}))
+        )
+        assert not budget.has_time
+        budget.observe(Result(1, "valid", wall_seconds=3))
+    assert budget.harmless_kinds() == ("k",)
