@@ -27,7 +27,7 @@ CLANG_FORMAT ?= clang-format-14
 CORE_TESTS := $(foreach part,elections log membership options progress quorum reads replication snapshots stability \
   scenarios,$(wildcard tests/unit/raft/test_$(part).py)) splitbrain/raft/core
 
-.PHONY: run verdict constraints docker test test-integration test-system test-long test-corpus cover check site format clean
+.PHONY: run verdict constraints docker test test-integration test-system test-long test-corpus cover check site pictures format clean
 
 run: $(VENV)/.run       ## a fault-injected run of the reference Raft in the simulator, checked
 	@$(MAKE) $(TOGETHER) verdict $(VENV)/.kernels
@@ -83,6 +83,14 @@ check: $(VENV)/.dev     ## static checks: style, types, architecture
 
 site: $(VENV)/.dev      ## the manual as a site, in build/site
 	$(BIN)/properdocs build --strict
+
+# Chromium needs --no-sandbox as root, and opens only our own page.
+SCREENSHOT := chromium --headless --no-sandbox --hide-scrollbars --disable-background-networking \
+  --disable-component-update "file://$(CURDIR)/build/pictures/latest/report.html"
+pictures: $(VENV)/.kernels  ## the manual's two pictures of a report
+	$(BIN)/splitbrain run --bug stale-read --seed 1 --store build/pictures || [ $$? = 1 ]
+	$(SCREENSHOT) --window-size=1200,985 --screenshot=docs/failure.png
+	$(SCREENSHOT) --window-size=1280,1450 --screenshot=docs/report.png
 
 format: $(VENV)/.dev
 	$(BIN)/ruff check --fix .

@@ -8,6 +8,7 @@ theme:
   highlightjs: false
   color_mode: auto
   navigation_depth: 2
+extra_css: [site.css]
 hooks: [docs/site_hooks.py]
 exclude_docs: |
   *.py
@@ -83,9 +84,12 @@ nav:
   - Project:
       - findings.md
       - measurements.md
+      - architecture.md
+      - contributing.md
       - adr/0001-one-runner-for-simulated-and-real-clusters.md
       - adr/0002-argparse-for-the-command-line.md
       - adr/0003-http-on-a-protocol-of-our-own.md
       - adr/0004-no-guided-search.md
       - adr/0005-kernels-compiled-at-installation.md
       - adr/0006-passes-of-the-shrinker.md
+      - adr/0007-scripts-beside-moving-cuts.md

@@ -122,6 +122,10 @@ def files(page):
         "splitbrain.toml": blocks("docs/nightly.md", "toml")[0],
     }
     match name:
+        case "sweeps":
+            found |= {
+                str(file.relative_to(ROOT)): file.read_text() for file in ROOT.glob("examples/tinyraft/*.py")
+            }
         case "first-system":
             found |= {"echo.py": python[0], "broadcast.py": python[1]}
         case "history-format":

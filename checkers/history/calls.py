@@ -59,6 +59,8 @@ class Call(msgspec.Struct, frozen=True, gc=False):
     @property
     def span(self) -> str:
         """Its indexes in the history, such as ``[3..7]``, or ``[3..]`` if it is indeterminate."""
+        if self.ret is not None and self.complete.index == self.invoke.index:  # one record has both events
+            return f"[{self.invoke.index}]"
         return f"[{self.invoke.index}..{self.complete.index if self.ret is not None else ''}]"
 
 

@@ -97,7 +97,7 @@ class Plan(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unknown_field
         has_gradual_disk_errors: on unmodified servers, whether a full disk stores the part of a write that fits, and a
             node runs on for a while after a failed sync. Older plans lack it.
         ignores_startup_output: see `harness.clusters.real.poll_timer`. Plans up to release 0.8.0 lack it.
-        has_deadlines: on unmodified servers, whether a fault whose event does not come is injected without its aim.
+        has_deadlines: on unmodified servers, whether a fault whose event does not come is injected at a deadline.
             Plans up to release 0.8.0 lack it, and so do those with a user's fault plan.
         follows_acknowledgements: whether the keys and clients of `ops` are chosen during the run
             (`harness.run.following_load`). The plan of a finished run has those choices, and lacks it.

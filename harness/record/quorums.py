@@ -39,10 +39,11 @@ class Suspect(msgspec.Struct, frozen=True):
     def describe(self) -> str:
         """Say what its node did."""
         holders = f"only {listed(self.holders)}" if self.holders else "no node"
+        holders += " have" if len(self.holders) > 1 else " has"
         if self.kind is Suspicion.UNCONFIRMED_READ:
-            return f"answered [{self.index}] when {holders} had confirmed it"
+            return f"answers [{self.index}], although {holders} confirmed it"
         verb = "synced" if self.kind is Suspicion.UNSYNCED_WRITE else "received"
-        return f"acknowledged [{self.index}] when {holders} had {verb} it, as far as it could know"
+        return f"acknowledges [{self.index}], although to its knowledge {holders} {verb} it"
 
 
 class Quorums(msgspec.Struct, frozen=True):

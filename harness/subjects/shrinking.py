@@ -129,6 +129,7 @@ def stored_timeline(execution: Execution, wanted: Failure | None = None) -> str:
         evidence,
         of_nodes=node_events.read(run_dir / files.EVENTS),
         logs=node_logs.read(run_dir),
+        suspects=excerpt.suspects_of(run_dir),
     ).text()
 
 

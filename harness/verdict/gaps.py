@@ -29,7 +29,7 @@ from splitbrain.harness.config.obstacles import (
 from splitbrain.harness.verdict.exercise import Exercise
 
 _MORE_SEEDS = Obstacle(Cause.SEEDS, remedy="raise the budget, or the number of seeds")
-#: A pass ends with so many steps. Each names so many subjects, and about so many lines of an adapter.
+#: A pass ends with so many steps. Each names at most so many subjects, and lines of an adapter.
 STEPS_MAX, SUBJECTS_MAX = 3, 4
 _LABELS = {
     Cause.SEEDS: "needs more seeds",
@@ -153,7 +153,7 @@ def _by_instruction(gaps: Sequence[Gap]) -> list[list[Gap]]:
     for gap in gaps:
         if gap.obstacle.cause is not Cause.SEEDS and gap.obstacle.instruction:
             group = groups.setdefault(replace(gap.obstacle, reason="", lines=(), subject=""), [])
-            if max(len(group), len(_lines_of(group))) < SUBJECTS_MAX:
+            if len(group) < SUBJECTS_MAX and len(_lines_of([*group, gap])) <= SUBJECTS_MAX:
                 group.append(gap)
     return [*groups.values()]
 

@@ -36,9 +36,9 @@ def check(tmp_path):
 @pytest.mark.parametrize(
     ("haste", "name", "anomaly", "row"),
     [
-        ("late-replication", "no-faults", "lost write", "had received it"),
-        ("late-syncs", "slow-disks", "lost write", "had synced it"),
-        ("local-reads", "no-faults", "stale read", "had confirmed it"),
+        ("late-replication", "no-faults", "lost write", "has received it"),
+        ("late-syncs", "slow-disks", "lost write", "has synced it"),
+        ("local-reads", "no-faults", "stale read", "has confirmed it"),
     ],
 )
 def test_a_proof_turns_a_suspicion_into_an_exact_failure(check, haste, name, anomaly, row):
@@ -53,7 +53,7 @@ def test_a_proof_replays_and_shrinks_like_any_run(check, cli):
     run_dir = check("late-replication").run_dir
     assert cli("replay", run_dir).returncode == 1
     shrunk = cli("shrink", run_dir, "--budget", "8s")
-    assert "had received it" in shrunk.stdout, shrunk
+    assert "has received it" in shrunk.stdout, shrunk
 
 
 @pytest.mark.parametrize(

@@ -70,6 +70,7 @@ def test_histories_are_checked_as_shown(follow, tmp_path, page):
 @pytest.mark.integration
 def test_a_sweep_fails_as_shown(follow):
     follow(manual.transcripts("docs/sweeps.md")[0], 1, "--jobs", 1, any_numbers=True)
+    follow(manual.transcripts("docs/sweeps.md")[-1], 0, "--jobs", 1, any_numbers=True)
 
 
 @pytest.mark.long

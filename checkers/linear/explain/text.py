@@ -19,6 +19,8 @@ _LOCKS = frozenset({"acquire", "release", "lock", "unlock"})
 #: The table of operations gets the lines that the reasons leave, but at least this many.
 _OPERATIONS_MIN = 5
 STEPS_SHOWN = 5  # of the operations that lead to a dead end
+#: Times that lie closer together are shown as the file has them, since they are probably not nanoseconds.
+SPAN_NS_MIN = 100_000
 VALUE_CHARS = 48  # longer values are abbreviated
 
 
@@ -40,7 +42,10 @@ def stale_summary(reader: Operation, intervening: Operation | None) -> str:
         return f"{observation}, which no client had written"
     verb = "seen" if intervening.f in READS else "written"
     deed = "deleted the key" if intervening.f in REMOVALS else f"{verb} {_value_after(intervening)}"
-    return f"{observation}, although process {intervening.process} had already {deed} and no client wrote {value} again"
+    undoing = f"wrote {value} again"
+    if seen_value(reader) is None:
+        observation, undoing = f"process {reader.process} found no value", "deleted it"
+    return f"{observation}, although process {intervening.process} had already {deed} and no client {undoing}"
 
 
 def _value_after(operation: Operation) -> str:
@@ -132,8 +137,12 @@ def stale_lines(reader: Operation, writer: Operation | None, intervening: Operat
 def table(shown: Sequence[Operation], other_lines: int) -> list[str]:
     """Format operations as aligned rows. If `other_lines` leave too little room, those in the middle are elided."""
     rows_max = max(_OPERATIONS_MIN, LINES_MAX - other_lines)
-    has_times = any(operation.call_ns or operation.ret_ns for operation in shown)
-    cells = [(*_table_cells(operation), _times(operation) if has_times else "") for operation in shown]
+    times = [time for operation in shown for time in (operation.call_ns, operation.ret_ns) if time]
+    has_unit = bool(times) and max(times) - min(times) >= SPAN_NS_MIN
+    cells = [
+        (*_table_cells(operation), _times(operation, has_unit=has_unit) if times else "")
+        for operation in shown
+    ]
     widths = [max(len(row[column]) for row in cells) for column in range(len(cells[0]))] if cells else []
     rows = [
         "  " + "  ".join(cell.ljust(width) for cell, width in zip(row, widths, strict=True)) for row in cells
@@ -153,7 +162,11 @@ def is_cas(operation: Operation) -> bool:
 def _table_cells(operation: Operation) -> tuple[str, ...]:
     """Return the cells of an operation's table row: its indexes, process, description and status."""
     indices = f"[{operation.invoke_index}"
-    indices += "]" if operation.complete_index is None else f"..{operation.complete_index}]"
+    indices += (
+        "]"
+        if operation.complete_index in (None, operation.invoke_index)
+        else f"..{operation.complete_index}]"
+    )
     return indices, f"process {operation.process}", call_text(operation), operation.status
 
 
@@ -183,8 +196,11 @@ def call_text(operation: Operation) -> str:
     return f"{operation.f}{argument} -> {show(operation.result, VALUE_CHARS)}"
 
 
-def _times(operation: Operation) -> str:
+def _times(operation: Operation, *, has_unit: bool) -> str:
     if operation.call_ns is None:
         return ""
-    end = "never returned" if operation.ret_ns is None else f"{operation.ret_ns / 1e9:.6f} s"
-    return f"{operation.call_ns / 1e9:.6f} s .. {end}"
+    start, end = (
+        "never returned" if time is None else f"{time / 1e9:.6f} s" if has_unit else str(time)
+        for time in (operation.call_ns, operation.ret_ns)
+    )
+    return f"{start} .. {end}"

@@ -28,6 +28,7 @@ from splitbrain.harness.record.failure import LIVENESS, Failure
 from splitbrain.harness.record.fault_events import fault_events
 from splitbrain.harness.record.node_events import NodeEvent
 from splitbrain.harness.record.node_logs import LogLine
+from splitbrain.harness.record.quorums import Suspect
 from splitbrain.harness.report.timeline import excerpt
 from splitbrain.harness.report.timeline.explanation import explain
 from splitbrain.harness.report.timeline.operations import describe_call, operation_events
@@ -66,6 +67,7 @@ class ClusterTimeline:
     liveness: LivenessRecord | None = None
     of_nodes: Sequence[NodeEvent] = ()
     logs: Iterable[LogLine] = ()
+    suspects: Sequence[Suspect] = ()
 
     def text(self) -> str:
         """Return the content of story.txt."""
@@ -77,7 +79,9 @@ class ClusterTimeline:
         ]
         table = render(self.events())
         if self.violations and (
-            opening := excerpt.select(self._failure(), self.ops, self.of_nodes, logs=self.logs).section()
+            opening := excerpt.select(
+                self._failure(), self.ops, self.of_nodes, logs=self.logs, suspects=self.suspects
+            ).section()
         ):
             table = [*opening, "In detail:", *table]
         lines = [*self._summary(), "", *table, "", "Failed checks:"]

@@ -31,6 +31,7 @@ from splitbrain.harness.record.events import NEMESIS, Event, Kind
 from splitbrain.harness.record.failure import CRASH, INVARIANT, Failure
 from splitbrain.harness.record.fault_events import KILLS, FaultJournal, event_id
 from splitbrain.harness.record.node_events import Leadership
+from splitbrain.harness.record.quorums import Suspect
 from splitbrain.harness.record.results import read_results
 from splitbrain.harness.report.timeline import blamed_node
 from splitbrain.harness.report.timeline.operations import VIOLATION_MARK, describe_completion, process_name
@@ -98,6 +99,7 @@ def select(
     of_nodes: Sequence[node_events.NodeEvent],
     rows_max: int = ROWS_MAX,
     logs: Iterable[node_logs.LogLine] = (),
+    suspects: Sequence[Suspect] = (),
 ) -> Excerpt:
     """Choose the events of a failure.
 
@@ -108,6 +110,7 @@ def select(
         rows_max: the limit for all rows, including the one that counts omitted events. Those on a blamed node or a last
             update may exceed it.
         logs: the output of real nodes.
+        suspects: the operations without a majority behind them. The last one in the proof gets a row.
     """
     history = list(ops)
     faults = _faults_before(failure.time_ns, history)
@@ -118,6 +121,10 @@ def select(
         *_ranked(failure, faults, history, [event.time_ns for event in proof], leaderships),
         *_leaders(failure, leaderships),
     ]
+    early = [suspect for suspect in suspects if suspect.index in failure.operations][-1:]
+    context += (
+        _Ranked(_RANK_CRASH, Event(1000 * one.completed_us, one.node, one.describe())) for one in early
+    )
     context += _member_requests(failure, of_nodes, context)
     anchors_ns = [event.time_ns for event in proof]
     if failure.nodes:
@@ -166,25 +173,22 @@ def read(
     `inevitable_s` is the interval in which `splitbrain bisect` saw the failure become certain. Each end gets a row.
     """
     ops = _relevant_lines(run_dir / files.HISTORY, failure)
-    added = _early_response(run_dir, failure)
-    excerpt = select(
-        failure, ops, node_events.read(run_dir / files.EVENTS), rows_max - len(added), node_logs.read(run_dir)
-    )
-    if inevitable_s is not None:
-        rare_ns, certain_ns = (round(at_s * 1e9) for at_s in inevitable_s)
-        added += [Event(rare_ns, BISECTION, "the failure is still rare")] if rare_ns else []
-        added.append(Event(certain_ns, BISECTION, "the failure is certain"))
-    return excerpt._replace(events=sorted([*excerpt.events, *added], key=lambda event: event.time_ns))
+    events = node_events.read(run_dir / files.EVENTS)
+    excerpt = select(failure, ops, events, rows_max, node_logs.read(run_dir), suspects_of(run_dir))
+    if inevitable_s is None:
+        return excerpt
+    rare_ns, certain_ns = (round(at_s * 1e9) for at_s in inevitable_s)
+    ends = [Event(rare_ns, BISECTION, "the failure is still rare")] if rare_ns else []
+    ends.append(Event(certain_ns, BISECTION, "the failure is certain"))
+    return excerpt._replace(events=sorted([*excerpt.events, *ends], key=lambda event: event.time_ns))
 
 
-def _early_response(run_dir: Path, failure: Failure) -> list[Event]:
-    """Return a row for the last of the failure's operations that had no majority behind it."""
+def suspects_of(run_dir: Path) -> Sequence[Suspect]:
+    """Return those of a stored run; none if it has no results."""
     try:
-        suspects = read_results(run_dir).facts.quorums.suspects
-    except ConfigError:  # the run is not sealed
-        return []
-    shown = [suspect for suspect in suspects if suspect.index in failure.operations][-1:]
-    return [Event(1000 * suspect.completed_us, suspect.node, suspect.describe()) for suspect in shown]
+        return read_results(run_dir).facts.quorums.suspects
+    except ConfigError:
+        return ()
 
 
 def _relevant_lines(history: Path, failure: Failure) -> Iterator[Op]:

@@ -10,6 +10,7 @@ from msgspec.structs import replace
 
 from splitbrain import Config, Plan, draw_plan
 from splitbrain.checkers.verdict.unknown import REASONS
+from splitbrain.checkers.verdict.words import listed
 from splitbrain.harness.cli import parser
 from splitbrain.harness.clusters.registry import CLUSTERS, provider_of
 from splitbrain.harness.commands import COMMANDS, HIDDEN
@@ -45,7 +46,7 @@ def settings() -> Iterator[str]:
 
 def _setting_row(row: Setting) -> tuple[str, ...]:
     default = "" if row.default is None else code(json.dumps(row.default))
-    condition = f"on {' or '.join(map(code, row.clusters))}: " if row.clusters else ""
+    condition = f"on {listed([*map(code, row.clusters)], 'or')}: " if row.clusters else ""
     return code(row.name), code(row.flag), default, row.allowed, condition + row.help
 
 
@@ -123,7 +124,7 @@ def _clusters_of(kind: FaultKind, plans: dict[str, Plan]) -> str:
     unable = [code(name) for name in plans if code(name) not in able]
     if len(able) <= len(unable):
         return ", ".join(able)
-    return f"all but {' and '.join(unable)}" if unable else "all"
+    return f"all but {listed(unable)}" if unable else "all"
 
 
 def _can_inject(kind: FaultKind, plan: Plan) -> bool:

@@ -89,6 +89,17 @@ def _class(name: str, cls: type, definition: griffe.Class) -> Iterator[str]:
     yield _python(_constructor(name, cls, members))
     yield from _docstring(definition)
     public = {key: member for key, member in members.items() if not key.startswith("_")}
+    if issubclass(cls, splitbrain.System) and cls is not splitbrain.System:  # a base class of adapters
+        own = [key for base in reversed(lineage) if base.name != "System" for key in base.members]
+        yield from _members(
+            name, *({key: part[key] for key in own if key in part} for part in (public, meanings))
+        )
+        yield "It also has all members of [`System`](#splitbrainsystem)."
+    else:
+        yield from _members(name, public, meanings)
+
+
+def _members(name: str, public: dict[str, griffe.Object], meanings: dict[str, str]) -> Iterator[str]:
     yield _attributes({key: member for key, member in public.items() if member.is_attribute}, meanings)
     for key, member in public.items():
         # A fault's `rule` is how the nemesis applies it.

@@ -25,7 +25,7 @@ def build(root):
 @pytest.fixture
 def copy(tmp_path):
     shutil.copytree(ROOT / "docs", tmp_path / "docs")
-    for name in ("README.md", "properdocs.yml"):
+    for name in ("README.md", "ARCHITECTURE.md", "CONTRIBUTING.md", "properdocs.yml"):
         shutil.copy(ROOT / name, tmp_path)
     return tmp_path
 
@@ -34,7 +34,9 @@ def copy(tmp_path):
 def test_the_site_builds(copy):
     done = build(copy)
     assert done.returncode == 0, done.stderr
-    assert 'href="tutorial.html"' in (copy / "site" / "index.html").read_text()
+    index = (copy / "site" / "index.html").read_text()
+    assert all(f'href="{page}.html"' in index for page in ("tutorial", "architecture", "contributing"))
+    assert "Clients (<code>harness/run/worker.py</code>)" in index
 
     tutorial = (copy / "site" / "tutorial.html").read_text()
     sidebar = re.findall(r'href="#([^"]+)" class="nav-link"', tutorial)

@@ -1,0 +1,17 @@
+"""Prepares the output of a pass for its golden file."""
+
+import re
+
+LINES_MAX = 15
+#: These lines depend on the timing of real servers, or on how busy the machine is.
+OPTIONAL = re.compile(r" *(note|warning): ")
+PROGRESS = re.compile(r".* of \d+ seeds in \d+ s")
+
+
+def whole_output(text):
+    """Check its length, and return it without the figures and lines that vary."""
+    lines = [line for line in text.splitlines() if not PROGRESS.fullmatch(line)]
+    assert len(lines) <= LINES_MAX, text
+    text = "".join(f"{line}\n" for line in lines if not OPTIONAL.match(line))
+    text = re.sub(r"(longest stall: |latency with |\(outcome unknown\); ).*", r"\1...", text)
+    return re.sub(r"\d+(\.\d+)?", "#", text)
