@@ -122,10 +122,6 @@ def files(page):
         "splitbrain.toml": blocks("docs/nightly.md", "toml")[0],
     }
     match name:
-        case "sweeps":
-            found |= {
-                str(file.relative_to(ROOT)): file.read_text() for file in ROOT.glob("examples/tinyraft/*.py")
-            }
         case "first-system":
             found |= {"echo.py": python[0], "broadcast.py": python[1]}
         case "history-format":
@@ -203,6 +199,7 @@ def run_commands(page, cwd, scripts, placeholders):
         (cwd / name).write_text(text)
         (cwd / name).chmod(0o755)
     examples = shutil.copytree(ROOT / "examples/maelstrom", cwd / "examples")
+    shutil.copytree(ROOT / "examples/tinyraft", examples / "tinyraft")
     environment = os.environ | {"PATH": f"{scripts}{os.pathsep}{os.environ['PATH']}"}
     (cwd / "store").mkdir()
     wrong = []

@@ -108,6 +108,14 @@ class Task(msgspec.Struct, frozen=True):
         return all(bug.signature in self.known_signatures for bug in result.by_bug())
 
 
+class Bug(NamedTuple):
+    """One of the bugs that a run shows."""
+
+    signature: str
+    evidence: tuple[str, ...]
+    circumstances: frozenset[Circumstance]
+
+
 class Result(msgspec.Struct, frozen=True):
     """The outcome of one seed; also a line of a sweep's results file.
 
@@ -184,28 +192,33 @@ class Result(msgspec.Struct, frozen=True):
         return msgspec.structs.replace(self, suite=task.suite, basic_check=task.basic_check)
 
     @property
+    def bugs(self) -> list[Bug]:
+        """The bugs that the run shows, the deciding one first. A results file has them in five released fields."""
+        evidence = self.other_evidence | {self.signature: self.evidence}
+        texts = (self.signature, *self.other_signatures) if self.is_failure else ()
+        return [Bug(text, evidence.get(text, self.evidence), self.circumstances_of(text)) for text in texts]
+
+    @property
     def signatures(self) -> tuple[str, ...]:
-        """The signatures of all bugs that the run shows."""
-        return (self.signature, *self.other_signatures) if self.is_failure else ()
+        return tuple(bug.signature for bug in self.bugs)
 
     def by_bug(self) -> list[Result]:
-        """Return the result once for each of its bugs, under that bug's signature."""
+        """Return the result once for each bug that is not the echo of another, under that bug's signature."""
         echoes = {echo for check in self.broken for echo in _ECHOES.get(check, ())}
         return [
-            self.as_bug(text)
-            for text in self.signatures
-            if text == self.signature
-            or Signature.parse(text).check not in echoes
-            or self.circumstances_of(text) & {Circumstance.WITHOUT_PANIC, Circumstance.WITHOUT_READS}
+            self.as_bug(bug.signature)
+            for bug in self.bugs
+            if bug.signature == self.signature
+            or Signature.parse(bug.signature).check not in echoes
+            or bug.circumstances & {Circumstance.WITHOUT_PANIC, Circumstance.WITHOUT_READS}
         ]
 
     def as_bug(self, signature: str) -> Result:
         """Return the result with this one of its signatures first."""
-        others = tuple(other for other in self.signatures if other != signature)
-        evidence = self.other_evidence | {self.signature: self.evidence}
-        own = evidence.pop(signature, self.evidence)
+        others = {bug.signature: bug.evidence for bug in self.bugs}
+        own = others.pop(signature, self.evidence)
         return msgspec.structs.replace(
-            self, signature=signature, other_signatures=others, evidence=own, other_evidence=evidence
+            self, signature=signature, evidence=own, other_signatures=tuple(others), other_evidence=others
         )
 
     def circumstances_of(self, signature: str) -> frozenset[Circumstance]:

@@ -26,7 +26,6 @@ from __future__ import annotations
 import asyncio
 import sys
 import time
-from collections import Counter
 from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, replace
 from typing import Protocol, runtime_checkable
@@ -88,6 +87,29 @@ class _NodeState:
     counts_by_tc: bool = False
 
 
+@dataclass(slots=True)
+class _Node:
+    """All that is known about one node.
+
+    Attributes:
+        paths: the addresses and published ports that lead to it.
+        devices: None until they have been looked up.
+        written: None while its state is unknown.
+        chain_version: how often its chain was rewritten, which resets its counters.
+        has_tree: whether our tc tree is installed.
+        is_gone: whether its namespace has ended.
+    """
+
+    address: str
+    paths: list[str | int]
+    devices: list[str] | None = None
+    written: _NodeState | None = None
+    daemon: Conversation | None = None
+    chain_version: int = 0
+    has_tree: bool = False
+    is_gone: bool = False
+
+
 class Network:
     """The network between real nodes, on which faults are set with the mechanisms of a `Backend`.
 
@@ -106,7 +128,7 @@ class Network:
         client_port: int = 0,
     ) -> None:
         self._reach = reach
-        self._addresses = dict(addresses)
+        self._nodes = {name: _Node(address, [address]) for name, address in addresses.items()}
         self._backend = backend
         self._python = python
         self._rules = HEALTHY
@@ -114,20 +136,15 @@ class Network:
         self._client_port = client_port
         #: For recent probes: the link, their number of packets, and the time until which they may be in flight.
         self._probes: list[tuple[Link, int, float]] = []
-        self._devices: dict[str, list[str]] = {}
-        #: The addresses and published ports that lead to each node.
-        self._paths: dict[str, list[str | int]] = {node: [address] for node, address in addresses.items()}
-        self._written: dict[str, _NodeState] = {}  # a node is missing while its state is unknown
-        self._daemons: dict[str, Conversation] = {}
         self._probers = Probers(lambda node: self._start_helper(node, "splitbrain.nemesis.linux.prober"))
         #: The last reading of each packet counter, by link and name.
         self._last_readings: dict[tuple[Link, str], int] = {}
-        #: How often each node's chain was rewritten, which resets its counters.
-        self._chain_versions: Counter[str] = Counter()
-        self._has_tree: dict[str, bool] = dict.fromkeys(addresses, False)  # whether our tc tree is installed
-        self._is_gone: dict[str, bool] = dict.fromkeys(addresses, False)  # whether the namespace has ended
         self._lock = asyncio.Lock()
         self._heartbeat_task: asyncio.Task[None] | None = None
+
+    @property
+    def _paths(self) -> dict[str, list[str | int]]:
+        return {name: node.paths for name, node in self._nodes.items()}
 
     async def open(self) -> None:
         """Find the devices and start the slow helpers, so that the first fault is on time. Idempotent."""
@@ -145,10 +162,10 @@ class Network:
             await self._leave(node)
 
     async def _leave(self, node: str) -> None:
-        self._is_gone[node] = True
-        self._has_tree[node] = False
-        self._devices.pop(node, None)
-        self._written.pop(node, None)
+        self._nodes[node].is_gone = True
+        self._nodes[node].has_tree = False
+        self._nodes[node].devices = None
+        self._nodes[node].written = None
         await self._close_daemon(node)
         await self._probers.leave(node)
         if isinstance(self._reach, Staying):
@@ -158,13 +175,13 @@ class Network:
         """Rewrite the rules of a restarted node, and those of the others if its address has changed."""
         async with self._lock:
             await self._leave(node)
-            self._is_gone[node] = False
-            self._addresses[node] = address or self._addresses[node]
-            old_paths = self._paths[node]
+            self._nodes[node].is_gone = False
+            self._nodes[node].address = address or self._nodes[node].address
+            old_paths = self._nodes[node].paths
             await self._devices_of(node)
-            if self._paths[node] != old_paths:  # the filters of the others name the old addresses
+            if self._nodes[node].paths != old_paths:  # the filters of the others name the old addresses
                 await _gather_all(
-                    self._remove_tree(other) for other in self._present_nodes() if self._has_tree[other]
+                    self._remove_tree(other) for other in self._present_nodes() if self._nodes[other].has_tree
                 )
             await self._write_all()
 
@@ -214,8 +231,8 @@ class Network:
         A counter that is reset gets a new name, so that `evidence` does not subtract an older reading from it.
         """
         counts: list[tuple[Link, str, int]] = []
-        written = self._written.get(node)
-        if self._has_tree[node] and (written is None or written.counts_by_tc):
+        written = self._nodes[node].written
+        if self._nodes[node].has_tree and (written is None or written.counts_by_tc):
             rules = written.rules if written and written.rules else HEALTHY
             counts += await self._read_tc_counters(node, tc.rate_limited_peers(rules, node))
         if written is not None and written.state.peers:
@@ -226,9 +243,9 @@ class Network:
             by_source = nfqueue.parse_packet_counts(await self._reach.run(node, ["sh"], script))
             for peer, paths in self._paths.items():
                 if matching := [count for address, count in by_source.items() if address in paths]:
-                    counts.append(((peer, node), f"queue {self._chain_versions[node]}", sum(matching)))
+                    counts.append(((peer, node), f"queue {self._nodes[node].chain_version}", sum(matching)))
             counts += [
-                (link, f"queue {self._chain_versions[node]}", by_source[direction])
+                (link, f"queue {self._nodes[node].chain_version}", by_source[direction])
                 for direction, link in _client_links(node).items()
                 if direction in by_source
             ]
@@ -240,7 +257,7 @@ class Network:
         counts = []
         for device in await self._devices_of(node):
             output = await self._reach.run(node, ["tc", "-s", "-j", "qdisc", "show", "dev", device])
-            leaves = tc.parse_packet_counts(output, node, self._addresses, limited_peers)
+            leaves = tc.parse_packet_counts(output, node, self._paths, limited_peers)
             counts += [
                 ((node, peer), f"leaf {device} {leaf.handle}", leaf.packets) for peer, leaf in leaves.items()
             ]
@@ -248,11 +265,11 @@ class Network:
 
     async def probe(self, src: str, dst: str, port: int, count: int, timeout_ms: float) -> list[float | None]:
         """Connect `count` times from one node to a port of another; return each time in ms, or None for a timeout."""
-        if self._is_gone[src] or self._is_gone[dst]:
-            raise NetworkError(f"the machine of {src if self._is_gone[src] else dst} is down")
+        if self._nodes[src].is_gone or self._nodes[dst].is_gone:
+            raise NetworkError(f"the machine of {src if self._nodes[src].is_gone else dst} is down")
         is_cut = any(self._rules.links.get(link, LinkRule()).blocked for link in ((src, dst), (dst, src)))
         aliases = self._aliases(dst) if is_cut else ()  # a cut must hold on every address
-        question = prober.ProbeRequest(self._addresses[dst], port, count, timeout_ms, aliases)
+        question = prober.ProbeRequest(self._nodes[dst].address, port, count, timeout_ms, aliases)
         if port == PROBE_PORT:
             self._note_probes(src, dst, count * (1 + len(aliases)), timeout_ms)
         answer = await self._probers.ask(src, msgspec.json.encode(question).decode())
@@ -297,13 +314,13 @@ class Network:
         await _gather_all(self._write(node) for node in self._present_nodes())
 
     def _present_nodes(self) -> list[str]:
-        return [node for node in self._addresses if not self._is_gone[node]]
+        return [node for node in self._nodes if not self._nodes[node].is_gone]
 
     async def _open(self, node: str) -> None:
         await self._devices_of(node)
-        if self._uses_daemons and node not in self._written:
+        if self._uses_daemons and self._nodes[node].written is None:
             await self._set_queue_state(node, IDLE_QUEUE)
-            self._written[node] = _NodeState(None, IDLE_QUEUE)
+            self._nodes[node].written = _NodeState(None, IDLE_QUEUE)
 
     def _fields_of_queue(self, rule: LinkRule) -> tuple[str, ...]:
         """Return the fields of a rule that the receiver's queue handles; tc handles the others.
@@ -332,21 +349,21 @@ class Network:
     async def _write(self, node: str) -> None:
         """Bring the queue and the tc tree of a node into their desired state."""
         wanted = self._desired_state(node)
-        before = self._written.get(node)
+        before = self._nodes[node].written
         if before == wanted:
             return
-        self._written.pop(node, None)  # if a step below fails, the state is unknown
+        self._nodes[node].written = None  # if a step below fails, the state is unknown
         # Write the queue first, so that between the two steps a link is too slow rather than open.
         stays_idle = before is not None and not before.state.peers and not wanted.state.peers
-        if (wanted.state.peers or node in self._daemons) and not stays_idle:
+        if (wanted.state.peers or self._nodes[node].daemon is not None) and not stays_idle:
             await self._set_queue_state(node, wanted.state)
         if wanted.rules is not None and (before is None or before.rules != wanted.rules):
-            make_script = tc.change_script if self._has_tree[node] else tc.script
+            make_script = tc.change_script if self._nodes[node].has_tree else tc.script
             for device in await self._devices_of(node):
                 await self._run_script(node, make_script(wanted.rules, node, self._paths, device))
-            self._has_tree[node] = True
+            self._nodes[node].has_tree = True
             await self._begin_counting(node, wanted.rules, before.rules if before is not None else None)
-        self._written[node] = wanted
+        self._nodes[node].written = wanted
 
     async def _begin_counting(self, node: str, rules: Ruleset, before: Ruleset | None) -> None:
         """Take a baseline for newly rate-limited leaves, which already counted packets while they were healthy."""
@@ -368,7 +385,7 @@ class Network:
         outgoing = Ruleset(
             {link: rule for link, rule in tc_rules.links.items() if link[0] == node and CLIENTS not in link}
         )
-        if not self._has_tree[node] and not outgoing.links:
+        if not self._nodes[node].has_tree and not outgoing.links:
             return _NodeState(None, state)
         return _NodeState(outgoing, state, counts_by_tc=tc.has_faulty_link(outgoing, node))
 
@@ -376,15 +393,15 @@ class Network:
         """Return what the queue of a node does to the packets from each address of its peers."""
         extra_fields = ("blocked",) if self._blocks_at_both_ends else ()
         # A peer may have several addresses, so get the rules by peer name first, and expand them below.
-        names = {peer: peer for peer in self._addresses}
+        names = {peer: peer for peer in self._nodes}
         by_address = {}
         for peer, rule in nfqueue.state(
             self._rules, node, names, lambda link: fields[link] + extra_fields
         ).peers.items():
-            for address in self._paths[peer]:
+            for address in self._nodes[peer].paths:
                 if isinstance(address, str):
                     # `nemesis.linux.packet` can duplicate and reset only IPv4 packets.
-                    is_ipv6_alias = ":" in address and address != self._addresses[peer]
+                    is_ipv6_alias = ":" in address and address != self._nodes[peer].address
                     by_address[address] = replace(rule, duplicate=0.0, reset=0.0) if is_ipv6_alias else rule
         # The queue also handles both directions between this node and the clients, whose machine gets no rules.
         links = self._rules.links
@@ -396,31 +413,33 @@ class Network:
             )
             return nfqueue.State(
                 by_address | client_rules,
-                nfqueue.ClientPort(self._addresses[node], self._client_port, node_ipv4_addresses),
+                nfqueue.ClientPort(self._nodes[node].address, self._client_port, node_ipv4_addresses),
             )
         return nfqueue.State(by_address)
 
     async def _remove_tree(self, node: str) -> None:
-        self._written.pop(node, None)
+        self._nodes[node].written = None
         await self._run_script(node, "".join(map(tc.heal_script, await self._devices_of(node))))
-        self._has_tree[node] = False
+        self._nodes[node].has_tree = False
 
     async def _heal(self, node: str) -> None:
-        self._written.pop(node, None)
+        self._nodes[node].written = None
         await self._close_daemon(node)
         # Rate limits need nothing but the tree, so a backend without them cannot have a tree to remove.
         script = "".join(map(tc.heal_script, await self._devices_of(node))) if self._backend.rate else ""
         if self._uses_daemons or self._backend.resets:
             script += nfqueue.heal_script()
         await self._run_script(node, script)
-        self._has_tree[node] = False
+        self._nodes[node].has_tree = False
 
     async def _set_queue_state(self, node: str, state: nfqueue.State) -> None:
         """Send a state to the node's queue daemon, which is started if necessary."""
-        if node not in self._daemons:
-            self._daemons[node] = await self._start_helper(node, "splitbrain.nemesis.linux.nfqueue", node)
-        answer = await self._daemons[node].ask(msgspec.json.encode(state).decode())
-        self._chain_versions[node] += 1
+        if (daemon := self._nodes[node].daemon) is None:
+            daemon = self._nodes[node].daemon = await self._start_helper(
+                node, "splitbrain.nemesis.linux.nfqueue", node
+            )
+        answer = await daemon.ask(msgspec.json.encode(state).decode())
+        self._nodes[node].chain_version += 1
         if answer != "ok":
             await self._close_daemon(node)
             raise NetworkError(f"the packet queue of {node} answered {answer or 'nothing'!r}")
@@ -434,18 +453,18 @@ class Network:
     async def _send_heartbeats(self) -> None:
         while True:
             await asyncio.sleep(prober.BEAT_S)
-            helpers = (*self._daemons.values(), *self._probers.all)
+            helpers = (*(node.daemon for node in self._nodes.values() if node.daemon), *self._probers.all)
             await asyncio.gather(*(helper.beat() for helper in helpers), return_exceptions=True)
 
     async def _close_daemon(self, node: str) -> None:
-        daemon = self._daemons.pop(node, None)
+        daemon, self._nodes[node].daemon = self._nodes[node].daemon, None
         if daemon:
             await daemon.close()
 
     async def _devices_of(self, node: str) -> list[str]:
         """Return the devices that get rules; the first call after a node's start also finds its paths."""
-        if node not in self._devices:
-            address = self._addresses[node]
+        if (devices := self._nodes[node].devices) is None:
+            address = self._nodes[node].address
             selector = ["to", address] if self._published_ports is None else []
             output = await self._reach.run(node, ["ip", "-o", "addr", "show", *selector])
             # Each row is: index, device, address family, address/prefix, and more.
@@ -461,13 +480,17 @@ class Network:
                 ]
             # This node may have taken over the address of a node that is down, so remove its paths from the others.
             for other, old in self._paths.items():
-                self._paths[other] = paths if other == node else [path for path in old if path not in paths]
-            self._devices[node] = list(dict.fromkeys(row[1].partition("@")[0] for row in rows))
-        return self._devices[node]
+                self._nodes[other].paths = (
+                    paths if other == node else [path for path in old if path not in paths]
+                )
+            devices = self._nodes[node].devices = list(
+                dict.fromkeys(row[1].partition("@")[0] for row in rows)
+            )
+        return devices
 
     def _aliases(self, node: str) -> tuple[str, ...]:
         """Return the further addresses of a node."""
-        return tuple(path for path in self._paths[node][1:] if isinstance(path, str))
+        return tuple(path for path in self._nodes[node].paths[1:] if isinstance(path, str))
 
     async def _run_script(self, node: str, script: str) -> None:
         await self._reach.run(node, ["sh"], script)

@@ -25,7 +25,7 @@ from splitbrain.harness.config.own_code import short
 from splitbrain.harness.record import files
 from splitbrain.harness.record.events import Kind
 from splitbrain.harness.record.failure import Failure
-from splitbrain.harness.record.results import StoredCheck, StoredFault
+from splitbrain.harness.record.results import Results, StoredCheck, StoredFault
 from splitbrain.harness.report.page import charts, evidence, lamport, logs
 from splitbrain.harness.report.page.source import EVENT_US, Source
 from splitbrain.harness.report.page.timeline import payload
@@ -137,9 +137,9 @@ def _parts(run: Source, details: Mapping[int, evidence.OperationDetails]) -> Ite
 def _head(run: Source) -> Iterator[str]:
     lead = VERDICTS[run.verdict]
     if run.verdict == "invalid" and (failed := next((name for name, _ in run.checks(valid=False)), None)):
-        lead = escape(
-            broken_promise(run.failure.check, run.failure.anomaly) if run.failure else broken_promise(failed)
-        )
+        check, anomaly = (run.failure.check, run.failure.anomaly) if run.failure else (failed, "")
+        is_built_in = isinstance(run.results, Results) and ":" not in run.results.system
+        lead = escape(broken_promise(check, anomaly, is_built_in=is_built_in))
     if run.is_changed:
         lead = CHANGED.format(f"<code>{escape(files.command('check', run.path))}</code>")
     yield (

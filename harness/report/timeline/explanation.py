@@ -142,15 +142,15 @@ def explain(violation: Failure, liveness: LivenessRecord | None) -> str:
     return f"{reason[0].upper()}{reason[1:]}. {guarantee}" if reason else guarantee
 
 
-def broken_promise(check: str, anomaly: str = "") -> str:
-    """Name the guarantee of a failed check, and how to declare a weaker one if there is any."""
+def broken_promise(check: str, anomaly: str = "", *, is_built_in: bool = False) -> str:
+    """Name the guarantee of a failed check, and how a user's system declares a weaker one, if there is any."""
     if check == "invariants" and anomaly in INVARIANTS:
         return f"An invariant of Raft was violated: {INVARIANTS[anomaly].rule}."
     if rule := _RULES.get(check) or NODE_CHECKS.get(check):
         return rule
     if check not in GUARANTEES and not check.startswith("linearizable"):
         return f"The check {short(check)} found a violation."
-    weaker = _WEAKER.get(check)
+    weaker = "" if is_built_in else _WEAKER.get(check)
     return _guarantee(check, anomaly) + (f" If the system promises less, {weaker}." if weaker else "")
 
 
