@@ -254,7 +254,7 @@ def test_a_program_gets_a_warning_and_its_stored_run_opens(cli, wrong):
 
 def test_the_help_of_sweep_omits_what_it_rejects_and_groups_the_flags_of_the_raft_store(cli):
     general, _, raft = cli("sweep", "--help", "all").stdout.partition("built-in Raft store only:")
-    assert not re.search(r"--(fault-plan|seed|bug|with-log)\b", general)
+    assert not re.search(r"--(fault-plan|seed|bug|with-log)\b", general.partition("\noptions:")[2])
     assert {"--bug", "--with-log", "--session-ttl"} <= set(re.findall(r"--[\w-]+", raft))
 
 

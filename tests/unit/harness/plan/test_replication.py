@@ -27,13 +27,19 @@ from splitbrain.nemesis.plan.faults import Kill, Partition, PowerLoss
 from splitbrain.nemesis.plan.kinds import DEFAULT_MIX
 
 LEADS = "def leads(self, node): ..."
+DURABLE = "survives = ['power-loss']"
 CHANGES = (
     "def add_member(self, node, via): ...",
     "def remove_member(self, node, via): ...",
     "def voters(self, node): ...",
 )
 TRANSFERS = "def transfer_leadership(self, node, via): ..."
-ALL = {row.name for row in run_table.BASIC_CHECKS} - {"lagging-replica", "leader-clock", "replaced-node"}
+ALL = {row.name for row in run_table.BASIC_CHECKS} - {
+    "lagging-replica",
+    "leader-clock",
+    "replaced-node",
+    "slow-disks",
+}
 ALL -= (OF_PROGRESS := {"elections", "failed-transfer"})
 WITHOUT_FAILOVER = {"no-faults", "restart", "long-partition"}
 
@@ -94,6 +100,10 @@ def changes_leaders(config):
         ([LEADS], {"faults": ["kill:n1"]}, {"no-faults"}, False),
         ([LEADS], {"faults": ["mix(partition-leader,kill)"]}, ALL, False),
         ([LEADS], {"nodes": 1}, set(), False),
+        ([LEADS, DURABLE], {}, ALL | {"slow-disks"}, True),
+        ([LEADS, DURABLE], {"cluster": "docker"}, ALL, True),
+        ([DURABLE], {"nodes": 1}, {"slow-disks"}, False),
+        ([DURABLE], {"nodes": 1, "faults": ["kill"]}, set(), False),
         ([LEADS], {"spared": ["n1"]}, {"no-faults"}, False),
         ([LEADS, "failover_s = 0"], {}, WITHOUT_FAILOVER, False),
         ([LEADS, "persists_data = False"], {}, ALL - {"restart"}, True),

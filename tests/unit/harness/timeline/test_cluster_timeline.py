@@ -100,7 +100,11 @@ def read(process, value):
 @pytest.mark.parametrize(
     ("lines", "says", "proof"),
     [
-        ([*WRITTEN, *read(3, None)], "Process 3 saw null, although process 1 had already written 1", (0, 2)),
+        (
+            [*WRITTEN, *read(3, None)],
+            "Process 3 found no value, although process 1 had already written 1",
+            (0, 2),
+        ),
         ([*REPLACED, *read(3, 1)], "although process 2 had already written 2", (0, 2, 4)),
         ([*WRITTEN, *read(3, 7)], "A read may return only values that were written.", (2,)),
     ],
