@@ -457,7 +457,7 @@ class Verifier:
         return Finding(what, "ok")
 
     async def _check_retries(self, probe: Probe) -> Finding:
-        advice = "check whether it retries requests, and turn that off"
+        advice = "make sure yourself that it does not retry requests. Runs do not need this step"
         return await self._through_proxy(
             self._check_lost_response, probe, "the driver does not retry writes", advice
         )

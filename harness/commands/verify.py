@@ -195,7 +195,7 @@ def _conclude(args: argparse.Namespace, config: Config, adapter: System, outcome
         console.print_plain(f"note: {note}")
     if logs:
         console.print_plain(f"the logs of the nodes and the clients are in {logs}")
-    if exit_code == EXIT_VALID:
+    if exit_code != EXIT_INVALID:
         console.print_plain(*_next_steps(args, config, capabilities))
     if args.json:
         summary = {

@@ -217,6 +217,7 @@ def default_file() -> Path:
         ConfigError: there are several such files.
     """
     files = [] if DEFAULT_FILE.exists() else list(_suites_by_file(Path()))
+    files = [file for file in files if "suites" in configs.read_toml(file)] or files
     if len(files) > 1:
         raise ConfigError(
             f"there is no {DEFAULT_FILE}, and {', '.join(map(str, files))} have suites; name one of them"
@@ -229,7 +230,9 @@ def _suites_by_file(folder: Path) -> dict[Path, list[str]]:
     names_by_file = {}
     for file in sorted(folder.glob("*.toml"))[:_FILES_MAX]:
         with contextlib.suppress(ConfigError):  # the file may belong to another tool
-            suites = configs.read_toml(file).get("suites")
+            table = configs.read_toml(file)
+            is_one_suite = table.keys() >= {"system", "budget"}  # as `init` writes it
+            suites = table.get("suites", {file.stem: {}} if is_one_suite else None)
             if isinstance(suites, dict) and suites:
                 names_by_file[file] = list(suites)
                 # If the versions are invalid, the names of the tables remain.

@@ -26,6 +26,7 @@ from collections.abc import Mapping
 from typing import Any
 
 from splitbrain.harness.clusters.base import RefusedError
+from splitbrain.harness.clusters.real.host.process import crash_signal, describe_exit
 from splitbrain.harness.clusters.real.machines import Machines, PipedProcess
 from splitbrain.harness.config.credentials.masking import mask, mask_truncated, read_tail
 from splitbrain.harness.errors import SetupError
@@ -234,7 +235,12 @@ class Clients:
     def _exit_error(self) -> SetupError:
         lines = [line for line in read_tail(self._log, TAIL_BYTES) if line.strip()]
         last_line = lines[-1] if lines else "nothing"
-        return SetupError(f"the client process exited, last output: {last_line}; see {self._log}")
+        status = describe_exit(self._process.returncode if self._process else None) or "no status yet"
+        if name := crash_signal(status):  # its last line would be about some earlier error
+            return SetupError(
+                f"the client process crashed with {name}, as only native code can; check the adapter's driver"
+            )
+        return SetupError(f"the client process exited ({status}), last output: {last_line}; see {self._log}")
 
     async def close(self) -> None:
         """Cancel all requests, kill the process, and wait for its exit."""
