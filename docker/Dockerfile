@@ -1,10 +1,19 @@
-# A node of the reference system, and the helper container of any other image. `splitbrain images build` brings all
-# that it is made of; nothing is fetched from a package index here.
+# A node of the reference system, and the helper container of any other image. `splitbrain images build` brings the
+# code and its libraries; only Debian packages that the base lacks are fetched here.
 ARG BASE=python:3.11-slim
 FROM ${BASE}
 # For faults: tc and iptables, where the base image does not have them yet.
 RUN command -v tc >/dev/null && command -v iptables >/dev/null \
  || { apt-get update && apt-get install -y --no-install-recommends iproute2 iptables && rm -rf /var/lib/apt/lists/*; }
+# The libraries for clock and disk faults. Other faults work without them, so a failure only leaves its reason.
+COPY shim-sources /usr/src/shims
+RUN mkdir -p /opt/splitbrain/shims && cd /opt/splitbrain/shims || exit 1; \
+ command -v cc >/dev/null || { apt-get update && apt-get install -y --no-install-recommends gcc libc6-dev && added=1; }; \
+ for kind in clock disk; do \
+   if command -v cc >/dev/null; then python3 /usr/src/shims/shim.py $kind . 2>$kind.error && rm $kind.error; \
+   else echo "its base has no C compiler, and none could be installed" >$kind.error; fi; \
+ done; \
+ [ -z "$added" ] || { apt-get purge -y --auto-remove gcc libc6-dev && rm -rf /var/lib/apt/lists/*; }
 COPY packages /opt/splitbrain
 ENV PYTHONPATH=/opt/splitbrain PYTHONUNBUFFERED=1
 # The libraries are loaded once, to be sure that they fit the image. The node's data, and the place

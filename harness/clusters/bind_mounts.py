@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import hashlib
+import itertools
 import os
 import stat
 from collections.abc import Iterable, Iterator
@@ -13,6 +14,7 @@ from splitbrain.harness.clusters.container_spec import Mount
 from splitbrain.harness.errors import ConfigError
 
 COPY_BYTES_MAX, COPY_FILES_MAX = 1 << 30, 100_000
+TOO_LARGE = f"more than {COPY_BYTES_MAX >> 30} GiB or {COPY_FILES_MAX:,} files"
 #: The digest of a bind mount covers at most this many files, and this many bytes of each.
 DIGEST_FILES_MAX, DIGEST_FILE_BYTES_MAX = 2000, 1 << 20
 
@@ -60,15 +62,17 @@ def _check_source(mount: Mount, store: Path, where: str) -> None:
         raise ConfigError(
             f"{where} mounts {source}, which is neither a file nor a directory; use --cluster compose"
         )
-    if mount.is_read_only:  # it is not copied, so its size does not matter
-        return
-    total_bytes = 0
-    for count, size in enumerate(_sizes(source, store.resolve())):
-        if (total_bytes := total_bytes + size) > COPY_BYTES_MAX or count > COPY_FILES_MAX:
-            raise ConfigError(
-                f"{where} may write to {source}, which has more than {COPY_BYTES_MAX >> 30} GiB or {COPY_FILES_MAX:,} "
-                "files and would be copied for each run; make the mount read-only with :ro, or use a volume"
-            )
+    if not mount.is_read_only and is_too_large(source, store):
+        raise ConfigError(
+            f"{where} may write to {source}, which has {TOO_LARGE} and would be copied for each run; make the mount "
+            "read-only with :ro, or use a volume"
+        )
+
+
+def is_too_large(source: Path, store: Path) -> bool:
+    """Whether a source exceeds the limits for a copy."""
+    totals = itertools.accumulate(_sizes(source, store.resolve()))
+    return any(total > COPY_BYTES_MAX or count > COPY_FILES_MAX for count, total in enumerate(totals))
 
 
 def _is_copyable(mode: int) -> bool:

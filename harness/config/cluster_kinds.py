@@ -19,8 +19,8 @@ class ClusterKind:
 
     Attributes:
         settings: the cluster-specific fields of `Config` that this kind accepts.
-        programs: where the server's executables come from. `machine`: they are installed on this machine. `mounted`:
-            they are mounted into containers from this machine, or built into an image. `remote`: they are installed on
+        programs: where the server's executables come from. `machine`: they are installed on this machine. `copied`:
+            they are copied into containers from this machine, or built into an image. `remote`: they are installed on
             remote hosts. `provided`: the nodes bring their own, as simulated nodes and Compose services do.
         is_simulated: the nodes are part of the simulator, so faults and operations happen exactly as planned.
         is_deterministic: the seed determines the whole run.
@@ -35,7 +35,7 @@ class ClusterKind:
 
     name: str
     settings: tuple[str, ...] = ()
-    programs: Literal["machine", "mounted", "remote", "provided"] = "provided"
+    programs: Literal["machine", "copied", "remote", "provided"] = "provided"
     is_simulated: bool = False
     is_deterministic: bool = False
     is_traced: bool = False
@@ -64,7 +64,7 @@ CLUSTER_KINDS = {
         ClusterKind(
             "docker",
             (*_PROGRAM_SETTINGS, *_RESOURCE_SETTINGS, "image"),
-            programs="mounted",
+            programs="copied",
             can_leave_running=True,
         ),
         ClusterKind("ssh", (*_PROGRAM_SETTINGS, "hosts"), programs="remote", needs_hosts=True),
@@ -93,7 +93,7 @@ CLUSTER_KINDS = {
 
 
 #: The virtual cluster takes its servers from this machine, unless it is given an image or a Compose file.
-VIRTUAL_WITH_IMAGE = replace(CLUSTER_KINDS["virtual"], programs="mounted")
+VIRTUAL_WITH_IMAGE = replace(CLUSTER_KINDS["virtual"], programs="copied")
 VIRTUAL_WITH_DEPLOYMENT = replace(CLUSTER_KINDS["virtual"], programs="provided", names_nodes=True)
 
 

@@ -44,6 +44,6 @@ def _code_files(plan: Plan) -> list[Path]:
     files += (Path(file) for module in modules if (file := getattr(module, "__file__", None)))
     if config.cluster_kind.programs == "machine":
         return files + system.code_files(plan.nodes)
-    if config.cluster_kind.programs == "mounted" and config.binaries is not None:
+    if config.cluster_kind.programs == "copied" and config.binaries is not None:
         files += sorted(Path(config.binaries).glob("*"))
     return [*files, *system.client_code_files(), *(system.service.programs if system.service else ())]

@@ -13,7 +13,7 @@ Only the system under test gets that variable, so that our own probes do not cou
 
 >>> import tempfile
 >>> directory = Path(tempfile.mkdtemp())
->>> write_rule(directory / "clock", ClockRule(offset_ms=-1500.25, strobe_ms=5, strobe_period_ms=10))
+>>> _ = write_rule(directory / "clock", ClockRule(offset_ms=-1500.25, strobe_ms=5, strobe_period_ms=10))
 >>> read_rule(directory / "clock")
 ClockRule(offset_ms=-1500.25, drift_ppm=0.0, strobe_ms=5.0, strobe_period_ms=10.0, timer_drift_ppm=0.0)
 """
@@ -25,7 +25,7 @@ import struct
 import time
 from pathlib import Path
 
-from splitbrain.nemesis.linux.shim import write_in_place
+from splitbrain.nemesis.linux.shim import Writes, write_in_place
 from splitbrain.nemesis.target import ClockRule
 
 FILE_VARIABLE = "SPLITBRAIN_CLOCK_FILE"
@@ -44,7 +44,7 @@ def environment(file: Path) -> dict[str, str]:
     return {FILE_VARIABLE: str(file)}
 
 
-def write_rule(file: Path, rule: ClockRule) -> None:
+def write_rule(file: Path, rule: ClockRule) -> Writes:
     """Replace the clock rule. The version is odd during the write, as in a seqlock, so that readers retry."""
     if not file.exists() or file.stat().st_size < _RULE.size + _USED_VERSION.size:
         file.write_bytes(bytes(_RULE.size + _USED_VERSION.size))
@@ -56,9 +56,8 @@ def write_rule(file: Path, rule: ClockRule) -> None:
         round(rule.strobe_ms * NS_PER_MS),
         round(rule.strobe_period_ms * NS_PER_MS),
     )
-    write_in_place(file, _VERSION.pack(version - 1))
-    write_in_place(file, _RULE.pack(version - 1, *fields))
-    write_in_place(file, _VERSION.pack(version))
+    steps = _VERSION.pack(version - 1), _RULE.pack(version - 1, *fields), _VERSION.pack(version)
+    return write_in_place(file, *((0, data) for data in steps))
 
 
 def write_offset(file: Path, offset_ms: float) -> None:

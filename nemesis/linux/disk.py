@@ -9,10 +9,10 @@ shim counts how often each fault has taken effect ("struck"), and `read_struck` 
 
 >>> import tempfile
 >>> directory = Path(tempfile.mkdtemp())
->>> write_rule(directory / "disk", DiskRule(sync_delay_ms=20.5, sync_error=0.25))
+>>> _ = write_rule(directory / "disk", DiskRule(sync_delay_ms=20.5, sync_error=0.25))
 >>> read_rule(directory / "disk")
 DiskRule(sync_delay_ms=20.5, sync_error=0.25, write_error=0.0, stalled=False, ...)
->>> write_crash_point(directory / "disk", "before-sync")
+>>> _ = write_crash_point(directory / "disk", "before-sync")
 >>> read_struck(directory / "disk")
 {}
 """
@@ -24,7 +24,7 @@ import struct
 from collections.abc import Mapping
 from pathlib import Path
 
-from splitbrain.nemesis.linux.shim import write_in_place
+from splitbrain.nemesis.linux.shim import Writes, write_in_place
 from splitbrain.nemesis.target import CrashPoint, DiskRule
 
 FILE_VARIABLE, DIRECTORY_VARIABLE = "SPLITBRAIN_DISK_FILE", "SPLITBRAIN_DISK_DIR"
@@ -49,21 +49,22 @@ def environment(file: Path, data: Path) -> dict[str, str]:
     return {FILE_VARIABLE: str(file), DIRECTORY_VARIABLE: str(data.resolve())}
 
 
-def write_rule(file: Path, rule: DiskRule) -> None:
+def write_rule(file: Path, rule: DiskRule) -> Writes:
     """Replace the fields of the disk rule that the shim implements. The counters keep their values."""
     _ensure_full_size(file)
     delay_us = round(rule.sync_delay_ms * US_PER_MS)
     errors_ppm = (round(rule.sync_error * MILLION), round(rule.write_error * MILLION))
-    write_in_place(
-        file, _RULE.pack(min(delay_us, DELAY_US_MAX), *errors_ppm, rule.stalled, rule.short_writes)
+    return write_in_place(
+        file,
+        (0, _RULE.pack(min(delay_us, DELAY_US_MAX), *errors_ppm, rule.stalled, rule.short_writes)),
+        (_RULE.size + _CRASH.size, _LYING_SYNC.pack(round(rule.lying_sync * MILLION))),
     )
-    write_in_place(file, _LYING_SYNC.pack(round(rule.lying_sync * MILLION)), _RULE.size + _CRASH.size)
 
 
-def write_crash_point(file: Path, point: CrashPoint | None) -> None:
+def write_crash_point(file: Path, point: CrashPoint | None) -> Writes:
     """Arm a crash point, or disarm it with None."""
     _ensure_full_size(file)
-    write_in_place(file, _CRASH.pack(CRASH_POINTS[point]), _RULE.size)
+    return write_in_place(file, (_RULE.size, _CRASH.pack(CRASH_POINTS[point])))
 
 
 def read_rule(file: Path) -> DiskRule:

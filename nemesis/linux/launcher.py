@@ -170,7 +170,7 @@ def _load_error(library: Path) -> str:
             [loader, "--list", library], capture_output=True, text=True, check=False, timeout=LOADER_TIMEOUT_S
         )
         if done.returncode or "not found" in done.stdout + done.stderr:
-            return "the image's glibc is older than that of this machine"
+            return "the image's glibc is older than that of splitbrain's base image"
     return ""
 
 

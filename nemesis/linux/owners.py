@@ -10,6 +10,7 @@ from __future__ import annotations
 import os
 import re
 import subprocess
+import zlib
 from pathlib import Path
 
 PROC = Path("/proc")
@@ -17,6 +18,8 @@ PROC = Path("/proc")
 GONE = "gone"  # the process does not exist, or is a zombie
 UNKNOWN_START = "untold"  # the process runs, but its start time is unknown
 PS_TIMEOUT_S = 10
+#: A start time from `/proc`, and the digest of one from `ps`. Both may be part of the name of a Compose project.
+_START_FORMATS = (re.compile(r"\d+"), re.compile(r"ps[0-9a-f]{8}"))
 
 
 def identity(pid: int) -> str:
@@ -36,13 +39,11 @@ def is_alive(owner: str) -> bool:
     actual_start = _start_time(int(pid))
     if GONE in (actual_start, recorded_start):
         return False
-    # A start time from `/proc` is a number, and one from `ps` is a date. If we have one of each, or an unknown one,
-    # they cannot be compared, and the process with that pid may well be the owner.
-    return (
-        actual_start == recorded_start
-        or actual_start.isdigit() != recorded_start.isdigit()
-        or UNKNOWN_START in (actual_start, recorded_start)
+    # If the two cannot be compared, the process with that pid may well be the owner.
+    are_comparable = any(
+        form.fullmatch(actual_start) and form.fullmatch(recorded_start) for form in _START_FORMATS
     )
+    return actual_start == recorded_start or not are_comparable
 
 
 def runs(pid: int) -> bool:
@@ -84,11 +85,11 @@ def _start_time(pid: int) -> str:
             text=True,
             check=False,
             timeout=PS_TIMEOUT_S,
-            env=os.environ | {"LC_ALL": "C"},
+            env=os.environ | {"LC_ALL": "C", "TZ": "UTC"},
         ).stdout.split()
     except (OSError, subprocess.TimeoutExpired):
         return UNKNOWN_START
     if not columns:
         return UNKNOWN_START
     state, *start_date = columns
-    return GONE if state.startswith("Z") else "-".join(start_date)
+    return GONE if state.startswith("Z") else f"ps{zlib.crc32(' '.join(start_date).encode()):08x}"

@@ -121,7 +121,7 @@ def run(order: Order) -> int:
     if CLOCK_VARIABLE in os.environ:
         _trace_clock(order)
     if len(order.commands) == 1:
-        os.execvp(order.commands[0][0], order.commands[0])  # noqa: S606 - the system's own command line
+        _exec(order.commands[0])
     return _run_group(order.commands)
 
 
@@ -137,6 +137,10 @@ def _exec_one_off(command: list[str], timeout_s: float) -> None:
     # The alarm survives exec, so the command ends even if the harness is gone.
     signal.alarm(int(timeout_s) + 1)
     os.dup2(os.open(os.devnull, os.O_RDONLY), 0)
+    _exec(command)
+
+
+def _exec(command: list[str]) -> None:
     try:
         os.execvp(command[0], command)  # noqa: S606 - the adapter's own command line
     except OSError as error:

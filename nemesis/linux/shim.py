@@ -1,8 +1,10 @@
 """Compiles and configures the `LD_PRELOAD` shims, which intercept a program's calls to the C library.
 
-A shim is compiled once for a machine, into a directory that can be mounted or copied to where the process runs. It maps
+A shim is compiled once for a machine, into a directory that can be copied to where the process runs. It maps
 a small control file that holds the desired faults. A write in place takes effect at the next intercepted call, and a
 file of zeros means no faults.
+
+`python shim.py NAME DIRECTORY` builds one without the rest of splitbrain, as docker/Dockerfile does.
 """
 
 from __future__ import annotations
@@ -22,6 +24,12 @@ SOURCES = Path(__file__).parent
 CAN_TRACE = (sys.platform, platform.machine()) == ("linux", "x86_64")  # with the sources in tracer/
 BUILD_S_MAX = 600.0  # a build takes under a second, unless the machine is overloaded
 _FLAGS = ("-shared", "-fPIC", "-ldl")
+
+#: All that a build needs, below `SOURCES`.
+BUILD_FILES = ("shim.py", "clock.c", "disk.c", "tracer/clock_skew.c", "tracer/tracee.c", "tracer/tracee.h")
+
+#: The offset and bytes of each write to a control file, in order. An offset is a multiple of its write's length.
+Writes = Sequence[tuple[int, bytes]]
 
 
 class ShimError(RuntimeError):
@@ -79,10 +87,19 @@ def preload(libraries: Iterable[Path]) -> dict[str, str]:
     return {"LD_PRELOAD": ":".join(map(str, libraries))}
 
 
-def write_in_place(file: Path, data: bytes, place: int = 0) -> None:
-    """Overwrite bytes at the offset `place` without replacing the file, so that processes that map it see them."""
+def write_in_place(file: Path, *writes: tuple[int, bytes]) -> Writes:
+    """Change a file without replacing it, so that processes that map it see that; return the writes, for its copies."""
     descriptor = os.open(file, os.O_WRONLY | os.O_CREAT, 0o644)
     try:
-        os.pwrite(descriptor, data, place)
+        for offset, data in writes:
+            os.pwrite(descriptor, data, offset)
     finally:
         os.close(descriptor)
+    return writes
+
+
+if __name__ == "__main__":
+    try:
+        build(sys.argv[1], Path(sys.argv[2]))
+    except ShimError as error:
+        sys.exit(str(error))

@@ -16,12 +16,13 @@ from pathlib import Path
 
 ROUNDS_MAX = 50  # the most scans for new processes
 TRACER = "splitbrain-skew"  # the process name of that helper
-#: This module as two shell functions, for other machines: `tree PID` prints the pids, and `signal NUMBER PID` signals
-#: them. 18 is SIGCONT, and 19 is SIGSTOP.
+#: This module as two shell functions, for other machines: `tree PID` prints the pids, and `signal NAME PID` signals
+#: them. It takes a name, such as KILL or SIGSTOP, because macOS gives SIGCONT the number of Linux's SIGSTOP.
 SHELL = (
     f"tree() {{ grep -qsx {TRACER} /proc/$1/comm && return; echo $1; "
     "for child in $(cat /proc/$1/task/*/children 2>/dev/null); do tree $child; done; }; "
-    "signal() { [ $1 = 18 ] || kill -19 $(tree $2) 2>/dev/null; kill -$1 $(tree $2) 2>/dev/null || true; }"
+    "signal() { [ ${1#SIG} = CONT ] || kill -STOP $(tree $2) 2>/dev/null; "
+    "kill -${1#SIG} $(tree $2) 2>/dev/null || true; }"
 )
 
 

@@ -73,6 +73,7 @@ class Deployed:
         }
         self._pause_locks = {node: threading.Lock() for node in containers}
         self._can_pause = can_pause(client)
+        self._can_join_paused = True
         nodes_per_network = Counter(name for node in containers for name in self._addresses_by_network(node))
         self.networks = [name for name, _ in nodes_per_network.most_common()]
         self.addresses = {node: self._address(node) for node in containers}
@@ -171,21 +172,28 @@ class Deployed:
         self._helpers.stop_helper(node)
 
     def start_paused(self, node: str) -> None:
-        """Start a container and its helper. Its network has no rules yet, so it is paused at once."""
+        """Start a container and its helper. Its network has no rules yet, so it is paused as soon as possible."""
         container = self._containers[node]
         container.start()
         self._started_at[node] = self._state(node)["StartedAt"]
-        self.set_paused(node, is_paused=True)
-        if self.state(node) != "down":
-            self.addresses[node] = self._address(node)
+        self.set_paused(node, is_paused=self._can_join_paused)
+        if self.state(node) == "down":
+            return
+        self.addresses[node] = self._address(node)
+        try:
             self._start_helper(node)
+        except APIError:  # Podman starts no container in the network of a paused one
+            self.set_paused(node, is_paused=False)
+            self._start_helper(node)
+            self._can_join_paused = False
+        self.set_paused(node, is_paused=True)
 
     def start_helpers(self) -> None:
         """Give each node a helper container, and resume those that a killed run has left paused."""
-        with ThreadPoolExecutor(8) as threads:
-            list(threads.map(self._start_helper, self._containers))
         for node in self._containers:
             self.set_paused(node, is_paused=False)
+        with ThreadPoolExecutor(8) as threads:
+            list(threads.map(self._start_helper, self._containers))
 
     def _start_helper(self, node: str) -> None:
         with self._unless_exited(node):

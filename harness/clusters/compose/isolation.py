@@ -8,13 +8,13 @@ A project name alone is not enough, because a file can give fixed names to its v
     containers, networks, images  renamed               renamed
     external networks             shared                new
     published ports               as in the file        none
-    writable bind mounts          the user's files      copies
+    writable bind mounts          the user's files      copies, by `replace_sources`
 """
 
 from __future__ import annotations
 
 import copy
-from collections.abc import Callable, Iterable, Iterator, Mapping
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
 from typing import Any
 
 from splitbrain.harness.clusters.container_names import ContainerNames
@@ -46,19 +46,31 @@ def own_copy(document: Mapping[str, Any], built_images: Mapping[str, str]) -> Do
     return own
 
 
-def detach(own: Document, source_of: Callable[[str], str]) -> None:
-    """Remove the remaining connections of an `own_copy` to this machine. `source_of` maps a path to its copy."""
+def replace_sources(own: Document, source_of: Callable[[str], str]) -> None:
+    """Mount copies of the user's files. `source_of` maps a path to its copy, or to itself."""
+
+    def replaced(source: str) -> str:
+        return source_of(unescaped(source)).replace("$", "$$")
+
+    for service in own["services"].values():
+        for index, mount in enumerate(_mounts(service)):
+            if mount["type"] == "bind" and (source := replaced(mount["source"])) != mount["source"]:
+                # In the short form, Docker creates a missing source.
+                service["volumes"][index] = (
+                    f"{source}:{mount['target']}:{'ro' if mount.get('read_only') else 'rw'}"
+                )
+    for entry in (*_section(own, "secrets").values(), *_section(own, "configs").values()):
+        if "file" in entry:
+            entry["file"] = replaced(entry["file"])
+
+
+def detach(own: Document) -> None:
+    """Remove the remaining connections of an `own_copy` to this machine, except for its bind mounts."""
     for service in own["services"].values():
         for key in ("ports", "external_links"):
             service.pop(key, None)
         if service.get("pull_policy") != "never":
             service.pop("pull_policy", None)  # pulling again would move the user's tag
-        for index, mount in enumerate(_mounts(service)):
-            if mount["type"] == "bind":
-                source = source_of(unescaped(mount["source"])).replace("$", "$$")
-                # In the short form, Docker creates a missing source.
-                mode = "ro" if mount.get("read_only") else "rw"
-                service["volumes"][index] = f"{source}:{mount['target']}:{mode}"
     for volume in own["volumes"].values():
         if _bound_path(volume):
             volume.clear()
@@ -68,12 +80,16 @@ def detach(own: Document, source_of: Callable[[str], str]) -> None:
     }
 
 
-def notices(document: Mapping[str, Any], services: Iterable[str]) -> Iterator[str]:
+def notices(
+    document: Mapping[str, Any], services: Iterable[str], unseen: Collection[str] = ()
+) -> Iterator[str]:
     """Yield what the user should know before an `own_copy` starts: what it can change, and what it will not find."""
     volumes = _section(document, "volumes")
+    for source in unseen:
+        yield f"the engine does not see {source}, so the services get a copy, which is removed with them"
     for name in services:
         for mount in _mounts(document["services"][name]):
-            if mount.get("read_only"):
+            if mount.get("read_only") or unescaped(mount.get("source", "")) in unseen:
                 continue
             source = mount.get("source", "")
             volume = volumes.get(source, {})

@@ -29,7 +29,7 @@ from docker.models.containers import Container
 
 from splitbrain.harness.clusters import left_running
 from splitbrain.harness.clusters.compose import isolation
-from splitbrain.harness.clusters.compose.bind_copies import BindCopies
+from splitbrain.harness.clusters.compose.bind_copies import BindCopies, as_copied, mounts_of, unseen_sources
 from splitbrain.harness.clusters.compose.builds import built_images
 from splitbrain.harness.clusters.compose.deployed import Deployed, find_containers, restore, spec_of
 from splitbrain.harness.clusters.compose.fixed_addresses import fix_addresses
@@ -149,12 +149,13 @@ class ComposeMachines(Machines):
         config = self.plan.config
         document = isolation.own_copy(document_of(*config.compose_files), built_images(*config.compose_files))
         isolation.add_aliases(document, self._deployment, container_names(*config.compose_files))
+        mounts = as_copied(unseen_sources(*config.compose_files))
         if self.plan.is_detached:
-            services = self._deployment.services.values()
-            mounts = [mount for service in services for mount in service.container.mounts]
-            isolation.detach(
-                document, BindCopies(self._client, project.name, mounts, Path(config.store)).source_of
-            )
+            isolation.detach(document)
+            mounts += mounts_of(*config.compose_files)
+        if mounts:
+            copies = BindCopies(self._client, project.name, mounts, Path(config.store))
+            isolation.replace_sources(document, copies.source_of)
         return document
 
     def _fix_addresses(self, project: Project) -> None:

@@ -34,7 +34,7 @@ from splitbrain.harness.clusters.docker.engine import (
     Engine,
     error_summary,
 )
-from splitbrain.harness.clusters.docker.leftovers import remove, this_host
+from splitbrain.harness.clusters.docker.leftovers import networks_and_volumes, remove, this_host
 from splitbrain.harness.clusters.real.host.docker_context import context_name
 from splitbrain.harness.config.credentials.masking import mask
 from splitbrain.harness.errors import ConfigError, SetupError
@@ -212,16 +212,11 @@ def resources_of(
     for container in client.containers.list(all=True, filters={"label": LABEL}, ignore_removed=True):
         if is_wanted(container.labels[LABEL]):
             yield "container", container
-    kinds: dict[str, Sequence[Network | Volume]] = {
-        "network": client.networks.list(filters={"label": LABEL}),
-        "volume": client.volumes.list(filters={"label": LABEL}),
-    }
-    for kind, resources in kinds.items():
-        for resource in resources:
-            name = resource.attrs["Labels"][LABEL]
-            # Releases up to 0.5.0 kept a fixed `name`, and the user's own project may have adopted that resource since.
-            if is_wanted(name) and str(resource.name).startswith(name):
-                yield kind, resource
+    for resource in networks_and_volumes(client, LABEL):
+        name = resource.attrs["Labels"][LABEL]
+        # Releases up to 0.5.0 kept a fixed `name`, and the user's own project may have adopted that resource since.
+        if is_wanted(name) and str(resource.name).startswith(name):
+            yield type(resource).__name__.lower(), resource
 
 
 def is_leftover(name: str, owner: str = "") -> bool:
@@ -232,5 +227,5 @@ def is_leftover(name: str, owner: str = "") -> bool:
     """
     if not name.startswith(_host_prefix()):
         return False
-    pid, started, _ = name.removeprefix(_host_prefix()).split("-")
+    pid, _, started = name.removeprefix(_host_prefix()).rpartition("-")[0].partition("-")
     return owner in ("", f"{pid}:{started}") and not owners.is_alive(f"{pid}:{started}")

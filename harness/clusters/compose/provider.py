@@ -16,8 +16,9 @@ import msgspec
 
 from splitbrain.harness.clusters import abilities
 from splitbrain.harness.clusters.abilities import Examination
-from splitbrain.harness.clusters.bind_mounts import check_bind_mounts
+from splitbrain.harness.clusters.bind_mounts import TOO_LARGE, check_bind_mounts, is_too_large
 from splitbrain.harness.clusters.compose import isolation
+from splitbrain.harness.clusters.compose.bind_copies import unseen_sources
 from splitbrain.harness.clusters.compose.builds import built_images
 from splitbrain.harness.clusters.compose.deployed import Deployed, can_pause, find_containers, restore
 from splitbrain.harness.clusters.compose.machines import IDS, ComposeMachines
@@ -125,6 +126,12 @@ def _prepare_project(plan: Plan) -> None:
     """Build the images, reject a file that cannot be isolated, and list what the run can change."""
     files = plan.config.compose_files
     isolation.own_copy(document_of(*files), built_images(*files))
+    for source in unseen_sources(*files):
+        if is_too_large(Path(source), Path(plan.config.store)):
+            raise ConfigError(
+                f"{files[0]} mounts {source}, which the engine does not see, and which has {TOO_LARGE} to copy; "
+                "share it with the engine, or put it into the image"
+            )
     if not plan.is_detached:
         _print_notices(*files)
         return
@@ -136,7 +143,9 @@ def _prepare_project(plan: Plan) -> None:
 
 @once_per_command
 def _print_notices(*files: Path) -> None:
-    for notice in isolation.notices(document_of(*files), deployment_of(*files).services):
+    for notice in isolation.notices(
+        document_of(*files), deployment_of(*files).services, unseen_sources(*files)
+    ):
         _log(notice)
 
 

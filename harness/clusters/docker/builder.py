@@ -2,7 +2,7 @@
 
 The engine's builder is tried first. If it fails before any step has begun, `_FallbackBuild` performs the steps in one
 container and commits that container as the image. It understands only the instructions that our own Dockerfiles use:
-ARG, FROM, ENV, COPY, RUN, USER, VOLUME, EXPOSE and CMD.
+ARG, FROM, ENV, COPY, ADD (of an archive), RUN, USER, VOLUME, EXPOSE and CMD.
 
 Our other containers have a label by which `leftovers` finds them if the harness is killed. The fallback's container has
 none, because the image would inherit it. Instead it exits after `LIFETIME_S` and removes itself.
@@ -41,7 +41,13 @@ class BuildError(Exception):
 
 
 def build(
-    client: Engine, context: Path, tag: str, arguments: Mapping[str, str], labels: Mapping[str, str]
+    client: Engine,
+    context: Path,
+    tag: str,
+    arguments: Mapping[str, str],
+    labels: Mapping[str, str],
+    *,
+    uses_cache: bool = True,
 ) -> Image:
     """Build and return the image of the folder `context`; `arguments` are the values for ARG.
 
@@ -50,7 +56,13 @@ def build(
     """
     try:
         image, _ = client.images.build(
-            path=str(context), tag=tag, buildargs=dict(arguments), labels=dict(labels), rm=True, forcerm=True
+            path=str(context),
+            tag=tag,
+            buildargs=dict(arguments),
+            labels=dict(labels),
+            rm=True,
+            forcerm=True,
+            nocache=not uses_cache,
         )
     except STEP_ERRORS as error:
         if last_lines := _output_of_failed_step(error):
@@ -98,7 +110,12 @@ class _FallbackBuild:
     def perform(self, arguments: Mapping[str, str]) -> Image:
         """Perform all steps, and return the image."""
         dockerfile = Dockerfile((self._context / "Dockerfile").read_text(encoding="utf-8"))
-        handlers: dict[str, Callable[[str], None]] = {"RUN": self._run, "COPY": self._copy, "ENV": self._env}
+        handlers: dict[str, Callable[[str], None]] = {
+            "RUN": self._run,
+            "COPY": self._copy,
+            "ADD": self._add,
+            "ENV": self._env,
+        }
         try:
             for instruction, operands, *_ in dockerfile.instructions():
                 if instruction == "FROM":
@@ -152,6 +169,11 @@ class _FallbackBuild:
         with tarfile.open(fileobj=packed, mode="w") as tar:
             tar.add(path, str(target.relative_to("/")), filter=owned_by_root)
         self._container.put_archive("/", packed.getvalue())
+
+    def _add(self, arguments: str) -> None:
+        source, destination = arguments.split()
+        with (self._context / source).open("rb") as archive:
+            self._container.put_archive(destination, archive)
 
     def _env(self, pairs: str) -> None:
         self._environment |= dict(pair.split("=", 1) for pair in pairs.split())

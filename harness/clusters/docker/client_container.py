@@ -94,7 +94,6 @@ class ClientContainer:
             images.node_image(),
             IDLE,
             environment=environment,
-            cap_add=[],
             user="0",
             working_dir=str(Path.cwd()),
             **options,

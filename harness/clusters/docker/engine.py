@@ -12,6 +12,7 @@ import os
 import re
 import shutil
 import socket
+import ssl
 import subprocess
 import sys
 import tarfile
@@ -22,11 +23,12 @@ from pathlib import Path, PurePosixPath
 from typing import TypeAlias, TypeVar
 
 import urllib3.exceptions
-from docker.errors import DockerException, StreamParseError
+from docker.errors import DockerException, StreamParseError, TLSParameterError
 from docker.models.containers import Container
 from docker.models.resource import Model
 
 import docker
+from splitbrain.harness.clusters.docker import inside
 from splitbrain.harness.clusters.real.host.docker_context import engine_address
 from splitbrain.harness.errors import SetupError
 from splitbrain.nemesis.linux.network import NetworkError
@@ -58,18 +60,12 @@ STEP_ERRORS: tuple[type[Exception], ...] = (
 
 def connect_engine() -> Engine:
     """Connect to the engine of DOCKER_HOST or of the current context; raise `SetupError` with a remedy on failure."""
+    engine_address()  # raises for an unknown Docker context, for which the SDK would take the local engine
     try:
-        client = docker.from_env(timeout=CALL_TIMEOUT_S, max_pool_size=CONNECTIONS_MAX)
+        return inside.Client.from_env(timeout=CALL_TIMEOUT_S, max_pool_size=CONNECTIONS_MAX)
     except ENGINE_ERRORS as error:
         _close_unconnected_socket(error)
         raise SetupError(f"cluster 'docker': {_why_unreachable(error)}") from None
-    try:
-        # This raises for an unknown Docker context, for which the SDK has silently taken the local engine.
-        engine_address()
-    except SetupError:
-        client.close()
-        raise
-    return client
 
 
 def _why_unreachable(error: Exception) -> str:
@@ -81,11 +77,22 @@ def _why_unreachable(error: Exception) -> str:
             f"the Docker SDK {docker.__version__} does not work with the library requests that is installed; "
             "pip install 'docker>=7.2'"
         )
-    remedy = (
-        "start one, or name it in DOCKER_HOST"
-        if os.environ.get("DOCKER_HOST") or shutil.which("docker") or shutil.which("podman")
-        else "Docker is not installed: install Docker Engine, or use the simulator (--cluster sim), which needs nothing"
-    )
+    if any(isinstance(cause, ssl.SSLError | TLSParameterError) for cause in _with_causes(error)):
+        return (
+            f"no TLS connection to the Docker engine at {engine_address()} ({reason}); set DOCKER_CERT_PATH to the "
+            "folder with its ca.pem, cert.pem and key.pem"
+        )
+    is_mac = sys.platform == "darwin"
+    if os.environ.get("DOCKER_HOST") or shutil.which("docker"):
+        remedy = "start one, or name it in DOCKER_HOST"
+    elif shutil.which("podman"):
+        service = f"systemctl {'--user ' if os.geteuid() else ''}start podman.socket"
+        remedy = f"start Podman's API with: {'podman machine start' if is_mac else service}"
+    else:
+        remedy = (
+            f"Docker is not installed: install Docker {'Desktop' if is_mac else 'Engine'}, or use the simulator "
+            "(--cluster sim), which needs nothing"
+        )
     return f"no Docker engine answers at {engine_address()} ({reason}); {remedy}"
 
 
@@ -156,7 +163,7 @@ def responds(client: Engine) -> bool:
 def exec_in(container: str, argv: Sequence[str], user: str = "") -> list[str]:
     """Return the command line that runs a command in a container; by default as the container's user."""
     if shutil.which("docker") is None:  # inside.py does the work of `docker exec` through the SDK
-        return [sys.executable, str(Path(__file__).with_name("inside.py")), container, user, *argv]
+        return [sys.executable, "-P", inside.__file__, container, user, *argv]
     return ["docker", "exec", "-i", "-u", user, container, *argv]
 
 
@@ -201,18 +208,3 @@ def this_container(client: Engine) -> str | None:
         return id_of(client.containers.get(match[1])) if match else None
     except ENGINE_ERRORS:
         return None
-
-
-def sees_our_files(client: Engine, directory: Path) -> bool:
-    """Whether a local engine finds this directory at the same path.
-
-    If the harness itself runs in a container, that requires a mount with the same path inside and outside.
-    """
-    container = this_container(client)
-    if container is None:
-        return True
-    mounts = client.containers.get(container).attrs.get("Mounts") or ()
-    return any(
-        mount.get("Source") == mount.get("Destination") and directory.is_relative_to(str(mount.get("Source")))
-        for mount in mounts
-    )

@@ -1,7 +1,7 @@
 """Builds the images that `--cluster docker` runs: that of a node, and that of the load balancer.
 
-A build downloads nothing, since it often cannot reach a package index. Instead `bundle` supplies our code, its
-libraries, and the *shims*: the `LD_PRELOAD` libraries for clock and disk faults.
+A build often cannot reach PyPI, so `bundle` supplies our code and its libraries. The *shims*, the `LD_PRELOAD`
+libraries for clock and disk faults, are compiled in the image, and so for the engine's architecture.
 
 A node's image is tagged with the digest of its code, so a run gets its own code even while another checkout builds. The
 tag `latest` is only for use by hand.
@@ -15,6 +15,7 @@ import hashlib
 import platform
 import shutil
 import subprocess
+import sys
 import tarfile
 import threading
 import time
@@ -36,14 +37,14 @@ from splitbrain.harness.clusters.docker.engine import (
     output_of,
 )
 from splitbrain.harness.clusters.docker.run_containers import temporary
-from splitbrain.harness.clusters.real.faults.shims import KINDS
-from splitbrain.harness.clusters.real.host import bundle, scratch
+from splitbrain.harness.clusters.real.host import bundle, measurement_cache, scratch
+from splitbrain.harness.clusters.real.preflight import BYPASSES, CLOCK_HELP
 from splitbrain.harness.config.paths import is_image_archive
 from splitbrain.harness.errors import SetupError
+from splitbrain.nemesis.linux import shim
 
 IMAGE, LB_IMAGE = "splitbrain-node", "splitbrain-lb"
 NAME_LABEL = "splitbrain.image"  # the image's name, without its tag
-SHIMS_LABEL = "splitbrain.shims"  # the kinds of shim in the image, separated by spaces
 PYTHON_LABEL = "splitbrain.python"  # the version of the image's Python
 BASE = "splitbrain-base"  # the base image that the script docker/make-base makes without a registry
 REGISTRY_BASE = "python:3.11-slim"
@@ -61,6 +62,10 @@ _ARCHIVE_ERRORS: tuple[type[Exception], ...] = (
 )
 
 Log = Callable[[str], None]  # shows a line of progress to the user
+
+
+def log_to_stderr(line: str) -> None:
+    sys.stderr.write(f"cluster 'docker': {line}\n")
 
 
 def dockerfiles() -> Path:
@@ -96,9 +101,30 @@ def why_unusable(client: Engine, image: str | None = None) -> str | None:
     return None
 
 
-def shims_of(client: Engine) -> tuple[str, ...]:
-    """Return the kinds of shim that the node image contains."""
-    return tuple(client.images.get(node_image()).labels.get(SHIMS_LABEL, "").split())
+def missing_shims(client: Engine) -> dict[str, str]:
+    """Return each kind of shim that the node image lacks, with the reason and the remedy."""
+
+    def read_errors() -> str:
+        script = f"cd {ROOT / bundle.SHIMS} && grep -sHm1 . *.error; true"
+        with temporary(client, node_image(), ["sh", "-c", script]) as container:
+            return output_of(container)
+
+    errors = measurement_cache.get_or_measure(f"shims {client.images.get(node_image()).id}", read_errors, str)
+    return {
+        kind: f"splitbrain's image lacks the {kind} shim: {why}; run `splitbrain images build` with a network, or "
+        "with a --base that has gcc"
+        for kind, _, why in (line.partition(".error:") for line in errors.splitlines())
+    }
+
+
+def untraceable_clock(client: Engine) -> dict[str, str]:
+    """Like `missing_shims`, for the part of the clock shim that programs without libc need."""
+    architecture = bundle.architecture(_architecture(client))
+    return (
+        {}
+        if architecture == "x86_64"
+        else {"clock": f"{BYPASSES}; {CLOCK_HELP}, and the engine has {architecture}"}
+    )
 
 
 def ensure(client: Engine, log: Log, *, balancer: bool = False) -> None:
@@ -220,11 +246,13 @@ def build(client: Engine, image: str, base: str) -> None:
     name = image.partition(":")[0]
     labels = {NAME_LABEL: name}
     earlier = client.images.list(name=name, filters={"label": NAME_LABEL})
+    uses_cache = True
     if image == node_image():
         labels[PYTHON_LABEL] = _python_of(client, base)
-    with _context(image, labels, _architecture(client)) as context:  # this may add to `labels`
+        uses_cache = bool(why_unusable(client)) or not missing_shims(client)  # the cache has that failure too
+    with _context(image, labels, _architecture(client)) as context:
         try:
-            built = builder.build(client, context, image, {"BASE": base}, labels)
+            built = builder.build(client, context, image, {"BASE": base}, labels, uses_cache=uses_cache)
         except builder.BuildError as error:
             raise SetupError(
                 f"image {image}: {error}; where no registry is reachable make a base with docker/make-base "
@@ -241,13 +269,15 @@ def build(client: Engine, image: str, base: str) -> None:
 
 @contextlib.contextmanager
 def _context(image: str, labels: dict[str, str], architecture: str) -> Iterator[Path]:
-    """Yield a temporary build context for this architecture. For a node's image, add `SHIMS_LABEL` to the labels."""
+    """Yield a temporary build context for this architecture."""
     with scratch.temporary("image") as name:
         context = Path(name)
         if image == node_image():
             shutil.copy(dockerfiles() / "Dockerfile", context / "Dockerfile")
-            kinds = bundle.fill(context / "packages", labels[PYTHON_LABEL], architecture, KINDS)
-            labels[SHIMS_LABEL] = " ".join(kinds)
+            bundle.fill(context / "packages", labels[PYTHON_LABEL], architecture, kinds=())
+            (context / "shim-sources/tracer").mkdir(parents=True)
+            for file in shim.BUILD_FILES:
+                shutil.copy(shim.SOURCES / file, context / "shim-sources" / file)
         else:
             shutil.copy(dockerfiles() / "Dockerfile.lb", context / "Dockerfile")
             shutil.copy(dockerfiles() / "haproxy.cfg", context)

@@ -1,57 +1,105 @@
 """Runs a command in a container, as `docker exec -i -u USER` does, through the SDK; for machines without `docker`.
 
-It is run as a file, `python .../inside.py CONTAINER USER COMMAND...`, so that it starts without importing the harness.
+It is run as a file, `python -P .../inside.py CONTAINER USER COMMAND...`, so that it starts without importing the
+harness. That is why `Client`, which the harness uses too, is defined here.
 """
 
 from __future__ import annotations
 
 import contextlib
-import importlib
 import os
+import select
 import socket
+import ssl
 import struct
 import sys
 import threading
-from pathlib import Path
-from typing import Any
+import time
+from collections.abc import Callable
+from typing import Any, TypeVar
 
-# The engine sends output in frames. A frame's header has the stream's number, three bytes of padding, and the length.
-HEADER_BYTES = 8
-STDOUT, STDERR = 1, 2  # the numbers of the engine's streams, and also of our file descriptors
+import docker
+
+T = TypeVar("T")
+
+#: The engine sends output in frames. A frame's header has the stream's number, padding, and the length.
+HEADER = struct.Struct(">BxxxL")
+STDOUT = 1
+EXIT_POLLS_MAX, POLL_S = 200, 0.05
 
 
-def main() -> int:
-    """Relay standard input and the command's output; return its exit code."""
-    # Python puts this file's folder first on the path, where our modules could hide those that the SDK imports.
-    sys.path[:] = [
-        entry for entry in sys.path if Path(entry or ".").resolve() != Path(__file__).parent.resolve()
-    ]
-    api = importlib.import_module("docker").from_env().api
+class _Api(docker.APIClient):
+    def merge_environment_settings(self, *args: Any, **options: Any) -> Any:
+        settings = super().merge_environment_settings(*args, **options)
+        return settings if self.verify is True else {**settings, "verify": self.verify}
+
+
+class Client(docker.DockerClient):
+    """A client that trusts the engine's own CA. The SDK's lets REQUESTS_CA_BUNDLE and CURL_CA_BUNDLE replace it."""
+
+    def __init__(self, **options: Any) -> None:
+        self.api = _Api(**options)
+
+
+class _Stream:
+    """The connection to a command, on which one thread reads while another writes."""
+
+    def __init__(self, hijacked: Any) -> None:
+        self._socket = getattr(hijacked, "_sock", hijacked)
+        self._response = hijacked._response  # noqa: SLF001 - the SDK has no other access to it
+        # The first output may have arrived with the HTTP headers, and is then in their buffer.
+        self._receive = getattr(self._response.raw._fp.fp, "read1", self._socket.recv)  # noqa: SLF001
+        # OpenSSL allows one call at a time, so with TLS no call may block.
+        self._is_tls = isinstance(self._socket, ssl.SSLSocket)
+        self._lock = threading.Lock() if self._is_tls else contextlib.nullcontext()
+        self._socket.settimeout(0 if self._is_tls else None)
+
+    def _when_ready(self, call: Callable[[Any], T], argument: object) -> T:
+        while True:
+            try:
+                with self._lock:
+                    return call(argument)
+            except ssl.SSLWantReadError:
+                select.select([self._socket], [], [], 1)
+            except ssl.SSLWantWriteError:
+                select.select([], [self._socket], [], 1)
+
+    def read_exactly(self, length: int) -> bytes:
+        """Return b"" if the stream ends first."""
+        data = b""
+        with contextlib.suppress(ConnectionResetError):  # the command has left input unread
+            while len(data) < length and (part := self._when_ready(self._receive, length - len(data))):
+                data += part
+        return data if len(data) == length else b""
+
+    def relay_input(self) -> None:
+        with contextlib.suppress(OSError):
+            while part := os.read(0, 1 << 16):
+                while part:
+                    part = part[self._when_ready(self._socket.send, part) :]
+            if self._is_tls:  # `SSLSocket.shutdown` would also stop decrypting the output
+                socket.socket.shutdown(self._socket, socket.SHUT_WR)
+            else:
+                self._socket.shutdown(socket.SHUT_WR)
+
+
+def main() -> int | str:
+    """Relay standard input and the command's output; return its exit code, or an error message."""
+    api = Client.from_env().api
     container, user, *command = sys.argv[1:]
     exec_id = api.exec_create(container, command, stdin=True, user=user)["Id"]
-    stream: Any = api.exec_start(exec_id, socket=True)
-    sock: socket.socket = getattr(stream, "_sock", stream)
-    sock.settimeout(None)
-    threading.Thread(target=_relay_input, args=(sock,), daemon=True).start()
-    while header := _read_exactly(sock, HEADER_BYTES):
-        stream_number, length = struct.unpack(">BxxxL", header)
-        os.write(STDOUT if stream_number == STDOUT else STDERR, _read_exactly(sock, length))
-    return int(api.exec_inspect(exec_id)["ExitCode"] or 0)
-
-
-def _relay_input(sock: socket.socket) -> None:
-    with contextlib.suppress(OSError):
-        while part := os.read(0, 1 << 16):
-            sock.sendall(part)
-        sock.shutdown(socket.SHUT_WR)
-
-
-def _read_exactly(sock: socket.socket, length: int) -> bytes:
-    """Read exactly so many bytes; return b"" if the stream ends first."""
-    data = b""
-    while len(data) < length and (part := sock.recv(length - len(data))):
-        data += part
-    return data if len(data) == length else b""
+    stream = _Stream(api.exec_start(exec_id, socket=True))
+    threading.Thread(target=stream.relay_input, daemon=True).start()
+    while header := stream.read_exactly(HEADER.size):
+        number, length = HEADER.unpack(header)
+        output = (sys.stdout if number == STDOUT else sys.stderr).buffer
+        output.write(stream.read_exactly(length))
+        output.flush()
+    for _ in range(EXIT_POLLS_MAX):
+        if not (state := api.exec_inspect(exec_id))["Running"]:
+            return int(state["ExitCode"])
+        time.sleep(POLL_S)
+    return f"the engine has closed the connection to {command[0]}, which is still running"
 
 
 if __name__ == "__main__":

@@ -1,4 +1,4 @@
-"""Labels containers and networks with the process that owns them, and removes those whose owner is gone.
+"""Labels containers, networks and volumes with the process that owns them, and removes those whose owner is gone.
 
 Only resources with these labels are ever removed. Those of a process on another machine are left alone, since it cannot
 be known here whether that process is alive.
@@ -54,7 +54,7 @@ def this_host() -> str:
 
 
 def sweep(owner: str = "") -> list[str]:
-    """Remove the containers and networks whose owners are gone; return a message for each, and for each failure."""
+    """Remove the resources whose owners are gone; return a message for each, and for each failure."""
     try:
         client = connect_engine()
     except SetupError as error:
@@ -67,7 +67,7 @@ def sweep(owner: str = "") -> list[str]:
         except ENGINE_ERRORS as error:
             return [f"could not look for containers: {error_summary(error)}"]
         for resource in abandoned:
-            name = f"{'container' if isinstance(resource, Container) else 'network'} {resource.name}"
+            name = f"{type(resource).__name__.lower()} {resource.name}"
             try:
                 remove(resource)
             except ENGINE_ERRORS as error:
@@ -78,17 +78,24 @@ def sweep(owner: str = "") -> list[str]:
     return messages
 
 
-def _abandoned(client: Engine, label: str) -> list[Container | Network]:
-    """Return the resources whose owners are gone; containers come first, because they keep a network in use."""
+def _abandoned(client: Engine, label: str) -> list[Container | Network | Volume]:
+    """Return the resources whose owners are gone; containers come first, because they keep the rest in use."""
     running_ids = {id_of(container) for container in client.containers.list(ignore_removed=True)}
     helpers, others = split_helpers(
         client.containers.list(all=True, filters={"label": label}, ignore_removed=True)
     )
-    networks = client.networks.list(filters={"label": label})
     return [
         *(container for container in (*helpers, *others) if _is_abandoned(container.labels, running_ids)),
-        *(network for network in networks if _is_abandoned(network.attrs["Labels"], running_ids)),
+        *(
+            used
+            for used in networks_and_volumes(client, label)
+            if _is_abandoned(used.attrs["Labels"], running_ids)
+        ),
     ]
+
+
+def networks_and_volumes(client: Engine, label: str) -> list[Network | Volume]:
+    return [*client.networks.list(filters={"label": label}), *client.volumes.list(filters={"label": label})]
 
 
 def _is_abandoned(labels: Mapping[str, str], running_ids: Collection[str]) -> bool:

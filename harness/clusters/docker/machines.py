@@ -24,7 +24,7 @@ from typing import Any, TypeVar
 
 from splitbrain.harness.clusters import left_running
 from splitbrain.harness.clusters.base import LOAD_BALANCER
-from splitbrain.harness.clusters.docker import client_container, images, system_image
+from splitbrain.harness.clusters.docker import client_container, images, local_files, system_image
 from splitbrain.harness.clusters.docker import node as docker_node
 from splitbrain.harness.clusters.docker.engine import (
     STEP_ERRORS,
@@ -36,14 +36,15 @@ from splitbrain.harness.clusters.docker.engine import (
 )
 from splitbrain.harness.clusters.docker.node import CONTROL, DATA, SHIM_FILES
 from splitbrain.harness.clusters.docker.output import Outputs
-from splitbrain.harness.clusters.docker.run_containers import RunContainers
+from splitbrain.harness.clusters.docker.run_containers import FAULT_CAPABILITIES, RunContainers
+from splitbrain.harness.clusters.docker.shim_volume import ShimVolume
 from splitbrain.harness.clusters.docker.user_image import UserImage
 from splitbrain.harness.clusters.real import retention
 from splitbrain.harness.clusters.real.faults import shims
 from splitbrain.harness.clusters.real.faults.shims import ShimFiles
 from splitbrain.harness.clusters.real.host import balancer, scratch
 from splitbrain.harness.clusters.real.host.commands import run_process
-from splitbrain.harness.clusters.real.host.process import CLOCK_SCRIPT, ahead_ms, state_of
+from splitbrain.harness.clusters.real.host.process import CLOCK_SCRIPT, ahead_ms, monotonic_ahead_ns, state_of
 from splitbrain.harness.clusters.real.http import Connection
 from splitbrain.harness.clusters.real.machines import Launch, Machines, Restart, command_as_node
 from splitbrain.harness.errors import SetupError
@@ -52,7 +53,7 @@ from splitbrain.harness.sim.properties import SDK_OUTPUT_VARIABLE
 from splitbrain.harness.systems.base import Service
 from splitbrain.harness.systems.node_commands import CommandResult
 from splitbrain.nemesis.linux import damage as damages
-from splitbrain.nemesis.linux import launcher, power, tree
+from splitbrain.nemesis.linux import launcher, power, programs, tree
 from splitbrain.nemesis.linux.backend import Backend
 from splitbrain.nemesis.linux.network import Network
 from splitbrain.nemesis.target import Damage, ProcessState
@@ -63,14 +64,6 @@ T = TypeVar("T")
 KEPT_ARCHIVE = PurePosixPath("/run/kept.tar")
 
 
-def installations(plan: Plan) -> tuple[Path, ...]:
-    """Return the directories of this machine that hold the system's programs, before and after an upgrade."""
-    directories = (plan.config.binaries, plan.config.upgrade_to)
-    return tuple(
-        dict.fromkeys(path for directory in directories for path in system_image.installation(directory))
-    )
-
-
 class DockerMachines(Machines):
     """Containers on a private network of their own."""
 
@@ -79,9 +72,10 @@ class DockerMachines(Machines):
         self._client = connect_engine()
         self._containers = RunContainers(self._client)
         self._outputs = Outputs(self)
-        self._containers.shared = installations(plan)
+        self._shim_volume = ShimVolume(self._containers)
         self._scratch: Path | None = None
         self._image: UserImage | None = None
+        self._own_image = ""  # the nodes' image, unless the user gives one
         self._clients: client_container.ClientContainer | None = None
         self._first_argv: dict[str, list[str]] = {}  # the command line with which each container was created
         self._options: dict[str, list[str]] = {}  # the arguments that the keeper appends to `_first_argv`
@@ -100,11 +94,21 @@ class DockerMachines(Machines):
             self._image = await self._call(
                 "the image cannot be read", lambda: UserImage(self._client, self.service, self.plan)
             )
+        else:
+            self._own_image = await self._call(
+                "the programs were not copied",
+                lambda: local_files.with_installations(
+                    self._client, system_image.image_of(self.service), self.plan.config
+                ),
+            )
+        if self.shim_kinds:
+            await self._call("no volume was made", self._shim_volume.create)
         await asyncio.gather(
+            self._mirror_shim_files(self.shims),
             *(
                 self._call(f"{node} was not made", functools.partial(self._create, node))
                 for node in self._names
-            )
+            ),
         )
         await asyncio.gather(*(launch(node) for node in self._names))
         if self.plan.config.via == "lb":
@@ -115,13 +119,27 @@ class DockerMachines(Machines):
             self._clients = client_container.ClientContainer(self._client, containers, self)
             await self._clients.open(address=self._addresses[client_container.NAME])
         nodes = {node: self._addresses[node] for node in self._names}
+        shells = containers.reach()
         self.network = Network(
-            containers.reach(),
+            shells,
             nodes,
             self.backend,
             python=containers.python,
             client_port=self.service.client_port,
         )
+        if (
+            self.service.logs_events and not containers.has_direct_access
+        ):  # the engine may have another kernel
+            ahead_ns = await monotonic_ahead_ns(functools.partial(shells.run, self._names[0], ["sh"]))
+            for node in self.nodes.values():
+                node.ahead_ns = ahead_ns
+
+    async def _mirror_shim_files(self, files: ShimFiles) -> None:
+        if self.shim_kinds:
+            await self._call(
+                "the container for clock and disk faults was not started", self._shim_volume.start
+            )
+            await files.mirror(self.shim_kinds, self._shim_volume.run)
 
     async def repair_start(self, restart: Restart) -> bool:
         """If a node of the user's image refuses to run as root, restart all nodes as an ordinary user."""
@@ -151,14 +169,19 @@ class DockerMachines(Machines):
         options: dict[str, Any] = {
             "address": self._addresses[node],
             "environment": self._environment(node),
-            "directories": {self._scratch: SHIM_FILES} if self.shim_kinds else {},
+            "volumes": self._shim_volume.mounts,
             "limits": self.limits,
         }
         if self._image is not None:
             self._image.create(self._containers, node, argv, **options)
-        else:
-            command = docker_node.keeper_command(argv, waits=self.fuse.is_used)
-            self._containers.create(node, system_image.image_of(self.service), command, **options)
+            return
+        command = docker_node.keeper_command(argv, waits=self.fuse.is_used)
+        self._containers.create(node, self._own_image, command, cap_add=FAULT_CAPABILITIES, **options)
+        if not self.service.is_bundled:
+            order = programs.order_of(argv[-1])
+            if files := local_files.named_files(order, self.plan.config.system):
+                local_files.require_linux_programs(files)
+                self._containers.container(node).put_archive("/", local_files.archive_of(files))
 
     def _environment(self, node: str) -> dict[str, str]:
         libraries = {kind: images.library(kind) for kind in self.shim_kinds}
@@ -200,6 +223,7 @@ class DockerMachines(Machines):
         return self._clients.command(argv) if self._clients else argv
 
     async def close(self) -> None:
+        await self._shim_volume.close()
         if self._clients is not None:
             await self._clients.close()
 
@@ -270,16 +294,10 @@ class DockerMachines(Machines):
         await self._call(f"{node} was not killed", lambda: docker_node.kill(self._containers, node))
 
     async def lose_unsynced(self, node: str, *, torn: bool) -> power.Loss:
-        """Discard unsynced data; directly if the container's files are visible here, which takes milliseconds."""
-        containers = self._containers
-        if containers.has_direct_access:
-            assert self.shims is not None, "the cluster is open"
-            data = Path(f"/proc/{containers.pid(node)}/root{DATA}")
-            return await asyncio.to_thread(power.cut, data, self.shims.synced(node), torn=torn)
         sync_record = Path(SHIM_FILES / shims.file_of(node, shims.SYNCED))
         script = shlex.join(power.argv(DATA, sync_record, torn=torn))
         return power.loss_in(
-            await self._call(f"cannot inject data loss on {node}", lambda: containers.run(node, script))
+            await self._call(f"cannot inject data loss on {node}", lambda: self._containers.run(node, script))
         )
 
     async def start(self, node: str) -> None:
@@ -361,7 +379,8 @@ class DockerMachines(Machines):
         """Read the clock with a process in the container, which has the node's environment."""
         return ahead_ms(
             await self._call(
-                f"cannot read the clock of {node}", lambda: self._containers.run(node, CLOCK_SCRIPT)
+                f"cannot read the clock of {node}",
+                lambda: self._containers.run(node, CLOCK_SCRIPT, with_shims=True),
             )
         )
 

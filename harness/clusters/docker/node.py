@@ -96,7 +96,7 @@ def send(containers: RunContainers, node: str, number: signal.Signals) -> None:
                 tree.send(pid, number)
     else:
         # `tree.SHELL` defines the shell function `signal`, which does the same as `tree.send`.
-        containers.run(node, f"{tree.SHELL}; signal {int(number)} $(cat {CONTROL}/pid)")
+        containers.run(node, f"{tree.SHELL}; signal {number.name} $(cat {CONTROL}/pid)")
 
 
 def stat(containers: RunContainers, node: str) -> str:

@@ -1,6 +1,6 @@
 """Creates, controls and removes the containers and the network of one run.
 
-Containers get the capability `NET_ADMIN` and are never privileged. Their first process is Docker's init.
+Containers are never privileged, and mount nothing of this machine. Their first process is Docker's init.
 
 The harness runs commands for a node, such as tc and iptables, which only our own image is sure to have. So a node with
 any other image gets a *helper*: a sidecar container of our image that shares the node's network namespace, and in which
@@ -28,6 +28,7 @@ from typing import Any
 from docker.errors import NotFound
 from docker.models.containers import Container
 from docker.models.networks import Network
+from docker.models.volumes import Volume
 from docker.types import IPAMConfig, IPAMPool, LogConfig
 
 from splitbrain.harness.clusters.docker import addresses
@@ -43,6 +44,7 @@ from splitbrain.harness.clusters.docker.leftovers import (
     CONTAINER_LABEL,
     HELPER_LABEL,
     is_removed_elsewhere,
+    networks_and_volumes,
     owner_labels,
     remove,
     split_helpers,
@@ -59,6 +61,9 @@ HARNESS_HOST_NUMBER = 253  # the last byte of the address of the container in wh
 LOG_LIMITS = {"max-size": "64m", "max-file": "2"}
 IDLE = ("sleep", "infinity")  # the command of a container that exists only for `docker exec`
 UNLIMITED = Limits()
+#: For the containers that inject network faults. The packet queue and legacy iptables use raw sockets, which Docker
+#: allows by default and Podman does not.
+FAULT_CAPABILITIES = ["NET_ADMIN", "NET_RAW"]
 
 
 @contextlib.contextmanager
@@ -80,11 +85,9 @@ class RunContainers:
     Attributes:
         name: the name of the run and of its network; containers are called NAME-NODE.
         bridge: the network's device on the engine's machine.
-        shared: directories of this machine that every container sees at the same path, read-only.
     """
 
     def __init__(self, client: Engine) -> None:
-        self.shared: Sequence[Path] = ()
         run_id = uuid.uuid4().hex[:8]
         self.name = f"splitbrain-{run_id}"
         self.bridge = f"sb-{run_id}"
@@ -168,6 +171,11 @@ class RunContainers:
             f"is free ({last_error}); remove unused networks with docker network prune"
         )
 
+    def make_volume(self, purpose: str) -> str:
+        """Create a volume, and return its name."""
+        self._may_have_resources = True
+        return self._client.volumes.create(f"{self.name}-{purpose}", labels=self._labels).name
+
     def _join(self, address: str) -> None:
         """If the harness runs in a container of this engine, connect it to the network, so that it reaches nodes."""
         container = self._labels.get(CONTAINER_LABEL)
@@ -208,7 +216,6 @@ class RunContainers:
         *,
         address: str | None = None,
         environment: Mapping[str, str] | None = None,
-        directories: Mapping[Path, PurePosixPath] | None = None,
         limits: Limits = UNLIMITED,
         **overrides: Any,
     ) -> None:
@@ -220,7 +227,6 @@ class RunContainers:
             argv: its command line.
             address: its address in the run's network; without one, it has no network.
             environment: variables in addition to the image's.
-            directories: directories of this machine to mount, each with its path in the container.
             limits: its limits of CPU and memory.
             overrides: further options of the SDK's `containers.create`.
         """
@@ -233,15 +239,10 @@ class RunContainers:
             options["nano_cpus"] = round(limits.cpus * 1e9)
         if limits.memory_mb is not None:
             options["mem_limit"] = options["memswap_limit"] = limits.memory_mb << 20
-        binds = {
-            str(host_path): {"bind": str(container_path), "mode": "rw"}
-            for host_path, container_path in (directories or {}).items()
-        }
-        binds |= {str(path): {"bind": str(path), "mode": "ro"} for path in self.shared}
-        options |= {"hostname": node, "cap_add": ["NET_ADMIN"], **overrides}
+        options |= {"hostname": node, **overrides}
         self._containers[node] = self._client.containers.create(
             image, entrypoint=list(argv), name=f"{self.name}-{node}", init=True,
-            labels=self._labels, environment={**(environment or {}), RUN_VARIABLE: self.name}, volumes=binds,
+            labels=self._labels, environment={**(environment or {}), RUN_VARIABLE: self.name},
             log_config=LogConfig(type="json-file", config=LOG_LIMITS), **options,
         )  # fmt: skip
 
@@ -255,7 +256,7 @@ class RunContainers:
         self.stop_helper(node)
         if node not in self._helpers:
             self._helpers[node] = self._client.containers.create(
-                image, entrypoint=list(IDLE), name=f"{self.name}-helper-{node}", cap_add=["NET_ADMIN"],
+                image, entrypoint=list(IDLE), name=f"{self.name}-helper-{node}", cap_add=FAULT_CAPABILITIES,
                 network_mode=f"container:{target.id}", labels={**self._labels, HELPER_LABEL: node}, **options,
             )  # fmt: skip
         self._helpers[node].start()
@@ -300,9 +301,10 @@ class RunContainers:
             return "which was removed externally"
         return f"exit code {state['ExitCode']}" + (" (out of memory)" if state.get("OOMKilled") else "")
 
-    def run(self, node: str, script: str) -> str:
+    def run(self, node: str, script: str, *, with_shims: bool = False) -> str:
         """Run a shell script as root in a container and return its output; raise `SetupError` if it fails."""
-        code, text = run_script(self._command_container(node), script, user="0")
+        environment = None if with_shims else {"LD_PRELOAD": ""}
+        code, text = run_script(self._command_container(node), script, "0", environment)
         if code:
             raise SetupError(f"{script[:80]!r} in {node} failed: {text}")
         return text
@@ -366,7 +368,7 @@ class RunContainers:
                 outcomes = [
                     text for group in split_helpers(containers) for text in threads.map(_try_removing, group)
                 ]
-            outcomes += map(_try_removing, self._client.networks.list(filters={"label": label}))
+            outcomes += map(_try_removing, networks_and_volumes(self._client, label))
         except ENGINE_ERRORS as error:
             outcomes = (
                 [f"all that is named {self.name} ({error_summary(error)})"]
@@ -380,7 +382,7 @@ class RunContainers:
             )
 
 
-def _try_removing(resource: Container | Network) -> str:
+def _try_removing(resource: Container | Network | Volume) -> str:
     """Return "" if the resource is gone; otherwise its name and the error."""
     try:
         remove(resource)

@@ -26,27 +26,6 @@ from splitbrain.harness.systems.base import Driver, Service
 NAME = "splitbrain-system"
 #: A shell script that prints those of its arguments that are not installed programs.
 _PRINT_MISSING = 'for name; do command -v -- "$name" >/dev/null || printf "%s\\n" "$name"; done'
-_SYSTEM_PREFIXES = (Path("/"), Path("/usr"))
-
-
-def installation(binaries: str | None) -> tuple[Path, ...]:
-    """Return the directory to mount so that a container can run the programs in `binaries`; nothing for None.
-
-    For a directory called `bin` or `sbin` that is its parent, so that the `lib` beside it is mounted too.
-
-    Raises:
-        ConfigError: the directory is / or /usr, which would hide the container's own operating system.
-    """
-    if binaries is None:
-        return ()
-    directory = Path(binaries)
-    prefix = directory.parent if directory.name in ("bin", "sbin") else directory
-    if prefix in _SYSTEM_PREFIXES:
-        raise ConfigError(
-            f"the programs are in {binaries}, which cannot be mounted in a container; give a separate installation, "
-            "or --image"
-        )
-    return (prefix,)
 
 
 def image_of(service: Service | None) -> str:

@@ -24,7 +24,7 @@ from typing import Any
 from docker.models.containers import Container
 from docker.types import Mount
 
-from splitbrain.harness.clusters.docker import builder, images, system_image
+from splitbrain.harness.clusters.docker import builder, images, local_files, system_image
 from splitbrain.harness.clusters.docker.engine import (
     STEP_ERRORS,
     Engine,
@@ -65,6 +65,7 @@ class UserImage:
             self._launcher_archives = [
                 b"".join(our_container.get_archive(str(folder))[0]) for folder in folders
             ]
+        self._id = local_files.with_installations(client, self._id, plan.config)
         self._inspection = self._inspect(plan)
         if self._inspection["lacks_python"]:
             self._add_python(plan)
@@ -155,7 +156,7 @@ class UserImage:
             ConfigError: the image lacks a program that the nodes need.
         """
         service, inspection = self._service, self._inspection
-        if inspection["missing"] and not service.binaries:
+        if inspection["missing"]:
             raise ConfigError(
                 f"the system {service.name} needs the program {inspection['missing'][0]}, which the image "
                 f"{service.image} does not have; give another image, or fix the adapter's command lines"
@@ -166,6 +167,7 @@ class UserImage:
             if why
         }
         if inspection["bypasses_libc"]:
+            unusable |= images.untraceable_clock(self._client)
             unusable["disk"] = (
                 "the image's server bypasses libc, so it needs a FUSE disk and root on the Docker host"
             )
@@ -192,7 +194,6 @@ class UserImage:
             user=self._user,
             mounts=[Mount(str(path), None) for path in (DATA, CONTROL)],  # anonymous volumes
             healthcheck={"test": ["NONE"]},
-            cap_add=[],
             **options,
         )
         self._add_launcher(containers.container(node))
@@ -201,7 +202,7 @@ class UserImage:
         """Start the helper of a container that has just started, and hand over its volumes."""
         target = containers.container(node)
         volumes = [
-            f"{mount.get('Name') or mount['Source']}:{mount['Destination']}"
+            f"{mount['Name']}:{mount['Destination']}"
             for mount in target.attrs["Mounts"]
             if mount["Destination"] in map(str, (DATA, CONTROL, SHIM_FILES))
         ]

@@ -284,11 +284,6 @@ class Machines(ABC):
         """Return how far the wall clock of a node's process is ahead."""
         raise NotImplementedError
 
-    async def clock_file(self, node: str) -> Path:
-        """Return a local, up-to-date path of the file that controls the node's clock shim."""
-        assert self.shims is not None, "clocks are probed only where they are changed"
-        return self.shims.directory / shims.file_of(node, "clock")
-
     async def set_disk(self, node: str, rule: DiskRule) -> None:
         """Make a node's disk follow a rule."""
         assert self.shims is not None, "the run has a disk backend"
@@ -296,7 +291,7 @@ class Machines(ABC):
 
     async def disk_counts(self, node: str) -> Mapping[str, int]:
         """Return how many system calls each disk fault has affected since the start of the run."""
-        return self.shims.disk_fault_counts(node) if self.shims is not None else {}
+        return await self.shims.disk_fault_counts(node) if self.shims is not None else {}
 
     async def lose_unsynced(self, node: str, *, torn: bool) -> power.Loss:
         """Discard what a node that is down has not synced, according to the shim."""

@@ -5,7 +5,7 @@ remedy. In particular, clock and disk faults are normally injected by `LD_PRELOA
 programs that make system calls without libc: static binaries and Go programs. Those are recognized if their files are
 on this machine. They need a FUSE disk for disk faults, and for clock faults our tracer, which runs only on x86-64.
 
-`ClusterKind.programs` says where the server's programs come from: installed on this "machine", "mounted" from it,
+`ClusterKind.programs` says where the server's programs come from: installed on this "machine", "copied" from it,
 installed on "remote" hosts, or "provided" with the nodes, as in a Compose file.
 """
 
@@ -86,7 +86,7 @@ def check(plan: Plan, system: Driver) -> None:
     _check_roles(plan, service)
     _check_search_path(plan, system)
     _check_binaries_directory(plan, system)
-    skips_libc = _bypasses_libc(plan, system)
+    skips_libc = bypasses_libc(plan, system)
     for event in plan.faults:
         if why := _why_ineffective(event, plan, system, skips_libc=skips_libc):
             raise ConfigError(
@@ -122,7 +122,7 @@ def _check_workload(plan: Plan, system: Driver) -> None:
         raise ConfigError(why)
 
 
-def _bypasses_libc(plan: Plan, system: Driver) -> bool:
+def bypasses_libc(plan: Plan, system: Driver) -> bool:
     """Whether a program of the system makes system calls without the C library, as far as can be seen from here."""
     service, is_installed_here = _service_of(system), plan.config.cluster_kind.programs == "machine"
     programs = system.started_programs(plan.nodes) if is_installed_here else service.programs
@@ -142,7 +142,8 @@ def _why_ineffective(event: FaultEvent, plan: Plan, system: Driver, *, skips_lib
     if why := _why_no_change(event, plan, _service_of(system)) or _why_no_trigger(event, _service_of(system)):
         return why
     shim_kinds = {library_of(name) for name in capabilities}
-    if skips_libc and "clock" in shim_kinds and not CAN_TRACE:
+    has_own_architecture = plan.config.cluster_kind.programs == "copied"  # its provider checks that one
+    if skips_libc and "clock" in shim_kinds and not (CAN_TRACE or has_own_architecture):
         return f"{BYPASSES}; {CLOCK_HELP}"
     if skips_libc and "disk" in shim_kinds and not fuse_disks.is_used(plan):
         return f"{BYPASSES}, so it needs a FUSE disk; but {fuse_disks.why_unused(plan)}"

@@ -30,7 +30,6 @@ from splitbrain.harness.systems.base import (
     Call,
     MemberService,
 )
-from splitbrain.nemesis.linux import clock
 from splitbrain.nemesis.linux.network import NetworkError
 from splitbrain.nemesis.target import (
     RIGHT_CLOCK,
@@ -180,8 +179,8 @@ class RealTarget:
                 f"{program} of {node} reads the time directly from the kernel, which bypasses the LD_PRELOAD shim"
             )
         deadline_s = time.monotonic() + CLOCK_READ_TIMEOUT_S
-        # The shim notes in its file when a program has read the shifted clock.
-        while not clock.is_felt(await self.machines.clock_file(node)):
+        assert self.machines.shims is not None, "clocks are probed only where they are changed"
+        while not await self.machines.shims.has_read_clock(node):
             if time.monotonic() > deadline_s:
                 raise RefusedError(f"no program of {node} has read the shifted clock since then")
             await asyncio.sleep(CLOCK_READ_POLL_S)

@@ -234,23 +234,6 @@ class Pool:
             with sftp.open(str(path), "w") as file:
                 file.write(data)
 
-    def change(self, node: str, path: PurePosixPath, old: bytes, new: bytes) -> None:
-        """Overwrite in place the span in which `old` and `new` differ.
-
-        A process that has the file mapped sees the change, and keeps its own writes to the rest.
-        """
-        byte_pairs = enumerate(zip(old, new, strict=True))
-        offsets = [offset for offset, (old_byte, new_byte) in byte_pairs if old_byte != new_byte]
-        if not offsets:
-            return
-        escaped_bytes = "".join(f"\\{byte:03o}" for byte in new[offsets[0] : offsets[-1] + 1])
-        write = f"dd of={path} bs=1 seek={offsets[0]} conv=notrunc"
-        self.ask(node, f"printf '{escaped_bytes}' | {write} 2>/dev/null")
-
-    def read(self, node: str, path: PurePosixPath) -> bytes:
-        """Return the contents of a small file on a host."""
-        return bytes.fromhex(self.ask(node, f"od -An -v -tx1 {path}").decode())
-
     def get(self, node: str, path: PurePosixPath, local_file: Path) -> None:
         """Copy a file from a host to the local path `local_file`."""
         with self._channel_limits[node], self.connect(node).open_sftp() as sftp:

@@ -12,11 +12,12 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import functools
 import shlex
 import shutil
 import signal
 import subprocess
-from collections.abc import Mapping, Sequence
+from collections.abc import Sequence
 from pathlib import Path, PurePosixPath
 
 from splitbrain.harness.clusters.base import LOAD_BALANCER
@@ -24,7 +25,7 @@ from splitbrain.harness.clusters.real import retention
 from splitbrain.harness.clusters.real.faults import shims
 from splitbrain.harness.clusters.real.faults.shims import ShimFiles
 from splitbrain.harness.clusters.real.host import balancer, scratch
-from splitbrain.harness.clusters.real.host.process import CLOCK_SCRIPT, ahead_ms, state_of
+from splitbrain.harness.clusters.real.host.process import CLOCK_SCRIPT, ahead_ms, monotonic_ahead_ns, state_of
 from splitbrain.harness.clusters.real.http import Connection
 from splitbrain.harness.clusters.real.machines import ASSERTION_BYTES_MAX, Launch, Machines, command_as_node
 from splitbrain.harness.clusters.ssh.connections import CommandError, pool_for
@@ -36,7 +37,7 @@ from splitbrain.harness.sim.properties import SDK_OUTPUT_VARIABLE
 from splitbrain.harness.systems.base import Service
 from splitbrain.harness.systems.node_commands import OUTPUT_BYTES_MAX, CommandResult
 from splitbrain.nemesis.linux import damage as damages
-from splitbrain.nemesis.linux import disk, power
+from splitbrain.nemesis.linux import power
 from splitbrain.nemesis.linux.backend import Backend
 from splitbrain.nemesis.linux.network import Network
 from splitbrain.nemesis.target import Damage, ProcessState
@@ -59,8 +60,6 @@ class SshMachines(Machines):
         self._scratch: Path | None = None
         self._balancer: subprocess.Popen[bytes] | None = None
         self._balancer_port = 0
-        # The shim files as last sent to the hosts, without the counters that the shims have written since.
-        self._published: dict[str, bytes] = {}
 
     async def open(self, launch: Launch) -> None:
         self._scratch = scratch.make(self.plan.config.cluster)
@@ -73,10 +72,10 @@ class SshMachines(Machines):
             )
         self._addresses = site.addresses
         for node in self._names:
-            self.nodes[node].ahead_ns = await site.pool.call(site.ahead_ns, node)
-        self.shims = ShimFiles(self._scratch, self._names, self._publish)
+            self.nodes[node].ahead_ns = await monotonic_ahead_ns(functools.partial(self._run_in_site, node))
+        self.shims = ShimFiles(self._scratch, self._names)
         if self.shim_kinds:
-            await asyncio.gather(*(self._put_shim_files(node) for node in self._names))
+            await self.shims.mirror(self.shim_kinds, self._run_in_site)
         self.network = Network(
             site, self._addresses, self.backend, python="python3", client_port=self.service.client_port
         )
@@ -91,41 +90,10 @@ class SshMachines(Machines):
                 self.log_file(LOAD_BALANCER),
             )  # fmt: skip
 
-    async def _put_shim_files(self, node: str) -> None:
-        assert self._scratch is not None, "the cluster is opening"
-        for kind in self.shim_kinds:
-            file = shims.file_of(node, kind)
-            self._published[file] = (self._scratch / file).read_bytes()
-            await self._site.pool.call(
-                self._site.pool.put, node, self._site.directory / file, self._published[file]
-            )
-
-    async def _publish(self, file: Path) -> None:
-        """Send only the changed bytes of a shim file, because the shim keeps its counters in the rest."""
+    async def _run_in_site(self, node: str, script: str) -> str:
         pool = self._site.pool
-        node, _, _ = file.name.partition(".")  # a shim file's name begins with that of its node
-        if file.name in self._published:
-            old, new = self._published[file.name], file.read_bytes()  # noqa: ASYNC240 - some bytes, in memory
-            await pool.call(pool.change, node, self._site.directory / file.name, old, new)
-            self._published[file.name] = new
-
-    async def _fetch_shim_file(self, node: str, kind: str) -> Path | None:
-        """Download a node's shim file and return the path of the copy; None if the run has no such shim."""
-        file = shims.file_of(node, kind)
-        if file not in self._published or self._scratch is None:
-            return None
-        copy = self._scratch / f"{file}.there"
-        pool = self._site.pool
-        copy.write_bytes(await pool.call(pool.read, node, self._site.directory / file))
-        return copy
-
-    async def clock_file(self, node: str) -> Path:
-        return await self._fetch_shim_file(node, "clock") or await super().clock_file(node)
-
-    async def disk_counts(self, node: str) -> Mapping[str, int]:
-        """Return the disk shim's counts of injected faults, from its file on the host."""
-        copy = await self._fetch_shim_file(node, "disk")
-        return disk.read_struck(copy) if copy is not None else {}
+        output: bytes = await pool.call(pool.ask, node, f"cd {self._site.directory} && {script}")
+        return output.decode()
 
     async def close(self) -> None:
         """Fetch the logs and the files to keep, then clean up the hosts."""

@@ -28,7 +28,6 @@ import signal
 import socket
 import tarfile
 import threading
-import time
 import uuid
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
@@ -46,7 +45,6 @@ from splitbrain.nemesis.linux.probers import Conversation
 
 SBIN = "PATH=$PATH:/usr/sbin:/sbin"
 PYTHON_MIN = (3, 11)
-CLOCK_TRIES = 3  # the number of round trips in `Site.ahead_ns`
 SILENCE_S = 30.0
 BEAT_S = 5.0
 
@@ -75,7 +73,7 @@ echo ready
 python3 -Sc 'import os, select
 while select.select([0], [], [], {silence_s:g})[0] and os.read(0, 4096): pass'
 {tree}
-signal 9 $(cat $dir/pid 2>/dev/null)
+signal KILL $(cat $dir/pid 2>/dev/null)
 device=$(PATH=$PATH:/sbin:/usr/sbin ip -o addr show to {address} 2>/dev/null | awk '{{print $2; exit}}' | cut -d @ -f 1)
 {sudo} sh -s $device <<'HEAL' >/dev/null 2>&1
 PATH=$PATH:/usr/sbin:/sbin
@@ -111,7 +109,7 @@ with open("log", "rb") as log:
 
 _KILL = """
 {tree}
-cd {directory} && signal 9 $(cat pid)
+cd {directory} && signal KILL $(cat pid)
 for i in $(seq 500); do [ -s exit ] && exit 0; sleep 0.01; done
 echo "it did not end" >&2; exit 1
 """
@@ -290,7 +288,7 @@ class Site:
 
     def signal(self, node: str, number: signal.Signals) -> None:
         """Send a signal to a node."""
-        self.pool.ask(node, f"{tree.SHELL}; signal {int(number)} $(cat {self.directory}/pid)")
+        self.pool.ask(node, f"{tree.SHELL}; signal {number.name} $(cat {self.directory}/pid)")
 
     def describe_exit(self, node: str) -> str | None:
         """Describe how a node's process ended; return None while it runs."""
@@ -305,17 +303,6 @@ class Site:
         """Run a shell script on a node's host with these environment variables, and return its output."""
         variables = [f"{name}={value}" for name, value in environment.items()]
         return self.pool.ask(node, shlex.join(["env", *variables, "sh", "-c", script])).decode()
-
-    def ahead_ns(self, node: str) -> int:
-        """Measure how far the host's monotonic clock is ahead of the local one, to within half the best round trip."""
-        samples = []
-        for _ in range(CLOCK_TRIES):
-            sent_ns = time.monotonic_ns()
-            remote_ns = int(self.pool.ask(node, "python3 -SEc 'import time; print(time.monotonic_ns())'"))
-            round_trip_ns = time.monotonic_ns() - sent_ns
-            samples.append((round_trip_ns, remote_ns - sent_ns - round_trip_ns // 2))
-        _, offset_ns = min(samples)
-        return offset_ns
 
     def log(self, node: str, local_file: Path) -> None:
         """Copy a node's log to the local file `local_file`."""

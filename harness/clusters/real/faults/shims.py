@@ -8,6 +8,7 @@ A shim is loaded only if the plan has a fault of its kind. A FUSE disk replaces 
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from pathlib import Path, PurePosixPath
 
@@ -15,6 +16,7 @@ from splitbrain.harness.clusters.real.faults import fuse_disks
 from splitbrain.harness.plan import Plan
 from splitbrain.nemesis.linux import backend as backends
 from splitbrain.nemesis.linux import clock, disk, power
+from splitbrain.nemesis.linux.shim import Writes
 from splitbrain.nemesis.target import HEALTHY_DISK, ClockRule, CrashPoint, DiskRule
 
 KINDS = ("clock", "disk")
@@ -44,7 +46,8 @@ def file_of(node: str, kind: str) -> str:
     return f"{node}.{kind}"
 
 
-Publish = Callable[[Path], Awaitable[None]]
+#: Runs a script in the directory from which a node's shims map their files, and returns its output.
+Shell = Callable[[str, str], Awaitable[str]]
 
 
 class ShimFiles:
@@ -53,12 +56,12 @@ class ShimFiles:
     Args:
         directory: a directory of this machine for the files.
         nodes: the names of the nodes.
-        publish: copies a changed file to the node's machine, if that is another one.
     """
 
-    def __init__(self, directory: Path, nodes: Sequence[str], publish: Publish | None = None) -> None:
+    def __init__(self, directory: Path, nodes: Sequence[str]) -> None:
         self.directory = directory
-        self._publish = publish
+        self._nodes = nodes
+        self._shells: dict[str, Shell] = {}  # for each kind of file that has copies elsewhere
         for node in nodes:
             clock.write_offset(directory / file_of(node, "clock"), 0)
             disk.write_rule(directory / file_of(node, "disk"), HEALTHY_DISK)
@@ -76,29 +79,54 @@ class ShimFiles:
         """Return the file that the node's disk follows."""
         return self.directory / file_of(node, "disk")
 
+    async def mirror(self, kinds: Sequence[str], shell: Shell) -> None:
+        """Copy these kinds of file to nodes that cannot see ours, and from now on repeat each write there."""
+        self._shells = dict.fromkeys(kinds, shell)
+
+        async def copy(node: str) -> None:
+            names = [file_of(node, kind) for kind in (*kinds, SYNCED)]
+            commands = (f"{_print_command((self.directory / name).read_bytes())} >{name}" for name in names)
+            await shell(node, f"(umask 0 && {' && '.join(commands)})")
+
+        await asyncio.gather(*map(copy, self._nodes))
+
     async def set_clock(self, node: str, rule: ClockRule) -> None:
-        file = self.directory / file_of(node, "clock")
-        clock.write_rule(file, rule)
-        await self._publish_change(file)
+        await self._repeat(node, "clock", clock.write_rule(self.directory / file_of(node, "clock"), rule))
 
     async def set_disk(self, node: str, rule: DiskRule) -> None:
-        file = self.disk_rule(node)
-        disk.write_rule(file, rule)
-        await self._publish_change(file)
+        await self._repeat(node, "disk", disk.write_rule(self.disk_rule(node), rule))
 
     async def set_crash_point(self, node: str, point: CrashPoint | None) -> None:
         """Make the node crash when it next reaches this point; None disarms it."""
-        file = self.disk_rule(node)
-        disk.write_crash_point(file, point)
-        await self._publish_change(file)
+        await self._repeat(node, "disk", disk.write_crash_point(self.disk_rule(node), point))
 
-    def disk_fault_counts(self, node: str) -> Mapping[str, int]:
-        """Return how many calls each disk fault has affected, according to the local copy of the file."""
-        return disk.read_struck(self.disk_rule(node))
+    async def has_read_clock(self, node: str) -> bool:
+        """Whether the node's server has read its clock since the last `set_clock`."""
+        return clock.is_felt(await self._fetch(node, "clock"))
 
-    async def _publish_change(self, file: Path) -> None:
-        if self._publish is not None:
-            await self._publish(file)
+    async def disk_fault_counts(self, node: str) -> Mapping[str, int]:
+        """Return how many calls each disk fault has affected."""
+        return disk.read_struck(await self._fetch(node, "disk"))
+
+    async def _repeat(self, node: str, kind: str, writes: Writes) -> None:
+        if shell := self._shells.get(kind):
+            write = f"dd of={file_of(node, kind)} conv=notrunc"
+            commands = (
+                f"{_print_command(data)} | {write} bs={len(data)} seek={offset // len(data)}"
+                for offset, data in writes
+            )
+            await shell(node, " && ".join(commands))
+
+    async def _fetch(self, node: str, kind: str) -> Path:
+        """Return the local file, with all that the shim has written."""
+        file = self.directory / file_of(node, kind)
+        if shell := self._shells.get(kind):
+            file.write_bytes(bytes.fromhex(await shell(node, f"od -An -v -tx1 {file.name}")))
+        return file
+
+
+def _print_command(data: bytes) -> str:
+    return "printf '" + "".join(f"\\{byte:03o}" for byte in data) + "'"
 
 
 def environment(

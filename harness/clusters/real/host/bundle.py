@@ -3,7 +3,7 @@
 The code is copied from this installation, so that the nodes run the code that is under test. Libraries are supplied
 from here too, since nodes often cannot reach a package index. They are copied as installed if the node has the same
 Python and architecture; otherwise wheels for the node are downloaded and unpacked, which needs no pip there. The
-*shims*, the `LD_PRELOAD` libraries for clock and disk faults, are compiled here.
+*shims*, the `LD_PRELOAD` libraries for clock and disk faults, are compiled here for hosts of `ssh`.
 """
 
 from __future__ import annotations

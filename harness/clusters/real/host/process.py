@@ -3,12 +3,15 @@
 from __future__ import annotations
 
 import signal
+import time
+from collections.abc import Awaitable, Callable
 
 from splitbrain.nemesis.target import ProcessState
 
 SIGNAL_EXIT_BASE = 128  # a shell reports death by signal N as the exit code 128 + N
 SIGNAL_MAX = 64  # the highest signal of Linux, on which nodes run even if the harness does not
 CRASH_SIGNALS = {4: "SIGILL", 6: "SIGABRT", 7: "SIGBUS", 8: "SIGFPE", 11: "SIGSEGV"}
+CLOCK_TRIES = 3
 
 # Prints the wall clock twice: with the `LD_PRELOAD` library that shifts the node's clock, and without it. Each time it
 # subtracts the monotonic clock, which no fault shifts, so that the time between the two readings cancels out.
@@ -26,6 +29,19 @@ def ahead_ms(output: str) -> float:
     """
     shifted_s, true_s = map(float, output.split())
     return (shifted_s - true_s) * 1000
+
+
+async def monotonic_ahead_ns(run_script: Callable[[str], Awaitable[str]]) -> int:
+    """Measure how far another machine's monotonic clock is ahead of ours, to within half the best round trip."""
+    samples = []
+    for _ in range(CLOCK_TRIES):
+        sent_ns = time.monotonic_ns()
+        ahead_ns = int(await run_script("python3 -SEc 'import time; print(time.monotonic_ns())'")) - sent_ns
+        round_trip_ns = time.monotonic_ns() - sent_ns
+        samples.append((round_trip_ns, ahead_ns))
+    round_trip_ns, ahead_ns = min(samples)
+    is_same_clock = 0 <= ahead_ns <= round_trip_ns
+    return 0 if is_same_clock else ahead_ns - round_trip_ns // 2
 
 
 def state_of(stat: str) -> ProcessState:
@@ -66,6 +82,6 @@ def crash_signal(status: str) -> str:
 
 def _describe_signal(number: int) -> str:
     try:
-        return f"signal {signal.Signals(number).name}"
+        return f"signal {CRASH_SIGNALS.get(number) or signal.Signals(number).name}"
     except ValueError:  # most real-time signals have no name
         return f"signal {number}"
