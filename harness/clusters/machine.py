@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
+import functools
 import os
 import platform
 import shutil
-import subprocess
 from collections.abc import Mapping
 from pathlib import Path
 
@@ -14,6 +14,7 @@ import msgspec
 from splitbrain.checkers.compiled import fast
 from splitbrain.harness.clusters.real.faults import fuse_disks
 from splitbrain.harness.clusters.real.host import scopes
+from splitbrain.harness.process import availability
 
 PATH = f"{os.environ.get('PATH', os.defpath)}:/usr/sbin:/sbin"
 CLOCK_SOURCE = Path("/sys/devices/system/clocksource/clocksource0/current_clocksource")
@@ -24,7 +25,7 @@ TOOLS = (
     ("tc", "network faults on cluster local", "iproute2"),
     ("iptables", "network faults without netem", "iptables"),
     ("nsenter", "cluster local, and fast network faults on cluster docker", "util-linux"),
-    ("cc", "clock and disk faults", "gcc libc6-dev"),
+    ("cc", "cluster virtual, and clock and disk faults on clusters local and ssh", "gcc libc6-dev"),
     ("haproxy", "--via lb on clusters local and ssh", "haproxy"),
     ("mmdebstrap", "building images without a registry", "mmdebstrap"),
 )
@@ -51,11 +52,12 @@ def facts() -> Mapping[str, Fact]:
         ),
         "memory": Fact(_memory()),
         "clock source": Fact(_read(CLOCK_SOURCE) or "unknown"),
-        "user namespaces": _user_namespaces(),
-        "FUSE": _fuse(),
-        "control groups": _control_groups(),
     }
-    return general | {tool: _tool(tool, purpose, package) for tool, purpose, package in TOOLS}
+    of_linux = {"user namespaces": _user_namespaces, "FUSE": _fuse, "control groups": _control_groups} | {
+        tool: functools.partial(_tool, tool, purpose, package) for tool, purpose, package in TOOLS
+    }
+    unused = Fact("not needed for clusters in containers")
+    return general | {name: find() if availability.is_linux() else unused for name, find in of_linux.items()}
 
 
 def _read(path: Path) -> str:
@@ -73,19 +75,10 @@ def _memory() -> str:
 
 
 def _user_namespaces() -> Fact:
-    unshare = shutil.which("unshare", path=PATH)
-    if unshare is None:
+    if shutil.which("unshare") is None:
         return Fact("no unshare", "apt-get install util-linux")
-    result = subprocess.run(  # noqa: S603 - our own command line
-        [unshare, "-Urn", "true"], capture_output=True, text=True, check=False, timeout=30
-    )
-    if result.returncode == 0:
-        return Fact("yes")
-    return Fact(
-        f"no ({result.stderr.strip()[:100]})",
-        "run as root, or sysctl kernel.apparmor_restrict_unprivileged_userns=0 (Ubuntu 24.04) or "
-        "kernel.unprivileged_userns_clone=1 (Debian)",
-    )
+    error = availability.namespace_error("--map-root-user", "--net")
+    return Fact(f"no ({error})", availability.namespace_remedy()) if error else Fact("yes")
 
 
 def _fuse() -> Fact:

@@ -19,6 +19,7 @@ from splitbrain.harness.config.cluster_kinds import CLUSTER_KINDS, cluster_kind
 from splitbrain.harness.config.credentials.settings import require_variables
 from splitbrain.harness.errors import ConfigError
 from splitbrain.harness.plan import Plan
+from splitbrain.harness.process import availability
 from splitbrain.harness.process.platforms import require_unix
 from splitbrain.harness.systems.base import Driver
 from splitbrain.harness.systems.tuning import system_of
@@ -70,6 +71,9 @@ def check(plan: Plan) -> None:
         ConfigError: the cluster is unknown, or it or the system lacks a capability.
         SetupError: the machine lacks something.
     """
+    if not plan.config.cluster_kind.is_simulated:
+        require_unix(f"cluster {plan.config.cluster!r}")
+        availability.require(plan.config.cluster)
     check_settings(plan)
     if not plan.config.cluster_kind.is_simulated:
         from splitbrain.harness.clusters.real.faults import fuse_disks  # noqa: PLC0415 - slow to load
@@ -109,9 +113,10 @@ def _check_driver(config: Config, system: Driver) -> None:
     """Reject a system whose nodes cannot run on this kind of cluster."""
     kind = config.cluster_kind
     if kind.is_simulated and system.simulation is None and not system.command:
+        exact = ", or --cluster virtual for exact replays" if availability.available("virtual") else ""
         raise ConfigError(
             f"the system {system.name} needs real nodes, and cannot run in the simulator (cluster {kind.name!r}); "
-            "add --cluster local, docker or ssh, or --cluster virtual for exact replays"
+            f"add --cluster {', '.join(availability.available('local', 'docker'))} or ssh{exact}"
         )
     if config.random_commands and system.random_commands is None:
         raise ConfigError(
@@ -133,7 +138,7 @@ def _check_abilities(plan: Plan, system: Driver) -> None:
         if event.is_at_site and not config.cluster_kind.is_traced:
             raise ConfigError(
                 f"fault {kind_of(event)!r} is injected at a system call, which cluster {config.cluster!r} cannot do; "
-                "give --cluster virtual"
+                + availability.advice_for("virtual", "give --cluster virtual")
             )
         for need in needs(event.fault, plan.nodes):
             if why := system.unsupported.get(need):

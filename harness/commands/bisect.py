@@ -20,6 +20,7 @@ from splitbrain.harness.commands.console import Console
 from splitbrain.harness.config import durations
 from splitbrain.harness.errors import EXIT_CODES, ConfigError
 from splitbrain.harness.plan import Plan
+from splitbrain.harness.process import availability
 from splitbrain.harness.record import files, links, store
 from splitbrain.harness.report import page
 from splitbrain.harness.report.timeline import excerpt
@@ -85,7 +86,9 @@ def _read_plan(run_dir: Path) -> Plan:
     plan = plans.read(run_dir / files.PLAN, allow_code=True)
     if plan.config.repeatability == "statistical":
         raise ConfigError(
-            f"run {run_dir}: its nodes ran on real time, so it cannot be repeated exactly; first reproduce it on "
-            "virtual time, as with `splitbrain replay --cluster virtual`"
+            f"run {run_dir}: its nodes ran on real time, so it cannot be repeated exactly; "
+            + availability.advice_for(
+                "virtual", "first reproduce it on virtual time, as with `splitbrain replay --cluster virtual`"
+            )
         )
     return plan

@@ -28,6 +28,7 @@ from splitbrain.harness.clusters import CLUSTERS, abilities, leftovers, machine
 from splitbrain.harness.config import Config
 from splitbrain.harness.config.cluster_kinds import CLUSTER_KINDS, cluster_kind
 from splitbrain.harness.errors import EXIT_INTERNAL, EXIT_VALID, ConfigError, SetupError, unknown_name
+from splitbrain.harness.process import availability
 from splitbrain.nemesis.linux import backend as backends
 from splitbrain.nemesis.linux.backend import NETWORK_FIELDS, Abilities
 from splitbrain.nemesis.linux.remedies import remedy
@@ -193,6 +194,7 @@ def examine(args: argparse.Namespace) -> dict[str, ClusterReport]:
 
 def _report(cluster: str, config: Config) -> ClusterReport:
     try:
+        availability.require(cluster)
         # What the network can do, the mechanism for each other capability, and the error of each missing shim.
         network, other_mechanisms, missing_shims = clusters.provider_of(cluster).examine(config)
     except SetupError as error:

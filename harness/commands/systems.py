@@ -10,6 +10,7 @@ from typing import NamedTuple
 from splitbrain.harness import systems
 from splitbrain.harness.commands.listing import print_listing
 from splitbrain.harness.errors import SetupError
+from splitbrain.harness.process import availability
 from splitbrain.harness.systems import adapters
 
 RAFT_SUMMARY = "The built-in Raft key-value store; the only system that also runs in the simulator."
@@ -40,7 +41,8 @@ def main(args: argparse.Namespace) -> int:
         },
     )
     sys.stdout.write(
-        "Test a system with `splitbrain run --system NAME --cluster local`; `splitbrain init` "
+        f"Test a system with `splitbrain run --system NAME --cluster {availability.default_cluster()}`; "
+        "`splitbrain init` "
         "creates an adapter template for your own.\n"
     )
     return 0

@@ -27,6 +27,7 @@ from splitbrain.harness.config.table import (
 from splitbrain.harness.config.toml_files import line_of, read_toml
 from splitbrain.harness.config.validation import convert, normalize_types, require_runnable, validate
 from splitbrain.harness.errors import ConfigError
+from splitbrain.harness.process import availability
 
 SCENARIO_WORKLOAD = "scenario"
 CLUSTER_TEST_S = 20.0  # the default time limit of a test on a cluster
@@ -186,7 +187,7 @@ def _resolve_test(values: dict[str, Any], decorator_of: Callable[[str], Mapping[
 def _cluster_test_defaults(values: Mapping[str, Any]) -> dict[str, Any]:
     limit_s = convert({"time_limit_s": values.get("time_limit_s", CLUSTER_TEST_S)}, Config).time_limit_s
     return {
-        "cluster": "sim" if str(values["system"]).startswith(MAELSTROM) else "local",
+        "cluster": "sim" if str(values["system"]).startswith(MAELSTROM) else availability.default_cluster(),
         "nodes": 3,
         "faults": (),
         "time_limit_s": limit_s,

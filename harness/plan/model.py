@@ -59,7 +59,7 @@ from splitbrain.nemesis.target import MemberTraits
 
 PLAN_VERSION = 1
 #: Raise it for a change of what runs send or when, so that stored plans still replay byte for byte.
-REVISION = 1
+REVISION = 2
 SLOW_START_MS = 200.0  # models the backed-off timeouts of real connections after an outage
 LIVENESS_OVERLAP_MS = 5_000.0  # with liveness, faults are drawn this far past the time limit
 BEYOND_S_MAX = 60.0  # how far past the time limit an operation or fault may be planned

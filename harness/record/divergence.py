@@ -23,7 +23,9 @@ from splitbrain.harness.record.results import find_results
 #: Entries of an environment with these prefixes are digests, which mean nothing to a reader.
 _DIGESTS = ("the variable ", "the path ", "the version of ")
 CPU_FEATURES = "the CPU's feature set"
-FEATURES_SHOWN = 8
+KERNEL = "the kernel"
+#: These change results: the order of Go's maps, rounding, and random numbers. Most others change only the speed.
+_DECISIVE_FEATURES = frozenset({"aes", "avx512f", "fma", "rdrand", "rdseed"})
 
 
 class _Segment(msgspec.Struct, array_like=True):
@@ -116,19 +118,20 @@ def changed_programs(before: Facts, after: Facts) -> list[str]:
 
 
 def changed_environment(old: Mapping[str, str], new: Mapping[str, str]) -> list[str]:
-    """Name what differs between the machines of two runs.
+    """Name the differences between the machines of two runs that can change a history.
 
     >>> old = {"Python": "3.11.9", CPU_FEATURES: "aes avx"}
     >>> changed_environment(old, {"Python": "3.13.1", CPU_FEATURES: "aes fma"})
-    ['Python (3.11.9, now 3.13.1)', "the CPU's feature set (-avx +fma)"]
+    ['Python (3.11.9, now 3.13.1)', "the CPU's feature set (+fma)"]
     """
     changes = []
     for name in (name for name in old if new.get(name, old[name]) != old[name]):
         detail = f"{old[name]}, now {new[name]}"
         if name == CPU_FEATURES:
             had, has = set(old[name].split()), set(new[name].split())
-            flags = [("-" if flag in had else "+") + flag for flag in sorted(had ^ has)]
-            detail = " ".join(flags[:FEATURES_SHOWN]) + (" ..." if flags[FEATURES_SHOWN:] else "")
+            if not (flags := sorted((had ^ has) & _DECISIVE_FEATURES)):
+                continue
+            detail = " ".join(("-" if flag in had else "+") + flag for flag in flags)
         changes.append(name if name.startswith(_DIGESTS) else f"{name} ({detail})")
     return changes
 
@@ -138,6 +141,8 @@ def likely_source(before: Facts, after: Facts) -> str:
     sources = ["the changed program"] if changed_programs(before, after) else []
     if changes := changed_environment(before.environment, after.environment):
         sources.append(f"a change of {', '.join(changes)}")
+    if KERNEL in after.environment and KERNEL not in before.environment:
+        sources.append("another kernel: the original did not record its own")
     if preempted := sorted({*before.preempted_hosts, *after.preempted_hosts}):
         sources.append(f"a thread of {', '.join(preempted)} made no system call for 3 s, and was preempted")
     if not sources:

@@ -17,6 +17,7 @@ from splitbrain.harness.config import Config
 from splitbrain.harness.config.seeds import Streams, below
 from splitbrain.harness.errors import ConfigError
 from splitbrain.harness.plan import Plan
+from splitbrain.harness.process import availability
 from splitbrain.harness.reproduce import trials
 from splitbrain.harness.reproduce.corpus import Saved
 from splitbrain.harness.reproduce.forms import FormState, Move
@@ -46,6 +47,8 @@ def config_of(config: Config) -> Config:
     kind, system = config.cluster_kind, system_of(config)
     if kind.needs_hosts or "virtual" not in trials.destinations(config):
         raise ConfigError("its servers are installed on other hosts, or in running containers")
+    if why := availability.why_unavailable("virtual"):
+        raise ConfigError(f"the virtual cluster is not available: {why}")
     virtual = trials.moved_config(config, "virtual")
     if kind.programs == "machine" or config.has_containers:
         return virtual

@@ -32,6 +32,7 @@ from splitbrain.harness.config.seeds import Streams, below
 from splitbrain.harness.config.validation import require_runnable
 from splitbrain.harness.errors import ConfigError, SplitbrainError, Valid
 from splitbrain.harness.plan import Plan
+from splitbrain.harness.process import availability
 from splitbrain.harness.record import files, links, store
 from splitbrain.harness.record.performed import performed
 from splitbrain.harness.record.results import read_results
@@ -112,8 +113,12 @@ class Replay:
         is_virtual = plan.config.cluster_kind.is_traced
         if until_s is not None and not is_virtual:
             raise ConfigError(
-                f"--until needs a virtual cluster, and this run is on cluster {plan.config.cluster!r}; remove --until, "
-                "or first reproduce the run with --cluster virtual"
+                f"--until needs a virtual cluster, and this run is on cluster {plan.config.cluster!r}; remove --until"
+                + (
+                    ", or first reproduce the run with --cluster virtual"
+                    if availability.available("virtual")
+                    else ""
+                )
             )
         if debugged_node not in (None, *plan.nodes):
             raise ConfigError(

@@ -12,6 +12,7 @@ from collections.abc import Sequence
 import msgspec
 
 from splitbrain.harness.config import Config
+from splitbrain.harness.process import availability
 from splitbrain.harness.record.facts import MAPPED_FILE, DiskLoss, RunRecord
 from splitbrain.harness.verdict.checks import Check
 from splitbrain.nemesis.discards import STRICT_ONLY
@@ -72,6 +73,8 @@ def check_disk(record: RunRecord, *, has_failed: bool, limits: tuple[str, ...] =
     is_virtual = record.facts.disk_backend == "tracer"
     cause = f"the {'virtual cluster' if is_virtual else 'disk shim'} cannot see how a node syncs"
     remedy = f"{'--cluster local ' * is_virtual}--disk-backend fuse"
+    if not availability.is_linux():
+        remedy = "a FUSE disk, for which splitbrain must run on Linux"
     advice = "use --spare for this node" if record.facts.services else f"such programs need {remedy}"
     if unreliable_loss.unseen[0].startswith(MAPPED_FILE):
         advice = f"if that file holds no durable data, list it in the adapter's `volatile_files`; otherwise {advice}"

@@ -12,6 +12,7 @@ from splitbrain.checkers.verdict.words import counted
 from splitbrain.harness.config import Config
 from splitbrain.harness.plan import liveness
 from splitbrain.harness.plan.liveness import LivenessRecord
+from splitbrain.harness.process import availability
 from splitbrain.harness.record.facts import RunRecord
 from splitbrain.harness.record.failure import LIVENESS
 from splitbrain.harness.record.node_events import leaderships
@@ -59,7 +60,8 @@ class Progress:
             details = anomaly_details(finding.anomaly() for finding in findings)
             return (Check(LIVENESS, "invalid", tuple(lines), details, tuple(findings)),)
         if stalls:
-            doubt = "polls or clients were late too, so the machine may be at fault; replay it with --cluster virtual"
+            advice = availability.advice_for("virtual", "replay it with --cluster virtual")
+            doubt = f"polls or clients were late too, so the machine may be at fault; {advice}"
             return (Check(LIVENESS, "unknown", (*stalls[0].lines(), doubt), code="unconfirmed-stall"),)
         return () if phase is None else (check_liveness(phase),)
 

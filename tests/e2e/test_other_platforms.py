@@ -4,6 +4,7 @@ Names are only taken away, so a failure here is a failure there, and a pass does
 """
 
 import json
+import re
 import subprocess
 import sys
 
@@ -50,7 +51,7 @@ UNIX_MODULES = (
 
 # The standard library and rich choose their own implementations by platform, so they are loaded before the change.
 PROLOGUE = """
-import asyncio, concurrent.futures.process, ctypes, getpass, json, multiprocessing, os, shutil, ssl, subprocess
+import asyncio, concurrent.futures.process, ctypes.util, getpass, json, multiprocessing, os, shutil, ssl, subprocess
 import sys, sysconfig, tempfile, urllib.request, uuid, zoneinfo, rich.console
 sysconfig.get_config_vars()
 from splitbrain import _origin
@@ -144,3 +145,17 @@ def test_a_simulated_test(platform, output, tmp_path):
         tmp_path,
     )
     assert output in done.stdout, done.stderr
+
+
+@pytest.mark.integration
+def test_a_mac_gets_one_reason_and_only_clusters_that_it_has(tmp_path):
+    commands = [
+        ["init", "db"], ["doctor", "--cluster", "local"], ["run", "--system", "etcd", "--cluster", "local"],
+        ["run", "--system", "etcd"], ["run", "--fault", "failpoint"],
+    ]  # fmt: skip
+    done = python_on("darwin", f"print([main(argv) for argv in {commands}])", tmp_path)
+    assert done.stdout.endswith("[0, 255, 255, 254, 254]\n"), done.stderr
+    assert 'cluster = "docker"' in (tmp_path / "db.toml").read_text()
+    for output in (done.stdout, done.stderr):
+        assert "it needs Linux, and this is macOS" in output
+        assert not re.search("apt-get|--cluster (virtual|local)[^:]", output)

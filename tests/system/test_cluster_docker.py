@@ -19,7 +19,7 @@ from splitbrain.harness.clusters.base import RefusedError
 from splitbrain.harness.clusters.docker import images
 from splitbrain.harness.clusters.docker import provider as docker
 from splitbrain.harness.clusters.docker.engine import connect_engine
-from splitbrain.harness.clusters.docker.leftovers import OWNER_LABEL
+from splitbrain.harness.clusters.docker.leftovers import OWNER_LABEL, networks_and_volumes
 from splitbrain.harness.errors import SetupError
 from splitbrain.harness.systems.raft import RaftDriver
 from splitbrain.nemesis.node_exits import unexcused
@@ -71,7 +71,7 @@ def left_by(engine, pid):
     of_ours = {"label": OWNER_LABEL}
     containers = engine.containers.list(all=True, filters=of_ours, ignore_removed=True)
     labels = [(one.name, one.labels) for one in containers]
-    labels += [(one.name, one.attrs["Labels"]) for one in engine.networks.list(filters=of_ours)]
+    labels += [(one.name, one.attrs["Labels"]) for one in networks_and_volumes(engine, OWNER_LABEL)]
     return [name for name, found in labels if found[OWNER_LABEL].startswith(f"{pid}:")]
 
 
@@ -361,11 +361,6 @@ def test_from_a_wheel_far_from_any_checkout(engine, tmp_path):
         if tag != images.node_image():
             engine.images.remove(tag)
             subprocess.run([sys.executable, "-m", "splitbrain", "images", "build"], check=True, timeout=200)
-
-
-def test_a_remote_engine_is_asked_whether_it_sees_a_directory(engine, tmp_path, monkeypatch):
-    monkeypatch.setattr(docker, "engine_address", lambda: "ssh://builder")
-    assert [docker._can_mount(engine, path) for path in (tmp_path, tmp_path / "absent")] == [True, False]
 
 
 WRITE = """

@@ -38,6 +38,7 @@ from splitbrain.harness.clusters.docker.leftovers import networks_and_volumes, r
 from splitbrain.harness.clusters.real.host.docker_context import context_name
 from splitbrain.harness.config.credentials.masking import mask
 from splitbrain.harness.errors import ConfigError, SetupError
+from splitbrain.harness.process import availability
 from splitbrain.harness.process.command_cache import once_per_command
 from splitbrain.nemesis.linux import owners
 
@@ -70,7 +71,7 @@ def _installed_compose() -> tuple[tuple[str, ...], bool]:
                     b"docker-compose version 1."
                 )
     raise SetupError(
-        "neither docker compose nor docker-compose found; on Debian: apt-get install docker-compose"
+        f"neither docker compose nor docker-compose found; {availability.install_advice('docker-compose')}"
     )
 
 

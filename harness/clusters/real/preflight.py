@@ -22,6 +22,7 @@ from splitbrain.harness.clusters.real.faults.interposition import calls_kernel_d
 from splitbrain.harness.errors import ConfigError
 from splitbrain.harness.plan import Plan
 from splitbrain.harness.plan.model import layout_of
+from splitbrain.harness.process import availability
 from splitbrain.harness.systems.base import Driver, Service
 from splitbrain.harness.systems.contract import OPERATIONS, operation_of
 from splitbrain.harness.systems.embedded.adapter import Embedded
@@ -50,8 +51,11 @@ def check(plan: Plan, system: Driver) -> None:
     config, service = plan.config, _service_of(system)
     if isinstance(system.adapter, Embedded) and config.cluster_kind.programs != "machine":
         raise ConfigError(
-            f"the system {system.name} is a library, which runs in this Python; give --cluster virtual or local, "
-            "without an image"
+            f"the system {system.name} is a library, which runs in this Python; "
+            + availability.advice_for(
+                "local",
+                f"give --cluster {' or '.join(availability.available('virtual', 'local'))}, without an image",
+            )
         )
     _check_workload(plan, system)
     # Of an external cluster, the user may name any nodes, unless their order gives them roles.

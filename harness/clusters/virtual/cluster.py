@@ -29,7 +29,7 @@ from splitbrain.harness.clusters.virtual.machines import VirtualMachines
 from splitbrain.harness.clusters.virtual.stacks import describe_threads
 from splitbrain.harness.config.credentials.masking import read_tail
 from splitbrain.harness.errors import CutShort, Interrupted, RefusedCall, SetupError
-from splitbrain.harness.record.divergence import CPU_FEATURES
+from splitbrain.harness.record.divergence import CPU_FEATURES, KERNEL
 from splitbrain.harness.record.facts import LogMatch
 from splitbrain.harness.record.files import HISTORY
 from splitbrain.harness.record.refused_calls import explanation, quoted_in
@@ -93,7 +93,9 @@ class VirtualCluster(RealCluster):
         super().__init__(machines, _VirtualRunLoop(machines.loop))
         self._digests = {program.name: _digest(program, program.stat().st_ctime_ns) for program in programs}
         self._digests |= digests or {}
-        self._environment = fingerprints(programs, machines.project) | {
+        self._environment = {
+            KERNEL: platform.release(),
+            **fingerprints(programs, machines.project),
             "Python": platform.python_version(),
             CPU_FEATURES: cpu.visible_features(machines.plan.cpu_model),
         }

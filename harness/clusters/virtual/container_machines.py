@@ -57,10 +57,7 @@ class ContainerMachines(VirtualMachines):
                 container_directory, blueprint.image.root, preload_of(self._tracer)
             )
             container = self.containers[name] = Container(self._add_host(name), view, blueprint)
-            view.describe_machine(
-                file_view.machine_files(container.host.hostname, self._addresses[name], self.epoch_s)
-                | self._name_files(name)
-            )
+            view.describe_machine(self._machine_files(name, container.host.hostname) | self._name_files(name))
             view.add_mounts(blueprint.mounts, name, volumes)
             if name in self.nodes:
                 container.variables = self._node_variables(name, DATA) | container.variables

@@ -45,7 +45,8 @@ def inherited() -> dict[str, str]:
 
 def fingerprints(files: Sequence[Path], project: Path | None) -> dict[str, str]:
     """Return a digest of each variable and path that hosts inherit, so that a replay can report which has changed."""
-    values = {f"the variable {name}": value for name, value in inherited().items()}
+    # PATH has a fixed size, and matters only through the programs that it selects, which are among `files`.
+    values = {f"the variable {name}": value for name, value in inherited().items() if name != "PATH"}
     values["the version of splitbrain"] = splitbrain.__version__
     for file in (*files, Path(sys.executable)):
         # The project is mounted at a fixed path, so moving it changes nothing for a file inside it.

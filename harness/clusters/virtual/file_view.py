@@ -46,6 +46,15 @@ _FIXED_FILES = {
     "/proc/uptime": "",
     "/proc/sys/kernel/random/uuid": "",
 }
+#: The version and the settings of the kernel that servers and runtimes read at their start.
+KERNEL_FILES = {
+    "/proc/version": "Linux version 5.15.0 #1 SMP\n",
+    "/proc/sys/kernel/osrelease": "5.15.0\n",
+    "/proc/sys/vm/overcommit_memory": "0\n",
+    "/proc/sys/vm/max_map_count": "1048576\n",
+    "/sys/kernel/mm/transparent_hugepage/enabled": "always [madvise] never\n",
+    "/sys/devices/system/clocksource/clocksource0/current_clocksource": "tsc\n",
+}
 
 
 def machine_files(name: str, address: str, epoch_s: int) -> dict[str, str]:

@@ -22,7 +22,6 @@ from pathlib import Path
 from signal import SIGTERM, Signals
 
 from splitbrain.harness.clusters.tracing import TracedProcess
-from splitbrain.harness.clusters.virtual import cpu
 from splitbrain.harness.clusters.virtual.commands import Commands
 from splitbrain.harness.clusters.virtual.file_view import PRELOAD
 from splitbrain.harness.clusters.virtual.net import udp
@@ -80,7 +79,7 @@ class Host:
     Attributes:
         preload: the path, inside the host, of the tracer's `LD_PRELOAD` library.
         exit_code: that of the last program, if it exited by itself; negative for a signal.
-        cpu_model: see `Plan.cpu_model`.
+        machine_options: the tracer's options for the CPU and the kernel that it shows.
         crash: if a process crashed shortly before that exit, its signal and stack.
         preemptions: how often a thread was interrupted at a point that the seed does not determine.
         work: the number of messages from the tracers of all incarnations.
@@ -113,7 +112,8 @@ class Host:
         self.preemptions = 0
         self.work = 0
         self.crash: CrashStack | None = None
-        self.cpu_model = self._program = ""
+        self.machine_options: list[str] = []
+        self._program = ""
         self._crashed_us = 0
         self.after_step: Callable[[], None] = lambda: None
         self.on_output: Callable[[], object] = lambda: None
@@ -174,7 +174,7 @@ class Host:
             str(pick(rng, SYNC_LATENCIES_NS)),
             str(last_pid),
         ]
-        host_options += cpu.tracer_options(self.cpu_model)
+        host_options += self.machine_options
         host_options += ["--file-times", str(self._file_times), "--commands", str(self.commands.seen_as)]
         with (
             tracee.starting(

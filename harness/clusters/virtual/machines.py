@@ -38,7 +38,7 @@ from splitbrain.harness.clusters.real.machines import (
     read_local_assertions,
 )
 from splitbrain.harness.clusters.tracing import UPTIME_US, current_cpu
-from splitbrain.harness.clusters.virtual import environment, file_view, streams
+from splitbrain.harness.clusters.virtual import cpu, environment, file_view, streams
 from splitbrain.harness.clusters.virtual.container_view import ContainerView
 from splitbrain.harness.clusters.virtual.disks import VirtualDisk
 from splitbrain.harness.clusters.virtual.file_view import DATA, PRIVATE, FileView
@@ -69,6 +69,7 @@ from splitbrain.nemesis.target import Damage, DiskRule, LinkProbe, ProcessState
 #: Each node draws its GOMAXPROCS from these. With 1, Go makes a quarter fewer system calls; 2 gives more interleavings.
 GO_PROCESSORS = ("1", "1", "1", "2")
 RETRIES_PER_FAILOVER = 20
+HIDDEN_KERNEL_REVISION = 2  # the hosts of older plans see the real kernel, as they did when those first ran
 
 
 class VirtualMachines(Machines):
@@ -109,6 +110,7 @@ class VirtualMachines(Machines):
         self.site_listener: SiteListener | None = None
         self._internet = Internet(self.loop, self.links, self.traffic)
         self._tracer = tracer
+        self._hides_kernel = plan.revision >= HIDDEN_KERNEL_REVISION
         # Each node's file of Antithesis assertions, as the node sees it.
         self._assertion_files: dict[str, Path] = {}
         self._disks: dict[str, VirtualDisk] = {}
@@ -154,10 +156,12 @@ class VirtualMachines(Machines):
 
     def _add_view(self, name: str, directory: Path, names: Mapping[str, str]) -> FileView:
         view = self._views[name] = FileView(directory / "hosts" / name, preload_of(self._tracer))
-        view.describe_machine(
-            file_view.machine_files(name, self._addresses[name], self.epoch_s) | file_view.name_files(names)
-        )
+        view.describe_machine(self._machine_files(name, name) | file_view.name_files(names))
         return view
+
+    def _machine_files(self, host: str, hostname: str) -> dict[str, str]:
+        files = file_view.machine_files(hostname, self._addresses[host], self.epoch_s)
+        return files | file_view.KERNEL_FILES if self._hides_kernel else files
 
     def _file_view(self, name: str) -> FileView:
         view = self._views[name]
@@ -176,7 +180,9 @@ class VirtualMachines(Machines):
             file_times=self._file_times,
             commands=(self._views[name].real_path(commands_directory), commands_directory),
         )
-        host.cpu_model = self.plan.cpu_model
+        host.machine_options = (
+            cpu.tracer_options(self.plan.cpu_model) + ["--hide-kernel"] * self._hides_kernel
+        )
         if name in self.nodes:
             host.exposures = self.nodes[name].faults_at
         self._resources.callback(host.terminate)

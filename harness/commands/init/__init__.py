@@ -23,6 +23,7 @@ from splitbrain.checkers.verdict.text import shell_command
 from splitbrain.harness.commands.init.entry_service import EntryService, entry_service
 from splitbrain.harness.commands.init.ignore_files import ignore_outputs, repository_of
 from splitbrain.harness.errors import EXIT_VALID, ConfigError, SetupError
+from splitbrain.harness.process import availability
 
 APPLICATION_NAME = "deployment"
 #: Each protocol has a template of its name, and a default port.
@@ -87,13 +88,16 @@ def main(args: argparse.Namespace) -> int:
     fields = {"name": name, "klass": klass, "file": adapter.name}
     if args.embedded:
         files = {f"{name}.py": "embedded.txt", f"{name}.toml": "embedded_suites.txt"}
-        command = ["sweep", "--cluster", "virtual", "--system", f"{adapter}:{klass}", "--seeds", "10"]
+        fields["cluster"] = cluster = _cluster_for_library()
+        command = ["sweep", "--cluster", cluster, "--system", f"{adapter}:{klass}", "--seeds", "10"]
     else:
         template = f"{args.protocol or 'adapter'}.txt"
         files = {f"{name}.py": template, f"test_{name}.py": "test.txt", f"{name}.toml": "suites.txt"}
         fields |= {
             "port": str(args.port or PROTOCOL_PORTS.get(args.protocol, PORT)),
-            "cluster": f'"docker"\nimage = {json.dumps(args.image)}' if args.image else '"local"',
+            "cluster": f'"docker"\nimage = {json.dumps(args.image)}'
+            if args.image
+            else json.dumps(availability.default_cluster()),
             "verify_step": f"      - run: splitbrain verify {name}.toml\n",
         }
         command = ["verify", str(adapter.with_suffix(".toml"))]
@@ -103,6 +107,15 @@ def main(args: argparse.Namespace) -> int:
         f"next, complete the adapter in {adapter}, then run: {shell_command('splitbrain', *command)}\n"
     )
     return EXIT_VALID
+
+
+def _cluster_for_library() -> str:
+    if clusters := availability.available("virtual", "local"):
+        return clusters[0]
+    sys.stdout.write(
+        f"note: this machine cannot run the test of a library: {availability.why_unavailable('local')}\n"
+    )
+    return "local"
 
 
 def _init_application(args: argparse.Namespace) -> int:
@@ -123,6 +136,7 @@ def _init_application(args: argparse.Namespace) -> int:
         "compose_file": json.dumps(files if len(files) > 1 else files[0], ensure_ascii=False),
         "role": entry.role and json.dumps(entry.role),
         "port": str(entry.port),
+        "night_cluster": availability.available("virtual", "compose")[0],
         "path": json.dumps(entry.path),
     }
     _write_with_job(

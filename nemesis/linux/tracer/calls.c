@@ -251,6 +251,7 @@ static const struct call_type table[] = {
     CALL(sched_setaffinity, ALWAYS,   perform_setaffinity),
     CALL(getcpu,            ALWAYS,   perform_getcpu),
     CALL(sysinfo,           ALWAYS,   perform_sysinfo),
+    CALL(uname,             HIDING,   perform_uname, .is_unscheduled = true),
     CALL(statfs,            ON_HOST,  perform_statfs),
     CALL(fstatfs,           ON_HOST,  perform_statfs),
     CALL(perf_event_open,   ON_HOST,  perform_unavailable),
@@ -266,9 +267,10 @@ static const struct call_type table[] = {
 static const struct call_type *by_number[LAST_KNOWN_CALL + 1];
 
 void index_calls(void) {
+  const bool applies[] = {
+      [ALWAYS] = true, [ON_HOST] = is_host, [OFF_HOST] = !is_host, [IN_IMAGE] = is_container, [HIDING] = hides_kernel};
   for (const struct call_type *type = table; type < table + COUNT(table); type++)
-    if (type->scope == IN_IMAGE ? is_container : type->scope != (is_host ? OFF_HOST : ON_HOST))
-      by_number[type->number] = type;
+    if (applies[type->scope]) by_number[type->number] = type;
 }
 
 const struct call_type *find_call_type(unsigned long long number) {

@@ -20,7 +20,7 @@ enum wait { WAIT_OVER, WAIT_PARKED, WAIT_EXPIRED, WAIT_IN_KERNEL };
 /* Evaluates a call that has a timeout. It has completed the call if it returns WAIT_OVER. */
 typedef enum wait wait_handler(struct thread *thread);
 
-enum scope { ALWAYS, ON_HOST, OFF_HOST, IN_IMAGE };
+enum scope { ALWAYS, ON_HOST, OFF_HOST, IN_IMAGE, HIDING /* with `hides_kernel` */ };
 enum unit { MILLISECONDS, TIMESPEC, TIMEVAL };
 enum layout { BUFFER, VECTOR, MESSAGE, MESSAGES };
 
@@ -100,7 +100,10 @@ call_handler perform_clock_gettime, perform_time, perform_getrusage, perform_tim
 void find_generated_files(void);
 void refresh_generated_file(const struct stat *file, int copy);
 call_handler perform_getrandom, perform_getaffinity, perform_setaffinity, perform_getcpu, perform_sysinfo,
-    perform_statfs;
+    perform_statfs, perform_uname;
+
+/* routes.c */
+bool receive_routes(struct thread *thread, int copy, const struct stat *file);
 
 /* processes.c */
 extern uint64_t signalfd_signals;

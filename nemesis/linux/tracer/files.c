@@ -134,6 +134,7 @@ int64_t leave_stat(struct thread *thread, int64_t result) {
   file.st_atim = times.accessed;
   file.st_mtim = times.modified;
   file.st_ctim = times.changed;
+  if (hides_kernel) file.st_blksize = PAGE_SIZE; /* libraries buffer this much */
   if (is_assertions(&file)) file.st_blksize = 1;
   file.st_dev = visible_device(thread, &file);
   if (is_container) {
@@ -166,6 +167,7 @@ int64_t leave_statx(struct thread *thread, int64_t result) {
   dev_t device = visible_device(thread, &status);
   file.stx_dev_major = major(device);
   file.stx_dev_minor = minor(device);
+  if (hides_kernel) file.stx_blksize = PAGE_SIZE;
   file.stx_atime = to_timestamp(times.accessed);
   file.stx_mtime = to_timestamp(times.modified);
   file.stx_ctime = to_timestamp(times.changed);

@@ -5,6 +5,7 @@
 #include <stdio.h>
 #include <sys/statfs.h>
 #include <sys/sysinfo.h>
+#include <sys/utsname.h>
 
 /* Runtimes size their caches by these, so they must be the same on every machine. */
 #define MEMORY_BYTES (8ULL << 30)
@@ -57,10 +58,18 @@ void perform_sysinfo(struct thread *thread) {
   return_data(thread, arg(thread, 1), &machine, sizeof machine, 0);
 }
 
+/* The release is that of `LAST_KNOWN_CALL`, as in harness/clusters/virtual/file_view.py. */
+void perform_uname(struct thread *thread) {
+  struct utsname kernel = {"Linux", "", "5.15.0", "#1 SMP", "x86_64", "(none)"};
+  gethostname(kernel.nodename, sizeof kernel.nodename);
+  return_data(thread, arg(thread, 1), &kernel, sizeof kernel, 0);
+}
+
 static int64_t replace_disk_usage(struct thread *thread, int64_t result) {
   uint64_t output = arg(thread, 2);
   struct statfs disk;
   if (result != 0 || !read_memory(thread->tid, output, &disk, sizeof disk) || disk.f_bsize <= 0) return result;
+  if (hides_kernel) disk.f_bsize = disk.f_frsize = PAGE_SIZE;
   disk.f_blocks = disk.f_files = DISK_BYTES / disk.f_bsize;
   disk.f_bfree = disk.f_bavail = disk.f_ffree = disk.f_blocks / 2;
   write_memory(thread->tid, output, &disk, sizeof disk);

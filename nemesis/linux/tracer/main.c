@@ -6,6 +6,7 @@
  *   --cpu LEVEL                                    answer CPUID with the features of x86-64-vLEVEL
  *   --host NAME ADDRESS SYNC_LATENCY_NS LAST_PID   make the program a host of a virtual cluster
  *   --file-times FILE                              on such a host, keep the times of files in this table
+ *   --hide-kernel                                  on such a host, show one kernel and block size on every machine
  *   --sites                                        on such a host, report the sites of failpoints
  *   --disk PATH                                    on such a host, report the changes of this directory; repeatable
  *   --commands DIRECTORY                           on such a host, start the commands that are described there
@@ -32,7 +33,7 @@
 #define FILES_MAX 16384
 
 pid_t root;
-bool is_host;
+bool is_host, hides_kernel;
 static const char *preloaded;
 
 /* Kills and reaps all processes, so that none stays a zombie in a container without an init, and then exits. */
@@ -86,6 +87,9 @@ static char **apply_options(char **words, char **end) {
       words += 2;
     } else if (end - words > 0 && is_host && strcmp(*words, "--sites") == 0) {
       has_sites = true;
+      words++;
+    } else if (end - words > 0 && is_host && strcmp(*words, "--hide-kernel") == 0) {
+      hides_kernel = true;
       words++;
     } else if (end - words > 1 && is_host && strcmp(*words, "--disk") == 0) {
       add_disk_directory(words[1]);

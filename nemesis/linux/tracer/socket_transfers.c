@@ -43,7 +43,7 @@ static struct socket_result send_message(struct thread *thread, const struct buf
   }
 }
 
-static int write_metadata(const struct buffers *buffers, const struct socket_result *result) {
+int write_metadata(const struct buffers *buffers, const struct socket_result *result) {
   pid_t tid = buffers->tid;
   uint64_t header = buffers->header_address, name = (uint64_t)buffers->header.msg_name;
   if (header != 0) {

@@ -105,6 +105,7 @@ call_handler perform_socket, perform_bind, perform_listen, perform_connect, perf
     perform_getsockname, perform_getpeername, perform_getsockopt, perform_setsockopt, perform_ioctl, perform_fcntl;
 
 /* socket_transfers.c */
+int write_metadata(const struct buffers *buffers, const struct socket_result *result);
 void finish_transfer(struct thread *thread, struct socket_result last, int flags);
 call_handler transfer_on_socket;
 

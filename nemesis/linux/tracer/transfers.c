@@ -99,7 +99,7 @@ void perform_transfer(struct thread *thread) {
   } else if (socket_of(&file) != NULL) {
     hold_socket(thread, duplicate);
     return transfer_on_socket(thread);
-  } else {
+  } else if (!receive_routes(thread, copy, &file)) {
     if (is_input && S_ISSOCK(file.st_mode)) expect_close(); /* it may discard descriptors that were passed */
     (is_input ? await_input : await_output)(thread, copy);
   }

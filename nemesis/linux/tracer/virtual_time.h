@@ -199,7 +199,7 @@ struct thread {
 
 /* main.c */
 extern pid_t root;
-extern bool is_host;
+extern bool is_host, hides_kernel;
 _Noreturn void shut_down(int status);
 void prepare_program(void);
 

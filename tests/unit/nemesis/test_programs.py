@@ -94,7 +94,7 @@ def test_a_shell_finds_the_same(tmp_path):
             ["sh", "-c", f"{tree.SHELL}; tree {process.pid}"], capture_output=True, check=True
         )
         assert sorted(map(int, said.stdout.split())) == sorted(tree.members(process.pid))
-        subprocess.run(["sh", "-c", f"{tree.SHELL}; signal 9 {process.pid}"], check=True)
+        subprocess.run(["sh", "-c", f"{tree.SHELL}; signal SIGKILL {process.pid}"], check=True)
         assert process.wait(20) == -signal.SIGKILL
     finally:
         tree.send(process.pid, signal.SIGKILL)

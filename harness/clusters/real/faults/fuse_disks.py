@@ -28,6 +28,7 @@ from splitbrain._origin import install_command
 from splitbrain.harness.clusters.real.host.docker_context import engine_address
 from splitbrain.harness.errors import SetupError
 from splitbrain.harness.plan import Plan
+from splitbrain.harness.process import availability
 from splitbrain.nemesis.abilities import BEFORE_SYNC
 from splitbrain.nemesis.linux import backend as backends
 from splitbrain.nemesis.linux import disk
@@ -49,13 +50,20 @@ PREFIXES = ("disk", "crash-")
 @functools.cache
 def why_unavailable(cluster: str) -> str:
     """Return why this kind of cluster cannot have FUSE disks here, with the remedy; "" if it can."""
+    if not availability.is_linux():
+        return "FUSE disks need splitbrain to run on Linux, on the machine of the nodes"
     if cluster not in ("local", "docker"):
         return f"cluster {cluster!r} has no FUSE disk; use --cluster local or docker"
     if not mount.has_binding():
         return f"the package {mount.BINDING} is not installed; {install_command('fuse')}"
     is_root = os.geteuid() == 0
     if cluster == "docker" and not (is_root and _is_engine_here()):
-        return "a mount inside a container needs root on the Docker host; run splitbrain there, or use --cluster local"
+        other = ", or use --cluster local" if availability.available("local") else ""
+        return f"a mount inside a container needs root on the Docker host; run splitbrain there{other}"
+    return _trial_mount(is_root=is_root)
+
+
+def _trial_mount(*, is_root: bool) -> str:
     unshare = ["unshare", *([] if is_root else ["--user", "--map-root-user"]), "--mount"]
     try:
         result = subprocess.run(  # noqa: S603 - our own command line

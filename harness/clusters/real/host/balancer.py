@@ -20,6 +20,7 @@ from collections.abc import Mapping, Sequence
 from pathlib import Path
 
 from splitbrain.harness.errors import SetupError
+from splitbrain.harness.process import availability
 from splitbrain.harness.systems.base import Service
 
 PORT = 8000
@@ -77,7 +78,7 @@ def require() -> str:
     """Return the path of HAProxy on this machine, or raise `SetupError` if it is missing or too old."""
     program = shutil.which("haproxy", path=f"{os.environ.get('PATH', os.defpath)}:/usr/sbin:/sbin")
     if program is None:
-        raise SetupError("the load balancer needs haproxy here; on Debian: apt-get install haproxy")
+        raise SetupError(f"the load balancer needs haproxy here; {availability.install_advice('haproxy')}")
     output = subprocess.run([program, "-v"], capture_output=True, text=True, check=False, timeout=30).stdout  # noqa: S603
     version = re.search(r"version (\d+)\.(\d+)", output)
     if version is not None and (int(version[1]), int(version[2])) < VERSION_MIN:

@@ -84,7 +84,8 @@ def test_a_detached_copy_has_no_connection_to_the_machine():
         "volumes": {"bound": BOUND},
     }
     own = isolation.own_copy(document, {})
-    isolation.detach(own, {"/a$b": "/copy/a$b"}.get)
+    isolation.detach(own)
+    isolation.replace_sources(own, {"/a$b": "/copy/a$b"}.get)
     assert set(own["services"]["db"]) == {"volumes"}
     assert own["services"]["db"]["volumes"][0] == "/copy/a$$b:/data:rw"
     assert (own["networks"], own["volumes"]) == ({"x": {"internal": False}}, {"bound": {}})

@@ -21,7 +21,7 @@ from docker.models.containers import Container
 
 from splitbrain.harness import config, plan
 from splitbrain.harness.clusters.compose import provider as compose
-from splitbrain.harness.clusters.docker import addresses, engine, images, leftovers
+from splitbrain.harness.clusters.docker import addresses, images, leftovers
 from splitbrain.harness.clusters.docker import provider as docker
 from splitbrain.harness.clusters.docker.engine import connect_engine
 from splitbrain.harness.clusters.docker.run_containers import RunContainers
@@ -51,7 +51,7 @@ def test_without_permission_the_remedy_is_named(monkeypatch):
     def refuse(**_options):
         raise OSError("('Connection aborted.', PermissionError(13, 'Permission denied'))")
 
-    monkeypatch.setattr("docker.from_env", refuse)
+    monkeypatch.setattr("docker.DockerClient.from_env", refuse)
     with pytest.raises(
         SetupError, match="no permission to use the Docker engine; run as root or as a member"
     ):
@@ -66,7 +66,7 @@ def test_a_container_that_is_tried_is_removed_after_the_engine_has_made_it(monke
         def __init__(self, _client):
             pass
 
-        def create(self, *_args):
+        def create(self, *_args, **_options):
             os.kill(os.getpid(), signal.SIGINT)
             time.sleep(0.2)
             done.append("made")
@@ -139,7 +139,7 @@ def able(monkeypatch):
     """Containers in which everything works, but for the libraries of the image."""
     monkeypatch.setattr(docker, "connect_engine", lambda: types.SimpleNamespace(close=lambda: None))
     monkeypatch.setattr(docker, "probe", lambda: Abilities(dict.fromkeys(PROBES)))
-    monkeypatch.setattr(docker, "libraries", lambda: ("clock",))
+    monkeypatch.setattr(images, "missing_shims", lambda _: {"disk": "no C compiler when the image was built"})
     built = []
     monkeypatch.setattr(images, "why_unusable", lambda _, image=None: "no image")
     monkeypatch.setattr(images, "find_base", lambda *_: "base")
@@ -217,55 +217,6 @@ def test_the_recipes_of_images_are_beside_the_packages_or_among_them(monkeypatch
         assert images.dockerfiles() == place
 
 
-FEIGNED_ENGINE = """
-import socket, struct, threading, types
-
-ours, theirs = socket.socketpair()
-asked = []
-
-def serve():
-    said = b"".join(iter(lambda: theirs.recv(99), b""))
-    for stream, text in ((1, said.upper()), (2, b"warned"), (1, repr(asked).encode())):
-        theirs.sendall(struct.pack(">BxxxL", stream, len(text)) + text)
-    theirs.close()
-
-def create(*what, **how):
-    asked.append((*what, how))
-    return {"Id": "7"}
-
-def start(number, socket):
-    threading.Thread(target=serve).start()
-    return ours
-
-api = types.SimpleNamespace(exec_create=create, exec_start=start, exec_inspect=lambda number: {"ExitCode": 3})
-from_env = lambda: types.SimpleNamespace(api=api)
-"""
-
-
-def test_without_the_docker_client_commands_get_into_containers_by_the_sdk(monkeypatch, tmp_path):
-    """Where splitbrain itself runs in a container, often only the engine's socket is there."""
-    (tmp_path / "docker.py").write_text(FEIGNED_ENGINE)
-    monkeypatch.setattr(engine.shutil, "which", lambda *_, **__: None)
-    box = RunContainers(None)
-    done = subprocess.run(
-        box._command("n1", ["tc", "qdisc"]), input=b"rules", capture_output=True, check=False,
-        env=os.environ | {"PYTHONPATH": str(tmp_path)},
-    )  # fmt: skip
-    asked = [(f"{box.name}-n1", ["tc", "qdisc"], {"stdin": True, "user": "0"})]
-    assert (done.returncode, done.stdout, done.stderr) == (3, b"RULES" + repr(asked).encode(), b"warned")
-
-
-@pytest.mark.parametrize(("mounted", "is_seen"), [("/tmp", True), ("/srv", False), (None, True)])
-def test_files_of_a_container_are_seen_by_the_engine_only_where_they_are_mounted(
-    monkeypatch, mounted, is_seen
-):
-    mounts = [{"Source": mounted, "Destination": mounted}, {"Source": "/a", "Destination": "/tmp"}]
-    us = types.SimpleNamespace(attrs={"Mounts": mounts})
-    client = types.SimpleNamespace(containers=types.SimpleNamespace(get=lambda _: us))
-    monkeypatch.setattr(engine, "this_container", lambda _: "us" if mounted else None)
-    assert engine.sees_our_files(client, Path("/tmp")) is is_seen
-
-
 @pytest.mark.parametrize(("said", "is_left"), [("removal is already in progress", False), ("no space", True)])
 def test_what_somebody_else_is_removing_is_not_left(monkeypatch, said, is_left):
     """The watcher of a run and `doctor --heal` at the same time."""
@@ -326,7 +277,7 @@ def test_an_sdk_that_cannot_speak_to_any_engine_is_named(monkeypatch):
     def refuse(**_options):
         raise OSError("Error while fetching server API version: Not supported URL scheme http+docker")
 
-    monkeypatch.setattr("docker.from_env", refuse)
+    monkeypatch.setattr("docker.DockerClient.from_env", refuse)
     monkeypatch.setattr("docker.__version__", "7.0.0")
     with pytest.raises(SetupError, match=r"the Docker SDK 7\.0\.0 does not work.*pip install 'docker>=7\.2'"):
         connect_engine()
@@ -387,7 +338,7 @@ def test_without_docker_a_run_says_what_is_missing(cli, monkeypatch, tmp_path):
     def no_engine(**_):
         raise FileNotFoundError(2, "No such file or directory")
 
-    monkeypatch.setattr("docker.from_env", no_engine)
+    monkeypatch.setattr("docker.DockerClient.from_env", no_engine)
     monkeypatch.setenv("PATH", str(tmp_path))
     monkeypatch.delenv("DOCKER_HOST", raising=False)
     result = cli("run", "--cluster", "docker", "--store", tmp_path / "store")

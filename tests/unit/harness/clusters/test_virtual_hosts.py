@@ -1,6 +1,7 @@
 """Programs on the hosts of a virtual cluster see sockets, signals and files behave as on Linux."""
 
 import asyncio
+import os
 import select
 import socket
 import sys
@@ -413,3 +414,28 @@ def test_a_host_cannot_reach_a_server_of_this_machine(run):
 def test_a_call_that_cannot_be_simulated_is_named(run, script, name):
     with pytest.raises(CutShort, match=f"n1 .*called {name}.*use --cluster local"):
         run(script)
+
+
+LIST_INTERFACES = """
+s = socket(AF_NETLINK, SOCK_RAW)
+for kind in 18, 22:  # links, and IPv4 addresses
+    s.send(struct.pack("IHHIIB15x", 32, kind, 0x301, 1, 0, AF_INET if kind == 22 else 0))
+    while select.select([s], [], [], 0)[0]:
+        size = s.recv_into(bytearray(1), 1, MSG_PEEK | MSG_TRUNC)
+        data, _, flags, sender = s.recvmsg(4096)
+        assert (len(data), flags, sender) == (size, 0, (0, 0))
+        print(size, end=" ")
+print(len(if_nameindex()))
+"""
+
+
+def test_hosts_see_the_same_kernel_on_every_machine(run):
+    version = "print(os.uname().release, open('/proc/sys/kernel/osrelease').read(6), os.stat('/proc/self').st_blksize)"
+    interfaces, kernel = run(LIST_INTERFACES, version)
+    assert interfaces in ("320 20 124 20 3", "88 20 120 20 1")  # with and without veth
+    assert kernel == "5.15.0 5.15.0 4096"
+
+
+def test_hosts_of_an_older_plan_see_the_real_kernel(run, monkeypatch):
+    monkeypatch.setattr("splitbrain.harness.plan.model.REVISION", 1)
+    assert run("print(os.uname().release)") == [os.uname().release]
