@@ -120,6 +120,14 @@ def host_tracer():
         pytest.skip(str(error))
 
 
+@pytest.fixture(scope="session", autouse=True)
+def _same_advice_on_every_machine():
+    """Advice and templates name the clusters that work here. A provider still rejects one that does not."""
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr("splitbrain.harness.config.availability.why_unavailable", lambda _cluster: "")
+        yield
+
+
 @pytest.fixture(scope="module", autouse=True)
 def collect_garbage_of_system_tests(request):
     """An error in a finalizer fails the module that left the object, instead of crashing pytest after its summary."""

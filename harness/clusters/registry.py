@@ -14,12 +14,11 @@ from typing import Protocol, cast
 from splitbrain.harness.clusters.abilities import Examination
 from splitbrain.harness.clusters.base import Cluster
 from splitbrain.harness.clusters.deployment_secrets import register_inherited_secrets
-from splitbrain.harness.config import Config
+from splitbrain.harness.config import Config, availability
 from splitbrain.harness.config.cluster_kinds import CLUSTER_KINDS, cluster_kind
 from splitbrain.harness.config.credentials.settings import require_variables
 from splitbrain.harness.errors import ConfigError
 from splitbrain.harness.plan import Plan
-from splitbrain.harness.process import availability
 from splitbrain.harness.process.platforms import require_unix
 from splitbrain.harness.systems.base import Driver
 from splitbrain.harness.systems.tuning import system_of

@@ -17,10 +17,9 @@ from splitbrain.checkers.formats.unpack import stored
 from splitbrain.checkers.verdict.text import one_line
 from splitbrain.harness import plan as plans
 from splitbrain.harness.commands.console import Console
-from splitbrain.harness.config import durations
+from splitbrain.harness.config import availability, durations
 from splitbrain.harness.errors import EXIT_CODES, ConfigError
 from splitbrain.harness.plan import Plan
-from splitbrain.harness.process import availability
 from splitbrain.harness.record import files, links, store
 from splitbrain.harness.report import page
 from splitbrain.harness.report.timeline import excerpt

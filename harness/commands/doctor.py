@@ -25,10 +25,9 @@ import msgspec
 
 from splitbrain.harness import clusters
 from splitbrain.harness.clusters import CLUSTERS, abilities, leftovers, machine
-from splitbrain.harness.config import Config
+from splitbrain.harness.config import Config, availability
 from splitbrain.harness.config.cluster_kinds import CLUSTER_KINDS, cluster_kind
 from splitbrain.harness.errors import EXIT_INTERNAL, EXIT_VALID, ConfigError, SetupError, unknown_name
-from splitbrain.harness.process import availability
 from splitbrain.nemesis.linux import backend as backends
 from splitbrain.nemesis.linux.backend import NETWORK_FIELDS, Abilities
 from splitbrain.nemesis.linux.remedies import remedy

@@ -9,8 +9,8 @@ from typing import NamedTuple
 
 from splitbrain.harness import systems
 from splitbrain.harness.commands.listing import print_listing
+from splitbrain.harness.config import availability
 from splitbrain.harness.errors import SetupError
-from splitbrain.harness.process import availability
 from splitbrain.harness.systems import adapters
 
 RAFT_SUMMARY = "The built-in Raft key-value store; the only system that also runs in the simulator."

@@ -33,7 +33,7 @@ from splitbrain.harness.commands.adapter_checks import Finding, Verifier
 from splitbrain.harness.commands.console import Console
 from splitbrain.harness.commands.isolation_check import check_isolation
 from splitbrain.harness.commands.member_checks import check_members
-from splitbrain.harness.config import Config, Resolved, flags
+from splitbrain.harness.config import Config, Resolved, availability, flags
 from splitbrain.harness.config.cluster_kinds import CLUSTER_KINDS
 from splitbrain.harness.config.obstacles import WITHOUT_FAULTS
 from splitbrain.harness.config.resolve import overlay, resolve
@@ -219,8 +219,12 @@ def _settings(args: argparse.Namespace) -> tuple[Resolved, Resolved, str]:
             raise ConfigError(
                 f"--suite {args.suite} needs a TOML file, not {args.system}; give one, or remove it"
             )
-        placement = {name: DEFAULTS[name] for name in ("cluster", "nodes")}
-        return resolve(None, options, defaults=DEFAULTS), resolve(None, options, defaults=placement), ""
+        placement = {"cluster": availability.default_cluster(), "nodes": DEFAULTS["nodes"]}
+        return (
+            resolve(None, options, defaults=DEFAULTS | placement),
+            resolve(None, options, defaults=placement),
+            "",
+        )
     from splitbrain.harness.nightly import settings  # noqa: PLC0415 - slow to load
 
     night = settings.read(Path(args.system), only=[args.suite] if args.suite else [])

@@ -15,6 +15,7 @@ from typing import NamedTuple
 import msgspec
 
 from splitbrain.checkers.verdict.words import listed
+from splitbrain.harness.config import availability
 from splitbrain.harness.config.situations import Situation
 from splitbrain.harness.config.system_profiles import CLOCK, DISK_ERROR, POWER_LOSS
 
@@ -72,8 +73,14 @@ def setting(reason: str, change: str) -> Obstacle:
 
 
 def other_cluster(reason: str, name: str = "virtual") -> Obstacle:
-    """Return an obstacle that the named cluster does not have."""
+    """Return an obstacle that the named cluster does not have. It has a remedy only if that cluster works here."""
+    if availability.why_unavailable(name):
+        return Obstacle(Cause.CLUSTER, "; ".join(filter(None, (reason, availability.advice_for(name, "")))))
     return Obstacle(Cause.CLUSTER, reason, f"give --cluster {name} in a separate sweep")
+
+
+def no_failpoints() -> Obstacle:
+    return other_cluster("failpoints need --cluster virtual")
 
 
 def by_sweep(flag: str = "") -> Obstacle:
@@ -85,7 +92,6 @@ TOO_FEW_SEEDS = Obstacle(Cause.SEEDS, "too few seeds ran")
 IF_SURVIVED = "if the system must survive them"
 #: A system may assume bounded clocks, so no sweep changes them by itself.
 NO_CLOCK_FAULTS = Obstacle(Cause.SETTING, remedy=f"give --add-fault {CLOCK}", condition=IF_SURVIVED)
-NO_FAILPOINTS = other_cluster("failpoints need --cluster virtual")
 
 #: The subjects that are neither a kind of fault nor a situation.
 FAILPOINTS, PAYLOADS, REWRITES = "failpoints", "payloads", "rewritten-files"

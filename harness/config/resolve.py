@@ -16,7 +16,7 @@ from typing import Any, NamedTuple
 
 from msgspec.structs import asdict, replace
 
-from splitbrain.harness.config import addresses, dates
+from splitbrain.harness.config import addresses, availability, dates
 from splitbrain.harness.config.model import Config, ScenarioConfig, explicit_settings
 from splitbrain.harness.config.own_code import MAELSTROM, absolute, short
 from splitbrain.harness.config.paths import anchored, with_absolute_paths
@@ -27,7 +27,6 @@ from splitbrain.harness.config.table import (
 from splitbrain.harness.config.toml_files import line_of, read_toml
 from splitbrain.harness.config.validation import convert, normalize_types, require_runnable, validate
 from splitbrain.harness.errors import ConfigError
-from splitbrain.harness.process import availability
 
 SCENARIO_WORKLOAD = "scenario"
 CLUSTER_TEST_S = 20.0  # the default time limit of a test on a cluster

@@ -18,7 +18,7 @@ from msgspec.structs import replace
 from splitbrain.harness import workloads
 from splitbrain.harness.config import Config
 from splitbrain.harness.config.choices import Choices
-from splitbrain.harness.config.obstacles import Obstacle, other_cluster
+from splitbrain.harness.config.obstacles import Obstacle, other_cluster, setting
 from splitbrain.harness.config.seeds import Streams, pick
 from splitbrain.harness.config.system_profiles import DISK_ERROR, LARGE_BYTES, MEDIUM_BYTES, POWER_LOSS
 from splitbrain.harness.plan import replication
@@ -267,7 +267,14 @@ def why_no_disk_fault(name: str, sweep: Sweep) -> Obstacle | None:
     if why := _why_faults_are_fixed(sweep):
         return why
     with_fault = replace(config, faults=(*config.faults, TIMED_DISK_FAULTS[name]))
-    return None if sweep.can_inject_disk_faults(with_fault) else other_cluster("the nodes get no FUSE disks")
+    if sweep.can_inject_disk_faults(with_fault):
+        return None
+    why = other_cluster("the nodes get no FUSE disks")
+    if why.remedy or sweep.why_not_runnable(with_fault):
+        return why
+    return setting(
+        "without FUSE, only named disk faults are injected", f"give --fault {TIMED_DISK_FAULTS[name]}"
+    )
 
 
 def _why_faults_are_fixed(sweep: Sweep) -> Obstacle | None:

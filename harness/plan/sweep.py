@@ -187,7 +187,7 @@ class Sweep:
         if draws_failpoints(self.config, self.explicit):
             return None
         if not self.config.cluster_kind.is_traced:
-            return obstacles.NO_FAILPOINTS
+            return obstacles.no_failpoints()
         return self.why_chosen("faults", "require_effect", "upgrade_to") or lack(
             "failpoints need kills and pauses"
         )

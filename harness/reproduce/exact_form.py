@@ -13,11 +13,10 @@ from typing import Any
 from msgspec.structs import replace
 
 from splitbrain.checkers.verdict.words import counted
-from splitbrain.harness.config import Config
+from splitbrain.harness.config import Config, availability
 from splitbrain.harness.config.seeds import Streams, below
 from splitbrain.harness.errors import ConfigError
 from splitbrain.harness.plan import Plan
-from splitbrain.harness.process import availability
 from splitbrain.harness.reproduce import trials
 from splitbrain.harness.reproduce.corpus import Saved
 from splitbrain.harness.reproduce.forms import FormState, Move

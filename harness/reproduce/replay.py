@@ -27,12 +27,12 @@ from msgspec.structs import replace
 
 from splitbrain.checkers.verdict.words import counted
 from splitbrain.harness import plan as plans
+from splitbrain.harness.config import availability
 from splitbrain.harness.config.paths import with_absolute_paths
 from splitbrain.harness.config.seeds import Streams, below
 from splitbrain.harness.config.validation import require_runnable
 from splitbrain.harness.errors import ConfigError, SplitbrainError, Valid
 from splitbrain.harness.plan import Plan
-from splitbrain.harness.process import availability
 from splitbrain.harness.record import files, links, store
 from splitbrain.harness.record.performed import performed
 from splitbrain.harness.record.results import read_results

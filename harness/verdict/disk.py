@@ -11,8 +11,7 @@ from collections.abc import Sequence
 
 import msgspec
 
-from splitbrain.harness.config import Config
-from splitbrain.harness.process import availability
+from splitbrain.harness.config import Config, availability
 from splitbrain.harness.record.facts import MAPPED_FILE, DiskLoss, RunRecord
 from splitbrain.harness.verdict.checks import Check
 from splitbrain.nemesis.discards import STRICT_ONLY

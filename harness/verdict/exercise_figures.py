@@ -151,6 +151,13 @@ def _by_fault(name: str, config: Config) -> Obstacle:
     return by_sweep("a longer --time-limit" if name in config.faults else f"--add-fault {name}")
 
 
+def _without_shims(config: Config) -> Obstacle | None:
+    """Return the obstacle to clock and disk faults in containers that run as the user has deployed them."""
+    if config.cluster_kind.programs != "provided" or config.cluster_kind.has_virtual_time:
+        return None
+    return obstacles.other_cluster("this cluster has no clock or disk faults")
+
+
 def _by_clock_fault(config: Config) -> Obstacle:
     is_named = CLOCK in (*config.faults, *config.added_faults)
     return _by_fault(CLOCK, config) if is_named else obstacles.NO_CLOCK_FAULTS
@@ -166,7 +173,9 @@ def _untried_faults(config: Config, record: RunRecord) -> _Gaps:
         applies = flag not in system.inapplicable_faults and len(record.nodes) >= kind(flag).nodes_min
         if not applies or any(isinstance(fault, fault_types) for fault in injected):
             continue
-        if name == CLOCK:
+        if name in (CLOCK, *TIMED_DISK_FAULTS) and (obstacle := _without_shims(config)):
+            untried[name] = obstacle
+        elif name == CLOCK:
             untried[name] = _by_clock_fault(config)
         elif name in TIMED_DISK_FAULTS and name not in system.survives and flag not in config.faults:
             untried[name] = system.obstacle_to(name)
@@ -183,7 +192,7 @@ def _other_gaps(config: Config, record: RunRecord) -> _Gaps:
     if not record.site_faults:
         is_traced = config.cluster_kind.is_traced
         untried[obstacles.FAILPOINTS] = (
-            _by_fault("failpoint", config) if is_traced else obstacles.NO_FAILPOINTS
+            _by_fault("failpoint", config) if is_traced else obstacles.no_failpoints()
         )
     if config.workload in payloads.WORKLOADS and not config.payload_bytes:
         untried[obstacles.PAYLOADS] = (
@@ -220,7 +229,7 @@ def _replication_gaps(config: Config, record: RunRecord, situations: Mapping[str
             Cause.ADAPTER if record.facts.assumes_shards else Cause.SEEDS,
             "that needs three undamaged nodes, no shards, and unconditional writes that succeed in some majority",
         )
-    clock = by_sweep() if CLOCK in system.survives else _by_clock_fault(config)
+    clock = _without_shims(config) or (by_sweep() if CLOCK in system.survives else _by_clock_fault(config))
     lacking = system.inapplicable_faults
     for situation, applies, obstacle in (
         (Situation.DEPOSED_LEADER, has_failover, _by_fault("succession", config)),

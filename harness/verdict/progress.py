@@ -9,10 +9,9 @@ from itertools import pairwise
 
 from splitbrain.checkers import Op
 from splitbrain.checkers.verdict.words import counted
-from splitbrain.harness.config import Config
+from splitbrain.harness.config import Config, availability
 from splitbrain.harness.plan import liveness
 from splitbrain.harness.plan.liveness import LivenessRecord
-from splitbrain.harness.process import availability
 from splitbrain.harness.record.facts import RunRecord
 from splitbrain.harness.record.failure import LIVENESS
 from splitbrain.harness.record.node_events import leaderships

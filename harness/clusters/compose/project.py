@@ -36,9 +36,9 @@ from splitbrain.harness.clusters.docker.engine import (
 )
 from splitbrain.harness.clusters.docker.leftovers import networks_and_volumes, remove, this_host
 from splitbrain.harness.clusters.real.host.docker_context import context_name
+from splitbrain.harness.config import availability
 from splitbrain.harness.config.credentials.masking import mask
 from splitbrain.harness.errors import ConfigError, SetupError
-from splitbrain.harness.process import availability
 from splitbrain.harness.process.command_cache import once_per_command
 from splitbrain.nemesis.linux import owners
 

@@ -19,10 +19,10 @@ from splitbrain.harness import workloads
 from splitbrain.harness.clusters.abilities import library_of
 from splitbrain.harness.clusters.real.faults import fuse_disks
 from splitbrain.harness.clusters.real.faults.interposition import calls_kernel_directly
+from splitbrain.harness.config import availability
 from splitbrain.harness.errors import ConfigError
 from splitbrain.harness.plan import Plan
 from splitbrain.harness.plan.model import layout_of
-from splitbrain.harness.process import availability
 from splitbrain.harness.systems.base import Driver, Service
 from splitbrain.harness.systems.contract import OPERATIONS, operation_of
 from splitbrain.harness.systems.embedded.adapter import Embedded

@@ -22,8 +22,8 @@ from splitbrain._origin import requirement
 from splitbrain.checkers.verdict.text import shell_command
 from splitbrain.harness.commands.init.entry_service import EntryService, entry_service
 from splitbrain.harness.commands.init.ignore_files import ignore_outputs, repository_of
+from splitbrain.harness.config import availability
 from splitbrain.harness.errors import EXIT_VALID, ConfigError, SetupError
-from splitbrain.harness.process import availability
 
 APPLICATION_NAME = "deployment"
 #: Each protocol has a template of its name, and a default port.

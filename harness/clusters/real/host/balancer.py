@@ -19,8 +19,8 @@ import subprocess
 from collections.abc import Mapping, Sequence
 from pathlib import Path
 
+from splitbrain.harness.config import availability
 from splitbrain.harness.errors import SetupError
-from splitbrain.harness.process import availability
 from splitbrain.harness.systems.base import Service
 
 PORT = 8000

@@ -1,5 +1,6 @@
 """What the doctor says of machines that can much, little and nothing."""
 
+import io
 import json
 import multiprocessing
 import os
@@ -34,7 +35,8 @@ ALL = Abilities(dict.fromkeys(PROBES))
 def _docker(monkeypatch, tmp_path):
     monkeypatch.setenv("DOCKER_HOST", f"unix://{tmp_path}/absent")
     monkeypatch.setattr(docker, "probe", lambda: ALL)
-    monkeypatch.setattr(docker, "libraries", lambda: ("clock", "disk"))
+    monkeypatch.setattr(docker, "connect_engine", io.BytesIO)
+    monkeypatch.setattr(docker.images, "missing_shims", lambda _: {})
     monkeypatch.setattr(containers, "sweep", list)
 
 

@@ -12,12 +12,11 @@ import platform
 import subprocess
 import sys
 
+from splitbrain.harness.config.cluster_kinds import cluster_kind
 from splitbrain.harness.errors import SetupError
 
 IN_A_CONTAINER = "see docs/install.md#in-a-container"
 TRIAL_TIMEOUT_S = 30
-#: The clusters whose nodes run on this machine's kernel, with the options of `unshare` that try their namespaces.
-_NAMESPACES = {"local": ("--net", "--mount"), "virtual": ("--net", "--pid", "--fork", "--mount-proc")}
 _SYSTEMS = {"darwin": "macOS", "win32": "Windows"}
 
 
@@ -27,17 +26,18 @@ def is_linux() -> bool:
 
 def why_unavailable(cluster: str) -> str:
     """Return why a kind of cluster cannot work here, with the remedy if this machine has one; "" if it can."""
-    if cluster not in _NAMESPACES:
+    kind = cluster_kind(cluster)
+    if kind.programs != "machine":  # its nodes need nothing of this kernel
         return ""
-    if cluster == "virtual" and platform.machine().lower() not in ("x86_64", "amd64"):
+    if kind.is_traced and platform.machine().lower() not in ("x86_64", "amd64"):
         return f"it needs x86-64 Linux, and this machine is {platform.machine()}"
     if not is_linux():
         system = _SYSTEMS.get(sys.platform, sys.platform)
         return f"it needs Linux, and this is {system} (to run it in a container, {IN_A_CONTAINER})"
-    options = _NAMESPACES[cluster]
-    if os.geteuid() == 0 and not namespace_error(*options):
-        return ""
-    error = namespace_error("--map-root-user", *options)
+    options = ("--net", "--pid", "--fork", "--mount-proc") if kind.is_traced else ("--net", "--mount")
+    error = namespace_error(*options) if os.geteuid() == 0 else namespace_error("--map-root-user", *options)
+    if error and kind.is_traced:  # its tracer tries a user namespace even as root
+        error = namespace_error("--map-root-user", *options)
     return error and f"it cannot create namespaces ({error}); {namespace_remedy()}"
 
 
