@@ -401,6 +401,9 @@ static int sync_mapped(const char *path) {
   return error == LIES ? 0 : error;
 }
 
+/* With the headers of glibc 2.38, sscanf becomes a symbol that the older glibc of a user's image lacks. */
+int sscanf_c99(const char *text, const char *format, ...) __asm__("__isoc99_sscanf");
+
 /* Linux syncs the mappings with the flag "sh": the shared ones whose descriptor was open for writing. */
 int msync(void *address, size_t size, int flags) {
   FIND(msync);
@@ -410,7 +413,7 @@ int msync(void *address, size_t size, int flags) {
   char line[PATH_MAX + 128], path[PATH_MAX];
   while (error == 0 && fgets(line, sizeof line, mappings) != NULL) {
     unsigned long start, end;
-    int fields = sscanf(line, "%lx-%lx %*s %*s %*s %*s %4095[^\n]", &start, &end, path);
+    int fields = sscanf_c99(line, "%lx-%lx %*s %*s %*s %*s %4095[^\n]", &start, &end, path);
     if (fields >= 2 && start >= (uintptr_t)address + size) break;
     if (fields >= 2) is_in_range = fields == 3 && end > (uintptr_t)address;
     else if (is_in_range && strncmp(line, "VmFlags:", 8) == 0 && strstr(line, " sh ") != NULL) error = sync_mapped(path);

@@ -60,7 +60,7 @@ def remove_old_versions(client: Engine, repository: str) -> None:
     for image in oldest_first[:-VERSIONS_KEPT]:
         if datetime.now(UTC) - _last_used(image) < KEPT_AT_LEAST:
             break
-        for tag in filter(is_ours, image.tags):
+        for tag in filter(is_ours, map(full_name, image.tags)):  # Podman adds the registry
             with contextlib.suppress(*ENGINE_ERRORS):
                 client.images.remove(tag)
 

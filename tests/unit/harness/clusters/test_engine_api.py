@@ -1,4 +1,4 @@
-"""What an engine on another machine, or Podman, needs of the harness."""
+"""The harness works with an engine on another machine, and with Podman."""
 
 import asyncio
 import http.server
