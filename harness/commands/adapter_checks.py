@@ -17,12 +17,14 @@ from __future__ import annotations
 
 import asyncio
 import itertools
+import re
 from collections.abc import AsyncIterator, Awaitable, Callable, Mapping, Sequence
 from contextlib import asynccontextmanager, nullcontext
 from typing import Any, Literal, NamedTuple
 
 from splitbrain.harness.clusters.real.clients import Clients
 from splitbrain.harness.clusters.real.cluster import RealCluster
+from splitbrain.harness.config.credentials.masking import mask
 from splitbrain.harness.plan.model import profile_in
 from splitbrain.harness.record.facts import SilentNode
 from splitbrain.harness.systems.adapter_errors import is_timeout
@@ -30,6 +32,7 @@ from splitbrain.harness.systems.capabilities import capability
 from splitbrain.harness.systems.contract import CONNECT, UNSUPPORTED, Refused, System, serves
 from splitbrain.harness.systems.damaged_values import undecoded_hint
 from splitbrain.harness.systems.key_prefixes import costs_foreign_keys
+from splitbrain.harness.systems.options import sets_attribute
 from splitbrain.harness.systems.wiretap import can_listen_on
 from splitbrain.harness.verdict.hints import EVENTUAL_HINT
 from splitbrain.harness.verdict.participation import check_participation
@@ -40,6 +43,7 @@ RETRY_S = 20.0  # how long an operation that must succeed is repeated
 PAUSE_S = 0.1  # between those attempts
 STOP_S = 0.3  # on a busy machine, some threads of a process still run for a moment after SIGSTOP
 CAS_TRIES = 5
+SNAPSHOT_WRITES = 40  # enough for the nodes to take their own snapshots, at a low threshold
 WRITE_REQUESTS_MAX = 5  # of one write, whose responses are dropped in turn
 TIMED_OUT = "timed out"  # the error of an operation without a response
 ONE_READER = "this needs a second node that serves reads"
@@ -163,6 +167,12 @@ class Verifier:
             self._check_connections,
             self._check_retries,
         ]
+        if (
+            sets_attribute(self._system, "snapshot_patterns")
+            and len(self._cluster.nodes) > 1
+            and not self._is_external
+        ):
+            checks.insert(checks.index(self._check_connections), self._check_snapshot_patterns)
         # `serves` requires every method of the workload, including the one for cas.
         if (
             "register" in self._served
@@ -314,6 +324,28 @@ class Verifier:
         if probe.workload == "register" and absent.value is not None:
             return Finding(what, "wrong", f"a read of an absent key returned {absent.value!r}; return None")
         return Finding(what, "ok")
+
+    async def _check_snapshot_patterns(self, probe: Probe) -> Finding:
+        """Some follower keeps up with acknowledged writes, so a line that they all log is no transfer."""
+        what, nodes = "`snapshot_patterns` match no ordinary log line", await self._leader_first()
+        logs = [node.log for name, node in self._cluster.machines.nodes.items() if name != nodes[0]]
+        client, key = await self._open(nodes, probe.workload), self._new_key()
+        offsets = {log: log.stat().st_size for log in logs}
+        for number in range(SNAPSHOT_WRITES):
+            await self._require(what, client, *_on_key(probe.write(number), key))
+            await asyncio.sleep(TIMEOUT_S / SNAPSHOT_WRITES)
+        matches = [
+            [
+                line
+                for line in log.read_bytes()[offset:].decode(errors="replace").splitlines()
+                if any(re.search(pattern, line) for pattern in self._system.snapshot_patterns)
+            ]
+            for log, offset in offsets.items()
+        ]
+        if not all(matches):
+            return Finding(what, "ok")
+        why = f"without a fault, every follower logged a line like {mask(matches[0][0])!r:.160}"
+        return Finding(what, "wrong", f"{why}; match only the start of a transfer from another node")
 
     async def _check_leaders(self, _probe: Probe) -> Finding:
         what, deadline = "`leads` identifies the leader", _now_s() + RETRY_S

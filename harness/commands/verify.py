@@ -39,6 +39,7 @@ from splitbrain.harness.config.obstacles import WITHOUT_FAULTS
 from splitbrain.harness.config.resolve import overlay, resolve
 from splitbrain.harness.config.table import DEPLOYMENT_SETTINGS, SETTINGS
 from splitbrain.harness.errors import EXIT_INVALID, EXIT_UNKNOWN, EXIT_VALID, ConfigError, SplitbrainError
+from splitbrain.harness.plan.option_values import low_thresholds
 from splitbrain.harness.process.interrupts import interruptible
 from splitbrain.harness.record import files, store
 from splitbrain.harness.run.settling import declared_settle_s
@@ -46,6 +47,7 @@ from splitbrain.harness.subjects.prepare import prepare
 from splitbrain.harness.systems import adapter_errors
 from splitbrain.harness.systems.capabilities import Capability, capabilities_of
 from splitbrain.harness.systems.contract import System
+from splitbrain.harness.systems.options import sets_attribute
 from splitbrain.harness.systems.tuning import system_of
 from splitbrain.harness.verdict import gaps
 from splitbrain.harness.verdict.exercise import Exercise
@@ -115,13 +117,16 @@ def main(args: argparse.Namespace) -> int:
         )
     # A cluster is built from a plan. This plan's operations never run, so any supported workload will do.
     # With a fixed seed, a step that fails on `virtual` fails again.
-    draft = prepare(Resolved(config.replace(workload=workloads[0]), explicit), "draft", times="ignored")
+    # With low thresholds, the nodes log snapshots of their own, which the adapter's patterns must not match.
+    thresholds = low_thresholds(config, 0) if sets_attribute(adapter, "snapshot_patterns") else {}
+    tried = config.replace(workload=workloads[0], system_options=thresholds | config.system_options)
+    draft = prepare(Resolved(tried, explicit), "draft", times="ignored")
     plan = draft.plan(seed=0)
     clusters.check(plan)
     console = Console(stderr=args.json)
     findings: list[Finding] = []
     with _log_directory(Path(config.store), findings) as directory:
-        cluster = clusters.make_cluster(plan, system, directory)
+        cluster = clusters.make_cluster(plan, system_of(tried), directory)
         cluster.announce_waits(console.print_plain)
         assert isinstance(cluster, RealCluster), "`clusters.check` rejects an adapter in the simulator"
 

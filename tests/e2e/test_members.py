@@ -64,6 +64,12 @@ class NeverTransfers(Good):
 class LogsAfterSnapshot(Good):
     snapshot_patterns = ("installs a snapshot",)
 
+class MatchesOwnSnapshots(Good):
+    snapshot_patterns = ("snapshot",)
+    def start(self, node, **options):
+        chatter = "while sleep 0.5; do echo takes a snapshot; done" if self.snapshot_entries == 10 else "sleep 999"
+        return [super().start(node, **options), ["sh", "-c", chatter]]
+
 class LogsNoEnd(Good):
     snapshot_end_patterns = ()
 
@@ -212,6 +218,15 @@ def test_a_custom_fault_wipes_no_voter(adapters, cli, tmp_path):
         event.event for file in tmp_path.glob(f"store/*/{files.EVENTS}") for event in node_events.read(file)
     }
     assert ("killed" in events, member_requests.WIPED in events) == (True, False)
+
+
+@pytest.mark.parametrize(
+    ("name", "expected"), [("MatchesOwnSnapshots", "wrong"), ("LogsAfterSnapshot", "ok")]
+)
+def test_verify_tries_the_snapshot_patterns_at_the_lowest_threshold(adapters, cli, name, expected):
+    result = cli("verify", f"{adapters}:{name}", "--cluster", "virtual", "--json", cwd=adapters.parent)
+    findings = json.loads(result.stdout.splitlines()[-1])["findings"]
+    assert [one["result"] for one in findings if "snapshot_patterns" in one["what"]] == [expected]
 
 
 def test_verify_finds_a_removal_that_returns_before_its_commit(adapters, cli):
