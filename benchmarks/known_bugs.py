@@ -6,7 +6,8 @@ Debian's redis-server, etcd-server, mariadb-server, galera-4, rsync and lsof; th
 control of the latter, put the jars of Debian's libzookeeper-java 3.9.6 into DIR/zookeeper.
 The rows with power losses need the extra `fuse`, and those of raftkv a C compiler. Mnesia needs erlang-mnesia.
 The rows of RedisRaft and toyDB take your own build of a commit from DIR/builds/PROJECT-COMMIT; their adapters say what
-it must contain.
+it must contain. Those of HashiCorp Raft and NuRaft take our server (docs/systems.md) from DIR/builds/SYSTEM-COMMIT,
+built on a recent library with that commit reverted, and the control from DIR/builds/SYSTEM.
 
 The hunt, and etcd as a correct system, need programs of Debian's unstable suite: etcd and nats-server in DIR/newest,
 and the demos of go-dqlite and go-cowsql on the PATH; their adapters need a C compiler.
@@ -163,7 +164,17 @@ def redisraft_fix(fix: str, parent: str, signature: str, **evidence: str) -> dic
     return {f"redisraft-{fix}": Row(signature, affected, control, **evidence)}
 
 
+def reverted_fixes(system: str, *commits: str) -> dict[str, Row]:
+    """Return the rows of a library's fixes. Any failure counts, so the control must pass."""
+    options = f"--cluster virtual --system {system} --binaries {{DIR}}/builds/{system}"
+    return {
+        f"{system}-{commit}": Row("", Subject(f"{options}-{commit}"), Subject(options)) for commit in commits
+    }
+
+
 ROWS = {
+    **reverted_fixes("hashicorp_raft", "42d3446", "62eaa1c", "f2fdbd6", "1660e03", "fe8cdcd"),
+    **reverted_fixes("nuraft", "c0c8105", "f9c7462", "dd65d03"),
     **redisraft_fix("634d9a5", "1b3fbf6", "CLIENT_BLOCKED", logged=r"\(raft_apply_entry\+"),
     # Stale reads after a removal have another cause.
     **redisraft_fix("1149155", "e101cce", "stale read", command="^(?!.*membership)"),
@@ -357,7 +368,7 @@ CONTROLS = {
     # These need their programs on the PATH; see docs/systems.md.
     **{
         name: Subject(f"--cluster virtual --system {name}")
-        for name in ("hashicorp_raft", "zookeeper", "consul")
+        for name in ("hashicorp_raft", "nuraft", "zookeeper", "consul")
     },
     "postgresql": Subject("--cluster virtual --system postgresql --nodes 2"),
 }

@@ -6,54 +6,47 @@ from collections.abc import Mapping, Sequence
 from typing import Any
 
 from splitbrain.harness.systems.adapters.derived import derived
-from splitbrain.harness.systems.adapters.words import Registers, compiled_server
-from splitbrain.harness.systems.contract import Node, System
-
-CHANGE_TIMEOUT_S = 3.0
+from splitbrain.harness.systems.adapters.words import RaftServer, compiled_server
+from splitbrain.harness.systems.contract import Node
 
 
-class HashiCorpRaft(Registers, System):
-    """A cluster of `raftkv` servers; `Registers` is their client.
+class HashiCorpRaft(RaftServer):
+    """A cluster of `raftkv` servers.
 
     Attributes:
         reads: how the server answers reads. By default they go through the Raft log, which makes them linearizable.
         snapshot_entries: the number of entries between two snapshots, and of those kept after one; 0 for the defaults.
+        pre_vote: whether a candidate first asks if it could win. The library has that since 1.7.
+        non_voters: whether a node joins as a non-voter, and is demoted to one before it is removed.
     """
 
     programs = compiled_server("raftkv")
-    has_unique_terms = True
     bypasses_libc = True
     removed_node_needs_wipe = False
     # A server that was compiled from an older release logs only the second line, which ends the transfer.
     snapshot_patterns = ("receiving snapshot", r"(?i)copied .*to local snapshot")
     reads = "log"
     snapshot_entries = 0
-    option_values: Mapping[str, Sequence[Any]] = {"snapshot_entries": (0, 8)}
+    pre_vote = True
+    non_voters = False
+    option_values: Mapping[str, Sequence[Any]] = {
+        "snapshot_entries": (1000, 8),
+        "pre_vote": (True, True, True, False),
+        "non_voters": (False, True),
+    }
+    per_node_options: Sequence[str] = ("snapshot_entries", "pre_vote")
 
     @derived
     def environment(self) -> Mapping[str, str]:
-        """A server that was compiled from an older release ignores the variable, but would reject a flag."""
-        return {"RAFTKV_SNAPSHOT_ENTRIES": str(self.snapshot_entries)}
+        """A server that was compiled from an older release ignores a variable, but would reject a flag."""
+        switches = {"RAFTKV_NO_PRE_VOTE": not self.pre_vote, "RAFTKV_NON_VOTERS": self.non_voters}
+        return {"RAFTKV_SNAPSHOT_ENTRIES": str(self.snapshot_entries)} | {
+            name: "1" for name, is_on in switches.items() if is_on
+        }
 
     def start(self, node: Node) -> list[str]:
         members = [f"{name}={address}" for name, address in node.nodes.items()]
         return ["raftkv", f"-name={node.name}", "-data=raft", f"-reads={self.reads}", *members]
-
-    def start_empty(self, node: Node) -> list[str]:
-        program, *arguments = self.start(node)
-        return [program, "-join", *arguments]
-
-    def add_member(self, node: Node, via: Node) -> None:
-        self.connect(via, CHANGE_TIMEOUT_S).ask("add", node.name, node.address)
-
-    def remove_member(self, node: Node, via: Node) -> None:
-        self.connect(via, CHANGE_TIMEOUT_S).ask("remove", node.name, node.address)
-
-    def transfer_leadership(self, node: Node, via: Node) -> None:
-        self.connect(via, CHANGE_TIMEOUT_S).ask("transfer", node.name, node.address)
-
-    def voters(self, node: Node) -> list[str]:
-        return self.connect(node, self.status_timeout_s).ask("voters")[1:]
 
 
 class VerifiedReads(HashiCorpRaft):

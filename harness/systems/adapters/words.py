@@ -5,19 +5,33 @@
     cas KEY OLD NEW     ok, or mismatch
     lead                ok TERM on the leader, and otherwise no
 
+`RaftServer` also sends these:
+
+    delete KEY              ok
+    scan PREFIX             ok KEY VALUE KEY VALUE ...
+    digest                  ok INDEX HASH COUNT HASH: the node's state now, and its commands up to a recent checkpoint
+    voters                  ok NAME ...
+    add NAME ADDRESS        ok, after one step towards a vote
+    remove NAME ADDRESS     ok, once that is committed
+    transfer NAME ADDRESS   ok
+
 Values are JSON without spaces. The response `refused WHY` means that the request had no effect and never will, and
 `unknown WHY` that its outcome is unknown.
 """
 
 from __future__ import annotations
 
+import contextlib
 import json
 import shutil
 import socket
+from collections.abc import Sequence
 from typing import Any
 
-from splitbrain.harness.systems.contract import Node, Refused
+from splitbrain.harness.systems.contract import Node, Refused, System
 from splitbrain.harness.systems.damaged_values import decode_value
+
+CHANGE_TIMEOUT_S = 3.0
 
 
 class LineConnection:
@@ -67,6 +81,50 @@ class Registers:
 
     def cas(self, db: LineConnection, key: str, old: Any, new: Any) -> bool:
         return db.ask("cas", key, _compact_json(old), _compact_json(new))[0] == "ok"
+
+
+class RaftServer(Registers, System):
+    """The base class for our servers on Raft libraries."""
+
+    has_unique_terms = atomic_scans = True
+    survives: Sequence[str] = ("power-loss",)
+
+    def start(self, node: Node) -> list[str]:
+        raise NotImplementedError
+
+    def start_empty(self, node: Node) -> list[str]:
+        program, *arguments = self.start(node)
+        return [program, "-join", *arguments]
+
+    def delete(self, db: LineConnection, key: str) -> None:
+        db.ask("delete", key)
+
+    def scan(self, db: LineConnection, prefix: str) -> dict[str, Any]:
+        _, *words = db.ask("scan", prefix)
+        return dict(zip(words[::2], map(decode_value, words[1::2]), strict=True))
+
+    def digests(self, node: Node) -> dict[int | str, str]:
+        try:
+            index, state, count, commands = self._request(node, self.status_timeout_s, "digest")
+        except (Refused, ValueError) as error:
+            raise OSError("the server is from an older release of splitbrain; compile it again") from error
+        return {int(index): state, f"command {count}": commands}
+
+    def add_member(self, node: Node, via: Node) -> None:
+        self._request(via, CHANGE_TIMEOUT_S, "add", node.name, node.address)
+
+    def remove_member(self, node: Node, via: Node) -> None:
+        self._request(via, CHANGE_TIMEOUT_S, "remove", node.name, node.address)
+
+    def transfer_leadership(self, node: Node, via: Node) -> None:
+        self._request(via, CHANGE_TIMEOUT_S, "transfer", node.name, node.address)
+
+    def voters(self, node: Node) -> list[str]:
+        return self._request(node, self.status_timeout_s, "voters")
+
+    def _request(self, node: Node, timeout_s: float, *words: str) -> list[str]:
+        with contextlib.closing(self.connect(node, timeout_s)) as connection:
+            return connection.ask(*words)[1:]
 
 
 def _compact_json(value: Any) -> str:

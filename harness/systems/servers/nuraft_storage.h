@@ -1,13 +1,13 @@
 // The durable state of a nuraftkv node: its log, its term and vote, and the cluster's configuration.
 //
-// Everything is synced before the library is told that it is stored. The log is never compacted, since the server
-// takes no snapshots; a restarted node applies it again from the beginning.
+// Everything is synced before the library is told that it is stored.
 
 #pragma once
 
 #include <fcntl.h>
 #include <unistd.h>
 
+#include <algorithm>
 #include <cstdint>
 #include <cstdio>
 #include <cstdlib>
@@ -18,6 +18,7 @@
 #include <string>
 #include <vector>
 
+#include "libnuraft/error_code.hxx"
 #include "libnuraft/nuraft.hxx"
 
 namespace storage {
@@ -32,6 +33,11 @@ inline void require(bool succeeded, const char* what) {
     if (succeeded) return;
     std::perror(what);
     std::_Exit(1);
+}
+
+[[noreturn]] inline void panic(const char* message) {
+    std::fprintf(stderr, "panic: %s\n", message);
+    std::abort();
 }
 
 inline std::string text_of(const buffer& data) {
@@ -60,54 +66,79 @@ inline void sync_directory() {
     close(directory);
 }
 
-// Replaces a file atomically.
-inline void replace_file(const std::string& name, const buffer& data) {
-    const std::string temporary = name + ".new";
-    const int file = open(temporary.c_str(), O_WRONLY | O_CREAT | O_TRUNC, 0644);
-    require(file >= 0, temporary.c_str());
-    write_synced(file, text_of(data), 0);
-    close(file);
-    require(std::rename(temporary.c_str(), name.c_str()) == 0, "rename");
+inline void rename_file(const std::string& from, const std::string& to) {
+    require(std::rename(from.c_str(), to.c_str()) == 0, "rename");
     sync_directory();
 }
 
-// One file of records, each a header and a serialized entry. A torn record at the end is dropped.
+// Replaces a file atomically.
+inline void replace_file(const std::string& name, const std::string& data) {
+    const std::string temporary = name + ".new";
+    const int file = open(temporary.c_str(), O_WRONLY | O_CREAT | O_TRUNC, 0644);
+    require(file >= 0, temporary.c_str());
+    write_synced(file, data, 0);
+    close(file);
+    rename_file(temporary, name);
+}
+
+// Files consist of records, each a header and its data.
+struct Header {
+    uint64_t size;
+    uint64_t checksum;
+};
+
+inline uint64_t checksum(const std::string& data) { return std::hash<std::string>()(data) | 1; }  // zeros are no record
+
+inline std::string record_of(const std::string& data) {
+    const Header header{data.size(), checksum(data)};
+    return std::string(reinterpret_cast<const char*>(&header), sizeof header) + data;
+}
+
+// Returns the data of the records before the first torn one.
+inline std::vector<std::string> parse_records(const std::string& stored) {
+    std::vector<std::string> records;
+    Header header;
+    for (size_t offset = 0; offset + sizeof header <= stored.size(); offset += sizeof header + header.size) {
+        std::memcpy(&header, stored.data() + offset, sizeof header);
+        std::string data = stored.substr(offset + sizeof header, header.size);
+        if (data.size() != header.size || checksum(data) != header.checksum) break;
+        records.push_back(std::move(data));
+    }
+    return records;
+}
+
+// The file `log`: a record with the first index, and one for each entry. A compaction rewrites it.
 class Log : public nuraft::log_store {
 public:
-    Log() : file_(open("log", O_RDWR | O_CREAT, 0644)) {
-        require(file_ >= 0, "log");
-        sync_directory();
-        const std::string stored = read_file("log");
-        for (Header header; end_ + sizeof header <= stored.size();) {
-            std::memcpy(&header, stored.data() + end_, sizeof header);
-            const std::string entry = stored.substr(end_ + sizeof header, header.size);
-            if (entry.size() != header.size || checksum(entry) != header.checksum) break;
-            remember(entry);
+    Log() : entries_(parse_records(read_file("log"))) {
+        if (!entries_.empty()) {
+            start_ = std::stoull(entries_.front());
+            entries_.erase(entries_.begin());
         }
-        require(ftruncate(file_, end_) == 0, "ftruncate");
+        rewrite();  // drops a torn record, and syncs what a killed process had only written
     }
 
-    ulong start_index() const override { return 1; }
+    ulong start_index() const override {
+        Lock lock(mutex_);
+        return start_;
+    }
 
     ulong next_slot() const override {
         Lock lock(mutex_);
-        return records_.size() + 1;
+        return start_ + entries_.size();
     }
 
     ptr<log_entry> last_entry() const override {
         Lock lock(mutex_);
-        return entry(records_.size());
+        return entry(next_slot() - 1);
     }
 
-    ptr<log_entry> entry_at(ulong index) override {
-        Lock lock(mutex_);
-        return entry(index);
-    }
-
-    ulong term_at(ulong index) override { return entry_at(index)->get_term(); }
+    ptr<log_entry> entry_at(ulong index) override { return entry(index); }
+    ulong term_at(ulong index) override { return entry(index)->get_term(); }
 
     ptr<std::vector<ptr<log_entry>>> log_entries(ulong start, ulong end) override {
         Lock lock(mutex_);
+        if (start < start_ || end > next_slot()) return nullptr;
         auto entries = nuraft::cs_new<std::vector<ptr<log_entry>>>();
         for (ulong index = start; index < end; ++index) entries->push_back(entry(index));
         return entries;
@@ -115,71 +146,68 @@ public:
 
     ulong append(ptr<log_entry>& added) override {
         Lock lock(mutex_);
-        store(text_of(*added->serialize()));
-        return records_.size();
+        entries_.push_back(text_of(*added->serialize()));
+        const std::string record = record_of(entries_.back());
+        write_synced(file_, record, end_);
+        end_ += record.size();
+        return next_slot() - 1;
     }
 
-    void write_at(ulong index, ptr<log_entry>& added) override {
+    void write_at(ulong index, ptr<log_entry>& added) override { replace_from(index, {text_of(*added->serialize())}); }
+
+    ptr<buffer> pack(ulong index, nuraft::int32 count) override {
         Lock lock(mutex_);
-        truncate_from(index);
-        store(text_of(*added->serialize()));
+        std::string records;
+        for (; count > 0; --count) records += record_of(entries_.at(index++ - start_));
+        return buffer_of(records);
     }
 
-    // These serve a node that joins a running cluster, and the membership of nuraftkv is fixed.
-    ptr<buffer> pack(ulong, nuraft::int32) override { std::abort(); }
-    void apply_pack(ulong, buffer&) override { std::abort(); }
+    void apply_pack(ulong index, buffer& pack) override { replace_from(index, parse_records(text_of(pack))); }
 
-    bool compact(ulong) override { return false; }
+    bool compact(ulong last) override {
+        Lock lock(mutex_);
+        if (last < start_) return true;
+        entries_.erase(entries_.begin(), entries_.begin() + (std::min(last + 1, next_slot()) - start_));
+        start_ = last + 1;
+        rewrite();
+        return true;
+    }
+
     bool flush() override { return true; }
 
 private:
-    using Lock = std::lock_guard<std::mutex>;
-
-    struct Header {
-        uint32_t size;
-        uint32_t checksum;
-    };
-
-    struct Record {
-        size_t offset;
-        std::string entry;
-    };
-
-    // FNV-1a, which is not 0 for a header of zeros.
-    static uint32_t checksum(const std::string& data) {
-        uint32_t hash = 2166136261u;
-        for (const unsigned char byte : data) hash = (hash ^ byte) * 16777619u;
-        return hash;
-    }
+    using Lock = std::lock_guard<std::recursive_mutex>;
 
     // An index outside the log has an empty entry of term 0, as the library expects.
     ptr<log_entry> entry(ulong index) const {
-        if (index < 1 || index > records_.size()) return nuraft::cs_new<log_entry>(0, buffer::alloc(sizeof index));
-        return log_entry::deserialize(*buffer_of(records_[index - 1].entry));
+        Lock lock(mutex_);
+        if (index < start_ || index >= next_slot()) return nuraft::cs_new<log_entry>(0, buffer::alloc(sizeof index));
+        return log_entry::deserialize(*buffer_of(entries_[index - start_]));
     }
 
-    void remember(const std::string& serialized) {
-        records_.push_back({end_, serialized});
-        end_ += sizeof(Header) + serialized.size();
+    void replace_from(ulong index, const std::vector<std::string>& entries) {
+        Lock lock(mutex_);
+        if (index > next_slot()) panic("the library leaves a gap in the log");
+        start_ = std::min(start_, index);
+        entries_.resize(index - start_);
+        entries_.insert(entries_.end(), entries.begin(), entries.end());
+        rewrite();
     }
 
-    void store(const std::string& serialized) {
-        const Header header{static_cast<uint32_t>(serialized.size()), checksum(serialized)};
-        write_synced(file_, std::string(reinterpret_cast<const char*>(&header), sizeof header) + serialized, end_);
-        remember(serialized);
+    void rewrite() {
+        std::string stored = record_of(std::to_string(start_));
+        for (const std::string& serialized : entries_) stored += record_of(serialized);
+        replace_file("log", stored);
+        if (file_ >= 0) close(file_);
+        file_ = open("log", O_WRONLY);
+        require(file_ >= 0, "log");
+        end_ = stored.size();
     }
 
-    // Synced before the next write: else old records could reappear behind a new one of the same size.
-    void truncate_from(ulong index) {
-        if (index > records_.size()) return;
-        end_ = records_[index - 1].offset;
-        records_.resize(index - 1);
-        require(ftruncate(file_, end_) == 0 && fsync(file_) == 0, "ftruncate");
-    }
-
-    const int file_;
-    mutable std::mutex mutex_;
-    std::vector<Record> records_;
+    mutable std::recursive_mutex mutex_;
+    std::vector<std::string> entries_;
+    ulong start_ = 1;
+    int file_ = -1;
     size_t end_ = 0;
 };
 
@@ -200,17 +228,19 @@ public:
 
     void save_config(const nuraft::cluster_config& config) override {
         std::lock_guard<std::mutex> lock(mutex_);
-        replace_file("config", *config.serialize());
+        replace_file("config", text_of(*config.serialize()));
     }
 
     void save_state(const nuraft::srv_state& state) override {
         std::lock_guard<std::mutex> lock(mutex_);
-        replace_file("state", *state.serialize());
+        replace_file("state", text_of(*state.serialize()));
     }
 
     ptr<nuraft::log_store> load_log_store() override { return log_; }
     nuraft::int32 server_id() override { return id_; }
-    void system_exit(const int) override { std::_Exit(1); }
+
+    // The library reports its broken invariants here. Each message begins with its code.
+    void system_exit(const int code) override { panic(nuraft::raft_err_msg[std::abs(code)]); }
 
 private:
     const int id_;

@@ -1,10 +1,11 @@
 // nuraftkv keeps registers on eBay's NuRaft, so that the library can be tested:
 //
-//     nuraftkv NUMBER ADDRESS1 ADDRESS2 ADDRESS3
+//     nuraftkv [-join] NUMBER ADDRESS1 ADDRESS2 ADDRESS3
 //
 // Nodes talk on port 7000. Clients send lines of words to port 8000, see harness/systems/adapters/words.py.
+// Variables set the options of harness/systems/adapters/nuraft.py. With -join, a node waits to be added.
 //
-// A node keeps its log and its vote in the current directory (nuraft_storage.h). With NuRaft installed:
+// A node keeps its files in the current directory. With NuRaft 3.0 or newer installed:
 //
 //     c++ -std=c++17 -O2 nuraftkv.cc -lnuraft -lssl -lcrypto -lz -lpthread -o nuraftkv
 
@@ -14,82 +15,114 @@
 
 #include <atomic>
 #include <cstdio>
-#include <map>
-#include <mutex>
 #include <sstream>
 #include <string>
 #include <thread>
-#include <vector>
 
 #include "libnuraft/nuraft.hxx"
-#include "nuraft_storage.h"
+#include "nuraft_registers.h"
 
 namespace {
 
-using nuraft::buffer;
-using nuraft::buffer_serializer;
-using nuraft::ptr;
+using nuraft::cs_new;
+using nuraft::raft_server;
+using storage::Registers;
 
-ptr<buffer> packed(const std::string& text) {
-    ptr<buffer> out = buffer::alloc(sizeof(int32_t) + text.size());
-    buffer_serializer(out).put_str(text);
-    return out;
+constexpr int POLLS_MAX = 100, POLL_US = 20'000;  // for a change of members
+
+std::string option(const std::string& name, const char* fallback = "0") {
+    const char* value = std::getenv(("NURAFTKV_" + name).c_str());
+    return value ? value : fallback;
 }
 
-class Registers : public nuraft::state_machine {
+const std::string JOINS = option("JOINS", "voter");
+
+class Logger : public nuraft::logger {
 public:
-    ptr<buffer> commit(const nuraft::ulong index, buffer& entry) override {
-        std::istringstream words(buffer_serializer(entry).get_str());
-        std::string request, key, first, second;
-        words >> request >> key >> first >> second;
-        std::lock_guard<std::mutex> guard(mutex_);
-        last_ = index;
-        auto found = values_.find(key);
-        const std::string held = found == values_.end() ? "null" : found->second;
-        if (request == "read") return packed("ok " + held);
-        if (request == "cas" && held != first) return packed("mismatch");
-        values_[key] = request == "cas" ? second : first;
-        return packed("ok");
+    int get_level() override { return 4; }  // info
+
+    void put_details(int, const char*, const char*, size_t, const std::string& line) override {
+        dprintf(STDERR_FILENO, "%s\n", line.c_str());  // without the lock of stdio, which a held thread would keep
     }
-
-    void commit_config(const nuraft::ulong index, ptr<nuraft::cluster_config>&) override { last_ = index; }
-    nuraft::ulong last_commit_index() override { return last_; }
-
-    // No snapshots are taken: the distance between them is 0.
-    bool apply_snapshot(nuraft::snapshot&) override { return false; }
-    ptr<nuraft::snapshot> last_snapshot() override { return nullptr; }
-    void create_snapshot(nuraft::snapshot&, nuraft::async_result<bool>::handler_type& done) override {
-        bool made = false;
-        ptr<std::exception> none;
-        done(made, none);
-    }
-
-private:
-    std::mutex mutex_;
-    std::map<std::string, std::string> values_;
-    std::atomic<nuraft::ulong> last_{0};
 };
 
-std::string answer(nuraft::raft_server& server, const std::string& line) {
-    if (line == "lead" && server.is_leader()) return "ok " + std::to_string(server.get_term());
-    if (line == "lead" && server.is_leader_alive()) return "no";
-    if (!server.is_leader()) return "refused not the leader";
-    auto done = server.append_entries({packed(line)});
-    if (!done->get_accepted()) return "refused " + done->get_result_str();
-    if (done->get_result_code() != nuraft::cmd_result_code::OK || !done->get()) {
-        return "unknown " + done->get_result_str();
-    }
-    done->get()->pos(0);
-    return buffer_serializer(*done->get()).get_str();
+// The term that this node has won, or 0. While it steps down, is_leader() is true beside its successor's get_term().
+std::atomic<uint64_t> leader_term{0};
+
+nuraft::cb_func::ReturnCode note_role(nuraft::cb_func::Type event, nuraft::cb_func::Param* details) {
+    if (event == nuraft::cb_func::BecomeLeader) leader_term = *static_cast<uint64_t*>(details->ctx);
+    if (event == nuraft::cb_func::BecomeFollower) leader_term = 0;
+    return nuraft::cb_func::Ok;
 }
 
-void serve(nuraft::raft_server& server, int client) {
+std::string replicate(raft_server& server, const std::string& command) {
+    auto done = server.append_entries({storage::buffer_of(command)});
+    if (!done->get_accepted()) return "refused " + done->get_result_str();
+    if (done->get_result_code() != nuraft::OK || !done->get()) return "unknown " + done->get_result_str();
+    return storage::text_of(*done->get());
+}
+
+// Returns whether the node still leads, and has applied all changes of members that were in its log.
+bool pass_barrier(raft_server& server) { return replicate(server, "read barrier") == "ok null"; }
+
+std::string voters(raft_server& server) {
+    std::string response = "ok";
+    const auto config = server.get_config();
+    for (const auto& member : config->get_servers()) {
+        if (!member->is_learner() && !member->is_new_joiner()) response += " n" + std::to_string(member->get_id());
+    }
+    return response;
+}
+
+std::string add(raft_server& server, int id, const std::string& address) {
+    const nuraft::srv_config member(id, 0, address + ":7000", "", JOINS == "learner");
+    auto done = server.get_srv_config(id) ? server.flip_learner_flag(id, false) : server.add_srv(member);
+    return done->get_result_code() == nuraft::OK ? "ok" : "refused " + done->get_result_str();
+}
+
+std::string remove(raft_server& server, int id) {
+    if (id == server.get_id()) {
+        server.yield_leadership();
+        return "refused only a successor can remove the leader";
+    }
+    if (server.get_srv_config(id)) {
+        if (JOINS == "learner") {
+            server.flip_learner_flag(id, true);
+            if (!pass_barrier(server)) return "unknown the demotion is not committed";
+        }
+        auto done = server.remove_srv(id);
+        if (!done->get_accepted()) return (JOINS == "learner" ? "unknown " : "refused ") + done->get_result_str();
+    }
+    for (int polls = 0; polls < POLLS_MAX && server.get_srv_config(id); ++polls) usleep(POLL_US);
+    return pass_barrier(server) && !server.get_srv_config(id) ? "ok" : "unknown the removal is not committed";
+}
+
+std::string answer(raft_server& server, Registers& registers, const std::string& line) {
+    if (line == "digest") return registers.digest();
+    if (line == "voters") return voters(server);
+    if (line == "lead") {
+        if (const auto term = leader_term.load(); term && server.is_leader()) return "ok " + std::to_string(term);
+        return server.is_leader_alive() ? "no" : "refused no leader is known";
+    }
+    if (!server.is_leader()) return "refused not the leader";
+    std::string request, address;
+    char letter;  // the node with the ID 2 is n2
+    int id = 0;
+    std::istringstream(line) >> request >> letter >> id >> address;
+    if (request == "add") return add(server, id, address);
+    if (request == "remove") return remove(server, id);
+    if (request != "transfer") return replicate(server, line);
+    server.yield_leadership(false, id);
+    return "ok";
+}
+
+void serve(raft_server& server, Registers& registers, int client) {
     std::string waiting;
-    char part[4096];
+    char part[65536];
     for (ssize_t size; (size = read(client, part, sizeof part)) > 0;) {
         waiting.append(part, size);
         for (size_t end; (end = waiting.find('\n')) != std::string::npos; waiting.erase(0, end + 1)) {
-            const std::string said = answer(server, waiting.substr(0, end)) + "\n";
+            const std::string said = answer(server, registers, waiting.substr(0, end)) + "\n";
             if (send(client, said.data(), said.size(), MSG_NOSIGNAL) < 0) break;
         }
     }
@@ -107,37 +140,64 @@ int listening(const char* address) {
     return is_open ? door : -1;
 }
 
-}  // namespace
-
-int main(int count, char** words) {
-    const int number = count > 2 ? std::atoi(words[1]) : 0;
-    if (number < 1 || number > count - 2) {
-        std::fputs("nuraftkv NUMBER ADDRESS1 ADDRESS2 ...: NUMBER says which of them this node is\n", stderr);
-        return 2;
-    }
-    auto all = nuraft::cs_new<nuraft::cluster_config>();
-    for (int other = 1; other <= count - 2; ++other) {
-        all->get_servers().push_back(
-            nuraft::cs_new<nuraft::srv_config>(other, std::string(words[other + 1]) + ":7000"));
-    }
-    auto members = nuraft::cs_new<storage::State>(number, all);
-
+nuraft::raft_params parameters() {
     nuraft::raft_params settings;
     settings.heart_beat_interval_ = 100;
     settings.election_timeout_lower_bound_ = 500;
     settings.election_timeout_upper_bound_ = 1000;
-    settings.snapshot_distance_ = 0;
-    settings.return_method_ = nuraft::raft_params::blocking;
+    settings.snapshot_distance_ = settings.reserved_log_items_ = std::stoi(option("SNAPSHOT_ENTRIES"));
+    settings.use_bg_thread_for_snapshot_io_ = option("SNAPSHOT_THREAD") == "1";
+    settings.max_log_gap_in_stream_ = option("STREAMING") == "1" ? 10 : 0;
+    settings.use_new_joiner_type_ = JOINS == "new-joiner";
+    if (JOINS == "synced") settings.log_sync_stop_gap_ = 10;
+    return settings;
+}
+
+}  // namespace
+
+int main(int count, char** words) {
+    const bool joins = count > 1 && std::string(words[1]) == "-join";
+    count -= joins;
+    words += joins;
+    const int number = count > 2 ? std::atoi(words[1]) : 0;
+    if (number < 1 || number > count - 2) {
+        std::fputs("nuraftkv [-join] NUMBER ADDRESS1 ADDRESS2 ...: NUMBER says which of them this node is\n", stderr);
+        return 2;
+    }
+    if (JOINS != "voter" && JOINS != "synced" && JOINS != "new-joiner" && JOINS != "learner") {
+        std::fprintf(stderr, "the option joins is %s; give voter, synced, new-joiner or learner\n", JOINS.c_str());
+        return 2;
+    }
+    auto founders = cs_new<nuraft::cluster_config>();
+    for (int id = 1; id <= count - 2; ++id) {
+        if (joins && id != number) continue;
+        founders->get_servers().push_back(cs_new<nuraft::srv_config>(id, std::string(words[id + 1]) + ":7000"));
+    }
+    auto state = cs_new<storage::State>(number, founders);
+    auto registers = cs_new<Registers>(state->load_log_store()->start_index());
+    if (auto snapshot = registers->last_snapshot(); snapshot && option("RECOVERS_MEMBERS", "1") == "1") {
+        const auto members = snapshot->get_last_config();
+        if (members->get_log_idx() > state->load_config()->get_log_idx()) state->save_config(*members);
+    }
+
+    auto limits = raft_server::get_raft_limits();
+    limits.busy_connection_limit_ = 0;  // else the library ends the process in a long partition
+    raft_server::set_raft_limits(limits);
+    nuraft::asio_service::options network;
+    network.thread_pool_size_ = 4;
+    network.streaming_mode_ = option("STREAMING") == "1";
+    raft_server::init_options start;
+    start.skip_initial_election_timeout_ = joins && state->load_config() == founders;
+    start.raft_callback_ = note_role;
     nuraft::raft_launcher launcher;
-    auto server = launcher.init(nuraft::cs_new<Registers>(), members, nullptr, 7000,
-                                nuraft::asio_service::options(), settings);
+    auto server = launcher.init(registers, state, cs_new<Logger>(), 7000, network, parameters(), start);
     const int door = server ? listening(words[number + 1]) : -1;
     if (door < 0) {
         std::perror("nuraftkv");
         return 1;
     }
     for (int client; (client = accept(door, nullptr, nullptr)) >= 0;) {
-        std::thread([&server, client] { serve(*server, client); }).detach();
+        std::thread([=] { serve(*server, *registers, client); }).detach();
     }
     return 0;
 }

@@ -3,8 +3,7 @@
 //	raftkv -name=n1 -data=DIR [-reads=log|verify|local] [-join] n1=10.0.0.1 n2=10.0.0.2 n3=10.0.0.3
 //
 // Nodes talk on port 7000. Clients send lines of words to port 8000, see harness/systems/adapters/words.py.
-// An operator sends "voters", or one of "add", "remove" and "transfer" with a name and an address.
-// The variable RAFTKV_SNAPSHOT_ENTRIES makes snapshots frequent.
+// Variables set the options of harness/systems/adapters/hashicorp_raft.py.
 //
 // Rules of this program
 //  1. Every write is an entry of the log, and its answer comes from the state machine.
@@ -16,11 +15,13 @@ import (
 	"encoding/json"
 	"flag"
 	"fmt"
+	"hash/crc32"
 	"io"
 	"log"
 	"net"
 	"os"
 	"path/filepath"
+	"reflect"
 	"strconv"
 	"strings"
 	"sync"
@@ -30,36 +31,79 @@ import (
 	raftboltdb "github.com/hashicorp/raft-boltdb"
 )
 
-const applyTimeout = 2 * time.Second
+const (
+	applyTimeout       = 2 * time.Second
+	checkpointCommands = 16
+)
+
+// contents is what a snapshot holds.
+type contents struct {
+	Values       map[string]string
+	Index, Count uint64 // of the last command, and of all
+	// A hash of all commands, now and at the last checkpoint. It shows a wrong one even if its key was overwritten.
+	Commands, Checkpoint uint32
+}
 
 // registers is the state machine.
 type registers struct {
 	sync.Mutex
-	values map[string]string
+	contents
+	// A list of the applied commands. Its writes also let a failpoint hold this thread, as a slow disk would.
+	journal *os.File
 }
 
 func (r *registers) Apply(entry *raft.Log) interface{} {
+	fmt.Fprintf(r.journal, "%d %d %.60s\n", entry.Index, entry.Term, entry.Data)
 	r.Lock()
 	defer r.Unlock()
-	words := strings.Fields(string(entry.Data))
-	held := r.held(words[1])
-	switch words[0] {
-	case "read":
-		return "ok " + held
-	case "cas":
-		if held != words[2] {
-			return "mismatch"
-		}
+	if entry.Index <= r.Index { // the next snapshot could repair the state before replicas are compared
+		panic(fmt.Sprintf("the library applies entry %d after entry %d", entry.Index, r.Index))
 	}
-	r.values[words[1]] = words[len(words)-1]
+	r.Index, r.Commands = entry.Index, crc32.Update(r.Commands, crc32.IEEETable, entry.Data)
+	if r.Count++; r.Count%checkpointCommands == 0 {
+		r.Checkpoint = r.Commands
+	}
+	words := strings.Fields(string(entry.Data))
+	switch request, key := words[0], words[1]; {
+	case request == "read":
+		return "ok " + r.held(key)
+	case request == "scan":
+		return r.scan(key)
+	case request == "delete":
+		delete(r.Values, key)
+	case request == "cas" && r.held(key) != words[2]:
+		return "mismatch"
+	default:
+		r.Values[key] = words[len(words)-1]
+	}
 	return "ok"
 }
 
 func (r *registers) held(key string) string {
-	if value, ok := r.values[key]; ok {
+	if value, ok := r.Values[key]; ok {
 		return value
 	}
 	return "null"
+}
+
+func (r *registers) scan(prefix string) string {
+	words := []string{"ok"}
+	for key, value := range r.Values {
+		if strings.HasPrefix(key, prefix) {
+			words = append(words, key, value)
+		}
+	}
+	return strings.Join(words, " ")
+}
+
+func (r *registers) digest() string {
+	r.Lock()
+	defer r.Unlock()
+	state := r.Commands
+	for key, value := range r.Values {
+		state += crc32.ChecksumIEEE([]byte(key + " " + value))
+	}
+	return fmt.Sprintf("ok %d %x %d %x", r.Index, state, r.Count-r.Count%checkpointCommands, r.Checkpoint)
 }
 
 type image []byte
@@ -77,23 +121,26 @@ func (i image) Release() {}
 func (r *registers) Snapshot() (raft.FSMSnapshot, error) {
 	r.Lock()
 	defer r.Unlock()
-	data, err := json.Marshal(r.values)
+	data, err := json.Marshal(r.contents)
 	return image(data), err
 }
 
 func (r *registers) Restore(from io.ReadCloser) error {
 	defer from.Close()
-	values := map[string]string{}
-	if err := json.NewDecoder(from).Decode(&values); err != nil {
+	var restored contents
+	if err := json.NewDecoder(from).Decode(&restored); err != nil {
 		return err
 	}
 	r.Lock()
 	defer r.Unlock()
-	r.values = values
+	r.contents = restored
 	return nil
 }
 
-var arguments = map[string]int{"lead": 1, "read": 2, "write": 3, "cas": 4, "voters": 1, "add": 3, "remove": 3, "transfer": 3}
+var arguments = map[string]int{
+	"read": 2, "write": 3, "cas": 4, "delete": 2, "scan": 2,
+	"lead": 1, "digest": 1, "voters": 1, "add": 3, "remove": 3, "transfer": 3,
+}
 
 func voters(node *raft.Raft) string {
 	latest := node.GetConfiguration()
@@ -109,16 +156,38 @@ func voters(node *raft.Raft) string {
 	return response
 }
 
+func isMember(node *raft.Raft, id raft.ServerID) bool {
+	latest := node.GetConfiguration()
+	if latest.Error() == nil {
+		for _, server := range latest.Configuration().Servers {
+			if server.ID == id {
+				return true
+			}
+		}
+	}
+	return false
+}
+
 // change waits until a change of members is committed, or a transfer has begun.
 func change(node *raft.Raft, action string, id raft.ServerID, address raft.ServerAddress) error {
-	switch action {
-	case "add":
-		return node.AddVoter(id, address, 0, applyTimeout).Error()
-	case "remove":
-		return node.RemoveServer(id, 0, applyTimeout).Error()
-	default:
+	hasNonVoters := os.Getenv("RAFTKV_NON_VOTERS") != ""
+	switch {
+	case action == "transfer":
 		return node.LeadershipTransferToServer(id, address).Error()
+	case action == "add" && hasNonVoters && !isMember(node, id):
+		return node.AddNonvoter(id, address, 0, applyTimeout).Error()
+	case action == "add":
+		return node.AddVoter(id, address, 0, applyTimeout).Error()
+	case !hasNonVoters:
+		return node.RemoveServer(id, 0, applyTimeout).Error()
 	}
+	if err := node.DemoteVoter(id, 0, applyTimeout).Error(); err != nil {
+		return err
+	}
+	if err := node.RemoveServer(id, 0, applyTimeout).Error(); err != nil {
+		return fmt.Errorf("only demoted: %v", err) // no refusal, by rule 2
+	}
+	return nil
 }
 
 func failure(err error) string {
@@ -137,6 +206,9 @@ func answer(node *raft.Raft, state *registers, reads string, line string) string
 	}
 	if words[0] == "voters" {
 		return voters(node)
+	}
+	if words[0] == "digest" {
+		return state.digest()
 	}
 	if node.State() != raft.Leader {
 		if words[0] == "lead" && node.Leader() != "" {
@@ -174,6 +246,14 @@ func fatal(err error) {
 	if err != nil {
 		log.Fatal(err)
 	}
+}
+
+// syncDirectory makes new files durable, which the stores leave to their caller.
+func syncDirectory(path string) {
+	directory, err := os.Open(path)
+	fatal(err)
+	fatal(directory.Sync())
+	fatal(directory.Close())
 }
 
 // loggingTransport reports when the transfer of a snapshot begins. The library logs only its end.
@@ -231,7 +311,14 @@ func main() {
 		settings.SnapshotThreshold, settings.TrailingLogs = entries, entries
 		settings.SnapshotInterval = 250 * time.Millisecond
 	}
-	state := &registers{values: map[string]string{}}
+	if field := reflect.ValueOf(settings).Elem().FieldByName("PreVoteDisabled"); field.IsValid() { // since 1.7
+		field.SetBool(os.Getenv("RAFTKV_NO_PRE_VOTE") != "")
+	}
+	journal, err := os.OpenFile(filepath.Join(*data, "applied"), os.O_WRONLY|os.O_CREATE|os.O_APPEND, 0o644)
+	fatal(err)
+	syncDirectory(*data)
+	syncDirectory(filepath.Dir(*data))
+	state := &registers{contents: contents{Values: map[string]string{}}, journal: journal}
 	node, err := raft.NewRaft(settings, state, store, store, snapshots, loggingTransport{transport})
 	fatal(err)
 	if !*joins {
