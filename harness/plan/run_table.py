@@ -309,18 +309,18 @@ BASIC_CHECKS = (
     ),
     _check(
         name="failed-transfer",
-        title="transfers of leadership, and one to a node that stays away",
+        title="transfers of leadership, also to a node that stays away, and by a leader without a quorum",
         rule="A leader must hand over when it has agreed to, and must serve again if its successor does not take over.",
         is_rule_of_recovery=True,
         situations=(Situation.DEPOSED_LEADER,),
         concerns=lambda sweep: sweep.tests_progress() and sweep.transfers_leadership(),
         needs=(Sweep.why_no_requests,),
-        families=("membership", "pause"),
+        families=("membership", "pause", "partition"),
         focus=ReplicationFocus(
             fault="basic-transfers",
-            seconds=partial(_stalls_s, 1),
-            failovers=13,
-            operations=250,
+            seconds=partial(_stalls_s, 2),
+            failovers=22,
+            operations=450,
             ops_per_key=20,
         ),
     ),
@@ -337,6 +337,12 @@ _LOGS = _leader_changes(
     name="leader-changes",
     title="one leader after another is cut off; some runs have the adapter's lowest thresholds, or five nodes",
     focus=_CUTS,
+)
+_STALE_LEADERS = _leader_changes(
+    name="stale-leaders",
+    title="a leader is paused, delayed or slow to sync, and notices late that it was replaced",
+    families=("pause",),
+    focus=replace(_CUTS, fault="succession-unnoticed", nodes=(3, 3, 3, 5), ops_per_failover=20),
 )
 _quorums = partial(
     Row,
@@ -388,14 +394,9 @@ REPLICATION_ROUND = (
         title="a candidate gets its votes only after the other nodes have elected a leader",
         focus=replace(_CUTS, fault="succession-late-vote"),
     ),
-    _leader_changes(
-        name="stale-leaders",
-        title="a leader is paused or delayed, and does not notice that it was replaced",
-        families=("pause",),
-        focus=replace(_CUTS, fault="succession-unnoticed", nodes=(3, 3, 3, 5), ops_per_failover=20),
-    ),
+    _STALE_LEADERS,
     replace(_LOGS, focus=replace(_CUTS, nodes=(5, 5, 3))),
-    _LOGS,
+    replace(_STALE_LEADERS, focus=replace(_CUTS, fault="succession-held", ops_per_failover=30)),
     _CONTENTION,
     _quorums(
         name="changing-quorums",

@@ -174,7 +174,7 @@ class Injector:
         if isinstance(self._cluster, OutputTarget):
             self._cluster.watch_output(self.activity.on_output)
         if any(
-            when.on in ACTIVITY or when.after in ACTIVITY
+            {when.on, when.after, when.until}.intersection(ACTIVITY)
             for record in self.faults
             if (when := record.event.when)
         ):

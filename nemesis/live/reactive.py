@@ -106,7 +106,7 @@ class _Armed:
         return True
 
     def end(self) -> None:
-        """With `until_next`, end its latest injection."""
+        """With `until_next` or `until`, end its latest injection."""
         if self.next_event is not None and not self.next_event.done():
             self.next_event.set_result(None)
 
@@ -215,6 +215,8 @@ class Reactor:
         for armed in tuple(self._armed.values()):
             if armed.when.after == cluster_event.kind:
                 armed.visited.setdefault(cluster_event.node, set())
+            if (armed.when.until, armed.node) == (cluster_event.kind, cluster_event.node):
+                armed.end()
             if armed.when.on == cluster_event.kind and self._has_turn(armed, cluster_event.node):
                 self._trigger(armed, cluster_event.node)
 
@@ -315,7 +317,7 @@ class Reactor:
 
     def _start(self, armed: _Armed, number: int, node: str | None, delay_ms: float) -> None:
         loop = asyncio.get_running_loop()
-        armed.next_event = loop.create_future() if armed.when.until_next else None
+        armed.next_event = loop.create_future() if armed.when.until_next or armed.when.until else None
         armed.node = node
         armed.tasks.append(
             loop.create_task(self._inject_and_heal(armed, number, node, delay_ms, armed.next_event))

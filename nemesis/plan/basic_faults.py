@@ -104,12 +104,23 @@ def elections(nodes: Nodes, random: Random, span_ms: float, failover_ms: float) 
 
 
 def transfers(nodes: Nodes, random: Random, span_ms: float, failover_ms: float) -> Iterator[Step]:
-    """Transfer the leadership in a healthy cluster, and then to a node that stays paused."""
-    gap_ms = min(TRANSFER_GAP * failover_ms, span_ms / (TRANSFERS + 2))
-    for number in range(TRANSFERS + 1):
-        start_ms, successor = (number + 0.5) * gap_ms, shuffled(random, nodes)[:1]
-        if number == TRANSFERS:
-            yield Step(start_ms - gap_ms / 20, span_ms, Pause(aim="follower", nodes=successor))
-        yield Step(
+    """Transfer the leadership in a healthy cluster, and then twice to a node that stays paused.
+
+    The second time, the leader has lost its quorum for a while, so that it has two reasons to step down.
+    """
+    gap_ms = min(TRANSFER_GAP * failover_ms, span_ms / (TRANSFERS + 8))
+
+    def transfer(start_ms: float, successor: tuple[str, ...]) -> Step:
+        return Step(
             start_ms, start_ms + gap_ms / 2, Membership(aim="follower", nodes=successor, change="transfer")
         )
+
+    for number in range(TRANSFERS):
+        yield transfer((number + 0.5) * gap_ms, shuffled(random, nodes)[:1])
+    start_ms, absent = (TRANSFERS + 0.5) * gap_ms, shuffled(random, nodes)[:1]
+    yield Step(start_ms - gap_ms / 20, span_ms, Pause(aim="follower", nodes=absent))
+    yield transfer(start_ms, absent)
+    cut_ms = (start_ms + span_ms) / 2 - 1.5 * gap_ms  # each half then has time for a stall
+    # Outside an episode, the request would wait for the end of the outage.
+    yield Step(cut_ms, cut_ms + 1.2 * gap_ms, Partition(topology="leader", nodes=absent), episode=1)
+    yield transfer(cut_ms + 0.6 * gap_ms, absent)._replace(episode=1)

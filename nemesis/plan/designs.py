@@ -63,8 +63,12 @@ def with_supported_changes(events: Sequence[FaultEvent], traits: MemberTraits) -
 
 
 def without_optional_sites(events: Sequence[FaultEvent]) -> Plan:
-    """Leave out the faults of episodes that wait for a system call, for a cluster that sees none."""
-    return tuple(event for event in events if not (event.episode and event.is_at_site))
+    """Leave out the faults of scripts that wait for a system call, for a cluster that sees none."""
+    return tuple(
+        event
+        for event in events
+        if not (event.is_at_site and (event.episode or (event.when and event.when.after)))
+    )
 
 
 def without_total_outage(events: Sequence[FaultEvent], nodes: Sequence[str], survivor: str) -> Plan:

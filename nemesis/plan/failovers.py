@@ -18,7 +18,17 @@ from random import Random
 from typing import NamedTuple
 
 from splitbrain.nemesis.draws import chance, deck, log_uniform, pick, shuffled, uniform
-from splitbrain.nemesis.plan.faults import Direction, Fault, Hearing, Kill, Latency, Loss, Partition, Pause
+from splitbrain.nemesis.plan.faults import (
+    Direction,
+    Fault,
+    Hearing,
+    Hold,
+    Kill,
+    Latency,
+    Loss,
+    Partition,
+    Pause,
+)
 from splitbrain.nemesis.plan.grudges import majority
 from splitbrain.nemesis.plan.trigger import Trigger
 from splitbrain.nemesis.plan.variants import Nodes
@@ -47,6 +57,8 @@ RENEWAL_DELAY = (0.2, 0.55)
 RENEWALS = 0.3  # a leader asks for a renewal at least once in this time
 #: Only the moments around an election test a lease, so these turns are short.
 LEASE_TENURE, LEASE_LINGER = 0.7, 0.3
+#: After its election, a node's thread waits so long at each different sync, such as that of its successor's term.
+SYNC_HOLD, SYNC_HOLDS = (0.15, 0.35), 30
 
 
 class Step(NamedTuple):
@@ -217,7 +229,11 @@ def windows(span_ms: float, failover_ms: float) -> Iterator[tuple[float, float]]
 
 
 def _script(
-    actions: Sequence[Action], sequences: Sequence[Sequence[str]] = SEQUENCES, *, has_slow_links: bool = True
+    actions: Sequence[Action],
+    sequences: Sequence[Sequence[str]] = SEQUENCES,
+    *,
+    has_slow_links: bool = True,
+    holds_leaders: bool = False,
 ) -> DrawSteps:
     """Return a script whose turns are dealt these actions."""
 
@@ -236,11 +252,18 @@ def _script(
                 turn = Turn(number, shuffled(random, nodes), failover_ms, tenure, linger)
                 for fault, when in next(dealt)(turn, random):
                     yield Step(start_ms, stop_ms, fault, when)
+            if holds_leaders:
+                hold_ms = round(failover_ms * uniform(random, *SYNC_HOLD), 1)
+                when = Trigger(
+                    on="site", after="leader", effects=("sync",), times=SYNC_HOLDS, hold_ms=hold_ms
+                )
+                yield Step(start_ms, stop_ms, Hold(aim="trigger", nodes=(nodes[0],)), when)
 
     return draw
 
 
 cuts = _script((swap, swap, drop_acknowledgements))
+slow_leaders = _script((swap, pause, drop_acknowledgements), holds_leaders=True)
 restarts = _script((restart_voters, swap, hold_voter_traffic))
 late_votes = _script((hold_votes,), [[COMMITS]])
 # A successor must commit before the old lease ends, for which slow links would leave no time.

@@ -127,7 +127,7 @@ class _Episode:
             Trigger, on="site", after="snapshot-receiving", skip=integer(self.random, 0, INSTALL_STEPS)
         )
         if fault is Kill:
-            when = at_step(effects=("file",), times=INSTALL_KILLS, hold_ms=self.ms(RESTART))
+            when = at_step(effects=("file",), recovering=False, times=INSTALL_KILLS, hold_ms=self.ms(RESTART))
         else:
             when = at_step(times=2, hold_ms=self.ms(log_uniform(self.random, *INSTALL_HOLD)))
         return self.at(0, MOMENT, fault(aim="trigger", nodes=self.order[:1]), when)
@@ -249,9 +249,11 @@ def _lag_with_held_thread(episode: _Episode) -> Iterator[Step]:
     when = Trigger(
         on="site",
         effects=("file",),
-        rate_hz=round(1000 / episode.ms(ABSENCE), 3),
-        seed=integer(episode.random, 0, 1 << 30),
+        guided=True,
+        new_sites="all",  # the frequent calls come first, and later episodes get the rare ones
         hold_ms=episode.ms(2 * LAG),
+        until="snapshot-receiving",
+        linger_ms=episode.ms(LINK_DELAY * uniform(episode.random, *DEPTHS["snapshot-receiving"])),
     )
     yield episode.at(0, MOMENT, Hold(aim="named", nodes=nodes), when)
     yield episode.at(2 * ABSENCE, LAG, Partition(topology="one", nodes=nodes))
@@ -331,7 +333,7 @@ snapshots = _script(
     (partial(_lag, "trigger", "kill"), partial(_lag_and_interrupt_inside, Kill)),
     (
         _lag_and_crash_at_files,
-        *[_lag_with_held_thread] * 2,
+        *[_lag_with_held_thread] * 3,
         partial(_lag_and_interrupt_inside, Hold),
         partial(_lag_after_restart, "trigger", None),
         partial(_lag_after_restart, "leader", None),

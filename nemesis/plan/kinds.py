@@ -705,6 +705,11 @@ _SERVER_KINDS = (
         draw_stragglers, nodes_min=3, draw_steps=failovers.late_votes,
     ),
     FaultKind(
+        "succession-held",
+        "each new leader is cut off or paused; on `virtual`, its threads are also held at their syncs",
+        draw_partitions(("leader",)), nodes_min=3, draw_steps=failovers.slow_leaders,
+    ),
+    FaultKind(
         "succession-lease",
         "each new leader is cut off while it may hold a lease: after late renewals, or while the others restart",
         draw_partitions(("leader",)), nodes_min=3, draw_steps=failovers.leases,
@@ -782,7 +787,7 @@ _BASIC_KINDS = (
         draw_partitions(("leader-in-minority",)), nodes_min=3, draw_steps=basic_faults.elections,
     ),
     FaultKind(
-        "basic-transfers", "the leadership is transferred five times, last to a node that stays paused",
+        "basic-transfers", "the leadership is transferred six times, twice to a node that stays paused",
         draw_changes(("transfer",)), nodes_min=3, category="membership", draw_steps=basic_faults.transfers,
     ),
 )  # fmt: skip

@@ -46,6 +46,7 @@ class Trigger(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=T
             rename, remove or sync a file, or follow the creation, truncation, renaming or removal of one.
         after: if set, only a node that has had this event matches, and only at its first visit of each site since.
             So `skip` counts the steps of the code that follows the event, and each further injection is a step later.
+        until: if set, the fault ends `linger_ms` after its node has this event, unless `hold_ms` has elapsed before.
     """
 
     on: EventKind
@@ -65,12 +66,13 @@ class Trigger(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=T
     new_sites: Literal["", "all", "structural"] = ""
     turn: int = 0
     after: EventKind | None = None
+    until: EventKind | None = None
 
     def __post_init__(self) -> None:
         require_above_zero("trigger", "hold_ms", self.hold_ms)
         require_not_negative("trigger", "delay_ms", self.delay_ms)
         require_not_negative("trigger", "linger_ms", self.linger_ms)
-        if self.linger_ms and not self.until_next:
+        if self.linger_ms and not (self.until_next or self.until):
             raise FaultError(f"trigger: linger_ms is {self.linger_ms:g}, but until_next is not set; set it")
         if self.rate_hz:
             require_above_zero("trigger", "rate_hz", self.rate_hz)
@@ -80,10 +82,8 @@ class Trigger(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=T
             raise FaultError(
                 f"trigger: on is {self.on!r}, but site, effects, recovering and rate_hz need on = 'site'"
             )
-        if self.after and (self.on != "site" or self.after == "site"):
-            raise FaultError(
-                f"trigger: after is {self.after!r}; give on = 'site', and another event as after"
-            )
+        if (self.after or self.until) and (self.on != "site" or "site" in (self.after, self.until)):
+            raise FaultError("trigger: after and until need on = 'site', and must name another event")
         if self.on == "site" and self.until_next:
             raise FaultError("trigger: until_next is set, but on is 'site'; remove until_next")
         if self.new_sites and not (self.on == "site" and self.guided):

@@ -6,7 +6,7 @@ import pytest
 
 from splitbrain.harness.sim.kernel import loop as sim_loop
 from splitbrain.nemesis.live.reactive import Reactor
-from splitbrain.nemesis.plan.faults import FaultError, Kill
+from splitbrain.nemesis.plan.faults import FaultError, Hold, Kill
 from splitbrain.nemesis.plan.schedule import FaultEvent
 from splitbrain.nemesis.plan.trigger import Trigger
 from splitbrain.nemesis.sites import Visit
@@ -131,10 +131,11 @@ def test_a_turn_is_taken_once(fields):
         Trigger(**{"on": "activity", "hold_ms": 1} | fields)
 
 
-def test_faults_after_an_event_walk_through_the_code_of_its_node():
-    async def nothing(*_):
-        pass
+async def nothing(*_):
+    pass
 
+
+def test_faults_after_an_event_walk_through_the_code_of_its_node():
     async def main():
         reactor = Reactor(nothing, nothing, nothing, lambda: 0)
         when = Trigger(on="site", after="snapshot-receiving", skip=1, times=2, hold_ms=1)
@@ -150,5 +151,21 @@ def test_faults_after_an_event_walk_through_the_code_of_its_node():
         await reactor.disarm_all()
 
     asyncio.run(main())
-    with pytest.raises(FaultError, match="after is"):
+    with pytest.raises(FaultError, match="after and until"):
         Trigger(on="leader", after="started", hold_ms=1)
+
+
+@pytest.mark.parametrize(("node", "released_s"), [("n1", 3), ("n2", 9)])
+def test_a_thread_is_held_until_its_node_has_an_event(node, released_s):
+    loop = sim_loop.SimLoop()
+
+    async def main():
+        reactor = Reactor(nothing, nothing, nothing, lambda: loop.now_us / 1000)
+        when = Trigger(on="site", until="leader", linger_ms=1000, hold_ms=9000)
+        hold = Hold(aim="trigger", nodes=("n1",))
+        await reactor.arm(FaultEvent(id="f", start_ms=0, stop_ms=9, fault=hold, when=when))
+        loop.call_later(2, reactor.on_event, ClusterEvent("leader", node, 0.0))
+        await asyncio.wait([reactor.on_visit(Visit("n1", "file", "a", "a"))])
+
+    sim_loop.run(main(), loop)
+    assert round(loop.now_us / 1e6) == released_s

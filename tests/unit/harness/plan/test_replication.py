@@ -452,3 +452,11 @@ def test_nodes_get_their_own_values_if_the_adapter_allows_it(sweep_of, line, giv
 def test_a_wrong_option_of_one_node_is_rejected(sweep_of, line, options, message):
     with pytest.raises(ConfigError, match=message):
         sweep_of(LEADS, line, system_options=options).plan(0)
+
+
+@pytest.mark.parametrize("fault", ["succession-held", "snapshot-interrupted", "membership-snapshot"])
+@pytest.mark.parametrize("cluster", ["virtual", "local"])
+def test_scripts_reach_into_the_code_after_an_event_only_under_the_tracer(sweep_of, fault, cluster):
+    sweep = sweep_of(LEADS, *CHANGES, cluster=cluster)
+    plan = sweep.plan(next(seed for seed in range(30) if fault in sweep.config_of(seed).faults))
+    assert any(event.when and event.when.after for event in plan.faults) == (cluster == "virtual")
