@@ -26,6 +26,7 @@ from msgspec.structs import replace
 
 from splitbrain.harness.config import Config
 from splitbrain.harness.config.cluster_kinds import CLUSTER_KINDS, cluster_kind
+from splitbrain.harness.config.credentials.settings import with_secrets_of
 from splitbrain.harness.config.requirements import waived
 from splitbrain.harness.config.seeds import Streams
 from splitbrain.harness.config.table import SETTINGS
@@ -250,6 +251,8 @@ def reproduction_of(plan: Plan, run_dir: Path) -> Plan:
         plan.profile and (run_dir / files.PLAN).exists()
     ):  # it has what the run chose, and where a deadline came
         stored = read(run_dir / files.PLAN)
+        if stored.is_replay and not plan.is_replay:  # it was the run's proof that failed
+            plan = replace(stored, config=with_secrets_of(stored.config, plan.config))
         plan = replace(plan, load_end_ms=stored.load_end_ms)
         if plan.follows_acknowledgements:
             follows = stored.follows_acknowledgements

@@ -219,10 +219,10 @@ class ClusterSubject:
 
 
 def _proof_of(execution: Execution, task: Task) -> tuple[Suspicion, Plan] | None:
-    """Choose a proof, as far as the sweep may inject its faults."""
-    is_search = task.plan is None and (task.basic_check or task.prepared.variation == "search")
+    """Choose a proof, as far as the sweep may inject its faults. Only a stored one could be repeated."""
+    is_search = task.plan is None and (task.prepared.kind or task.prepared.variation == "search")
     suspects = execution.results.facts.quorums.suspects
-    if not (suspects and task.may_prove and is_search):
+    if not (suspects and task.may_prove and task.keep and is_search):
         return None
     kinds = proofs.possible_kinds(task.prepared.sweep()).difference(task.harmless_suspicions)
     return proofs.choose(execution.plan, execution.run_dir, suspects, kinds)

@@ -6,6 +6,7 @@ from pathlib import Path
 import pytest
 
 from splitbrain.harness.config.resolve import resolve
+from splitbrain.harness.reproduce import trials
 from splitbrain.harness.subjects import run_task
 from splitbrain.harness.subjects.base import Task
 from splitbrain.harness.subjects.prepare import prepare
@@ -15,8 +16,8 @@ ADAPTER = f"{Path(__file__).parents[1]}/support/hasty/adapter.py:Hasty"
 
 
 @pytest.fixture
-def check(tmp_path):
-    def check(haste, name="no-faults", settings=(), **fields):
+def task_of(tmp_path):
+    def task_of(haste, name="no-faults", settings=(), **fields):
         options = {
             "system": ADAPTER,
             "cluster": "virtual",
@@ -26,11 +27,14 @@ def check(tmp_path):
         sweep = prepare(
             resolve(None, options | dict(settings)), "campaign", variation="search", times="declared"
         )
-        return run_task(
-            Task(sweep.for_basic_check(name, 0), 0, basic_check=name, **{"may_prove": True} | fields)
-        )
+        return Task(sweep.for_basic_check(name, 0), 0, **{"may_prove": True} | fields)
 
-    return check
+    return task_of
+
+
+@pytest.fixture
+def check(task_of):
+    return lambda *arguments, **options: run_task(task_of(*arguments, **options))
 
 
 @pytest.mark.parametrize(
@@ -49,8 +53,10 @@ def test_a_proof_turns_a_suspicion_into_an_exact_failure(check, haste, name, ano
     assert json.loads(Path(result.run_dir, "results.json").read_text())["facts"]["is_exact"]
 
 
-def test_a_proof_replays_and_shrinks_like_any_run(check, cli):
-    run_dir = check("late-replication").run_dir
+def test_a_proof_is_saved_replayed_and_shrunk_like_any_run(task_of, cli):
+    result = run_task(task := task_of("late-replication"))
+    run_dir = result.run_dir
+    assert run_task(trials.task_of(trials.plan_to_save(task, result))).events_sha256 == result.events_sha256
     assert cli("replay", run_dir).returncode == 1
     shrunk = cli("shrink", run_dir, "--budget", "8s")
     assert "has received it" in shrunk.stdout, shrunk
