@@ -18,8 +18,8 @@ class NuRaft(RaftServer):
         joins: how a node joins: as a `voter`; as one that has `synced` its log first; as the library's `new-joiner`; or
             as a `learner`, to which it is also demoted before it is removed.
         snapshot_thread: whether the leader reads snapshots in a thread of their own.
-        streaming: whether the leader sends entries without waiting for the previous response. Sweeps leave it off,
-            since it breaks transfers of snapshots; see docs/findings.md.
+        streaming: whether the leader sends entries without waiting for the previous response. Sweeps leave both off,
+            since they break transfers of snapshots; see docs/findings.md.
         recovers_members: whether a restarted node takes the members from its snapshot, if those are newer. The library
             does not; see docs/findings.md.
     """
@@ -35,7 +35,6 @@ class NuRaft(RaftServer):
     option_values: Mapping[str, Sequence[Any]] = {
         "snapshot_entries": (1000, 8),
         "joins": ("voter", "synced", "new-joiner", "learner"),
-        "snapshot_thread": (False, False, True),
     }
     per_node_options: Sequence[str] = ("snapshot_entries",)
 
