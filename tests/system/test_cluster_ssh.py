@@ -16,7 +16,7 @@ import pytest
 
 from splitbrain.harness.clusters.docker import images
 from splitbrain.harness.clusters.docker.engine import connect_engine
-from splitbrain.harness.clusters.docker.run_containers import RunContainers
+from splitbrain.harness.clusters.docker.run_containers import FAULT_CAPABILITIES, RunContainers
 from splitbrain.harness.clusters.ssh import provider as ssh
 from splitbrain.harness.clusters.ssh import site as ssh_site
 from splitbrain.harness.clusters.ssh.connections import CommandError, Pool, parse_host, pool_for
@@ -57,7 +57,9 @@ def _start(box, directory):
     subprocess.run(["ssh-keygen", "-q", "-t", "ed25519", "-N", "", "-f", str(key)], check=True)
     addresses = box.make_network(NODES)
     for node in NODES:
-        box.create(node, IMAGE, ["/usr/sbin/sshd", "-D", "-e"], address=addresses[node])
+        box.create(
+            node, IMAGE, ["/usr/sbin/sshd", "-D", "-e"], address=addresses[node], cap_add=FAULT_CAPABILITIES
+        )
         box.start(node)
         run_in = box._containers[node].exec_run
         script = f"echo '{key.with_suffix('.pub').read_text().strip()}' > /home/tester/.ssh/authorized_keys"

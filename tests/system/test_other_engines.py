@@ -166,7 +166,7 @@ def test_compose_copies_the_mounts_that_the_engine_does_not_see(mac, other, tmp_
         "compose.yaml",
         *SHORT,
         "--fault",
-        "kill",
+        "note",
     )
     assert output.count("the engine does not see") == 3
     assert "can write to your files" not in output
