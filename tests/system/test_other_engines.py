@@ -195,8 +195,10 @@ def test_the_tutorial_leads_to_its_failure(mac, tmp_path):
 def test_each_mechanism_of_a_fault_is_confirmed_or_refused(mac, tmp_path):
     """Kinds that need the same capabilities differ only in their plans, so one of them stands for all."""
     faults = json.loads(mac("doctor", "--cluster", "docker", "--json"))["clusters"]["docker"]["faults"]
-    assert [kind for kind in FAULTS if not faults[kind]["can"]] == ["timer-drift"]
-    assert "does not support" in mac("run", "--cluster", "docker", "--fault", "timer-drift", codes=[254])
+    refused = [kind for kind in FAULTS if not faults[kind]["can"]]
+    assert refused == ["timer-drift", "misdirected-write"]  # as with a local engine
+    for kind in refused:
+        assert "does not support" in mac("run", "--cluster", "docker", "--fault", kind, codes=[254])
     pending = [*{_needs_of(kind): kind for kind in reversed(FAULTS) if faults[kind]["can"]}.values()][::-1]
     for seed in range(12):
         if kinds := pending[:7]:

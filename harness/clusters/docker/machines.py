@@ -295,6 +295,11 @@ class DockerMachines(Machines):
 
     async def lose_unsynced(self, node: str, *, torn: bool) -> power.Loss:
         sync_record = Path(SHIM_FILES / shims.file_of(node, shims.SYNCED))
+        if self._containers.has_direct_access:  # this takes milliseconds, and needs no start of Python
+            root = f"/proc/{self._containers.pid(node)}/root"
+            return await asyncio.to_thread(
+                power.cut, Path(f"{root}{DATA}"), Path(f"{root}{sync_record}"), torn=torn
+            )
         script = shlex.join(power.argv(DATA, sync_record, torn=torn))
         return power.loss_in(
             await self._call(f"cannot inject data loss on {node}", lambda: self._containers.run(node, script))
