@@ -214,6 +214,10 @@ ROWS = {
         f"design-{bug}": Row("", Subject(f"{DESIGN}{adapter} --system-option bugs={bug}"))
         for bug, adapter in DESIGN_BUGS.items()
     },
+    "late-replication": Row(
+        "linearizable",
+        Subject(VIRTUAL + "tests/support/hasty/adapter.py:Hasty --system-option bugs=late-replication"),
+    ),
     # By design, a table without the option `majority` stays writable on both sides of a partition.
     "mnesia-split-brain": Row("linearizable", Subject(VIRTUAL + "benchmarks/designs/mnesia.py:Mnesia")),
     "early-vote": Row(
@@ -281,7 +285,7 @@ ROWS = {
         Subject("--system etcd --nodes 1 --fault power-loss", "etcd=3.4.3"),
         Subject("--system etcd --nodes 1 --fault power-loss"),
     ),
-    # etcd's issue 14370 again, with process faults alone.
+    # etcd's issue 14370 again, in a default sweep.
     "etcd-early-ack-virtual": Row(
         "set: lost",
         Subject("--system etcd --nodes 1 --workload set --cluster virtual", "etcd=3.4.16"),
@@ -365,6 +369,7 @@ CONTROLS = {
     "nomad": Subject("--cluster virtual --system nomad", "nomad"),
     "pysyncobj": Subject(f"--cluster virtual {PYSYNCOBJ}", pypi="pysyncobj==0.3.17"),
     "raft": Subject("--cluster virtual --system raft"),
+    "raft-leases": Subject("--cluster virtual --system raft --system-option lease_reads=true"),
     # These need their programs on the PATH; see docs/systems.md.
     **{
         name: Subject(f"--cluster virtual --system {name}")

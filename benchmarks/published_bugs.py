@@ -156,6 +156,7 @@ def measure(attempt: Attempt, folder: Path, extra_options: list[str], python: st
             "versions": sorted({result["server_version"] for result in results} - {None}),
             "signatures": [result["signature"] for result in results if result["signature"]],
             "situations": total((result.get("exercise") or {}).get("situations", {}) for result in results),
+            "proofs": share_of_proofs(results),
             "stall": closest_stall(results),
             "store": sweep.store.name,
         }
@@ -168,6 +169,11 @@ def closest_stall(results: list[Record]) -> str:
         (stall["to_s"] - stall["from_s"], stall["bound_s"]) for stall in stalls if stall and stall["bound_s"]
     ]
     return "{:.1f} of {:g} s".format(*max(lengths, key=lambda pair: pair[0] / pair[1])) if lengths else "none"
+
+
+def share_of_proofs(results: list[Record]) -> str:
+    proofs_s = sum((result.get("exercise") or {}).get("proofs_s", 0) for result in results)
+    return f"{proofs_s and proofs_s / sum(result['wall_seconds'] for result in results):.0%}"
 
 
 def total(counts: Iterable[dict[str, int]]) -> Counter[str]:
@@ -260,13 +266,14 @@ def table_of_correct_systems(records: list[Record]) -> str:
             *(record["seeds"].get(verdict, 0) for verdict in VERDICTS),
             ", ".join(str(record["basic_checks"].get(verdict, 0)) for verdict in VERDICTS),
             record.get("stall", ""),
+            record.get("proofs", ""),
             round(record["cpu_seconds"]),
             "; ".join(sorted(set(record["signatures"]))),
         ]
         for record in records
         if record["row"] in CONTROLS
     )
-    return markdown([*heads, "longest stall", "CPU seconds", "failures"], rows)
+    return markdown([*heads, "longest stall", "time in proofs", "CPU seconds", "failures"], rows)
 
 
 def table_of_hunt(records: list[Record]) -> str:

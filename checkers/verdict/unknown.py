@@ -33,7 +33,7 @@ REASONS = {
     ),
     "unconfirmed-stall": Reason(
         "on real time, a healthy majority stalled for too long, while splitbrain's own requests were late too",
-        "run on a less busy machine, or replay the run with `--cluster virtual`",
+        "run on a less busy machine, or on Linux replay the run with `--cluster virtual`",
     ),
     "no-failover": Reason(
         "faults hit the leader, but no other node took over",

@@ -185,8 +185,8 @@ def run_tasks(
         return replace(
             task,
             known_signatures=(*task.known_signatures, *repeated),
-            may_prove=proofs[task.suite].has_time,
-            harmless_suspicions=proofs[task.suite].harmless_kinds(),
+            may_prove=proofs[_suite_in(task.suite)].has_time,
+            harmless_suspicions=proofs[_suite_in(task.suite)].harmless_kinds(),
         )
 
     tasks = map(with_experience, _with_determinism_checks(tasks))
@@ -198,12 +198,21 @@ def run_tasks(
         results = workers.results(tasks, work=work, failed=error_result, idle=idle)
     with contextlib.closing(results):
         for result in results:
-            proofs[result.suite].observe(result)
+            proofs[_suite_in(result.suite)].observe(result)
             if result.is_failure and result.run_dir and len(stored) < STORED_MAX:
                 stored.update(bug.signature for bug in result.by_bug())
             yield result
             if result.signature == DISAGREEMENT:
                 return
+
+
+def unique_label(task: Task, number: int) -> str:
+    """Return a value for `Task.suite` by which the task's result can be recognized."""
+    return f"{task.suite}#{number}"
+
+
+def _suite_in(label: str) -> str:
+    return label.partition("#")[0]
 
 
 def _with_stored_failures(

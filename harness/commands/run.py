@@ -153,7 +153,8 @@ def print_summary(
     execution: Execution, console: Console, *, is_verbose: bool = False, is_seed_random: bool = False
 ) -> None:
     """Print the evidence and the conclusion of a run."""
-    console.print_plain("", *summary.evidence(execution, is_verbose=is_verbose), "")
+    margin = [] if execution.results.verdict == "valid" and not is_verbose else [""]
+    console.print_plain(*margin, *summary.evidence(execution, is_verbose=is_verbose), *margin)
     results, figures, steps = execution.results, exercise.of_checks(execution.checks), []
     if results.failure is not None:
         steps = [f"{name} it: {files.command(name, results.run_dir)}" for name in ("replay", "shrink")]

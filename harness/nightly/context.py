@@ -12,7 +12,7 @@ from msgspec.structs import replace
 
 from splitbrain.checkers.verdict.words import counted
 from splitbrain.harness.campaign import pool
-from splitbrain.harness.campaign.loop import run_tasks
+from splitbrain.harness.campaign.loop import run_tasks, unique_label
 from splitbrain.harness.campaign.time_budget import TimeBudget
 from splitbrain.harness.errors import SetupError
 from splitbrain.harness.nightly.findings import FAILING, Night
@@ -123,8 +123,8 @@ class NightContext:
                 raise _OutOfTimeError
 
         def tasks() -> Iterator[Task]:
-            # A result carries its task's `suite` field, so a unique label there matches results with tasks.
-            for label, (owner, task) in zip(map(str, itertools.count()), jobs, strict=False):
+            for number, (owner, task) in enumerate(jobs):
+                label = unique_label(task, number)
                 in_flight[label] = owner, task
                 yield replace(
                     task, suite=label, keep=keep or (task.keep and task.config.repeatability != "exact")

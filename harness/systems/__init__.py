@@ -30,8 +30,8 @@ def by_name(name: str) -> Driver:
         from splitbrain.harness.systems.maelstrom import MaelstromDriver  # noqa: PLC0415
 
         return MaelstromDriver(name)
+    from splitbrain.harness.systems.adapter_driver import ExternalDriver  # noqa: PLC0415
     from splitbrain.harness.systems.adapters import system_at  # noqa: PLC0415
-    from splitbrain.harness.systems.external import ExternalDriver  # noqa: PLC0415
 
     return ExternalDriver(system_at(name), name)
 

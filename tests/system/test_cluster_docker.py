@@ -34,6 +34,7 @@ from splitbrain.nemesis.target import (
     Ruleset,
 )
 from tests import manual
+from tests.support.passes import whole_output
 from tests.system.schedules import double_vote_options
 from tests.system.verdicts import demand_valid, one_after_another, wait_for_answers
 from tests.tiers import found_within
@@ -119,10 +120,10 @@ def make_docker(directory, *options):
 
 
 @pytest.mark.exclusive
-def test_make_docker_proves_its_faults_and_confirms_its_verdict(engine, tmp_path):
+def test_make_docker_proves_its_faults_and_confirms_its_verdict(engine, tmp_path, golden):
     done = make_docker(tmp_path, "--seed", "1")
     assert done.returncode == 0, done.stdout + done.stderr
-    assert "raft on cluster docker, 5 nodes" in done.stdout
+    golden("tests/golden/pass-docker.txt", whole_output(done.stdout))
     assert re.search(r"reached the same verdict on (\d+) of \1 keys", done.stdout)
     assert re.search(
         r"confirmed by a probe: latency [1-9].*, partition [1-9].*\n  partitions are injected with tc",

@@ -1,12 +1,16 @@
 """The spread of one request, in invented runs, and the budget for proofs."""
 
 import pytest
+from msgspec.structs import replace
 
 from splitbrain.checkers import Op
+from splitbrain.harness.campaign.loop import run_tasks, unique_label
 from splitbrain.harness.campaign.proof_budget import HARMLESS_MAX, ProofBudget
+from splitbrain.harness.config import Config
 from splitbrain.harness.record.quorums import Step
 from splitbrain.harness.run.early_responses import FIRST_READS, judge
-from splitbrain.harness.subjects.base import Result
+from splitbrain.harness.subjects.base import Result, Task
+from splitbrain.harness.subjects.prepare import Prepared
 from splitbrain.harness.verdict.exercise import Exercise
 
 ROUND_TRIP = "ab 10 20, ba 40 50"
@@ -75,3 +79,15 @@ def test_proofs_get_a_fifth_of_the_time_until_they_have_proved_harmless():
         assert not budget.has_time
         budget.observe(Result(1, "valid", wall_seconds=3))
     assert budget.harmless_kinds() == ("k",)
+
+
+def test_the_runs_of_a_nightly_suite_share_one_budget():
+    tasks = [Task(Prepared(Config()), 0, suite=suite) for suite in "aab"]
+    allowed = []
+
+    def work(task):
+        allowed.append(task.may_prove)
+        return Result(0, "valid", wall_seconds=2, exercise=Exercise(proofs_s=1)).labelled(task)
+
+    list(run_tasks((replace(task, suite=unique_label(task, n)) for n, task in enumerate(tasks)), work=work))
+    assert allowed == [True, False, True]

@@ -17,9 +17,9 @@ from splitbrain.harness.plan.components import resolve
 from splitbrain.harness.record.facts import RunRecord
 from splitbrain.harness.run.roles import Roles
 from splitbrain.harness.subjects import fitting
+from splitbrain.harness.systems.adapter_driver import ExternalDriver
 from splitbrain.harness.systems.contract import PANICS
 from splitbrain.harness.systems.custom_faults import faults_of
-from splitbrain.harness.systems.external import ExternalDriver
 from splitbrain.harness.verdict.judge import check_node_logs, check_workload
 from splitbrain.nemesis.plan.faults import Custom, DiskDamage, PowerLoss, Upgrade
 from splitbrain.nemesis.plan.schedule import FaultEvent

@@ -12,9 +12,9 @@ from splitbrain import System
 from splitbrain.harness.config import Config
 from splitbrain.harness.plan import storage, sweep
 from splitbrain.harness.systems import adapters
+from splitbrain.harness.systems.adapter_driver import ExternalDriver
 from splitbrain.harness.systems.adapters.etcd import Etcd
 from splitbrain.harness.systems.capabilities import MEMBER_CHANGES, TRANSFERS, capabilities_of, capability
-from splitbrain.harness.systems.external import ExternalDriver
 
 DOCS = Path(__file__).parents[4] / "docs"
 

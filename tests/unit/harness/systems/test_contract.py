@@ -9,9 +9,9 @@ import pytest
 import splitbrain
 from splitbrain.adapters import client_state
 from splitbrain.harness.systems import adapter_client, by_name, contract
+from splitbrain.harness.systems.adapter_driver import ExternalClient, ExternalService
 from splitbrain.harness.systems.base import ClientOptions
 from splitbrain.harness.systems.contract import Node
-from splitbrain.harness.systems.external import ExternalClient, ExternalService
 from splitbrain.harness.systems.serving import Server
 
 

@@ -4,8 +4,8 @@ import pytest
 
 from splitbrain import System
 from splitbrain.harness.errors import ConfigError
+from splitbrain.harness.systems.adapter_driver import ExternalDriver
 from splitbrain.harness.systems.adapters.redis_cluster import RedisCluster
-from splitbrain.harness.systems.external import ExternalDriver
 from splitbrain.harness.systems.raft.driver import RaftDriver
 
 pytestmark = pytest.mark.parametrize("name", ["persists_data", "serves_with_majority"])

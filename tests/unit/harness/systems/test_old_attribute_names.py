@@ -8,8 +8,8 @@ import pytest
 from splitbrain import System
 from splitbrain._compat.attributes import RENAMED
 from splitbrain.harness import systems
+from splitbrain.harness.systems.adapter_driver import ExternalDriver
 from splitbrain.harness.systems.adapters.openbao import OpenBao
-from splitbrain.harness.systems.external import ExternalDriver
 
 VALUES = {"unfelt": {"kill": "it forgets everything"}, "calls_kernel": False, "look_timeout_s": 7.0}
 #: The built-in adapter sets two of the attributes under their new names.

@@ -31,9 +31,9 @@ from splitbrain.adapters import (
 )
 from splitbrain.harness.config.credentials.masking import mask
 from splitbrain.harness.errors import ConfigError, SetupError
+from splitbrain.harness.systems.adapter_driver import ExternalDriver
 from splitbrain.harness.systems.adapters import db_api
 from splitbrain.harness.systems.capabilities import capability
-from splitbrain.harness.systems.external import ExternalDriver
 from splitbrain.harness.systems.tuning import tuned
 from splitbrain.nemesis.linux import programs
 from splitbrain.nemesis.linux.programs import GO_MARK, bypasses_libc
