@@ -6,6 +6,13 @@ LINES_MAX = 15
 #: These lines depend on the timing of real servers, or on how busy the machine is.
 OPTIONAL = re.compile(r" *(note:|warning:) ")
 PROGRESS = re.compile(r".* of \d+ seeds in \d+ s|waiting for .*")
+BEFORE_VARYING_TEXT = (
+    "longest stall: ",
+    "latency with ",
+    "confirmed by a probe: ",
+    "next, to reach (?=.*`splitbrain sweep`)",
+    r"\(outcome unknown\); ",
+)
 
 
 def whole_output(text):
@@ -13,10 +20,6 @@ def whole_output(text):
     lines = [line for line in text.splitlines() if not PROGRESS.fullmatch(line)]
     assert len(lines) <= LINES_MAX, text
     text = "".join(f"{line}\n" for line in lines if not OPTIONAL.match(line))
-    text = re.sub(
-        r"(longest stall: |latency with |confirmed by a probe: |next, to reach (?=.*`splitbrain sweep`)|\(outcome unknown\); ).*",
-        r"\1...",
-        text,
-    )
+    text = re.sub(f"({'|'.join(BEFORE_VARYING_TEXT)}).*", r"\1...", text)
     text = re.sub(r" \(of \d+; .*", "", text)
     return re.sub(r"\d+(\.\d+)?", "#", text)
