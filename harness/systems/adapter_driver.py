@@ -48,6 +48,7 @@ from splitbrain.harness.systems.contract import (
 )
 from splitbrain.harness.systems.custom_faults import faults_of
 from splitbrain.harness.systems.embedded.adapter import Embedded, host_commands
+from splitbrain.harness.systems.old_servers import as_compiled
 from splitbrain.harness.systems.options import (
     for_node,
     options_of,
@@ -285,7 +286,8 @@ class ExternalDriver(Driver):
     def __init__(
         self, system: System, place: str, binaries: str | None = None, image: str | None = None
     ) -> None:
-        self.system = self.adapter = system
+        self._as_given = system
+        self.system = self.adapter = system = as_compiled(system, binaries)
         register_secrets_of(system)
         self.tunables: Mapping[str, Sequence[Any]] = {
             name: (value,) for name, value in options_of(system).items()
@@ -322,11 +324,11 @@ class ExternalDriver(Driver):
         # `known()` returns the values that are registered as secrets.
         secret_names = [name for name, value in options.items() if str(value) in known()]
         place = json.dumps([self.service.place, dict(options), *secret_names])
-        return ExternalDriver(with_options(self.system, options), place)
+        return ExternalDriver(with_options(self._as_given, options), place)
 
     def from_source(self, binaries: str | None, image: str | None) -> ExternalDriver:
         """Return a driver that takes the system's programs from this directory or image."""
-        return ExternalDriver(self.system, self.service.place, binaries, image)
+        return ExternalDriver(self._as_given, self.service.place, binaries, image)
 
     def client(
         self, transport: Transport, nodes: tuple[str, ...], home: str, client_id: str, options: ClientOptions
