@@ -408,7 +408,7 @@ def _checked(entry: CheckerEntry, history: History, options: dict[str, Any], bud
     # In SQL and in Adya's definitions, only phantoms distinguish this level from serializability.
     allows_phantoms = all(canonical(name).endswith("repeatable-read") for name in models_in(options["model"]))
     history = rows.with_single_keys(history, sees_phantoms=not allows_phantoms)
-    if entry is CHECKERS["list-append"]:
+    if entry is CHECKERS.get("list-append"):
         history = rows.without_initial_elements(history)
     verdict = _of_transactions(check, history, options, budget)
     if verdict.valid == "invalid" and (cause := rows.why_writes_are_unknown(history, verdict.anomalies)):

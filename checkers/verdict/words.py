@@ -101,7 +101,7 @@ def counted(count: int, noun: str, plural: str | None = None) -> str:
 
 
 def listed(items: Sequence[str], conjunction: str = "and") -> str:
-    """Join items as a sentence does.
+    """Join items with commas and a final conjunction.
 
     >>> listed(["a"]), listed(["a", "b", "c"], "or")
     ('a', 'a, b or c')

@@ -103,7 +103,7 @@ WITHOUT_FAULTS = frozenset({DIGESTS, TERMS, DELETES, SCANS, ATOMIC_SCANS, PAYLOA
 
 
 class Subject(NamedTuple):
-    """Something to test: its name for users, a sentence on its absence, and the kinds of run that aim at it."""
+    """Something to test: its name for users, the message for its absence, and the kinds of run that aim at it."""
 
     title: str
     description: str

@@ -37,7 +37,7 @@ SUSPECTS_MAX = 50  # of each kind
 
 
 class _Knowledge(NamedTuple):
-    """What a node knows about one request, from a time on."""
+    """A node's knowledge of one request, from a time on."""
 
     since_us: int
     heard: frozenset[str]
