@@ -9,7 +9,6 @@ from typing import Protocol, runtime_checkable
 
 from splitbrain.harness.record.recorder import Recorder
 
-SHORT_LIMIT_S = 3.0  # a wait with such a limit would be over as soon as it was announced
 SILENT_WAIT_S = 2.0
 
 
@@ -39,8 +38,8 @@ class Announcer(Protocol):
 def waiting(
     announce: Callable[[str], object] | None, purpose: str, limit_s: float | None = None
 ) -> Iterator[None]:
-    """Announce what the block is waiting for, if it takes longer than `SILENT_WAIT_S` and may go on."""
-    if announce is None or (limit_s is not None and limit_s <= SHORT_LIMIT_S):
+    """Announce what the block is waiting for, if it takes longer than `SILENT_WAIT_S`."""
+    if announce is None:
         yield
         return
     limit = "" if limit_s is None else f" (at most {limit_s:g} s)"

@@ -38,6 +38,7 @@ FINAL_TIMEOUT_S = 30.0  # for each final read, unless the system has a `ready_ti
 FINAL_SHORT_TIMEOUT_S = 3.0  # for a kind of operation that never succeeded during the load
 FINAL_PAUSE_S = 0.1  # between attempts; it doubles up to the maximum
 FINAL_PAUSE_MAX_S = 2.0
+SILENT_PAUSE_S = 3.0  # such a pause would be over as soon as it was announced
 LOAD_POLL_S = 0.05  # the first pause of `wait_under_load`, and its growth
 FAILED_RUN_READS_S = 10.0  # for all final reads of a run that has already failed
 
@@ -243,9 +244,8 @@ class FinalPhase:
     async def _pause(self) -> None:
         plan = self._run.plan
         if plan.final:
-            with waiting(
-                self._announce, "the cluster to calm down before the final reads", plan.config.recovery_s
-            ):
+            announce = self._announce if plan.config.recovery_s > SILENT_PAUSE_S else None
+            with waiting(announce, "the cluster to calm down before the final reads", plan.config.recovery_s):
                 await asyncio.sleep(plan.config.recovery_s)
 
     async def _settle(self) -> bool:

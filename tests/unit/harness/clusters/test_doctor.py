@@ -160,7 +160,7 @@ def test_without_proc_the_living_are_told_from_the_dead(monkeypatch, tmp_path):
         mine, name = tmp_path / f"{scratch.PREFIX}{living.pid}-abc", owners.identity(living.pid)
         mine.mkdir()
         assert owners.is_alive(name)
-        assert not owners.is_alive(f"{living.pid}:Thu-Jan-1-00:00:00-1970"), "another one had its number"
+        assert not owners.is_alive(f"{living.pid}:ps00000000"), "another one had its number"
         assert scratch.sweep() == []
         living.kill()
     assert not owners.is_alive(name)
