@@ -84,12 +84,6 @@ static bool is_runnable(const struct thread *thread) {
   return is_read && first == 'r';
 }
 
-char kernel_state(const struct thread *thread) {
-  char state = *stat_field(thread, 3);
-  if (state != 'S') return state;
-  return is_runnable(thread) ? 'R' : *stat_field(thread, 3);
-}
-
 long cpu_ticks(const struct thread *thread) {
   long user = atol(stat_field(thread, 14));
   return user + atol(stat_field(thread, 15));
@@ -118,6 +112,30 @@ static const char *read_status(const struct thread *thread) {
   char path[64];
   snprintf(path, sizeof path, "/proc/%d/task/%d/status", thread->pid, thread->tid);
   return read_text(path);
+}
+
+static uint64_t sleep_count(const struct thread *thread) {
+  return number_after(read_status(thread), "\nvoluntary_ctxt_switches:", 10);
+}
+
+static bool awaits_fuse(const struct thread *thread) {
+  char path[64];
+  snprintf(path, sizeof path, "/proc/%d/task/%d/wchan", thread->pid, thread->tid);
+  const char *function = read_text(path);
+  return strstr(function, "request_wait_answer") != NULL || strstr(function, "fuse_") != NULL;
+}
+
+/* The kernel reports a wait for a FUSE file system as 'S'. It ends by itself, like one for a disk, so it is 'D' here.
+ */
+char kernel_state(const struct thread *thread) {
+  char state = *stat_field(thread, 3);
+  if (state != 'S') return state;
+  bool is_expected = thread->call.is_in_kernel && !thread->call.is_prompt;
+  if (is_expected) return is_runnable(thread) ? 'R' : *stat_field(thread, 3);
+  uint64_t sleeps = sleep_count(thread);
+  if (awaits_fuse(thread)) return 'D';
+  /* It may have been between two such waits. */
+  return is_runnable(thread) || sleep_count(thread) != sleeps ? 'R' : *stat_field(thread, 3);
 }
 
 int descriptor_table_size(const struct thread *thread) { return number_after(read_status(thread), "\nFDSize:", 10); }
