@@ -31,7 +31,7 @@ PROJECT = PRIVATE / ".src/_/_/.project"  # nested, so that it has parents to mir
 MIRRORED_PARENTS, MIRRORED_ENTRIES_MAX = 3, 1000
 SHARED_TEMPORARIES = (Path("/tmp"), Path("/var/tmp"))  # noqa: S108
 NAME_CACHE = Path("/run/nscd")  # hidden, or this machine's name service cache would answer the host's lookups
-INTERFACES = Path("/sys/class/net")
+INTERFACES, CONTROL_GROUPS = Path("/sys/class/net"), Path("/sys/fs/cgroup")
 
 # Regular expressions for a path within a text: the boundary before it, and its part after a known directory.
 _PATH_START = r"(?<![\w.-])"
@@ -54,6 +54,7 @@ KERNEL_FILES = {
     "/proc/sys/vm/max_map_count": "1048576\n",
     "/sys/kernel/mm/transparent_hugepage/enabled": "always [madvise] never\n",
     "/sys/devices/system/clocksource/clocksource0/current_clocksource": "tsc\n",
+    f"{CONTROL_GROUPS}/cgroup.controllers": "\n",
 }
 
 
@@ -120,12 +121,10 @@ class FileView:
     def describe_machine(self, files: Mapping[str, str]) -> None:
         """Replace files in /etc, /proc and /sys; `files` has their contents by path."""
         for path, text in {"/etc/nsswitch.conf": _NAME_SERVICES, **files}.items():
-            file = self._write(Path(path), text)
-            if Path(path).is_relative_to(INTERFACES):
-                # Mount the whole directory (two levels above eth0/mtu), which hides the real interfaces.
-                self._sources[INTERFACES] = file.parents[1]
-            else:
-                self._sources[Path(path)] = file
+            self._write(Path(path), text)
+            # These directories are replaced whole, which hides their real entries.
+            target = next(filter(Path(path).is_relative_to, (INTERFACES, CONTROL_GROUPS)), Path(path))
+            self._sources[target] = self._scratch / target.relative_to("/")
         self._sources[NAME_CACHE] = self._write(NAME_CACHE / "off", "").parent
 
     def add_node(self, data: Path, project: Path | None) -> None:

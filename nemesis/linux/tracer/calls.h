@@ -98,6 +98,7 @@ call_handler perform_clock_gettime, perform_time, perform_getrusage, perform_tim
 
 /* machine.c */
 void find_generated_files(void);
+bool read_control_groups(struct thread *thread, int copy, const struct stat *file);
 void refresh_generated_file(const struct stat *file, int copy);
 call_handler perform_getrandom, perform_getaffinity, perform_setaffinity, perform_getcpu, perform_sysinfo,
     perform_statfs, perform_uname;

@@ -2,6 +2,7 @@
 #include "calls.h"
 
 #include <fcntl.h>
+#include <fnmatch.h>
 #include <stdio.h>
 #include <sys/statfs.h>
 #include <sys/sysinfo.h>
@@ -77,6 +78,29 @@ static int64_t replace_disk_usage(struct thread *thread, int64_t result) {
 }
 
 void perform_statfs(struct thread *thread) { stop_after_call(thread, replace_disk_usage); }
+
+static bool lists_control_groups(int copy, const struct stat *file) {
+  if (file->st_size != 0) return false;
+  char link[64], path[64] = "";
+  snprintf(link, sizeof link, "/proc/self/fd/%d", copy);
+  return readlink(link, path, sizeof path - 1) > 0 && fnmatch("/proc/*/cgroup", path, 0) == 0;
+}
+
+/* Completes a read of /proc/PID/cgroup, which no mount can replace; returns false for any other transfer. */
+bool read_control_groups(struct thread *thread, int copy, const struct stat *file) {
+  static char text[] = "0::/\n";
+  const struct call_type *type = thread->call.type;
+  struct buffers buffers;
+  if (!hides_kernel || !type->is_input || type->offset != 0 || !lists_control_groups(copy, file)) return false;
+  if (find_buffers(thread, &buffers) != 0) return false;
+  size_t start = lseek(copy, 0, SEEK_CUR);
+  size_t size = start < sizeof text ? sizeof text - 1 - start : 0;
+  if (size > buffers.size) size = buffers.size;
+  bool is_copied = size == 0 || copy_buffers(&buffers, 0, text + start, size, true);
+  if (is_copied) lseek(copy, size, SEEK_CUR);
+  complete_call(thread, is_copied ? (int64_t)size : -EFAULT);
+  return true;
+}
 
 /* -- files in /proc that differ at each reading; the simulator mounts ordinary files over them ----------------------
  */

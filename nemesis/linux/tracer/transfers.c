@@ -69,6 +69,7 @@ static int64_t read_random(struct thread *thread) {
 static void transfer_on_file(struct thread *thread, int copy, const struct stat *file) {
   thread->call.is_file_access = true;
   count_progress(thread);
+  if (read_control_groups(thread, copy, file)) return;
   if (is_host && thread->call.type->is_input) refresh_generated_file(file, copy);
   else if (is_host && arg(thread, 3) != 0) perform_file_write(thread, copy, file);
 }

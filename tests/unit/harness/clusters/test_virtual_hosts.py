@@ -436,6 +436,12 @@ def test_hosts_see_the_same_kernel_on_every_machine(run):
     assert kernel == "5.15.0 5.15.0 4096"
 
 
+def test_hosts_see_no_control_groups_of_this_machine(run):
+    whole = "print(repr(open('/proc/self/cgroup').read()), os.listdir('/sys/fs/cgroup'))"
+    parts = "f = os.open('/proc/thread-self/cgroup', 0); print(os.read(f, 3), os.read(f, 9), os.read(f, 9))"
+    assert run(whole, parts) == [r"'0::/\n' ['cgroup.controllers']", r"b'0::' b'/\n' b''"]
+
+
 def test_hosts_of_an_older_plan_see_the_real_kernel(run, monkeypatch):
     monkeypatch.setattr("splitbrain.harness.plan.model.REVISION", 1)
     assert run("print(os.uname().release)") == [os.uname().release]
