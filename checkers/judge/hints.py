@@ -85,6 +85,8 @@ def _target_with_rows(
     if model is not None:
         return model.name if model.name in MODELS and not isinstance(model, UserModel) else None
     if verdict is not None:
+        if verdict.anomalies and "unexpected-element" not in verdict.anomalies:
+            return None  # every value that was read has a writer
         call = CheckerCall(verdict.checker, {"model": verdict.model.replace(" and ", "+")})
     else:
         call = CheckerCall(transaction_checker(history) if has_transactions(history) else "")
