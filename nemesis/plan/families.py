@@ -26,7 +26,7 @@ FAMILIES = {
     "upgrade": ("nodes restart with another version", ""),
     "failpoint": ("faults just before a chosen system call", ""),
     "clock": ("clocks jump or drift", "timer-drift basic-leader-clock"),
-    "disk": ("writes and syncs are slow, or fail", ""),
+    "disk": ("writes and syncs are slow, or fail", "basic-slow-disks"),
     "power-loss": ("unsynced data is lost", "torn-write lying-disk"),
     "bit-flip": ("stored data is damaged", "misdirected-write truncate"),
     "membership": ("nodes leave and rejoin", "basic-replaced-node"),
