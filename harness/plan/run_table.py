@@ -28,6 +28,7 @@ from splitbrain.harness.plan.replication import (
 )
 from splitbrain.harness.plan.sweep import Sweep
 from splitbrain.nemesis.draws import log_uniform
+from splitbrain.nemesis.plan.failovers import WINDOW
 
 
 class Group(StrEnum):
@@ -386,12 +387,21 @@ REPLICATION_ROUND = (
         title="responses to committed writes are lost, and a majority restarts before the clients can retry",
         families=("kill",),
         focus=replace(
-            _CUTS, fault="succession-retry", via="leader", timeout_failovers=5, has_low_thresholds=True
+            _CUTS,
+            fault="succession-retry",
+            via="leader",
+            timeout_failovers=5,
+            has_low_thresholds=True,
+            # Enough writes for a snapshot must commit while their clients wait for a response.
+            failovers=WINDOW,
+            ops_per_failover=40,
+            concurrency=36,
         ),
     ),
     _virtual_leader_changes(
         name="late-votes",
         title="a candidate gets its votes only after the other nodes have elected a leader",
+        families=("pause",),
         focus=replace(_CUTS, fault="succession-late-vote"),
     ),
     _STALE_LEADERS,

@@ -1,5 +1,6 @@
 """The runs with changes of leader of a default virtual sweep, on a Raft server with seeded protocol bugs."""
 
+from itertools import islice
 from pathlib import Path
 
 import pytest
@@ -25,8 +26,8 @@ def verdicts(bug, fault, store):
 
 @pytest.mark.long
 @pytest.mark.parametrize("fault", BUGS)
-def test_a_kind_of_run_finds_the_bug_against_its_guarantee(fault, tmp_path):
-    assert "invalid" in verdicts(BUGS[fault], fault, tmp_path)
+def test_most_runs_of_a_kind_find_the_bug_against_its_guarantee(fault, tmp_path):
+    assert list(islice(verdicts(BUGS[fault], fault, tmp_path), 4)).count("invalid") >= 3
 
 
 @pytest.mark.long
