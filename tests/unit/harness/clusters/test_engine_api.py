@@ -204,9 +204,20 @@ def test_an_installation_is_copied_without_the_project_around_it(monkeypatch, tm
     assert local_files._installed_files(config) == programs + others
     monkeypatch.chdir(tmp_path)
     assert local_files._installed_files(config) == programs
-    monkeypatch.setattr(local_files, "FILES_MAX", 1)
+
+
+@pytest.mark.parametrize("limit", ["FILES_MAX", "BYTES_MAX"])
+def test_an_installation_past_a_limit_is_rejected(monkeypatch, tmp_path, limit):
+    for file in create_files(tmp_path, "bin/db", "lib/db.so"):
+        file.write_text("x")
+    monkeypatch.setattr(local_files, limit, 1)
     with pytest.raises(ConfigError, match="give a directory with only the server"):
-        local_files._installed_files(config)
+        local_files._installed_files(Config(binaries=str(tmp_path / "bin")))
+
+
+def test_the_programs_of_the_system_are_not_copied():
+    with pytest.raises(ConfigError, match="would replace a container's own"):
+        local_files.installation("/usr/bin")
 
 
 def test_a_program_of_macos_is_rejected(tmp_path):

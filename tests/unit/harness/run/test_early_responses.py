@@ -60,6 +60,14 @@ def test_a_sync_counts_if_it_lies_between_the_news_and_the_answer(syncs, holders
     )
 
 
+def test_one_informed_node_among_those_that_may_have_answered_is_enough():
+    ops = [Op(0, 0, 0, "invoke", "write"), Op(1, 99_000, 0, "ok", "write")]
+    requests = [Step(0, 10, "clients", node) for node in "ac"]
+    answers = [Step(80, 90, node, "clients") for node in "ac"]
+    steps = [*requests, Step(10, 20, "a", "b"), Step(40, 50, "b", "a"), *answers]
+    assert judge(ops, steps, "abc", needs_syncs=False).suspects == ()
+
+
 def test_a_single_node_is_its_own_majority():
     assert judged("write", "aa 10 70", "aa 10 90", nodes="a", needs_syncs=True) == [("unsynced-write", "")]
 
@@ -86,8 +94,9 @@ def test_the_runs_of_a_nightly_suite_share_one_budget():
     allowed = []
 
     def work(task):
-        allowed.append(task.may_prove)
-        return Result(0, "valid", wall_seconds=2, exercise=Exercise(proofs_s=1)).labelled(task)
+        allowed.append((task.may_prove, task.harmless_suspicions))
+        figures = Exercise(proofs_s=1, harmless_proofs={"k": HARMLESS_MAX})
+        return Result(0, "valid", wall_seconds=2, exercise=figures).labelled(task)
 
     list(run_tasks((replace(task, suite=unique_label(task, n)) for n, task in enumerate(tasks)), work=work))
-    assert allowed == [True, False, True]
+    assert allowed == [(True, ()), (False, ("k",)), (True, ())]

@@ -230,3 +230,10 @@ def test_a_pattern_that_matches_where_no_snapshot_is_sent_shows_no_transfer(matc
     logs = ([NodeEvent(at_s, node, "receiving") for at_s in times] for node, times in matches.items())
     events = merge(ELECTIONS[:1], *logs)
     assert (Situation.SNAPSHOT_TRANSFER in arisen(cut_off("n3"), writes, events)) == counts
+
+
+def test_a_restarted_node_may_log_its_own_snapshot():
+    writes = [(2 + number / 10, "n1", "write", "ok") for number in range(20)]
+    restart = [NodeEvent(2.5, "n2", "killed"), NodeEvent(3, "n2", "receiving")]
+    events = merge(ELECTIONS[:1], restart, [NodeEvent(6, "n3", "receiving")])
+    assert Situation.SNAPSHOT_TRANSFER in arisen(cut_off("n3"), writes, events)
