@@ -109,6 +109,8 @@ class _Replay:
             steps += 1
             if due[0] > furthest_ret:
                 (furthest_ret, culprit), steps = due, 0
+            while point.untried and not self._may_commit(point, point.untried[-1]):
+                point.untried.pop()
             if steps > PATIENCE or not (point.untried or path[1:2]):
                 if culprit in self.forced:
                     return
@@ -128,6 +130,9 @@ class _Replay:
             else:
                 self._rows.update(path.pop().overwritten)
                 del self.views[point.last]
+
+    def _may_commit(self, point: _Point, t: int) -> bool:
+        return t in self.forced or self._spares_readers(t, point.running.get(t), point.begun)
 
     def _commit(self, point: _Point, t: int) -> _Point:
         view = self.views[t] = point.running.get(t) or {}
@@ -169,10 +174,7 @@ class _Replay:
         untried = [t for t in ready if not self._writes[t]][:1]
         if not untried:
             ready.sort(key=lambda t: -returns.get(t, 0))
-            possible = (*self._needed(running, begun), *ready)
-            untried = [
-                t for t in possible if t in self.forced or self._spares_readers(t, running.get(t), begun)
-            ]
+            untried = [*self._needed(running, begun), *ready]
         return _Point(begun, running, last, overwritten, trace, untried)
 
     def _view(self, t: int) -> View | None:

@@ -64,7 +64,7 @@ _UNSET: tuple[Any, ...] = (None, "", 0, [], {})
 
 def apply_bounds(table: FieldTable, mapping: FieldMapping) -> list[Assumption]:
     """Change the table's events, remove the bounds from its columns, and return the assumptions."""
-    single_keys = _single_keys(table, _scans_of(table)) if "range_end" not in mapping.ignored else []
+    single_keys = _single_keys(table) if "range_end" not in mapping.ignored else []
     _mark_ranges(table, mapping)
     _directions_as_flags(table, mapping)
     scans = _scans_of(table)
@@ -91,7 +91,7 @@ def _take_bounds(
     positions = {position for pair in scans.items() for position in pair}
     roles = {source.path: source.role for source in mapping.sources}
     found: dict[int, dict[str, Any]] = {}
-    has_other_operations = len(positions) < len(table.client_positions)
+    others = [position for position in table.client_positions if position not in positions] if scans else []
     has_integers = not any(op.key and isinstance(op.key, str) for op in table.events)
     assumptions, fields = [], []
     for name, column in list(table.columns.items()) if scans else ():
@@ -112,8 +112,8 @@ def _take_bounds(
             table.events[start].type != "invoke" for start in values
         ):  # only an invocation has an argument
             bound = None
-        is_shared = any(column[p] not in _UNSET for p in table.client_positions if p not in positions)
-        may_select = has_other_operations and _is_position(name)
+        is_shared = any(column[p] not in _UNSET for p in others)
+        may_select = bool(others) and _is_position(name)
         if bound is None and (is_shared or (_has_other_role(name) and not may_select)):
             continue
         table.need_all_events()
@@ -128,8 +128,9 @@ def _take_bounds(
         for start, value in values.items() if bound else ():
             found.setdefault(start, {})[str(bound)] = value
         fields.append((str(bound), name))
-        table.columns[name] = [None if p in positions else value for p, value in enumerate(column)]
-        if not is_shared:
+        if is_shared:
+            table.columns[name] = [None if p in positions else value for p, value in enumerate(column)]
+        else:
             del table.columns[name]
     return found, fields, assumptions
 
@@ -220,15 +221,15 @@ def _listed_keys(table: FieldTable, end: int, like: Any) -> list[Any]:
     return []
 
 
-def _single_keys(table: FieldTable, scans: Mapping[int, int]) -> list[int]:
+def _single_keys(table: FieldTable) -> list[int]:
     """Return the invocations of etcd's ranges of one key. A table cannot tell an empty end from a missing one."""
     events = table.events
     ends = next((column for name, column in table.columns.items() if _spelling(name) == "rangeend"), ())
+    scans = _scans_of(table) if ends else {}
     starts = [
         start
         for start, end in scans.items()
-        if ends
-        and events[start].f in ("range", DELETE_RANGE, "deleterange")
+        if events[start].f in ("range", DELETE_RANGE, "deleterange")
         and events[start].key
         and not (ends[start] or ends[end])
     ]
