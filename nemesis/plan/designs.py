@@ -17,6 +17,7 @@ from splitbrain.nemesis.plan.faults import (
     LyingDisk,
     Membership,
     Partition,
+    Pause,
     PowerLoss,
     Stop,
     wants_leader,
@@ -62,12 +63,13 @@ def with_supported_changes(events: Sequence[FaultEvent], traits: MemberTraits) -
     return tuple(kept)
 
 
-def without_optional_sites(events: Sequence[FaultEvent]) -> Plan:
-    """Leave out the faults of scripts that wait for a system call, for a cluster that sees none."""
+def without_optional_steps(events: Sequence[FaultEvent]) -> Plan:
+    """Leave out the faults that only sharpen a script, for a cluster that sees no system calls and may lack pauses."""
     return tuple(
         event
         for event in events
         if not (event.is_at_site and (event.episode or (event.when and event.when.after)))
+        and not (event.kind == "succession-late-vote" and isinstance(event.fault, Pause))
     )
 
 

@@ -4,9 +4,11 @@ from random import Random
 
 import pytest
 
+from splitbrain.harness import plan
 from splitbrain.harness.config import Config, Resolved
 from splitbrain.harness.config.model import ScenarioConfig
 from splitbrain.harness.subjects.prepare import prepare
+from splitbrain.nemesis.plan.faults import Pause
 from splitbrain.nemesis.plan.kinds import KINDS
 from splitbrain.nemesis.plan.schedule import draw
 from splitbrain.nemesis.plan.timing import Timing
@@ -38,3 +40,9 @@ def test_a_scenario_names_the_substitute():
     notes, config = [], Config(scenario=ScenarioConfig("a.py:test"), faults=("succession-late-vote", "kill"))
     prepare(Resolved(config, ("faults",)), "run", log=notes.append)
     assert ["`reorder` faults replace succession-late-vote" in note for note in notes] == [True]
+
+
+@pytest.mark.parametrize("cluster", ["virtual", "local"])
+def test_late_votes_need_no_pause_on_real_time(cluster):
+    drawn = plan.draw(Config(cluster=cluster, faults=("succession-late-vote",)), 1)
+    assert any(isinstance(event.fault, Pause) for event in drawn.faults) == (cluster == "virtual")
