@@ -187,7 +187,7 @@ def draw(config: Config, seed: int | None = None) -> Plan:
         if not has_leader(config):
             faults = designs.without_leader(faults)
         if not config.cluster_kind.is_traced:
-            faults = designs.without_optional_steps(faults)
+            faults = designs.without_paused_voters(designs.without_optional_sites(faults), nodes)
         if (traits := member_traits_of(config)) is not None:
             faults = designs.with_supported_changes(faults, traits)
         if _service_of(config) is not None and not system_of(config).survives_total_outage:

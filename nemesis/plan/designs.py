@@ -22,6 +22,7 @@ from splitbrain.nemesis.plan.faults import (
     Stop,
     wants_leader,
 )
+from splitbrain.nemesis.plan.grudges import majority
 from splitbrain.nemesis.target import MemberTraits
 
 _ENDS_PROCESSES = (Kill, Stop, Crash, PowerLoss, LyingDisk, Disk)
@@ -63,13 +64,23 @@ def with_supported_changes(events: Sequence[FaultEvent], traits: MemberTraits) -
     return tuple(kept)
 
 
-def without_optional_steps(events: Sequence[FaultEvent]) -> Plan:
-    """Leave out the faults that only sharpen a script, for a cluster that sees no system calls and may lack pauses."""
+def without_optional_sites(events: Sequence[FaultEvent]) -> Plan:
+    """Leave out the faults of scripts that wait for a system call, for a cluster that sees none."""
     return tuple(
         event
         for event in events
         if not (event.is_at_site and (event.episode or (event.when and event.when.after)))
-        and not (event.kind == "succession-late-vote" and isinstance(event.fault, Pause))
+    )
+
+
+def without_paused_voters(events: Sequence[FaultEvent], nodes: Sequence[str]) -> Plan:
+    """Start the elections of `failovers.hold_votes` with a partition, since not every cluster can pause a node."""
+    size = len(nodes) - majority(len(nodes))
+    return tuple(
+        replace(event, fault=Partition(topology="trigger", nodes=event.fault.nodes[:size]))
+        if event.kind == "succession-late-vote" and isinstance(event.fault, Pause)
+        else event
+        for event in events
     )
 
 

@@ -165,12 +165,10 @@ def hold_voter_traffic(turn: Turn, random: Random) -> Faults:
 def hold_votes(turn: Turn, random: Random) -> Faults:
     """Start an election in which one node gets its responses only after the others have elected a leader without it.
 
-    The others are paused at first, so that it asks before they do. They need the old leader, so it returns soon. If
-    that prevents an election, it is cut off again.
+    The others are paused until that node has asked for their votes. If no election follows, the leader is cut off.
     """
     turn = replace(turn, tenure=turn.tenure + 1)  # the previous turn's responses are still on their way
     asking, length = uniform(random, 0.9, 1.2), uniform(random, 2.0, 2.6)
-    yield turn.cut(), turn.lasting(asking)
     yield Pause(aim="trigger", nodes=turn.order[:-1]), turn.lasting(asking)
     yield turn.delay(turn.order[:-1], "out", length), turn.lasting(length)
     yield turn.delay(turn.order[:-1], "in", length - asking), turn.lasting(length - asking, earlier=-asking)
