@@ -22,7 +22,7 @@ from splitbrain.harness.errors import EXIT_CODES, Valid
 from splitbrain.harness.plan import Plan, timing_of
 from splitbrain.harness.record import files
 from splitbrain.harness.report import summary
-from splitbrain.harness.run.execute import Execution
+from splitbrain.harness.run.execute import CrashInMeasurementError, Execution
 from splitbrain.harness.subjects import settings, single_run, subject_of
 from splitbrain.harness.subjects.prepare import CONCURRENCY_ONLY, Prepared, prepare
 from splitbrain.harness.verdict import exercise, reach, report
@@ -58,12 +58,17 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
 
 def main(args: argparse.Namespace) -> int:
     """Load, plan, run, check, report."""
-    plan, rerun_command, prepared = plan_of(args)
+    console = Console(stderr=args.json)
+    try:
+        plan, rerun_command, prepared = plan_of(args)
+    except CrashInMeasurementError as crash:
+        console.print_plain("a node exited while the system was measured, so that run is judged")
+        print_summary(crash.execution, console, is_verbose=args.verbose)
+        return _conclude(crash.execution, args)
     plan = single_run.validate_plan(plan)
     if args.leave_running:
         left_running.check(plan)
     with new_run(Path(plan.config.store), plan) as run_dir:
-        console = Console(stderr=args.json)
         console.print(_headline(plan), highlight=False, soft_wrap=True)
         with left_running.deferred(is_on=args.leave_running) as nodes:
             execution = run_with_progress(plan, run_dir, console, rerun_command=rerun_command)
@@ -74,11 +79,16 @@ def main(args: argparse.Namespace) -> int:
         )
         if nodes.lines:
             console.print_plain(*nodes.lines)
-        if args.json:
-            fields = execution.results.summary()
-            fields["explanation"] = [line for check in execution.checks for line in report.explanation(check)]
-            sys.stdout.write(json.dumps(fields) + "\n")
-        return EXIT_CODES[execution.results.verdict]
+        return _conclude(execution, args)
+
+
+def _conclude(execution: Execution, args: argparse.Namespace) -> int:
+    """Print the line of `--json`, and return the exit code."""
+    if args.json:
+        fields = execution.results.summary()
+        fields["explanation"] = [line for check in execution.checks for line in report.explanation(check)]
+        sys.stdout.write(json.dumps(fields) + "\n")
+    return EXIT_CODES[execution.results.verdict]
 
 
 def plan_of(args: argparse.Namespace) -> tuple[Plan, str, Prepared]:

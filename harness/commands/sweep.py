@@ -35,8 +35,10 @@ from splitbrain.harness.config.situations import NO_FAULTS_CHECK
 from splitbrain.harness.errors import ConfigError, CutShort, Interrupted, RefusedCall, SplitbrainError
 from splitbrain.harness.nightly.accepted_bugs import AcceptedBugs
 from splitbrain.harness.record import files, left_behind, store
+from splitbrain.harness.run.execute import Execution
 from splitbrain.harness.subjects import settings, subject_of
 from splitbrain.harness.subjects.base import Result, Task, result_of
+from splitbrain.harness.subjects.cluster import measurement_as_task
 from splitbrain.harness.subjects.code_version import PlanCode
 from splitbrain.harness.subjects.prepare import Prepared, Variation, prepare
 from splitbrain.harness.verdict import reach
@@ -61,6 +63,7 @@ UNTIL_UNKNOWN_NOTE = (
 ACCEPTED_RUNS_KEPT = 2  # for each entry; more would use up the limit on stored runs
 GUIDED_NOTE = "--guided is ignored; the default search finds bugs as quickly"
 replace = msgspec.structs.replace
+OnCrash = Callable[[Execution], object]  # receives a measurement in which a node exited
 
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
@@ -147,7 +150,8 @@ def main(args: argparse.Namespace) -> int:
         accepted = AcceptedBugs(sources)  # reject a bad one before the results file is created
         if sources and args.resume is None:
             resolved = resolved._replace(config=_continuing(resolved.config, resolved.explicit))
-        file = stack.enter_context(_open_results_file(args, resolved, until_s, console))
+        crashes: list[Execution] = []  # in a measurement that precedes the results file
+        file = stack.enter_context(_open_results_file(args, resolved, until_s, console, crashes.append))
         if sources := tuple(dict.fromkeys((*file.header.accept, *sources))):
             accepted = AcceptedBugs(sources)
             file.update_header(accept=sources, config=_continuing(file.header.config, file.header.explicit))
@@ -170,8 +174,12 @@ def main(args: argparse.Namespace) -> int:
             workers = stack.enter_context(dask.connect(args.dask, queued=queued))
         if args.resume is not None:
             resolved = Resolved(file.header.config, file.header.explicit)
-        calibrate = functools.partial(_calibrate, resolved, "search", console, is_verbose=args.verbose)
         sweep = _Sweep(file, workers, until_s, console, args, accepted)
+        for crash in crashes:
+            sweep.add_crash(crash)
+        calibrate = functools.partial(
+            _calibrate, resolved, "search", console, sweep.add_crash, is_verbose=args.verbose
+        )
         sweep.run(calibrate, has_spare_core=jobs > 1 and file.header.config.cluster_kind.is_parallel)
         display = sweep.display
         console.print_plain(*display.closing_lines(), one_line(f"results in {file.path}"))
@@ -245,7 +253,7 @@ def _stored_until_s(header: Header, console: Console) -> float | None:
 
 
 def _open_results_file(
-    args: argparse.Namespace, resolved: Resolved, until_s: float | None, console: Console
+    args: argparse.Namespace, resolved: Resolved, until_s: float | None, console: Console, on_crash: OnCrash
 ) -> ResultsFile:
     """Validate the options, and create the results file or reopen it for `--resume`."""
     if args.seed is not None:
@@ -278,13 +286,15 @@ def _open_results_file(
         prepared.basic_checks()
     )
     if not needs_calibration:
-        prepared = _calibrate(resolved, variation, console, is_verbose=args.verbose)
+        prepared = _calibrate(resolved, variation, console, on_crash, is_verbose=args.verbose)
     header = replace(Header.of(prepared, first, last, until_s), needs_calibration=needs_calibration)
     return results_file.create(Path(config.store), _validated(header))
 
 
-def _calibrate(resolved: Resolved, variation: Variation, console: Console, *, is_verbose: bool) -> Prepared:
-    prepared = prepare(resolved, "campaign", variation=variation)
+def _calibrate(
+    resolved: Resolved, variation: Variation, console: Console, on_crash: OnCrash, *, is_verbose: bool
+) -> Prepared:
+    prepared = prepare(resolved, "campaign", variation=variation, on_crash=on_crash)
     if is_verbose:
         console.print_plain(*prepared.source_lines())
     return prepared
@@ -431,10 +441,18 @@ class _Sweep:
         )
         with display.progress, contextlib.closing(results):
             for result in results:
-                kept, counted = self._count_accepted(result), self._accepted.counted(result)
-                if result.is_failure or not result.is_unreached:  # or else a resumed sweep runs it
-                    self._file.append(kept)
-                if result.run_dir and not kept.run_dir:
-                    store.discard(Path(result.run_dir))
-                display.announce(counted)
-                self._campaign.stops_at_failure |= self._fails_fast and counted.is_failure
+                self._record(result)
+
+    def add_crash(self, measurement: Execution) -> None:
+        """Count a measurement in which a node exited."""
+        _, result = measurement_as_task(measurement)
+        self._record(self._campaign.add(result))
+
+    def _record(self, result: Result) -> None:
+        kept, counted = self._count_accepted(result), self._accepted.counted(result)
+        if result.is_failure or not result.is_unreached:  # or else a resumed sweep runs it
+            self._file.append(kept)
+        if result.run_dir and not kept.run_dir:
+            store.discard(Path(result.run_dir))
+        self.display.announce(counted)
+        self._campaign.stops_at_failure |= self._fails_fast and counted.is_failure

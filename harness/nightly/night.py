@@ -53,8 +53,10 @@ from splitbrain.harness.reproduce import corpus, trials
 from splitbrain.harness.reproduce.corpus import FailureRecord
 from splitbrain.harness.reproduce.forms import FormName, FormState
 from splitbrain.harness.reproduce.trials import Kind
+from splitbrain.harness.run.execute import Execution
 from splitbrain.harness.subjects import subject_of
 from splitbrain.harness.subjects.base import Result, Task
+from splitbrain.harness.subjects.cluster import measurement_as_task
 from splitbrain.harness.subjects.prepare import Prepared, prepare
 
 #: The fractions of the budget at which the rechecks and the fresh seeds end.
@@ -131,10 +133,12 @@ class _NightRunner:
         for campaign in self._night.campaigns:
             campaign.tally.sites.load(sites_file(self._settings.artifacts, campaign))
         self._context.checkpoint(at_once=True)
-        self._fit_suites()
+        crashes = self._fit_suites()
         for campaign in self._night.campaigns:
             self._find_new_checks(campaign)
         self._recheck_saved(self._load_corpus(), self._context.time_at(RECHECKS_END))
+        for campaign, measurement in crashes:  # only now, since it may show a saved failure
+            self._add_run(campaign, *measurement_as_task(measurement, campaign.suite.name))
         now_s, fresh_end_s = time.monotonic(), self._context.time_at(FRESH_END)
         self._run_basic_checks(self._context.time_at(MISSING_END), only_missing=True)
         self._run_basic_checks(now_s + CHECKS_SHARE * (fresh_end_s - now_s))
@@ -173,18 +177,20 @@ class _NightRunner:
             self._run_trials(rechecks, self._context.time_after(MEASURING_SHARE))
             self._add_other_failures()
 
-    def _fit_suites(self) -> None:
+    def _fit_suites(self) -> list[tuple[SuiteCampaign, Execution]]:
         """Scale each suite's faults to its system's recovery times, which may have to be measured first.
 
-        Workloads in the simulator need no scaling.
+        Workloads in the simulator need no scaling. Return the measurements in which a node exited.
         """
+        crashes: list[tuple[SuiteCampaign, Execution]] = []
         for campaign in self._night.campaigns:
             suite = campaign.suite
             if suite.config.cluster_kind.is_simulated and suite.config.scenario is None:
                 continue
+            measurements: list[Execution] = []
             try:
-                resolved = Resolved(suite.config, suite.explicit)
-                fitted = prepare(resolved, "campaign", log=partial(self._log_for_suite, suite))
+                resolved, log = Resolved(suite.config, suite.explicit), partial(self._log_for_suite, suite)
+                fitted = prepare(resolved, "campaign", log=log, on_crash=measurements.append)
             except SplitbrainError as error:
                 self._night.add_problem(f"suite {suite.name}: {error}")
                 self._night.has_refused_call |= isinstance(error, RefusedCall)
@@ -192,6 +198,8 @@ class _NightRunner:
                 campaign.suite = self._suites[suite.name] = replace(
                     suite, config=fitted.config, fit=fitted.fit
                 )
+            crashes += ((campaign, measurement) for measurement in measurements)
+        return crashes
 
     def _find_new_checks(self, campaign: SuiteCampaign) -> None:
         completed = self._backlog.completed_checks(campaign.suite.name)
@@ -458,10 +466,13 @@ class _NightRunner:
 
     def _search(self, jobs: Iterable[schedule.Job], *, is_parallel: bool) -> None:
         for campaign, task, result in self._context.run_jobs(jobs, is_parallel=is_parallel):
-            if result.is_failure:
-                self._add_failing_run(campaign, task, result)
-            else:
-                campaign.add(result)
+            self._add_run(campaign, task, result)
+
+    def _add_run(self, campaign: SuiteCampaign, task: Task, result: Result) -> None:
+        if result.is_failure:
+            self._add_failing_run(campaign, task, result)
+        else:
+            campaign.add(result)
 
     def _add_failing_run(self, campaign: SuiteCampaign, task: Task, result: Result) -> None:
         """Count a run for its first bug that is not accepted, or else for its first."""

@@ -8,7 +8,8 @@ partition. A new cluster may not be able to fail over yet, so a failed attempt i
 Before any fault, all clients send a few operations at once, to see which load the system and the clients' process bear.
 
 If the cluster does not serve again, it is stored as a run, with its history, its logs, and a plan of the same faults.
-If it neither fails over nor ever holds an election, it is assumed to have a fixed primary, and its failover time is 0.
+If a node exits, the measurement ends at once, and that run is judged as a crash in any other run is.
+If the cluster neither fails over nor ever holds an election, it is assumed to have a fixed primary: its failover time is 0.
 
 An *application* is a system whose nodes have different roles that depend on each other, such as an API and a database.
 """
@@ -36,14 +37,16 @@ from splitbrain.harness.plan.components import Components
 from splitbrain.harness.plan.model import profile_in
 from splitbrain.harness.plan.operations import PlannedOp, keys_of
 from splitbrain.harness.process.interrupts import interruptible
-from splitbrain.harness.record import store
+from splitbrain.harness.record import node_events, store
+from splitbrain.harness.record.check_kinds import CALIBRATION
 from splitbrain.harness.record.facts import FaultRecord, RunRecord
-from splitbrain.harness.record.node_events import has_election
 from splitbrain.harness.record.recorder import Recorder
-from splitbrain.harness.run.execute import Execution, save_observations, seal
+from splitbrain.harness.run.execute import CrashInMeasurementError, Execution, save_observations, seal
 from splitbrain.harness.run.progress import waiting
+from splitbrain.harness.run.runner import exit_events
 from splitbrain.harness.systems.base import Client, ClientOptions
 from splitbrain.harness.systems.contract import System
+from splitbrain.harness.verdict import judge
 from splitbrain.harness.verdict.checks import Check
 from splitbrain.harness.verdict.hints import OPERATOR_HINT
 from splitbrain.nemesis.node_exits import unexcused
@@ -98,6 +101,10 @@ class NoFailoverError(SetupError):
     exit_code = EXIT_UNKNOWN
 
 
+class _NodeExitedError(Exception):
+    """Ends the waits of a measurement."""
+
+
 def measure(
     plan: Plan,
     components: Components,
@@ -116,6 +123,7 @@ def measure(
     restart time is 0.
 
     Raises:
+        CrashInMeasurementError: a node exited, and no fault excuses that.
         NoFailoverError: the system did not fail over; the message names the stored run.
         SetupError: the cluster does not start. Unless the measurement `is_optional`, its logs are kept.
     """
@@ -129,6 +137,13 @@ def measure(
             if is_optional:  # the caller goes on, and its runs will keep their own logs
                 store.discard(calibration.run_dir)
             raise
+        if crashes := calibration.crashes:
+            execution = calibration.seal()
+            present(execution)
+            raise CrashInMeasurementError(
+                f"a node exited while {adapter.name} was measured, in the run {calibration.run_dir}: {crashes[0]}",
+                execution,
+            )
         if calibration.failure:
             present(calibration.seal())  # `seal` writes the results and the report of the stored run
             message = f"{calibration.failure}; the run is stored in {calibration.run_dir}"
@@ -198,6 +213,11 @@ class _Calibration:
         has_terms = any(term is not None for term in monitor.first_leaders.values())
         return self._cluster.machines.service.has_leader and monitor.claims.is_leaderless and not has_terms
 
+    @property
+    def crashes(self) -> list[str]:
+        """The messages of the exits that no fault excuses."""
+        return unexcused(self._cluster.exits())
+
     def run(self) -> tuple[float | None, float]:
         """Return the failover time, None if it could not be measured, and the restart time."""
         run_dir, cluster = self.run_dir, self._cluster
@@ -228,12 +248,19 @@ class _Calibration:
             self._faults,
             end_ns=cluster.now_ns(),
             stored_facts=observed.facts,
-            events=observed.events or (),
+            nodes=plan.nodes,
+            exits=list(observed.exits),
+            events=node_events.merge(observed.events or (), exit_events(observed.exits)),
+            log_matches=observed.log_matches,
             log_times=observed.log_times,
         )
         save_observations(self.run_dir, record)
-        check = Check("calibration", "unknown", (self.failure,), code="not-recovered")
-        return seal(plan, self.run_dir, self._recorder, record, [check], wall_s=end_s)
+        if record.crashes:
+            record.add_problems(*record.crashes, code="node-crashed")
+            checks = judge.check_nodes(self._components, self._recorder, record)
+        else:
+            checks = (Check(CALIBRATION, "unknown", (self.failure,), code="not-recovered"),)
+        return seal(plan, self.run_dir, self._recorder, record, checks, wall_s=end_s)
 
     async def _main(self) -> tuple[float | None, float]:
         """Start the cluster, and return (failover time, restart time) in seconds, measuring those not given."""
@@ -256,8 +283,10 @@ class _Calibration:
                 failover_s = await self._failover_s(settles_first=self._has_dependent_roles)
                 if config.cluster_kind.is_traced and failover_s and failover_s > OUTLIER_FACTOR * restart_s:
                     failover_s = await self._typical_failover_s(failover_s)
+        except _NodeExitedError:
+            return None, 0.0
         finally:
-            if self.failure:
+            if self.failure or self.crashes:
                 cluster.keep_data(has_failed=True)
             await cluster.close()
         return failover_s, restart_s
@@ -325,13 +354,7 @@ class _Calibration:
             with waiting(self._log, "the cluster to settle", settle_s):
                 await asyncio.sleep(settle_s)
         leader = await cluster.leader()
-        if crashes := unexcused(cluster.exits()):  # with the leader paused too, no majority might be left
-            self.failure = f"{self._adapter.name} lost a node before its failover was measured: {crashes[0]}"
-        if (
-            crashes
-            or leader is None
-            or await self._served_within(cluster.client_nodes, self._first_answer_s) is None
-        ):
+        if await self._served_within(cluster.client_nodes, self._first_answer_s) is None or leader is None:
             return None
         if not (others := [node for node in cluster.client_nodes if node != leader]):
             return 0.0
@@ -344,7 +367,7 @@ class _Calibration:
                 failover_s = await self._served_within(others, limit_s)
         finally:
             await cluster.resume(leader)
-        self._note_fault(Pause(aim="named", nodes=(leader,)), f"pause {leader}", paused_ns, leader)
+            self._note_fault(Pause(aim="named", nodes=(leader,)), f"pause {leader}", paused_ns, leader)
         if failover_s is None:
             # No failover. If the cluster recovered with its old leader, it may only have been too new: try once more.
             is_back = await self._served_within(cluster.client_nodes, FIRST_ANSWER_S) is not None
@@ -382,7 +405,7 @@ class _Calibration:
     def _expects_failover(self) -> bool:
         """Whether the user requires a failover, or the nodes hold elections and that check is not turned off."""
         config, cluster = self._plan.config, self._cluster
-        holds_elections = has_election(cluster.monitor.first_leaders, cluster.events.recorded())
+        holds_elections = node_events.has_election(cluster.monitor.first_leaders, cluster.events.recorded())
         return bool(config.require_failover) or (holds_elections and not waives_failover(config))
 
     async def _restart_s(self) -> float:
@@ -436,11 +459,17 @@ class _Calibration:
         self._faults.append(FaultRecord(event, text, started_ns, now_ns, leader=leader, text=text))
 
     async def _served_within(self, nodes: Sequence[str], limit_s: float) -> float | None:
-        """Return how long it takes until there is a leader and these nodes answer clients; None after the limit."""
+        """Return how long it takes until there is a leader and these nodes answer clients; None after the limit.
+
+        Raises:
+            _NodeExitedError: no further time would mean anything.
+        """
         started_ns, unserved = self._cluster.now_ns(), list(self._key_probes)
         with contextlib.suppress(TimeoutError):
             async with asyncio.timeout(limit_s):
                 while True:
+                    if self.crashes:
+                        raise _NodeExitedError
                     if await self._cluster.leader() is not None and await self._is_serving(
                         tuple(nodes), unserved
                     ):

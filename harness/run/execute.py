@@ -24,7 +24,7 @@ from splitbrain.harness.clusters import make_cluster
 from splitbrain.harness.clusters.node_files import finished_afterwards
 from splitbrain.harness.config.choices import Choices
 from splitbrain.harness.config.deadline import Deadline
-from splitbrain.harness.errors import ConfigError, DisagreementError, SetupError
+from splitbrain.harness.errors import EXIT_CODES, ConfigError, DisagreementError, SetupError, SplitbrainError
 from splitbrain.harness.plan import Plan
 from splitbrain.harness.plan.components import Components, resolve
 from splitbrain.harness.process.interrupts import interruptible
@@ -79,6 +79,15 @@ class Execution:
         return self.revise(
             settings=StoredSettings(kind, config.rate_hz, config.time_limit_s, choices.reasons)
         )
+
+
+class CrashInMeasurementError(SplitbrainError):
+    """A node exited while the system was measured (`harness.run.calibration`). That is the run `execution`."""
+
+    def __init__(self, message: str, execution: Execution) -> None:
+        super().__init__(message)
+        self.execution = execution
+        self.exit_code = EXIT_CODES[execution.results.verdict]
 
 
 def execute(

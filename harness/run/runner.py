@@ -456,7 +456,7 @@ class _Runner:
         record.log_times = observed.log_times
         record.answered_polls_s = observed.answered_polls_s
         record.disk_losses = observed.disk_losses
-        exits = _exit_events(record.exits)
+        exits = exit_events(record.exits)
         if observed.events is None:  # a simulated cluster, whose events the injector has collected
             record.events = node_events.merge(
                 node_events.of_simulation(injector.events), injector.kills, exits
@@ -495,7 +495,7 @@ def _discard_symptoms_of_loss(record: RunRecord, messages: Sequence[str], lost_n
     record.problem_code = ConnectionLost.code
 
 
-def _exit_events(exits: list[NodeExit]) -> list[NodeEvent]:
+def exit_events(exits: Sequence[NodeExit]) -> list[NodeEvent]:
     """Return an event for each fatal exit of a node."""
     return [
         NodeEvent(

@@ -40,6 +40,7 @@ from splitbrain.harness.plan.run_kinds import kinds_of_seeds
 from splitbrain.harness.plan.run_table import ROWS
 from splitbrain.harness.process.interrupts import UNINTERRUPTED
 from splitbrain.harness.record import files, node_events, store
+from splitbrain.harness.record.check_kinds import CALIBRATION
 from splitbrain.harness.record.divergence import events_of, events_sha256
 from splitbrain.harness.record.ending import BUDGET_CHECK
 from splitbrain.harness.record.quorums import Suspicion
@@ -60,6 +61,7 @@ from splitbrain.harness.subjects.base import (
 )
 from splitbrain.harness.subjects.circumstances import with_circumstances
 from splitbrain.harness.subjects.coverage import Observer
+from splitbrain.harness.subjects.prepare import Prepared
 from splitbrain.harness.subjects.settings import rerun_command
 from splitbrain.harness.subjects.stored_failures import note_stored
 from splitbrain.harness.subjects.variation import NARROWING_SETTINGS
@@ -247,6 +249,14 @@ def _result_of_task(plan: Plan, execution: Execution, task: Task) -> Result:
         events_sha256=events_sha256(execution.run_dir),
         environment=execution.results.facts.environment,
     )
+
+
+def measurement_as_task(execution: Execution, suite: str = "") -> tuple[Task, Result]:
+    """Return a measurement in which a node exited, as a campaign counts it: like a basic check."""
+    plan = execution.plan
+    task = Task(Prepared(plan.config), plan.seed, plan=plan, suite=suite, basic_check=CALIBRATION)
+    # Its plan has the same faults under a regular load, so a replay has another history.
+    return task, replace(_result_of_task(plan, execution, task), events_sha256="").labelled(task)
 
 
 def _proofs_of(execution: Execution, task: Task) -> dict[Suspicion, Plan]:

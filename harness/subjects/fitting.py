@@ -42,6 +42,7 @@ from splitbrain.nemesis.plan.timing import Timing, is_disruptive
 
 if TYPE_CHECKING:
     from splitbrain.harness.run.calibration import Measurement
+    from splitbrain.harness.run.execute import Execution
 
 Log = Callable[[str], object]
 
@@ -199,11 +200,31 @@ def propose_declared_times(choices: Choices, *, will_measure: bool) -> None:
             _complete(choices, DECLARED, restart_s=adapter.restart_s)
 
 
-def propose_measurements(choices: Choices, log: Log, *, is_campaign: bool) -> None:
-    """Measure the capacity, and the times that the faults need and the settings lack. This may start a cluster."""
-    config = choices.config
-    if not _can_measure(config):
+def propose_measurements(
+    choices: Choices, log: Log, *, is_campaign: bool, on_crash: Callable[[Execution], object] | None = None
+) -> None:
+    """Measure the capacity, and the times that the faults need and the settings lack. This may start a cluster.
+
+    If a node exits, `on_crash` receives that run, and the restart time stays unmeasured. Without it, this raises.
+    """
+    if not _can_measure(choices.config):
         return
+    from splitbrain.harness.run.execute import CrashInMeasurementError  # noqa: PLC0415 - only for real nodes
+
+    try:
+        _propose_measured(choices, log, is_campaign=is_campaign)
+    except CrashInMeasurementError as crash:
+        if on_crash is None:
+            raise
+        on_crash(crash.execution)
+        if _all_kinds(choices.config):  # the user may have accepted that crash, and its campaign goes on
+            _complete(choices, "a node exited in the measurement", restart_s=0.0)
+            if choices.config.failover_s is None:
+                _propose_measured(choices, log, is_campaign=is_campaign)
+
+
+def _propose_measured(choices: Choices, log: Log, *, is_campaign: bool) -> None:
+    config = choices.config
     if not _all_kinds(config) or None not in (config.failover_s, config.restart_s):
         _observe_healthy_cluster(choices, log, is_campaign=is_campaign)
         return

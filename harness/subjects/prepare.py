@@ -42,6 +42,7 @@ if TYPE_CHECKING:
     from splitbrain.harness.plan import Plan
     from splitbrain.harness.plan.run_kinds import RunKind
     from splitbrain.harness.plan.sweep import Sweep
+    from splitbrain.harness.run.execute import Execution
 
 #: A run must meet the requirements on faults alone, and a campaign with all its seeds together. A draft leaves them
 #: undecided, because its caller may still edit the plan.
@@ -197,12 +198,15 @@ def prepare(
     times: Times | None = None,
     fault_plan: Path | None = None,
     log: Callable[[str], object] = _to_stderr,
+    on_crash: Callable[[Execution], object] | None = None,
 ) -> Prepared:
     """Validate the settings, fit those that the user did not give, and decide which faults must take effect.
 
     By default, `times` are `declared` for a draft, and otherwise `measured`. `log` receives notes for the user.
+    `on_crash` receives the run of a measurement in which a node exited.
 
     Raises:
+        CrashInMeasurementError: there was such a run, and no `on_crash`; or a second one.
         SplitbrainError: a setting is invalid, or a measurement was necessary and the system cannot run here.
     """
     choices = Choices(*resolved)
@@ -228,7 +232,7 @@ def prepare(
         choices.adopt(SINGLE_RUN, for_single_run(choices.config, resolved.explicit))
     request = Prepared(choices.config, resolved.explicit, variation, purpose, fault_plan)
     without_restarts = _fit(
-        request, choices, times or ("declared" if purpose == "draft" else "measured"), log
+        request, choices, times or ("declared" if purpose == "draft" else "measured"), log, on_crash
     )
     if purpose == "run":
         choices.adopt(SINGLE_RUN, with_failover_decided(choices.config))
@@ -253,7 +257,13 @@ def _substitute_notes(config: Config) -> Iterator[str]:
                 yield f"note: these nodes report no elections, so random `{substitute}` faults replace {name}"
 
 
-def _fit(request: Prepared, choices: Choices, times: Times, log: Callable[[str], object]) -> dict[str, Any]:
+def _fit(
+    request: Prepared,
+    choices: Choices,
+    times: Times,
+    log: Callable[[str], object],
+    on_crash: Callable[[Execution], object] | None,
+) -> dict[str, Any]:
     """Let the adapter and the measurement propose their values, and return `Fit.without_restarts`."""
     is_fitted = False
     if not request.config.is_scenario and not request.draws_faults:
@@ -269,7 +279,9 @@ def _fit(request: Prepared, choices: Choices, times: Times, log: Callable[[str],
         fitting.reject_unused_upgrade(with_added_faults(choices.config))
     fitting.propose_declared_times(choices, will_measure=times == "measured")
     if times == "measured":
-        fitting.propose_measurements(choices, log, is_campaign=request.purpose == "campaign")
+        fitting.propose_measurements(
+            choices, log, is_campaign=request.purpose == "campaign", on_crash=on_crash
+        )
     return fitting.scale_to_times(choices)
 
 

@@ -21,6 +21,7 @@ from splitbrain.harness.plan import Plan
 from splitbrain.harness.process.command_cache import begin_command
 from splitbrain.harness.record import store
 from splitbrain.harness.record.results import Run, run_of
+from splitbrain.harness.run.execute import CrashInMeasurementError
 from splitbrain.harness.run.progress import QuietProgress
 from splitbrain.harness.subjects import subject_of
 from splitbrain.harness.subjects.cluster import ClusterSubject
@@ -66,7 +67,10 @@ def run(test: Config | Plan, *, store_in: str | Path | None = None, generator: A
         warnings.warn(str(mistake), stacklevel=2)
     choices = None
     if isinstance(test, Config):
-        prepared = prepare(with_workable_keywords(resolved, "run"), "run")
+        try:
+            prepared = prepare(with_workable_keywords(resolved, "run"), "run")
+        except CrashInMeasurementError as crash:
+            return run_of(crash.execution.results, crash.execution.run_dir)
         test = prepared.plan()
         choices = prepared.choices(test.seed)
     elif generator is None:

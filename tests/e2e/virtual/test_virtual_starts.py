@@ -29,6 +29,9 @@ class DiesAtRestart(Logged):
     failover_s = restart_s = None
     script = 'if [ $2 = 0 -a -e log ]; then echo cannot recover; exit 1; fi'
 
+class NeverRestarts(DiesAtRestart):
+    script = 'if [ -e log ]; then echo cannot recover; exit 1; fi'
+
 class DiesEarly(Logged):
     script = '(sleep 1; echo disk is gone; echo; echo; kill -ABRT $$) & :'
 
@@ -99,12 +102,34 @@ def test_a_file_that_appears_in_tmp_is_revealed_at_the_next_start(tmp_path):
     assert view.real_path(late).read_text() == "late"
 
 
-@pytest.mark.long
-def test_a_node_that_dies_in_the_calibration_is_not_taken_for_a_missing_failover(run):
-    done = run("DiesAtRestart", "--fault", "partition", "--time-limit", 3)
-    assert "lost a node before its failover was measured" in done.stderr
-    assert "cannot recover" in done.stderr
+def test_a_node_that_dies_in_the_measurement_fails_the_run(run):
+    done = run("DiesAtRestart", "--fault", "kill", "--time-limit", 3, "--json")
+    assert done.returncode == 1, done
+    assert done.json["signature"] == "harness: crash: cannot recover (DiesAtRestart)"
+    assert "n1 could not restart" in done.stderr
     assert "did not fail over" not in done.stderr
+
+
+def test_a_sweep_counts_a_measurement_in_which_nodes_exit(cli, project):
+    system = ("--cluster", "virtual", "--nodes", 3, "--system", "db.py:NeverRestarts", "--failover", 1)
+    done = cli("sweep", *system, "--fault", "kill", "--as-stated", "--fail-fast", "--json", cwd=project)
+    assert done.returncode == 1, done
+    assert done.json["seeds"] == 0
+    assert "basic check calibration" in done.stderr
+    assert "cannot recover" in done.stderr
+    assert "total_outage_needs_operator" not in done.stderr
+    (group,) = done.json["groups"]
+    assert json.loads((project / group["run_dir"] / "results.json").read_text())["sim_seconds"] < 10
+    assert cli("replay", group["run_dir"], cwd=project).returncode == 1
+
+
+@pytest.mark.long
+def test_a_night_saves_a_measurement_in_which_nodes_exit(cli, project):
+    suite = 'cluster = "virtual"\nsystem = "db.py:NeverRestarts"\nnodes = 3\nbasic_checks = false\n'
+    (project / "night.toml").write_text(f"[suites.db]\n{suite}")
+    done = cli("nightly", "night.toml", "--budget", "1s", "--jobs", 1, "--seed", 1, cwd=project)
+    assert done.returncode == 1, done
+    assert "cannot recover" in done.stdout
 
 
 def test_a_sweep_repeats_no_run_of_an_accepted_bug_and_blank_lines_do_not_name_a_crash(cli, project):
@@ -140,5 +165,5 @@ def test_a_sweep_that_cannot_calibrate_after_a_violation_does_not_advise_to_resu
         cwd=project,
     )
     assert (done.returncode, done.json["interrupted"]) == (1, False), done
-    assert "give --failover" in done.stderr
+    assert "disk is gone" in done.stderr
     assert "--resume" not in done.stderr
