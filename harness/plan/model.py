@@ -59,7 +59,7 @@ from splitbrain.nemesis.target import MemberTraits
 
 PLAN_VERSION = 1
 #: Raise it for a change of what runs send or when, so that stored plans still replay byte for byte.
-REVISION = 2
+REVISION = 3
 SLOW_START_MS = 200.0  # models the backed-off timeouts of real connections after an outage
 LIVENESS_OVERLAP_MS = 5_000.0  # with liveness, faults are drawn this far past the time limit
 BEYOND_S_MAX = 60.0  # how far past the time limit an operation or fault may be planned
@@ -103,6 +103,8 @@ class Plan(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unknown_field
             (`harness.run.following_load`). The plan of a finished run has those choices, and lacks it.
         revision: on unmodified servers, `REVISION` when the plan was drawn; 0 up to release 0.9.0.
         load_end_ms: when the deadline of a budget ended the load of the stored run, or None.
+        give_up_s: the time in which the system gives up on a silent follower (`harness.run.silent_follower`). It is
+            None unless the stored run needed it, and then its reruns are judged by the same limits.
     """
 
     version: int
@@ -135,11 +137,17 @@ class Plan(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unknown_field
     follows_acknowledgements: bool = False
     revision: int = 0
     load_end_ms: int | None = None
+    give_up_s: float | None = None
 
     @property
     def probes_nodes(self) -> bool:
         """Whether the run may send further requests for evidence that each node takes part."""
         return self.revision >= 1
+
+    @property
+    def waits_for_late_majorities(self) -> bool:
+        """Whether the last attempt of a bare majority goes on, in case the system is waiting for the other nodes."""
+        return self.revision >= 3
 
 
 class _StoredSettings(msgspec.Struct):

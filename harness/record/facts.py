@@ -116,6 +116,20 @@ class LogMatch(NamedTuple):
     why_partial: str = ""
 
 
+class LateMajority(NamedTuple):
+    """A bare majority that accepted a write only `late_s` after its last attempt should have ended with `error`.
+
+    Attributes:
+        members: first those that had served in another majority by then, or lead.
+        unproven: the members that had not served in another one.
+    """
+
+    members: tuple[str, ...]
+    unproven: frozenset[str]
+    late_s: float
+    error: str
+
+
 @dataclass(slots=True)
 class Recovery:
     """The state of real nodes after all faults were healed.
@@ -131,6 +145,7 @@ class Recovery:
         served_in_majority: the nodes that were part of a bare majority that accepted a write.
         stuck_majority: a bare majority that accepted none; `write_error` has its last error.
         slow_majorities: the bare majorities that accepted one only at the second attempt.
+        late_majorities: those that needed even longer. They count as served until `blame_late_majority` is called.
         removed: the nodes that a fault has removed from the cluster, each with the name of that fault.
         maybe_removed: likewise, where the fault does not declare that, and the node was not seen to replicate since.
         voters: the leader's voters, if a fault may have changed them and the adapter lists them.
@@ -156,6 +171,14 @@ class Recovery:
     not_removed: tuple[str, ...] = ()
     not_added: dict[str, str] = field(default_factory=dict)
     operator_error: str = ""
+    late_majorities: list[LateMajority] = field(default_factory=list)
+
+    def blame_late_majority(self, give_up_s: float) -> None:
+        """Count a majority as stuck if it was later than the system's wait for a silent follower explains."""
+        for late in self.late_majorities:
+            if late.late_s > give_up_s and not self.stuck_majority:
+                self.stuck_majority, self.write_error = late.members, late.error
+                self.served_in_majority -= late.unproven
 
     @property
     def is_stuck(self) -> bool:
@@ -248,6 +271,7 @@ class RunRecord:
         answered_polls_s: when each real node answered the regular poll of its status.
         settled_index: the length of the history when delayed effects were over; None if the run did not wait for any.
         lost_ns: since when the connection to some host was lost; None if none was.
+        give_up_s: see `Plan.give_up_s`; 0 if it was not needed.
     """
 
     faults: list[FaultRecord] = field(default_factory=list)
@@ -290,6 +314,7 @@ class RunRecord:
     refusals: dict[int, dict[str, str]] = field(default_factory=dict)
     answered_polls_s: Mapping[str, Sequence[float]] = field(default_factory=dict)
     lost_ns: int | None = None
+    give_up_s: float = 0.0
 
     def add_problems(self, *messages: str, code: str) -> None:
         """Record problems that keep the run from being valid."""

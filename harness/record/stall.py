@@ -22,6 +22,8 @@ class Stall(msgspec.Struct, frozen=True, kw_only=True, tag_field="code", tag="st
         fault: the last one that began before it; "" if none did.
         seed: that of its run, by which the summary of many runs names it.
         basic_check: the name of its run, if that was a basic check: one with fixed faults, and not random ones.
+        give_up_s: the part of the bound in which the system gives up on a silent node; None if no node was silent, or
+            the bound is declared.
     """
 
     kind: str
@@ -32,6 +34,7 @@ class Stall(msgspec.Struct, frozen=True, kw_only=True, tag_field="code", tag="st
     fault: str = ""
     seed: int | None = None
     basic_check: str = ""
+    give_up_s: float | None = None
 
     @property
     def seconds(self) -> float:
@@ -50,7 +53,10 @@ class Stall(msgspec.Struct, frozen=True, kw_only=True, tag_field="code", tag="st
             what = f"{nodes} were up and connected, but served no {self.kind}"
         times = f"for {self.seconds:.1f} s, from {self.from_s:.1f} s to {self.to_s:.1f} s"
         cause = f"the last fault before it: {self.fault}" if self.fault else "no fault came before it"
-        return f"{what} {times} (at most {self.bound_s:g} s are allowed)", cause
+        return f"{what} {times} (at most {self.bound_s:g} s are allowed{self._allowance()})", cause
+
+    def _allowance(self) -> str:
+        return f", with {self.give_up_s:g} s to give up on a silent follower" if self.give_up_s else ""
 
     def anomaly(self) -> str:
         """Return the name of a violation: "a node stalls", "updates stall" or "reads stall"."""
@@ -64,7 +70,7 @@ class Stall(msgspec.Struct, frozen=True, kw_only=True, tag_field="code", tag="st
             what = f"{self.nodes[0]} served no client"
         else:
             what = f"no {self.kind} succeeded"
-        bound = "" if self.bound_s is None else f" (limit {self.bound_s:g} s)"
+        bound = "" if self.bound_s is None else f" (limit {self.bound_s:g} s{self._allowance()})"
         run = f"basic check {self.basic_check}" if self.basic_check else f"seed {self.seed}"
         cause = f"after: {self.fault}" if self.fault else "without a fault"
         return f"longest stall: {what} for {self.seconds:.1f} s{bound}, in {run}, {cause}"

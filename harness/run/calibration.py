@@ -9,7 +9,7 @@ Before any fault, all clients send a few operations at once, to see which load t
 
 If the cluster does not serve again, it is stored as a run, with its history, its logs, and a plan of the same faults.
 If a node exits, the measurement ends at once, and that run is judged as a crash in any other run is.
-If the cluster neither fails over nor ever holds an election, it is assumed to have a fixed primary: its failover time is 0.
+A cluster that neither fails over nor ever holds an election is assumed to have a fixed primary: its failover time is 0.
 
 An *application* is a system whose nodes have different roles that depend on each other, such as an API and a database.
 """

@@ -24,21 +24,32 @@ from splitbrain.harness.clusters import make_cluster
 from splitbrain.harness.clusters.node_files import finished_afterwards
 from splitbrain.harness.config.choices import Choices
 from splitbrain.harness.config.deadline import Deadline
-from splitbrain.harness.errors import EXIT_CODES, ConfigError, DisagreementError, SetupError, SplitbrainError
+from splitbrain.harness.errors import (
+    EXIT_CODES,
+    ConfigError,
+    CutShort,
+    DisagreementError,
+    Interrupted,
+    SetupError,
+    SplitbrainError,
+)
 from splitbrain.harness.plan import Plan
 from splitbrain.harness.plan.components import Components, resolve
 from splitbrain.harness.process.interrupts import interruptible
 from splitbrain.harness.record import files, node_events, store
+from splitbrain.harness.record.ending import Ending, Reason
 from splitbrain.harness.record.facts import RunRecord
+from splitbrain.harness.record.failure import LIVENESS
 from splitbrain.harness.record.performed import Performance
 from splitbrain.harness.record.recorder import Recorder
 from splitbrain.harness.record.results import Results, StoredSettings
 from splitbrain.harness.run import runner
 from splitbrain.harness.run.load import LoadSource
 from splitbrain.harness.run.progress import Announcer, Progress
-from splitbrain.harness.verdict import judge, report
+from splitbrain.harness.verdict import guard, judge, report
 from splitbrain.harness.verdict.checks import Check, merged
 from splitbrain.harness.verdict.guard import guarded
+from splitbrain.harness.verdict.progress import has_stall_beside_silent_node
 from splitbrain.harness.verdict.with_log import log_of
 from splitbrain.harness.verdict.workload import check_workload
 
@@ -163,10 +174,57 @@ def _execute(
         recorder.choose_reading(is_done=merged(check_workload(recorder.ops, components)) == "valid")
     # With `confirm`, a second checker repeats the check; if they disagree, `seal` raises an error.
     checks = judge.check_run(recorder.ops, components, recorder, record, confirm="all")
+    if _may_have_waited_for_follower(checks, recorder, components, record):
+        plan = _allow_for_silent_follower(plan, run_dir, record, progress)
+        checks = judge.check_run(recorder.ops, components, recorder, record, confirm="all")
     checks = (*guarded("test", load.checks), *checks)
     if merged(checks) != "invalid" and not record.crashes:
         cluster.discard_data()
     return seal(plan, run_dir, recorder, record, checks, wall_s=time.monotonic() - started_s)
+
+
+def _may_have_waited_for_follower(
+    checks: Sequence[Check], recorder: Recorder, components: Components, record: RunRecord
+) -> bool:
+    """Whether the verdict depends on the time in which the system gives up on a silent follower."""
+    if record.recovery is not None and record.recovery.late_majorities:
+        return True
+    is_stalled = any(
+        check.name == LIVENESS and check.valid != "valid" and check.code != guard.CODE for check in checks
+    )
+    return is_stalled and has_stall_beside_silent_node(recorder.ops, components.config, record)
+
+
+def _allow_for_silent_follower(plan: Plan, run_dir: Path, record: RunRecord, progress: Progress) -> Plan:
+    """Add that time to the record. If the plan lacks it, measure it, and store and return the plan with it."""
+    give_up_s = plan.give_up_s
+    if give_up_s is None:
+        from splitbrain.harness.run import silent_follower  # noqa: PLC0415 - only for real nodes
+
+        if isinstance(progress, Announcer):
+            progress.announce("measuring for how long a healthy cluster waits for a silent follower")
+        try:
+            give_up_s = silent_follower.give_up_s(plan.config)
+        except Interrupted:
+            record.ending = Ending(Reason.INTERRUPT, record.end_ns // 1_000_000)
+            record.add_problems("the wait for a silent follower was not measured", code="interrupted")
+            return plan
+        except (
+            SetupError,
+            CutShort,
+        ) as error:  # a run with a problem neither passes nor is blamed for a stall
+            problem = (
+                f"the run had a long outage, and the wait for a silent follower cannot be measured: {error}"
+            )
+            record.add_problems(problem, code="harness-error")
+            return plan
+        plan = msgspec.structs.replace(plan, give_up_s=give_up_s)
+        with contextlib.suppress(SetupError):  # a full disk must not cost the verdict
+            store.save(run_dir, store.PLAN, plans.encode_for(plan, run_dir))
+    record.give_up_s = give_up_s
+    if record.recovery is not None:
+        record.recovery.blame_late_majority(give_up_s)
+    return plan
 
 
 @contextlib.contextmanager

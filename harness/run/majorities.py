@@ -6,6 +6,9 @@ accept none in two attempts, n3 has not recovered.
 A cluster with a follower that never catches up still serves, but has lost its tolerance of a failure. Each majority
 includes the leader, so no election is needed. Its writes follow the final reads, and are not recorded.
 
+A system may wait for the node that is cut off, as Kafka does for 30 s. So the second attempt goes on beyond its time. A
+success then is *late*, and is judged after the run, by `harness.run.silent_follower`.
+
 A node that a fault has damaged or removed need not serve. One that a fault may have removed is probed last, because its
 failure proves nothing.
 
@@ -23,7 +26,7 @@ from collections.abc import Iterator
 
 from splitbrain.harness.plan.model import has_leader
 from splitbrain.harness.plan.operations import PlannedOp
-from splitbrain.harness.record.facts import BARE_MAJORITY, FaultRecord, Recovery
+from splitbrain.harness.record.facts import BARE_MAJORITY, FaultRecord, LateMajority, Recovery
 from splitbrain.harness.run import write_probe
 from splitbrain.harness.run.context import RunContext
 from splitbrain.harness.run.injector import Injector
@@ -68,12 +71,14 @@ async def probe_majorities(run: RunContext, injector: Injector) -> None:
         await _probe_without_leader(run, injector, recovery, candidates, writes)
 
     # A request of unknown outcome may have changed the voters meanwhile, so that these nodes were no majority.
-    if recovery.stuck_majority and recovery.voters and isinstance(run.cluster, MembershipTarget):
+    has_failure = recovery.stuck_majority or recovery.late_majorities
+    if has_failure and recovery.voters and isinstance(run.cluster, MembershipTarget):
         await run.cluster.recover()
         view = await run.cluster.members()
         if view is not None and view.voters != recovery.voters:
             recovery.stuck_majority = ()
             recovery.write_error = None
+            recovery.late_majorities.clear()
 
 
 async def _probe_without_leader(
@@ -88,19 +93,15 @@ async def _probe_without_leader(
     majorities = [tuple((candidates * 2)[first : first + size]) for first in range(len(candidates))]
     required = [members for members in majorities if _must_serve(run, members)]
     errors: dict[tuple[str, ...], str] = {}
-    for is_retry, share, probed in ((False, FIRST_SHARE, majorities), (True, SECOND_SHARE, required)):
+    for is_retry, probed in ((False, majorities), (True, required)):
         for members in itertools.filterfalse(served.issuperset, probed):
-            if is_retry:
-                await asyncio.sleep(PAUSE_SHARE * recovery.timeout_s)
-            error = await _probe(run, injector, members, writes, share * recovery.timeout_s)
+            error = await _probe(run, injector, recovery, members, writes, is_retry=is_retry)
             if injector.problems:
                 return
             if error is not None:
                 errors[members] = error
                 continue
             served.update(members)
-            if is_retry:
-                recovery.slow_majorities.append(members)
         if not served:
             return
     if stuck := next(itertools.filterfalse(served.issuperset, required), None):
@@ -139,12 +140,9 @@ async def _probe_with_leader(
             candidates, key=lambda node: (node != leader, node not in wanted, node in recovery.maybe_removed)
         )
         members = tuple(preferred[:size])
-        error = await _probe(run, injector, members, writes, FIRST_SHARE * recovery.timeout_s)
+        error = await _probe(run, injector, recovery, members, writes)
         if error is not None:
-            await asyncio.sleep(PAUSE_SHARE * recovery.timeout_s)
-            error = await _probe(run, injector, members, writes, SECOND_SHARE * recovery.timeout_s)
-            if error is None:
-                recovery.slow_majorities.append(members)
+            error = await _probe(run, injector, recovery, members, writes, is_retry=True)
         if injector.problems:  # the partition may not have been in place
             return
         if error is not None:
@@ -156,17 +154,25 @@ async def _probe_with_leader(
 async def _probe(
     run: RunContext,
     injector: Injector,
+    recovery: Recovery,
     members: tuple[str, ...],
     writes: Iterator[PlannedOp],
-    timeout_s: float,
+    *,
+    is_retry: bool = False,
 ) -> str | None:
     """Cut off the other nodes until a write succeeds. Return the last error if none does in time."""
+    timeout_s, overtime_s = FIRST_SHARE * recovery.timeout_s, 0.0
+    if is_retry:
+        await asyncio.sleep(PAUSE_SHARE * recovery.timeout_s)
+        timeout_s = SECOND_SHARE * recovery.timeout_s
+        if run.plan.waits_for_late_majorities:
+            overtime_s = recovery.timeout_s  # the longest wait for a follower that can be measured
     now_ms = run.cluster.now_ns() // 1_000_000
     others = tuple(node for node in run.plan.nodes if node not in members)
     event = FaultEvent(
         id=f"{BARE_MAJORITY}-{1 + sum(fault.kind == BARE_MAJORITY for fault in injector.faults)}",
         start_ms=now_ms,
-        stop_ms=now_ms + 1 + round(1000 * timeout_s),
+        stop_ms=now_ms + 1 + round(1000 * (timeout_s + overtime_s)),
         fault=Partition(topology="halves", nodes=others),
         kind=BARE_MAJORITY,
     )
@@ -175,5 +181,22 @@ async def _probe(
     client_nodes = tuple(node for node in members if node in run.client_nodes)
     connect = functools.partial(run.unrecorded_client, f"{event.id}-", nodes=client_nodes)
     error = await write_probe.probe(writes, connect, timeout_s)
+    if error is None and is_retry:
+        recovery.slow_majorities.append(members)
+    elif error is not None and overtime_s:
+        due_ns = run.cluster.now_ns()
+        connect = functools.partial(run.unrecorded_client, f"{event.id}-late-", nodes=client_nodes)
+        if await write_probe.probe(writes, connect, overtime_s) is None:
+            recovery.late_majorities.append(_late(run, recovery, members, due_ns, error))
+            error = None
     await injector.stop(record)
     return error
+
+
+def _late(
+    run: RunContext, recovery: Recovery, members: tuple[str, ...], due_ns: int, error: str
+) -> LateMajority:
+    unproven = frozenset(members) - recovery.served_in_majority
+    if not has_leader(run.plan.config):  # or else the leader is the first
+        members = tuple(sorted(members, key=lambda node: node in unproven))
+    return LateMajority(members, unproven, (run.cluster.now_ns() - due_ns) / 1e9, error)

@@ -65,6 +65,12 @@ def progress_of(run: FinishedRun) -> Progress:
     return Progress(run.ops, run.config, run.record)
 
 
+def has_stall_beside_silent_node(ops: Sequence[Op], config: Config, record: RunRecord) -> bool:
+    """Whether a stall exceeds a bound that would grow with `RunRecord.give_up_s`."""
+    stalls = Stalls(requests_of(ops, config, record), config, record).all()
+    return any(stall.is_violation and stall.give_up_s is not None for stall in stalls)
+
+
 class Progress:
     """The stalls and disruptions of a run. Each is computed when it is first needed."""
 

@@ -24,7 +24,8 @@ Rules
        failing at every healthy node, because clients may be waiting for a node that is cut off.
     3. A node stalls only if every node served before the first fault, and a peer that does not lead serves meanwhile.
        A shard, whose keys no other node serves, never stalls.
-    4. The bound allows for several failovers, for restarts, and for the backoff of the nodes that were away.
+    4. The bound allows for several failovers, for restarts, and for the backoff of the nodes that were away. While a
+       node is silent, it also allows for the time in which the system gives up on it (`harness.run.silent_follower`).
 """
 
 from __future__ import annotations
@@ -91,6 +92,13 @@ class _Series(NamedTuple):
 
     failed: list[Request]
     over_by_ns: int
+
+
+class Bound(NamedTuple):
+    """`Stall.bound_s` and `Stall.give_up_s`."""
+
+    seconds: float | None
+    give_up_s: float | None = None
 
 
 class _Expectation(NamedTuple):
@@ -310,22 +318,32 @@ class Stalls:
             return None
 
         period = _period_at(periods, start_ns)
-        bound_s = None
-        if self._has_bound:
-            # The backoff that the period began with is partly used up by the time that the stall begins.
-            elapsed_ns = start_ns - period.start_ns
-            backoff_ns = max(0, max(period.backoff_ns.values()) - elapsed_ns)
-            bound_s = round(self._bound_s(backoff_ns / 1e9), 1)
+        bound = self.bound_at(period, start_ns)
         stalled_nodes = nodes if kind == "node" else period.nodes
         return Stall(
             kind=kind,
             nodes=tuple(sorted(stalled_nodes)),
             from_s=round(start_ns / 1e9, 3),
             to_s=round(end_ns / 1e9, 3),
-            bound_s=bound_s,
+            bound_s=bound.seconds,
+            give_up_s=bound.give_up_s,
             fault=self._fault_before(start_ns),
             seed=self._config.seed,
         )
+
+    def bound_at(self, period: Period, start_ns: int) -> Bound:
+        """Return the bound of a stall that begins at this time of a period (rule 4)."""
+        if not self._has_bound:
+            return Bound(None)
+        # The backoff that the period began with is partly used up by the time that the stall begins.
+        elapsed_ns = max(0, start_ns - period.start_ns)
+        backoff_ns = max(0, max(period.backoff_ns.values()) - elapsed_ns)
+        bound_s = self._bound_s(backoff_ns / 1e9)
+        adapter = system_of(self._config).adapter
+        has_silent_node = len(period.nodes - period.leaving) < len(self._record.nodes)
+        if has_silent_node and adapter is not None and adapter.stall_bound_s is None:
+            return Bound(round(bound_s + self._record.give_up_s, 1), self._record.give_up_s)
+        return Bound(round(bound_s, 1))
 
     def _fault_before(self, at_ns: int) -> str:
         """Describe the last fault that began by this time, or the last two if they began together; "" if none did."""

@@ -74,11 +74,15 @@ def probe(monkeypatch):
     def run(stuck, nodes=NODES, *, has_leader=True, needed=(), adapter=None, earlier=None, **recovery):
         attempts = collections.Counter()
 
-        async def attempt(_run, _injector, members, _writes, _timeout_s):
+        async def attempt(_run, _injector, recovery, members, _writes, *, is_retry=False):
             attempts.update(members)
             if not set(needed) <= set(members):
                 return "timeout"
-            return "timeout" if any(attempts[node] <= stuck.get(node, 0) for node in members) else None
+            if any(attempts[node] <= stuck.get(node, 0) for node in members):
+                return "timeout"
+            if is_retry:
+                recovery.slow_majorities.append(members)
+            return None
 
         monkeypatch.setattr(majorities, "_probe", attempt)
         monkeypatch.setattr(majorities, "has_leader", lambda _config: has_leader)

@@ -42,7 +42,15 @@ class NeedsAll(Db):
 
 
 def progress(
-    fails, *injected, events=(), adapter="Db", polls=(), tries=lambda *_: True, lost_ns=None, **settings
+    fails,
+    *injected,
+    events=(),
+    adapter="Db",
+    polls=(),
+    tries=lambda *_: True,
+    lost_ns=None,
+    give_up_s=0.0,
+    **settings,
 ):
     """Each node has one client, which reads and writes each second for 40 s. `fails` takes a time, an f and a node."""
     ops = []
@@ -67,6 +75,7 @@ def progress(
         nodes=NODES,
         end_ns=40 * 10**9,
         lost_ns=lost_ns,
+        give_up_s=give_up_s,
         events=sorted([NodeEvent(0, "n1", "leader"), *events], key=lambda event: event.at_s),
         stored_facts={"first_leaders": {"n1": 1}},
         answered_polls_s=dict.fromkeys(NODES, polls),
@@ -118,6 +127,11 @@ def test_a_stall_counts_only_if_it_was_over_before_a_host_was_lost(lost_s, is_st
 )
 def test_only_a_healthy_majority_must_serve(injected, is_stall):
     assert anomalies(progress(outage, *injected)) == ["updates stall"] * is_stall
+
+
+@pytest.mark.parametrize(("injected", "is_stall"), [([(19, 35, KILL)], False), ([], True)])
+def test_the_wait_for_a_follower_excuses_a_stall_only_while_one_is_silent(injected, is_stall):
+    assert bool(anomalies(progress(outage, *injected, give_up_s=5))) == is_stall
 
 
 def test_a_node_that_may_have_left_does_not_count():

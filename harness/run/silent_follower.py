@@ -1,0 +1,159 @@
+"""Measures for how long a healthy cluster waits for a silent follower, before it gives up and writes without it.
+
+Raft never waits, but Kafka waits 30 s. So before a run is blamed for a stall or for a slow bare majority, a new cluster
+is asked, and the limit grows by its answer. With Kafka's timer, and n1 as the leader:
+
+    pause n2     no write succeeds for 3 s      the cluster may be waiting for n2
+    resume n2    a write succeeds at once       so it was
+    pause n2     a write succeeds after 30 s    that is the time in which it gives up
+
+A bug may also stall this cluster, and must not excuse itself. So the time is 0 if the follower's return does not end
+the wait, if the leader changes, or if no write succeeds within `ready_timeout_s`.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import functools
+import itertools
+from pathlib import Path
+
+from msgspec.structs import replace
+
+from splitbrain.harness import plan as plans
+from splitbrain.harness.clusters import left_running, make_cluster
+from splitbrain.harness.clusters.real.cluster import RealCluster
+from splitbrain.harness.clusters.real.host import scratch
+from splitbrain.harness.config import Config
+from splitbrain.harness.plan import Plan
+from splitbrain.harness.plan.components import resolve
+from splitbrain.harness.plan.model import has_leader
+from splitbrain.harness.process.command_cache import once_per_command
+from splitbrain.harness.process.interrupts import interruptible
+from splitbrain.harness.record import store
+from splitbrain.harness.run import write_probe
+from splitbrain.harness.systems.base import Client, ClientOptions
+from splitbrain.harness.systems.tuning import system_of
+
+NOTICEABLE_S = 3.0  # every limit has room for a shorter wait
+RETURN_S = 5.0  # for a follower to be heard again after its pause
+#: A new cluster may need time before it relies on its followers, for example to choose a synchronous standby.
+SETTLE_S = 25.0
+OPERATIONS = 2_000  # enough that no write is repeated: a store may reject an element that it already has
+OP_TIMEOUT_MS_MAX = 5_000  # a request that hangs for longer would add to the measured time
+#: The settings on which the time may depend. Seeds that share them share a measurement.
+_DECISIVE = (
+    "system",
+    "system_options",
+    "cluster",
+    "nodes",
+    "hosts",
+    "image",
+    "compose_file",
+    "binaries",
+    "workload",
+)
+
+
+def give_up_s(config: Config) -> float:
+    """Return the time in which the system gives up on a follower; 0 if it does not wait, or waits for good.
+
+    Raises:
+        SplitbrainError: the cluster did not start, or the user has interrupted it.
+    """
+    system = system_of(config)
+    if system.adapter is None or "pause" in system.inapplicable_faults:
+        return 0.0
+    key, known_s = repr([getattr(config, name) for name in _DECISIVE]), _known_times_s()
+    if key not in known_s:
+        load = replace(config, time_limit_s=1, rate_hz=OPERATIONS, scenario=None)
+        calm = replace(load, faults=(), fault_length_s=None, liveness=False, bare_majorities=False)
+        known_s[key] = round(_measure(plans.draw(calm, 0)), 1)
+    return known_s[key]
+
+
+@once_per_command
+def _known_times_s() -> dict[str, float]:
+    return {}
+
+
+def _measure(plan: Plan) -> float:
+    with scratch.temporary("follower") as directory, left_running.deferred(is_on=False):
+        run_dir = store.create(Path(directory), plan)
+        cluster = make_cluster(plan, resolve(plan.config).system, run_dir)
+        assert isinstance(cluster, RealCluster), "an adapter runs only on real nodes"
+        with store.under_way(run_dir), interruptible(cluster.interrupt):
+            return cluster.run(_Measurement(plan, cluster).perform)
+
+
+class _Measurement:
+    """The steps of the module's example, on one cluster."""
+
+    def __init__(self, plan: Plan, cluster: RealCluster) -> None:
+        self._config, self._cluster = plan.config, cluster
+        self._components = resolve(plan.config)
+        self._limit_s = cluster.machines.service.ready_timeout_s
+        writes = [op for op in plan.ops if op.is_unconditional_write]
+        self._writes = itertools.cycle(writes or plan.ops)
+        self._client_numbers = itertools.count()
+
+    async def perform(self) -> float:
+        cluster = self._cluster
+        cluster.subscribe(lambda _event: None)  # leaders are recorded only if there is a listener
+        await cluster.open()
+        try:
+            await asyncio.sleep(SETTLE_S)
+            leader = await self._leader()
+            for node in cluster.nodes:
+                if node == leader:
+                    continue
+                if await self._write_s(RETURN_S) is None:  # the cluster is unwell without a fault
+                    return 0.0
+                if await self._write_without_s(node, NOTICEABLE_S, leader) is not None:
+                    continue  # it may wait only for another follower, such as a synchronous standby
+                if await self._write_s(RETURN_S) is None:
+                    return 0.0
+                await asyncio.sleep(RETURN_S)
+                return await self._write_without_s(node, self._limit_s, leader) or 0.0
+            return 0.0
+        finally:
+            await cluster.close()
+
+    async def _leader(self) -> str | None:
+        is_led = has_leader(self._config) and not self._cluster.monitor.claims.is_leaderless
+        return await self._cluster.leader() if is_led else None
+
+    async def _write_without_s(self, follower: str, limit_s: float, leader: str | None) -> float | None:
+        """Pause a follower, and return the time until a write succeeds; None if none does under this leader."""
+        await self._cluster.pause(follower)
+        try:
+            time_s = await self._write_s(limit_s, silent=follower)
+            return time_s if await self._leader() == leader else None
+        finally:
+            await self._cluster.resume(follower)
+
+    async def _write_s(self, limit_s: float, silent: str = "") -> float | None:
+        """Return the time until a write succeeds at a node other than the silent one; None after the limit."""
+        started_ns = self._cluster.now_ns()
+        nodes = tuple(node for node in self._cluster.client_nodes if node != silent)
+        if not nodes:
+            return None
+        with contextlib.suppress(TimeoutError):
+            async with asyncio.timeout(limit_s):
+                if (
+                    await write_probe.probe(self._writes, functools.partial(self._connect, nodes), limit_s)
+                    is None
+                ):
+                    return (self._cluster.now_ns() - started_ns) / 1e9
+        return None
+
+    def _connect(self, nodes: tuple[str, ...], attempt: int) -> Client:
+        components = self._components
+        options = ClientOptions(
+            op_timeout_ms=min(self._config.op_timeout_ms, OP_TIMEOUT_MS_MAX),
+            workload=components.contract,
+            settings=components.settings,
+        )
+        home, name = nodes[attempt % len(nodes)], f"c{next(self._client_numbers)}"
+        return components.system.client(self._cluster.transport(), nodes, home, name, options)

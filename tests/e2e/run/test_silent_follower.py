@@ -1,0 +1,69 @@
+"""A system's wait for a silent follower is no bug, and excuses none."""
+
+import json
+from unittest import mock
+
+import pytest
+
+from splitbrain.harness.run import silent_follower
+from tests.support import in_sync
+
+pytestmark = [pytest.mark.usefixtures("host_tracer"), pytest.mark.integration]
+
+LONG = pytest.mark.long
+PAUSE = {
+    "id": "a",
+    "start_ms": 2000,
+    "stop_ms": 20_000,
+    "fault": {"fault": "pause", "aim": "named", "nodes": ["n3"]},
+}
+STALL = ("--fault-plan", "pause.json", "--time-limit", 28)
+MAJORITIES = ("--fault", "none", "--bare-majorities", "--time-limit", 2)
+
+
+@pytest.fixture
+def run(cli, tmp_path):
+    (tmp_path / "pause.json").write_text(json.dumps([PAUSE]))
+
+    def run(adapter, *options):
+        system = ("--cluster", "virtual", "--system", f"{in_sync.__file__}:{adapter}", "--failover", 0.5)
+        return cli("run", *system, "--rate", 4, "--seed", 1, "--json", *options, cwd=tmp_path)
+
+    return run
+
+
+def test_a_stall_may_last_until_the_system_gives_up_and_a_replay_keeps_that_limit(
+    run, cli, tmp_path, monkeypatch
+):
+    done = run("InSync", *STALL)
+    assert done.returncode == 0, done
+    assert 15 <= json.loads((tmp_path / "store/latest/plan.json").read_text())["give_up_s"] < 16
+    monkeypatch.setattr(silent_follower, "give_up_s", mock.Mock(side_effect=AssertionError))
+    assert cli("replay", "store/latest", cwd=tmp_path).returncode == 0
+
+
+@LONG
+def test_a_bare_majority_may_wait_as_long(run, tmp_path):
+    done = run("InSync", *MAJORITIES)
+    assert done.returncode == 0, done
+    assert json.loads((tmp_path / "store/latest/plan.json").read_text())["give_up_s"] >= 15
+
+
+def test_a_pass_measures_nothing(run, monkeypatch):
+    monkeypatch.setattr(silent_follower, "give_up_s", mock.Mock(side_effect=AssertionError))
+    assert run("InSync", "--fault", "none", "--time-limit", 2).returncode == 0
+
+
+@pytest.mark.parametrize(
+    ("adapter", "options", "anomaly"),
+    [
+        ("Sulks", STALL, "updates stall"),
+        pytest.param("Sulks", MAJORITIES, "majority cannot serve", marks=LONG),
+        pytest.param("NeverGivesUp", STALL, "updates stall", marks=LONG),
+        pytest.param("NeverGivesUp", MAJORITIES, "majority cannot serve", marks=LONG),
+    ],
+)
+def test_a_bug_that_also_stalls_the_measurement_still_fails(run, adapter, options, anomaly):
+    done = run(adapter, *options)
+    assert done.returncode == 1, done
+    assert anomaly in done.json["signature"]

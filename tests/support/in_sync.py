@@ -1,0 +1,87 @@
+"""A leader that waits for a silent follower before it writes without it, as Kafka does; and two with a bug."""
+
+import json
+import socket
+
+import splitbrain
+
+SERVER = """
+import json, socket, sys, time, _thread
+mode, patience_s, address, leader, *followers = sys.argv[1:]
+data, silent_since, lock = {}, {}, _thread.allocate_lock()
+
+def is_awaited(follower):
+    if mode == "sulks" and time.monotonic() < silent_since.get(follower, -999) + float(patience_s):
+        return True  # although it may be back
+    try:
+        with socket.create_connection((follower, 7000), 0.1) as peer:
+            peer.sendall(b'["copy", 0]' + bytes([10]))
+            peer.recv(99)
+    except OSError:
+        return time.monotonic() < silent_since.setdefault(follower, time.monotonic()) + float(patience_s)
+    silent_since.pop(follower, None)
+    return False
+
+def answer(f, key, value=None):
+    if address != leader:
+        return "follower"
+    if f == "write":
+        if time.monotonic() > data.get("last write", 0) + 8:  # it would have heard from its followers meanwhile
+            silent_since.clear()
+        data["last write"] = time.monotonic()
+        if any(map(is_awaited, followers)):
+            return "not enough replicas"
+        data[key] = value
+    return [data.get(key)]
+
+def serve(stream):
+    try:
+        for line in stream:
+            with lock:
+                response = answer(*json.loads(line))
+            stream.write(json.dumps(response) + chr(10))
+            stream.flush()
+    except OSError:
+        pass
+
+listener = socket.create_server(("", 7000))
+while True:
+    _thread.start_new_thread(serve, (listener.accept()[0].makefile("rw"),))
+"""
+
+
+class InSync(splitbrain.System):
+    port, node_count, persists_data, restart_s, ready_timeout_s = 7000, 3, False, 0.5, 20
+    mode, patience_s = "waits", 15
+
+    def start(self, node):
+        arguments = (self.mode, str(self.patience_s), node.address, *node.nodes.values())
+        return [node.python, "-S", "-c", SERVER, *arguments]
+
+    def leads(self, node):
+        return node.number == 1
+
+    def connect(self, node, timeout_s):
+        return socket.create_connection((node.address, self.port), timeout_s)
+
+    def ask(self, db, *request):
+        db.sendall(json.dumps(request).encode() + b"\n")
+        if isinstance(response := json.loads(db.recv(1000)), str):
+            raise splitbrain.Refused(response)
+        return response[0]
+
+    def read(self, db, key):
+        return self.ask(db, "read", key)
+
+    def write(self, db, key, value):
+        self.ask(db, "write", key, value)
+
+
+class NeverGivesUp(InSync):
+    patience_s = 10_000
+
+
+class Sulks(InSync):
+    """Once a follower was silent, it takes no write for that time."""
+
+    mode = "sulks"
