@@ -68,6 +68,17 @@ NAMED_ASSUMPTIONS = {
     "unlogged_commits": NamedAssumption(
         "unlogged-commits", "a transaction without a logged end may have committed"
     ),
+    "previous_values": NamedAssumption(
+        "previous-values", "a write must return the previous value of its key"
+    ),
+    "exact_counts": NamedAssumption(
+        "exact-counts", "an update or delete that changed no row found none, and such an insert found one"
+    ),
+    "hidden_conditions": NamedAssumption(
+        "hidden-conditions", "a statement may change no row for a reason that the log omits"
+    ),
+    "unique_inserts": NamedAssumption("unique-inserts", "an insert must fail if its row exists"),
+    "replacing_inserts": NamedAssumption("replacing-inserts", "an insert may replace a row"),
 }
 
 

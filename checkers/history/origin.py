@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
+from collections.abc import Callable, Collection, Hashable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, replace
-from typing import TYPE_CHECKING, Self
+from typing import TYPE_CHECKING, Any, Self
 
 if TYPE_CHECKING:
     from splitbrain.checkers.history import History, ModelTerms, Op
@@ -26,6 +26,10 @@ class Origin:
         is_provisional: whether the input was read for a user-defined model that has yet to be observed.
         may_be_run: whether a splitbrain run may have written the input; see `recorded_events`.
         has_statements: whether the transactions were made from a log of statements.
+        surplus_inserts: inserts of one key that cannot all have committed, although they did; each as that key and
+            the index at which its transaction ends. Only ``--assume unique-inserts`` makes any.
+        clients: for converted statements, the client of each event, by its index. Its process is not enough to group
+            them, since that changes after an unknown outcome.
         unread_files: an assumption for each further file of the run that was not read.
     """
 
@@ -36,6 +40,8 @@ class Origin:
     is_provisional: bool = False
     may_be_run: bool = False
     has_statements: bool = False
+    surplus_inserts: tuple[tuple[Any, int], ...] = ()
+    clients: Sequence[Hashable] = ()
     unread_files: tuple[Assumption, ...] = ()
 
     @property

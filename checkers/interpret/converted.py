@@ -3,12 +3,11 @@
 from __future__ import annotations
 
 from array import array
-from collections.abc import Hashable, Iterator, Mapping, Sequence
-from dataclasses import dataclass, replace
+from collections.abc import Iterator, Mapping, Sequence
 from functools import partial
 from itertools import chain, repeat
 from operator import attrgetter
-from typing import Any, NamedTuple, Self
+from typing import Any, NamedTuple
 
 from splitbrain.checkers.formats.positions import Position
 from splitbrain.checkers.formats.raw_records import RawRecords
@@ -21,7 +20,7 @@ from splitbrain.checkers.interpret.keyed_values import PAIRS
 from splitbrain.checkers.interpret.order.times import NoTimeError, moments
 from splitbrain.checkers.interpret.scanning import in_columns
 from splitbrain.checkers.interpret.spans import client_of, scheduled_events
-from splitbrain.checkers.interpret.statements import Grouping, may_have_statements, tagged
+from splitbrain.checkers.interpret.statement_tags import may_have_statements
 from splitbrain.checkers.plugins.converter import (
     Converted,
     ConvertedEvent,
@@ -114,49 +113,8 @@ def converted_history(
     history.ignored = mapping.ignored | {PAIRS}
     history.names_processes = names_processes
     if may_have_statements(history.client_fs(), (), mapping):
-        history.origin = _StatementsOrigin(
-            locator=locate, ungrouped=history, clients=clients, mapping=mapping
-        )
+        history.origin = Origin(locator=locate, clients=clients)
     return history
-
-
-@dataclass(frozen=True, kw_only=True)
-class _StatementsOrigin(Origin):
-    """Converted operations that may be statements, such as ``begin`` and ``commit``.
-
-    Attributes:
-        ungrouped: their history; None after `without_input`.
-        clients: the process that the converter gave to each item.
-    """
-
-    ungrouped: History | None
-    clients: Sequence[Hashable]
-    mapping: FieldMapping
-
-    def with_transactions(self, history: History, /) -> History:
-        parts = tagged(history.lines, {}, self.clients, self.mapping) if self.ungrouped is not None else None
-        if parts is None:
-            return history
-        events, _columns, tags = parts
-        tags_by_event = {(op.index, op.type == "invoke"): tag for op, tag in zip(events, tags, strict=True)}
-        grouped = Grouping(history.with_lines(events), tags_by_event).history()
-        grouped.origin = replace(self, ungrouped=history, has_statements="txn" in grouped.client_fs())
-        return grouped
-
-    @property
-    def is_readable(self) -> bool:
-        return self.ungrouped is not None
-
-    def read(self, fields: Sequence[str], order: str = "") -> History:
-        """Group the statements again. The only alternatives are named assumptions, which change no event."""
-        assert self.ungrouped is not None, "the input is readable"
-        assert not order, "the converter's times give the order"
-        history = self.ungrouped.with_lines(self.ungrouped.lines)
-        history.ignored |= self.mapping.extended(fields).ignored
-        return self.with_transactions(history)
-
-    def without_input(self) -> Self:
-        return replace(super().without_input(), ungrouped=None, clients=())
 
 
 def _uses_times(items: Sequence[Converted], source: str, order: str, *, is_joined: bool) -> bool:

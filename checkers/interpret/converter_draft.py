@@ -8,13 +8,14 @@ For a table with the columns ``time, terminal, statement, id, val``, the draft h
 
 A column is filled in only if the readers know its name. Each other one gets a line with ``decide``, which raises an
 error, so an unfinished draft gives no verdict. A *path* is the names that lead to a field, such as ("Input", "Op").
+In a text log, the columns are the words of a line: ``10:01 PUT key=x`` has "word 1", "word 2" and "key".
 """
 
 from __future__ import annotations
 
 import json
 import re
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from contextlib import suppress
 from typing import Any
 
@@ -30,7 +31,7 @@ from splitbrain.checkers.interpret.order.times import column_of, end_of
 from splitbrain.checkers.interpret.records import field_of
 from splitbrain.checkers.interpret.row_evidence import INSERT, UPDATE
 from splitbrain.checkers.interpret.spans import CLIENTS
-from splitbrain.checkers.interpret.statements import CONNECTIONS, usual_name
+from splitbrain.checkers.interpret.statement_tags import CONNECTIONS, usual_name
 from splitbrain.checkers.interpret.suggestions import CONVERT_ADVICE
 
 _Path = tuple[str, ...]
@@ -54,6 +55,16 @@ _CELL_OF_TABLE = """def cell(record, name):
     except ValueError:
         return record[name]
 """
+_CELL_OF_LINE = """def cell(record, name):
+    for number, word in enumerate(record.split(), 1):
+        label, _, text = word.partition("=") if "=" in word else (f"word {number}", "", word)
+        if label == name:
+            try:
+                return json.loads(text or "null")
+            except ValueError:
+                return text
+    return None
+"""
 
 
 def may_need_converter(message: str) -> bool:
@@ -67,38 +78,58 @@ def may_need_converter(message: str) -> bool:
     return not 0 < message.count("--field ") <= _OPTIONS_MAX
 
 
-def with_draft(message: str, data: bytes, name: str) -> str:
-    """Return the message, followed by a converter for the file `name` if one can be drafted from its `data`."""
+def draft_for(message: str, data: bytes, name: str) -> str:
+    """Return a converter for the file `name`, which was refused with `message`; "" if its `data` suggests none."""
     file_format, records = _records_of(data, name)
     rows = [dict(_cells(record)) for record in records]
     paths = list(dict.fromkeys(path for row in rows for path in row))
     if len(rows) < 2 or not paths or len(paths) > _COLUMNS_MAX:
-        return message
+        return ""
     draft = _Draft(rows, paths)
     if CONVERT_ADVICE in message and draft.has_known_layout():  # then one record is wrong, and not the layout
-        return message
+        return ""
+    if file_format == "text" and not draft.names_operations():  # then it may be any text, and no log
+        return ""
 
     if file_format == "csv":
         helpers = ["import json\n", _DECIDE, _CELL_OF_TABLE]
+    elif file_format == "text":
+        helpers = ["import json\n", _DECIDE, _CELL_OF_LINE]
     else:
         helpers = [_DECIDE, _CELL_OF_RECORD]
     source = "\n".join([*helpers, *draft.lines()])
     return (
-        f"{message}\n\n# A converter for this file. Save it without any margin as layout.py, replace each call of "
+        "# A converter for this file. Save it without any margin as layout.py, replace each call of "
         f"decide,\n# and give --convert layout.py:convert --format {file_format}\n{source}"
     )
 
 
 def _records_of(data: bytes, name: str) -> tuple[str, list[Mapping[Any, Any]]]:
-    """Return the format, and the first records as a converter gets them; none if the file has no named fields."""
+    """Return the format, and the cells of the first records by name; none if the file cannot be split so."""
     if len(data) > _BYTES_MAX:
         data = data[: data.rfind(b"\n", 0, _BYTES_MAX) + 1]
-    file_format = format_of_head(data[:HEAD_BYTES].decode("utf-8", "replace")) or "csv"
-    with suppress(HistoryError):
-        records = split_records(Text(data, False), file_format, name).records[:_RECORDS_MAX]
-        if records and all(isinstance(record, Mapping) for record in records) and len(records[0]) >= 3:
-            return file_format, list(records)
-    return file_format, []
+    detected = format_of_head(data[:HEAD_BYTES].decode("utf-8", "replace"))
+    # A text of no known format is a table with unfamiliar names, or else a log.
+    for file_format in [detected] if detected else ["csv", "text"]:
+        with suppress(HistoryError):
+            records = split_records(Text(data, False), file_format, name).records[:_RECORDS_MAX]
+            if file_format == "text":
+                records = list(map(_words, records))
+            if records and all(isinstance(record, Mapping) for record in records) and len(records[0]) >= 3:
+                return file_format, list(records)
+    return "", []
+
+
+def _words(line: str) -> dict[str, str]:
+    """Return the words of a line by the names that `_CELL_OF_LINE` gives them."""
+    words: dict[str, str] = {}
+    for number, text in enumerate(line.split(), 1):
+        if "=" in text:
+            label, _, value = text.partition("=")
+            words.setdefault(label, value)
+        else:
+            words[f"word {number}"] = text
+    return words
 
 
 def _cells(record: Mapping[Any, Any]) -> Iterator[tuple[_Path, Any]]:
@@ -166,6 +197,10 @@ class _Draft:
                 self._common.append(path)
         self._settled = known.union(self._common)
 
+    def names_operations(self) -> bool:
+        """Whether a column holds the names of the operations."""
+        return self._name is not None
+
     def has_known_layout(self) -> bool:
         """Whether the readers know the fields with the name of an operation, and with its type or its times."""
         if self._named(NAMES.__contains__) is None:
@@ -211,30 +246,21 @@ class _Draft:
             yield '        "type": "ok",  # or "fail" if it had no effect, or "info" if that is unknown'
         yield "    }"
 
-        rows_by_name: dict[str, list[_Row]] = {}  # by the name as Python source
+        rows_by_name: dict[str | int, list[_Row]] = {}
         for row in self._rows:
             name = row.get(self._name) if self._name else None
             if isinstance(name, str | int):
-                rows_by_name.setdefault(json.dumps(name) if isinstance(name, str) else str(name), []).append(
-                    row
-                )
-        for spelling, rows in list(rows_by_name.items())[:_BRANCHES_MAX]:
-            yield from self._branch(spelling, rows)
+                rows_by_name.setdefault(name, []).append(row)
+        for name, rows in list(rows_by_name.items())[:_BRANCHES_MAX]:
+            yield from self._branch(name, rows)
         yield '    return decide(f"what to return for {record}")'
 
-    def _branch(self, spelling: str, rows: Sequence[_Row]) -> Iterator[str]:
-        """Yield the lines for the operations of one name."""
+    def _branch(self, name: str | int, rows: Sequence[_Row]) -> Iterator[str]:
+        """Yield the lines for the operations of one name: a test, a question for each unused column, and the result."""
         filled = [path for path in self._paths if any(path in row for row in rows)]
+        f = usual_name(str(name))
+        fields = {"f": self._name_for_check(str(name))}  # each value is an expression
         used = set(self._settled)
-        f = usual_name(spelling.strip('"'))
-        kind = STATEMENTS.get(f)
-        verb = field_of(spelling.strip('"'))
-        if verb in (INSERT, UPDATE) and self._has_statements:  # it says more than "write"
-            f = verb
-        is_known = kind is not None or f in CONTROLS or f in OPERATIONS
-        fields = {
-            "f": json.dumps(f) if is_known else _cell(None, "read, write, delete, cas, scan or another name")
-        }
 
         if self._key in filled:
             fields["key"] = _cell(self._key)
@@ -242,20 +268,44 @@ class _Draft:
         elif self._key is None and f not in CONTROLS:
             fields["key"] = _cell(None, "the key, or None")
 
-        # An event has one value: the argument of an invocation, or the result of a completion.
-        is_query = kind in ("r", SCAN)
-        role = "result" if is_query and self._type is None else "value"
-        known_names = ANSWERS if is_query else ARGUMENTS
-        value = next((path for path in filled if field_of(path[-1]) in known_names), None)
-        if value is not None or not (f in CONTROLS or kind == "delete"):
-            fields[role] = _cell(value, "what it returned" if is_query else "its argument")
-            used.add(value)
+        if STATEMENTS.get(f) in ("r", SCAN):
+            answer = _first_named(filled, ANSWERS)
+            # An event has only one value: the argument of an invocation, or the result of a completion.
+            role = "result" if self._type is None else "value"
+            fields[role] = _cell(answer, "what it returned")
+            used.add(answer)
+        else:
+            argument = _first_named(filled, ARGUMENTS)
+            needs_argument = f not in CONTROLS and STATEMENTS.get(f) != "delete"
+            if argument is not None or needs_argument:
+                fields["value"] = _cell(argument, "its argument")
+                used.add(argument)
 
-        fullest = max(rows, key=len)
-        example = json.dumps({".".join(path): cell for path, cell in fullest.items()}, default=str)
-        yield f"    if name == {spelling}:  # such as {example[:_EXAMPLE_CHARS]}"
+        literal = json.dumps(name) if isinstance(name, str) else str(name)
+        yield f"    if name == {literal}:  # such as {_example(rows)}"
         for path in filled:
             if path not in used:
                 yield f"        {_question_on(path)}"
-        listed = ", ".join(f'"{name}": {expression}' for name, expression in fields.items())
+        listed = ", ".join(f'"{role}": {expression}' for role, expression in fields.items())
         yield f"        return operation | {{{listed}}}"
+
+    def _name_for_check(self, name: str) -> str:
+        """Return the expression for the ``f`` of the operations that the file calls `name`."""
+        verb = field_of(name)
+        if verb in (INSERT, UPDATE) and self._has_statements:  # it says more than "write"
+            return json.dumps(verb)
+        f = usual_name(name)
+        if f in STATEMENTS or f in CONTROLS or f in OPERATIONS:
+            return json.dumps(f)
+        return _cell(None, "read, write, delete, cas, scan or another name")
+
+
+def _first_named(paths: Sequence[_Path], names: Collection[str]) -> _Path | None:
+    return next((path for path in paths if field_of(path[-1]) in names), None)
+
+
+def _example(rows: Sequence[_Row]) -> str:
+    """Return the start of the row that has the most cells."""
+    fullest = max(rows, key=len)
+    cells = {".".join(path): cell for path, cell in fullest.items()}
+    return json.dumps(cells, default=str)[:_EXAMPLE_CHARS]

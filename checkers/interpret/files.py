@@ -135,13 +135,23 @@ def read_history(
         text = unpack.unpack(sys.stdin.buffer, source)
         if convert is not None:
             return convert_texts({source: text}, format, source, order, fields, convert=convert)
-        return _parse(text, format, source, order, fields)
+        try:
+            return _parse(text, format, source, order, fields)
+        except HistoryError as error:
+            vars(error)["piped_text"] = text.data
+            raise
     try:
         is_folder = Path(path).is_dir() or stores.is_archive(Path(path))
         files = stores.only_history(Path(path), source) if is_folder else (Path(path),)
     except OSError as error:
         raise unreadable(source, error) from None
     return read_files(files, format, order=order, fields=fields, convert=convert)
+
+
+def piped_text_of(error: HistoryError) -> bytes:
+    """Return the text of standard input, if this error says that it cannot be parsed. A pipe is read only once."""
+    text: bytes = vars(error).get("piped_text", b"")
+    return text
 
 
 def convert_texts(

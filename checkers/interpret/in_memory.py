@@ -102,6 +102,7 @@ def interpreted(history: History) -> History:
         timed=history.timed,
         bare_mismatch=history.bare_mismatch,
         is_complete=isinstance(history.lines, Events),
+        clients=history.origin.clients,
         metadata=Metadata(
             model=history.model,
             initial=history.initial,

@@ -53,7 +53,8 @@ from splitbrain.checkers.interpret.order.clocks import (
 from splitbrain.checkers.interpret.order.times import NoTimeError, moments
 from splitbrain.checkers.interpret.recorded import UNNAMED, may_have_keys, with_keys
 from splitbrain.checkers.interpret.records import complete, is_client, named_txn
-from splitbrain.checkers.interpret.statements import Grouping, Tag, id_field, may_have_statements, tagged
+from splitbrain.checkers.interpret.statement_tags import Tag, id_field, may_have_statements, tagged
+from splitbrain.checkers.interpret.statements import Grouping
 
 #: Processes are left out on all lines of clients or on none, so a sample of this size shows which.
 _SAMPLE = 100
@@ -166,8 +167,15 @@ class ParsedOrigin(Origin):
     ) -> History:
         """Return the history of a changed reading. `rewrite` makes the same change if the input is parsed again."""
         other = reading.history(self.source, self.order, self.mapping)
-        if (parse := self.parse) and isinstance(other.origin, ParsedOrigin):
-            other.origin = replace(other.origin, parse=lambda order, mapping: rewrite(parse(order, mapping)))
+        parse, initial = self.parse, history.initial
+        if parse is not None and isinstance(other.origin, ParsedOrigin):
+
+            def parse_and_rewrite(order: str, mapping: FieldMapping) -> History:
+                parsed = parse(order, mapping)
+                parsed.initial = initial  # counts of rows depend on it
+                return rewrite(parsed)
+
+            other.origin = replace(other.origin, parse=parse_and_rewrite)
         other.initial, other.truncated = history.initial, history.truncated
         other.model, other.checkers = history.model, history.checkers
         other.ignored |= history.ignored
@@ -360,10 +368,12 @@ class Reading:
         # Step 4: group statements into transactions.
         ungrouped = history
         members: Mapping[int, Sequence[Call]] = {}
+        surplus_inserts: tuple[tuple[Any, int], ...] = ()
         if self.tags:
             history.locate = locator
             grouping = Grouping(history, self._tags_by_event(is_renumbered=reading.is_renumbered))
             history, members = grouping.history(), grouping.members
+            surplus_inserts = grouping.surplus_inserts
 
         # Step 5: keep what the judge needs to try the alternatives.
         finders = tuple(reading.doubt_finders(history, order, mapping))
@@ -390,6 +400,7 @@ class Reading:
             )
         history.origin = ParsedOrigin(
             has_statements=bool(self.tags) and "txn" in history.client_fs(),
+            surplus_inserts=surplus_inserts,
             cell_finder=cell_finder,
             locator=locator,
             has_split_keys=reading.has_split_keys,
@@ -454,26 +465,20 @@ class Reading:
                 dismissal = field_options([f"ignore={assumption.name}"])
                 fields.append(unread_cells.UnreadField(assumption.name, cells, dismissal))
         if self.tags and "results" not in history.ignored:
-            fields.append(
-                unread_cells.results_of_controls(next(filter(may_hold_answers, self.extras), "value"))
-            )
+            name = next(filter(may_hold_answers, self.extras), "value")
+            fields.append(unread_cells.results_of_controls(name, is_converted=self.format == "memory"))
 
-        suspects = []
         if members:
-            calls = []
-            cited = {id(members[index]) for index in indexes if index in members}
-            groups = {id(group): group for group in members.values()}  # each is there under two indexes
+            calls, suspects = unread_cells.calls_and_suspects(members, indexes)
             tags = self._tags_by_event(is_renumbered=is_renumbered)
-            for identity, group in groups.items():
-                named = [_with_verb(call, tags.get((call.complete.index, False))) for call in group]
-                calls += named
-                if identity in cited:
-                    suspects += named
+            named = {id(call): _with_verb(call, tags.get((call.complete.index, False))) for call in calls}
+            calls = list(named.values())
+            suspects = [named[id(call)] for call in suspects]
         else:
             calls = calls_of(history)
-            for call in calls:
-                if call.invoke.index in indexes or call.complete.index in indexes:
-                    suspects.append(call)
+            suspects = [
+                call for call in calls if call.invoke.index in indexes or call.complete.index in indexes
+            ]
         return unread_cells.doubt_on_cells(history, calls, suspects, fields)
 
     def doubt_finders(self, history: History, order: str, mapping: FieldMapping) -> Iterator[_DoubtFinder]:

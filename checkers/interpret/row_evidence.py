@@ -1,10 +1,15 @@
 """What the writes and deletes in a log of statements show about the rows that they met.
 
-    statement                        shows that the row   and so also counts as
+    statement                        shows that the row   and so also counts as      but only with
     update x=2, which changed 1 row  was there            a scan that lists x
-    update x=2, which changed 0      was absent           a read of null
-    insert x=2, which changed 0      was there            a scan that lists x
     delete x, which returned 1       was there            (its own step says so)
+    update x=2, which changed 0      was absent           a read of null             --assume exact-counts
+    delete x, which returned 0       was absent           (its own step says so)     --assume exact-counts
+    insert x=2, which changed 0      was there            a scan that lists x        --assume exact-counts
+    insert x=2, which succeeded      was absent           a read of null             --assume unique-inserts
+
+A count of 0 needs a declaration, because the statement may have had a condition that the log omits, as in optimistic
+locking. Besides, MySQL does not count a row that already has the new value. No condition explains a count of 1.
 
 A `Call` is an invocation with its completion, and a *step* is a statement as the checkers of transactions take it.
 What cannot be checked becomes an `Assumption`, which ``--strict`` does not let pass.
@@ -14,12 +19,18 @@ from __future__ import annotations
 
 from bisect import bisect_left
 from collections import defaultdict
-from collections.abc import Hashable, Iterator, Mapping, Sequence
+from collections.abc import Collection, Hashable, Iterator, Mapping, Sequence
 from itertools import chain
 from typing import Any, NamedTuple
 
-from splitbrain.checkers.history import DELETE_RANGE, SCAN, History, OpType
-from splitbrain.checkers.history.assumptions import Assumption, assume_option
+from splitbrain.checkers.history import DELETE_RANGE, SCAN, OpType
+from splitbrain.checkers.history.assumptions import (
+    INVALID,
+    Alternative,
+    Assumption,
+    assume_field,
+    assume_option,
+)
 from splitbrain.checkers.history.calls import Call, hashable
 from splitbrain.checkers.history.initial_rows import InitialRows
 from splitbrain.checkers.history.synonyms import CONTROLS, STATEMENTS
@@ -30,6 +41,21 @@ INSERT, UPDATE = "insert", "update"
 GIVE_INITIAL_ROWS = "give the rows that exist before the log with --initial"
 #: The value of a ``begin`` whose commit is logged only after it has ended, as by the recorder.
 LATE_COMMIT = "commit-is-logged-late"
+#: The words of the declarations in `History.ignored`. If both of a pair are given, the first one holds.
+EXACT_COUNTS, HIDDEN_CONDITIONS = "exact_counts", "hidden_conditions"
+UNIQUE_INSERTS, REPLACING_INSERTS = "unique_inserts", "replacing_inserts"
+_IF_EXACT = "if 0 rows means that the row was absent, or for an insert that it was there"
+_IF_CONDITIONAL = (
+    "if the log omits a condition, or a row that already has the value is not counted, as in MySQL"
+)
+
+
+class ZeroCounts(Assumption, frozen=True):
+    """The assumption that counts of 0 have hidden causes. The judge drops it if its alternative passes too."""
+
+
+class TrustedZeros(Assumption, frozen=True):
+    """The assumption that counts of 0 are exact. It is the strictest reading, so a pass does not depend on it."""
 
 
 class Statement(NamedTuple):
@@ -38,6 +64,7 @@ class Statement(NamedTuple):
     Attributes:
         verb: its name in the log, such as ``insert``. The call has the usual name, ``write``.
         changed: whether it changed a row; None if the log does not say.
+        is_bare_number: whether `changed` is only inferred from a number that the statement returned.
         outcome: that of its transaction.
         start, end: the positions of the first and the last event of its transaction.
     """
@@ -45,6 +72,7 @@ class Statement(NamedTuple):
     call: Call
     verb: str
     changed: bool | None
+    is_bare_number: bool
     outcome: OpType
     start: int
     end: int
@@ -78,10 +106,11 @@ def deletes_return_counts(calls: Sequence[Call]) -> bool:
 
 
 class RowEvidence:
-    """The writes and deletes of one log, by key. `initial` is the value of ``--initial``."""
+    """The writes and deletes of one log, by key. `initial` is from ``--initial``, and `declared` from ``--assume``."""
 
-    def __init__(self, statements: Sequence[Statement], initial: Any) -> None:
+    def __init__(self, statements: Sequence[Statement], initial: Any, declared: Collection[str]) -> None:
         self._statements = statements
+        self._declared = declared
         self._initial = initial
         self._initial_rows = InitialRows()
         if isinstance(initial, Mapping):
@@ -111,6 +140,9 @@ class RowEvidence:
 
         #: The first statement whose count of rows could not be checked, with the remedy.
         self._unchecked_count: tuple[Statement, str] | None = None
+        #: The statements whose count of 0 was left out, and the deletes whose count of 0 was taken as exact.
+        self._doubted_zeros: list[Statement] = []
+        self._trusted_zeros: list[Statement] = []
 
     def without_unknowable_count(self, statement: Statement) -> Statement:
         """Return the statement, without its count if it is a delete that found a row older than the log."""
@@ -127,22 +159,42 @@ class RowEvidence:
         return self._initial is None and not may_be_created
 
     def implied_steps(self, statement: Statement) -> list[list[Any]]:
-        """Return the read that a write's count of rows implies, if its transaction has committed."""
-        if statement.changed is None or statement.outcome != "ok":
+        """Return the read that a write implies, if its transaction has committed."""
+        if statement.outcome != "ok":
             return []
-        if statement.verb == UPDATE and not statement.changed:
-            return self._read_of_absent_row(statement)
-        if statement.verb == UPDATE or (statement.verb == INSERT and not statement.changed):
+        if self.is_unique_insert(statement):
+            return [["r", statement.call.key, None]]
+        if statement.changed is None or statement.verb not in (INSERT, UPDATE):
+            return []  # any other write may create its row as well as replace it
+        if statement.changed:
+            return self._read_of_present_row(statement) if statement.verb == UPDATE else []
+        if not self.takes_zero_as_exact(statement):
+            return []
+        if statement.verb == INSERT:
             return self._read_of_present_row(statement)
-        return []  # any other write may create its row as well as replace it
+        return [["r", statement.call.key, None]]
 
-    def _read_of_absent_row(self, update: Statement) -> list[list[Any]]:
-        key, value = update.call.key, update.call.argument
-        # MySQL does not count a row that already has the new value.
-        if same(self._initial_value(key), value) or (hashable(key), hashable(value)) in self._written:
-            self._leave_unchecked(update, "the row may have had that value already, so write each value once")
-            return []
-        return [["r", key, None]]
+    def is_unique_insert(self, statement: Statement) -> bool:
+        """Whether this is an insert that has written its row, and the user declared that no row was there then."""
+        if statement.verb != INSERT or UNIQUE_INSERTS not in self._declared:
+            return False
+        return statement.call.status == "ok" and statement.changed is not False
+
+    def takes_zero_as_exact(self, statement: Statement) -> bool:
+        """Whether a statement that changed no row shows if its row was there. A guess is noted for `assumptions`."""
+        if EXACT_COUNTS in self._declared or statement.outcome != "ok":
+            return True
+        if HIDDEN_CONDITIONS in self._declared:
+            return False
+        # A delete that states that it found nothing is believed, so a contradiction is a question, and never a pass.
+        if STATEMENTS.get(statement.call.f) == "delete" and not statement.is_bare_number:
+            self._trusted_zeros.append(statement)
+            return True
+        key = statement.call.key
+        may_exist = self._initial_value(key) is not None or bool(self._writes[hashable(key)])
+        if may_exist or statement.verb == INSERT:  # else nothing can contradict it
+            self._doubted_zeros.append(statement)
+        return False
 
     def _read_of_present_row(self, statement: Statement) -> list[list[Any]]:
         key = statement.call.key
@@ -174,13 +226,40 @@ class RowEvidence:
         if self._unchecked_count is None:
             self._unchecked_count = (statement, remedy)
 
-    def assumptions(self, history: History) -> Iterator[Assumption]:
+    def assumptions(self) -> Iterator[Assumption]:
         """Yield what was left unchecked. Call this after `implied_steps`."""
         if self._unchecked_count is not None:
             statement, remedy = self._unchecked_count
             subject = f"the count of rows of the {statement.verb} at index {statement.call.invoke.index}"
             yield Assumption(subject, remedy=remedy)
+        yield from self._assumptions_on_zeros()
+        yield from self._assumptions_on_older_rows()
+        if "results" not in self._declared:
+            yield from self._assumptions_on_results()
+        if "arguments" not in self._declared:
+            yield from self._assumptions_on_controls()
+        if UNIQUE_INSERTS not in self._declared and REPLACING_INSERTS not in self._declared:
+            yield from self._assumptions_on_inserts()
 
+    def _assumptions_on_zeros(self) -> Iterator[Assumption]:
+        if self._doubted_zeros:
+            exact = Alternative((assume_field(EXACT_COUNTS),), meaning=_IF_EXACT)
+            yield ZeroCounts(
+                _changed_no_row(self._doubted_zeros),
+                alternatives=(exact,),
+                remedy=f"{assume_option(HIDDEN_CONDITIONS)} ({_IF_CONDITIONAL})",
+            )
+        if self._trusted_zeros:
+            yield TrustedZeros(
+                _changed_no_row(self._trusted_zeros),
+                INVALID,
+                (Alternative((assume_field(HIDDEN_CONDITIONS),), meaning="if the log omits a condition"),),
+                remedy=f"{assume_option(EXACT_COUNTS)} if the deletes have no condition",
+                chosen="was taken to mean an absent row",
+            )
+
+    def _assumptions_on_older_rows(self) -> Iterator[Assumption]:
+        """Yield an assumption if a transaction read a row that is older than the log, and did not commit."""
         # A committed reader of such a row is a violation, whose report asks for the initial rows.
         for statement in self._statements:
             call = statement.call
@@ -190,25 +269,19 @@ class RowEvidence:
                     continue  # an update in the log has written that value
                 subject = f"the {statement.verb} at index {call.invoke.index}, whose key no earlier statement inserts,"
                 yield Assumption(subject, remedy=GIVE_INITIAL_ROWS)
-                break
+                return
 
-        if "results" not in history.ignored:
-            yield from self._assumptions_on_results()
-
-        if "arguments" not in history.ignored:
-            yield from self._assumptions_on_controls()
-
+    def _assumptions_on_inserts(self) -> Iterator[Assumption]:
         insert = self._insert_of_existing_row()
-        if insert is not None:
-            subject = (
-                f"the insert at index {insert.call.invoke.index}, whose key {show(hashable(insert.call.key), 40)} "
-                "already had a row,"
-            )
-            remedy = (
-                "if an insert must fail there, that is a violation; if it may replace a row, give "
-                "--field f=FIELD:insert=upsert, where FIELD holds the names of the operations"
-            )
-            yield Assumption(subject, remedy=remedy, chosen="was taken for an upsert")
+        if insert is None:
+            return
+        key = show(hashable(insert.call.key), 40)
+        subject = f"the insert at index {insert.call.invoke.index}, whose key {key} already had a row,"
+        remedy = (
+            f"{assume_option(UNIQUE_INSERTS)} if an insert must fail there, or {assume_option(REPLACING_INSERTS)} "
+            "if it may replace the row"
+        )
+        yield Assumption(subject, remedy=remedy, chosen="was taken for an upsert")
 
     def _assumptions_on_results(self) -> Iterator[Assumption]:
         """Yield an assumption for each kind of update or control that returns something which no step holds."""
@@ -277,3 +350,28 @@ class RowEvidence:
                 if write.verb != UPDATE:  # an update may have found no row
                     written_at = write.start
         return None
+
+    def surplus_inserts(self) -> list[Statement]:
+        """Return the committed unique inserts of the first key that has too few deletes for them, in any order."""
+        if UNIQUE_INSERTS not in self._declared:
+            return []
+        for key, writes in self._writes.items():
+            inserts = [write for write in writes if write.outcome == "ok" and self.is_unique_insert(write)]
+            if not inserts:
+                continue
+            # Each delete makes room for one insert, and so does a start without the row.
+            room = len(self._deletes[key]) + len(self._range_deletes)
+            if self._initial_value(inserts[0].call.key) is None:
+                room += 1
+            if len(inserts) > room:
+                return inserts
+        return []
+
+
+def _changed_no_row(statements: Sequence[Statement]) -> str:
+    """Name the counts of 0 of these statements, as the subject of an assumption."""
+    first = statements[0]
+    subject = f"the count of 0 rows of the {first.verb} at index {first.call.invoke.index}"
+    if len(statements) > 1:
+        return f"{subject} (and of {len(statements) - 1} more)"
+    return subject

@@ -78,7 +78,7 @@ from splitbrain.checkers.interpret.order.span_times import (
 from splitbrain.checkers.interpret.order.times import column_of, duration_of, end_of
 from splitbrain.checkers.interpret.reading import Reading
 from splitbrain.checkers.interpret.records import FIELDS, OUTCOMES, Record, field_of, process_of
-from splitbrain.checkers.interpret.statements import CONNECTIONS, may_have_statements
+from splitbrain.checkers.interpret.statement_tags import CONNECTIONS, may_have_statements
 
 CLIENTS = ("process", "clientid", "client_id", "client", "thread", "worker")
 #: Names of the field that states an operation's outcome.
@@ -488,9 +488,13 @@ def _recorded_span(values: recorded.Values, fields: dict[str, Any], where: Posit
 
 
 def _take_f(fields: dict[str, Any], where: Position, notes: dict[str, None]) -> str:
-    f = _take(fields, _F_PATHS)
+    f = None
+    for path in _F_PATHS:
+        if path in fields:
+            f = fields.pop(path)
+            break
     if f is None and field_of(fields.get("type")) not in OUTCOMES:
-        f = fields.pop("type", None)
+        path, f = "type", fields.pop("type", None)
     if type(f) is int and 0 <= f < len(CODES):
         notes.setdefault(NUMBERED)
         f = CODES[f]
@@ -498,7 +502,7 @@ def _take_f(fields: dict[str, Any], where: Position, notes: dict[str, None]) -> 
         given = (
             ""
             if f is None
-            else f" ({show(freeze(f), 60)}; name it with --field f=FIELD:{show(freeze(f), 20)}=put,...)"
+            else f" ({show(freeze(f), 60)}; name it with --field f={path}:{show(freeze(f), 20)}=put,...)"
         )
         raise HistoryError(
             f"{where} does not name its operation{given}: give f, or Input with Op, Key and Value "

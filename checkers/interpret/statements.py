@@ -9,15 +9,15 @@ An *event* (`Op`) is an invocation or a completion, and a `Call` is a pair of th
 ``f``. Its outcome is ``ok``, ``fail``, or ``info`` (unknown). A *control* is a begin, a commit or a rollback. A *step*,
 such as ``["w", "x", 1]``, is a statement as the checkers of transactions take it.
 
-A *column* holds a further field of the file, with one value for each event. `STATEMENTS` maps the name of each kind of
-statement to that of its step, such as ``write`` to ``w``. The *recorder* is splitbrain's own library for writing logs.
+`STATEMENTS` maps the name of each kind of statement to that of its step, such as ``write`` to ``w``. The *recorder* is
+splitbrain's own library for writing logs.
 
-The work has two stages. `tagged` takes the connection and the transaction ID out of the fields of each event. The
-caller then orders the events, and `Grouping` replaces the calls of each transaction by one operation ``txn``.
+First, `checkers.interpret.statement_tags` takes the connection and the transaction ID out of the fields of each event.
+The caller then orders the events, and `Grouping` replaces the calls of each transaction by one operation ``txn``.
 
 Rules
     1. A statement belongs to the open transaction with its ID, or else to that of its connection. Any other stands
-       alone. IDs count within a connection, unless no two connections begin or end the same one.
+       alone; see `checkers.interpret.statement_groups`.
     2. A transaction has the outcome of its commit. Without one it has failed, unless it needs none: it lacks the
        begin that others have, or the log has no commits.
     3. A statement that failed, or changed no row, writes nothing. A count of rows also shows whether the row was
@@ -27,243 +27,36 @@ Rules
 from __future__ import annotations
 
 import re
-from collections import defaultdict
-from collections.abc import Collection, Hashable, Iterator, Mapping, Sequence
-from dataclasses import dataclass, field
+from collections.abc import Hashable, Mapping, Sequence
 from itertools import chain, count
-from typing import Any, NamedTuple
+from typing import Any
 
 from msgspec.structs import replace
 
 from splitbrain.checkers.history import SCAN, History, HistoryError, Op, OpType, is_transaction
 from splitbrain.checkers.history.assumptions import INVALID, Alternative, Assumption, assume_field
-from splitbrain.checkers.history.calls import Call, calls_of, hashable
+from splitbrain.checkers.history.calls import Call, calls_of
 from splitbrain.checkers.history.scans import as_scans
 from splitbrain.checkers.history.synonyms import BEGIN, COMMIT, CONTROLS, ROLLBACK, STATEMENTS
-from splitbrain.checkers.interpret.fields import FieldMapping, word
-from splitbrain.checkers.interpret.fields.field_table import Columns
+from splitbrain.checkers.interpret.fields import word
 from splitbrain.checkers.interpret.fields.vocabulary import (
-    leaf,
-    may_hold_answers,
     outcome_of,
 )
-from splitbrain.checkers.interpret.records import field_of
 from splitbrain.checkers.interpret.row_evidence import (
     LATE_COMMIT,
-    UPDATE,
     RowEvidence,
     Statement,
     deletes_return_counts,
     own_result,
 )
+from splitbrain.checkers.interpret.statement_groups import Group, error_at, groups_of
+from splitbrain.checkers.interpret.statement_tags import Tag
 from splitbrain.checkers.verdict.unchecked import RECORDER_ERROR
 
 #: ``--assume unlogged-commits`` puts this word into `History.ignored`.
 UNLOGGED_COMMITS = "unlogged_commits"
 GROUPED_NOTE = "statements were grouped into transactions, each cited by its first and its last index"
-#: The usual names of the fields with the connection, the ID of the transaction, and the number of changed rows.
-CONNECTIONS = ("connection", "connection_id", "conn", "conn_id", "session", "session_id")
-_ID_NAME = r"(?:txn|tx|trx|transaction|xact)_?(?:id|no|num|number)?|xid"
-_COUNT_NAME = r"rows|row_?count|.*affected.*|deleted|updated"
-#: The kinds of statements (the values of `STATEMENTS`) that update one key, and those that only read.
-_UPDATES = ("w", "delete")
-_QUERIES = ("r", SCAN)
-_USUAL_NAMES = {
-    **dict.fromkeys(("start", "start_transaction", "begin_transaction"), BEGIN),
-    "abort": ROLLBACK,
-    **dict.fromkeys(("select", "r"), "read"),
-    **dict.fromkeys(("insert", "update", "upsert", "set", "w"), "write"),
-}
-
-
-class Tag(NamedTuple):
-    """The fields of an event that only this module uses. Each is None if the log does not give it.
-
-    Attributes:
-        connection: the connection that sent the statement, or else its client.
-        txn: the ID of its transaction.
-        changed: whether a write or a delete found a row.
-        verb: the name of the operation in the log, such as ``insert``.
-    """
-
-    connection: Hashable
-    txn: Hashable
-    changed: bool | None
-    verb: str = ""
-
-
-def usual_name(f: str) -> str:
-    """Return this module's name for an operation: ``read`` for ``SELECT``, and ``rollback`` for ``abort``."""
-    name = field_of(f)  # in a normal spelling, such as lower case
-    return _USUAL_NAMES.get(name, name)
-
-
-def id_field(names: Collection[str], mapping: FieldMapping) -> str:
-    """Return the name of the field with the ID of a transaction; "" if there is none."""
-    for name in names:
-        # The `leaf` of "meta.xid" is "xid". `mapping.ignored` has the names from --field ignore=NAME.
-        if re.fullmatch(_ID_NAME, leaf(name)) and name not in mapping.ignored:
-            return name
-    return ""
-
-
-def may_have_statements(fs: Collection[str], names: Collection[str], mapping: FieldMapping) -> bool:
-    """Whether a log with the operations `fs`, and further fields with these `names`, may have statements to group."""
-    usual_fs = set(map(usual_name, fs))
-    if usual_fs.isdisjoint(STATEMENTS):
-        return False
-    # Only a literal "begin" counts here, and not a synonym such as "start".
-    if BEGIN in fs or COMMIT in usual_fs or ROLLBACK in usual_fs:
-        return True
-    return _are_sql_verbs(fs) or bool(id_field(names, mapping))
-
-
-def _are_sql_verbs(fs: Collection[str]) -> bool:
-    """Whether these operations are all statements, and one has a name that no model knows, such as ``select``."""
-    names = set(map(field_of, fs))
-    return not names.isdisjoint(("select", UPDATE)) and set(map(usual_name, names)) <= STATEMENTS.keys()
-
-
-def tagged(
-    lines: Sequence[Op], extras: Columns, clients: Sequence[Hashable], mapping: FieldMapping
-) -> tuple[list[Op], Columns, list[Tag]] | None:
-    """Prepare a log for `Grouping`: give its operations the usual names, and make a `Tag` for each event.
-
-    For example, an ``INSERT`` with the fields ``session: "s1", xid: 7`` becomes a ``write`` with the tag
-    ``Tag("s1", 7, None, "insert")``.
-
-    Args:
-        lines: the events. The process of an event is "" if the file names none.
-        extras: the further fields of the file, each as a column with one value for each event.
-        clients: if one record of the file gives both events of an operation, the client of each record, by
-            `Op.index`; otherwise empty.
-        mapping: the user's ``--field`` options.
-
-    Returns:
-        The events, the fields that the tags have not used up, and the tags. None if nothing is to be grouped.
-    """
-    columns = {name: column for name, column in extras.items() if name not in mapping.ignored}
-    empty_column: Sequence[Any] = [None] * len(lines)
-    ids = columns.pop(id_field(columns, mapping), empty_column)
-    connections = empty_column
-    for name in CONNECTIONS:
-        if name in columns:
-            connections = columns.pop(name)
-            break
-
-    # The process "nemesis" injects faults, and is no client.
-    events = [op if op.process == "nemesis" else _renamed(op) for op in lines]
-    if any(op.key is not None for op in events):
-        _scan_without_keys(events)
-    changes = _take_counts(events, columns)
-
-    tags = []
-    for op, named_connection, named_txn, changed in zip(lines, connections, ids, changes, strict=True):
-        connection: Hashable
-        if named_connection is not None:
-            connection = hashable(named_connection)
-        elif clients:  # a client's process may change within a transaction
-            connection = clients[op.index]
-        elif op.process != "":
-            connection = op.process
-        else:
-            connection = None
-
-        if named_txn == "" or isinstance(named_txn, bool):  # neither identifies a transaction
-            txn = None
-        else:
-            txn = hashable(named_txn)
-        tags.append(Tag(connection, txn, changed, field_of(op.f)))
-
-    has_controls = any(op.f in CONTROLS for op in events)
-    if not has_controls and not _ids_form_groups(events, tags):
-        if not _are_sql_verbs({op.f for op in lines if op.process != "nemesis"}):
-            return None
-        tags = [tag._replace(txn=None) for tag in tags]  # each statement stands alone
-
-    # If the file names connections but no processes, each connection becomes a process: 0, 1, 2 and so on.
-    if all(op.process == "" and tag.connection is not None for op, tag in zip(events, tags, strict=True)):
-        numbers: dict[Hashable, int] = defaultdict(count().__next__)
-        events = [replace(op, process=numbers[tag.connection]) for op, tag in zip(events, tags, strict=True)]
-    return events, columns, tags
-
-
-def _ids_form_groups(events: Sequence[Op], tags: Sequence[Tag]) -> bool:
-    """Whether two statements of a connection share an ID, and the ID is not simply the same on all events."""
-    completed_ids = [
-        (tag.connection, tag.txn)
-        for op, tag in zip(events, tags, strict=True)
-        if op.type != "invoke" and tag.txn is not None
-    ]
-    if len(set(completed_ids)) == len(completed_ids):
-        return False
-    return len({tag.txn for tag in tags}) > 1
-
-
-def _renamed(op: Op) -> Op:
-    """Return the event with the usual name of its operation."""
-    f = usual_name(op.f)
-    if f == op.f:
-        return op
-    if f == "read" and op.type == "invoke" and op.key is not None:  # the read of a key has no argument
-        return replace(op, f=f, value=None)
-    return replace(op, f=f)
-
-
-def _scan_without_keys(events: list[Op]) -> None:
-    """Turn each read whose invocation has no key into a scan, such as a ``select`` of all rows."""
-    is_scan: dict[int | str, bool] = {}  # for each process, whether its current operation is one
-    for position, op in enumerate(events):
-        # A completion follows its invocation. Without processes they cannot be paired yet, so each event decides.
-        if op.type == "invoke" or op.process == "":
-            is_scan[op.process] = op.f == "read" and op.key is None
-        if is_scan.get(op.process):
-            events[position] = replace(op, f=SCAN)
-
-
-def _take_counts(events: Sequence[Op], columns: dict[str, Sequence[Any]]) -> list[bool | None]:
-    """Return for each event whether it changed a row, by a field such as ``rows_affected``; None if unknown.
-
-    Only successful writes and deletes of single keys have such a count. The counts are cleared in `columns`.
-    """
-    changed: list[bool | None] = [None] * len(events)
-    updates = [
-        position for position, op in enumerate(events) if op.type == "ok" and STATEMENTS.get(op.f) in _UPDATES
-    ]
-    for name, column in list(columns.items()):
-        counts = {position: column[position] for position in updates if column[position] is not None}
-        if not _are_row_counts(name, counts, events):
-            continue
-        for position, number in counts.items():
-            changed[position] = bool(number)
-        # Other operations keep their values, since a field such as "result" also holds what reads return.
-        columns[name] = [
-            None if STATEMENTS.get(op.f) in _UPDATES else value
-            for op, value in zip(events, column, strict=True)
-        ]
-    return changed
-
-
-def _are_row_counts(name: str, values: Mapping[int, Any], events: Sequence[Op]) -> bool:
-    """Whether a field holds the number of rows that updates changed. `values` are by the position of the update."""
-    if re.fullmatch(_COUNT_NAME, leaf(name)):
-        return all(value in (0, 1) for value in values.values())  # one key is at most one row
-    if not may_hold_answers(name):  # it is no field for results either
-        return False
-    # A name such as "result" proves nothing. So both 0 and 1 must occur, and not merely repeat the written values.
-    if set(map(hashable, values.values())) != {0, 1}:
-        return False
-    return any(value != events[position].value for position, value in values.items())
-
-
-@dataclass(slots=True, eq=False)
-class _Group:
-    """The statements of a transaction with its begin and its end, or one operation that stands alone."""
-
-    connection: Hashable
-    txn: Hashable = None
-    is_alone: bool = False
-    calls: list[Call] = field(default_factory=list)
+_QUERIES = ("r", SCAN)  # the kinds of statements that only read
 
 
 class Grouping:
@@ -290,6 +83,8 @@ class Grouping:
         self._deletes_return_counts = deletes_return_counts(self._calls)
         #: The calls of each transaction, by the index of its first event and by that of its last.
         self.members: dict[int, list[Call]] = {}
+        #: See `Origin.surplus_inserts`.
+        self.surplus_inserts: tuple[tuple[Any, int], ...] = ()
 
     def history(self) -> History:
         """Return the history with one operation for each transaction, from its first event to its last."""
@@ -301,9 +96,10 @@ class Grouping:
         process_of_connection: dict[Hashable, int] = {}
         busy_until: dict[int, int] = {}  # for each process, the position at which its latest transaction ends
 
-        groups = self._groups()
+        groups = groups_of(self._history, self._calls, list(map(self._tag, self._calls)))
         statements_by_group = [self._statements(group, positions) for group in groups]
-        evidence = RowEvidence(list(chain.from_iterable(statements_by_group)), self._history.initial)
+        all_statements = list(chain.from_iterable(statements_by_group))
+        evidence = RowEvidence(all_statements, self._history.initial, self._history.ignored)
         has_transactions = False
 
         for group, recorded in zip(groups, statements_by_group, strict=True):
@@ -323,8 +119,9 @@ class Grouping:
             process_of_connection.setdefault(group.connection, process)
             busy_until[process] = end
 
-            # A statement that stands alone stays as it is, unless a count of rows says what it did.
-            if group.is_alone and statements[0].changed is None:
+            # A statement that stands alone stays as it is, unless it shows whether its row was there.
+            shows_row = statements[0].changed is not None or evidence.is_unique_insert(statements[0])
+            if group.is_alone and not shows_row:
                 invocation = first.invoke
                 completion = replace(last.complete, type=last.status)
             else:
@@ -336,7 +133,9 @@ class Grouping:
         grouped = self._history.with_lines([events[key] for key in sorted(events)])
         # Without any connection, the processes are made up, and do not say which client sent what.
         grouped.names_processes = any(connection is not None for connection in process_of_connection)
-        for assumption in evidence.assumptions(grouped):
+        for insert in evidence.surplus_inserts():
+            self.surplus_inserts += ((insert.call.key, events[insert.end, True].index),)
+        for assumption in evidence.assumptions():
             # Without transactions, a model checks the history, and itself names the results that it leaves out.
             if has_transactions or not assumption.is_about_results:
                 grouped.assumptions += (assumption,)
@@ -360,7 +159,7 @@ class Grouping:
         txn = last.txn if first.txn is None else first.txn
         return Tag(first.connection, txn, last.changed, first.verb)
 
-    def _statements(self, group: _Group, positions: Mapping[int, int]) -> list[Statement]:
+    def _statements(self, group: Group, positions: Mapping[int, int]) -> list[Statement]:
         """Describe each call of a transaction. `positions` has the position of each event, by its identity."""
         outcome, _error = self._outcome(group)
         start = positions[id(group.calls[0].invoke)]
@@ -369,103 +168,16 @@ class Grouping:
         for call in group.calls:
             tag = self._tag(call)
             changed = tag.changed
+            is_bare_number = False
             if changed is None and self._deletes_return_counts and STATEMENTS.get(call.f) == "delete":
                 result = own_result(call)
                 changed = None if result is None else bool(result)
-            statements.append(Statement(call, tag.verb, changed, outcome, start, end))
+                is_bare_number = type(result) is int
+            statements.append(Statement(call, tag.verb, changed, is_bare_number, outcome, start, end))
         return statements
 
-    def _identified(self) -> Iterator[tuple[Call, Hashable, Hashable]]:
-        """Yield each call with its connection, and with an ID of its transaction that is valid in the whole log.
-
-        If two connections each begin a transaction 7, the IDs are (connection, 7). If no ID is reused like that, it
-        is (None, 7), so that a transaction may span connections (rule 1). A call without an ID gets None.
-        """
-        tags = list(map(self._tag, self._calls))
-        # The connections that have a control, by (its ID, whether it is a begin).
-        controllers: dict[tuple[Hashable, bool], set[Hashable]] = defaultdict(set)
-        for call, tag in zip(self._calls, tags, strict=True):
-            if call.f in CONTROLS and tag.txn is not None:
-                controllers[tag.txn, call.f == BEGIN].add(tag.connection)
-        are_global = bool(controllers) and all(len(connections) == 1 for connections in controllers.values())
-        # If the log has commits, but no control has the ID 0, then 0 only fills the field of a call without an ID.
-        zero_means_none = COMMIT in self._fs and all(txn != 0 for txn, _is_begin in controllers)
-
-        for call, (connection, txn, _changed, _verb) in zip(self._calls, tags, strict=True):
-            if txn is None or (zero_means_none and txn == 0):
-                yield call, connection, None
-            elif are_global:
-                yield call, connection, (None, txn)
-            else:
-                yield call, connection, (connection, txn)
-
-    def _groups(self) -> list[_Group]:
-        """Divide the calls into transactions (rule 1), and return those in the order of their first calls."""
-        calls = list(self._identified())
-        # In a log without any begin, as with Python's DB-API, a connection that commits or rolls back opens each
-        # transaction implicitly, with its first statement.
-        implicit_connections = set()
-        if BEGIN not in self._fs:
-            for call, connection, txn in calls:
-                if call.f in CONTROLS and txn is None:
-                    implicit_connections.add(connection)
-
-        groups = []
-        open_by_id: dict[Hashable, _Group] = {}
-        open_by_connection: dict[Hashable, _Group] = {}
-        for call, connection, txn in calls:
-            is_end = call.f in (COMMIT, ROLLBACK)
-            group = open_by_id.get(txn)
-            if group is None:
-                group = self._of_connection(call, connection, txn, open_by_connection.get(connection))
-            if group is None and is_end:  # it ends nothing, such as a rollback after a commit that failed
-                continue
-            # A begin always starts a new transaction. One that is still open then stays without an end.
-            if group is None or call.f == BEGIN:
-                is_alone = call.f != BEGIN and txn is None and connection not in implicit_connections
-                group = _Group(connection, txn, is_alone)
-                groups.append(group)
-            group.calls.append(call)
-
-            if is_end:
-                open_by_id.pop(group.txn, None)
-                if open_by_connection.get(group.connection) is group:
-                    del open_by_connection[group.connection]
-            elif not group.is_alone:
-                open_by_connection[group.connection] = group
-                if group.txn is not None:
-                    open_by_id[group.txn] = group
-        return groups
-
-    def _of_connection(
-        self, call: Call, connection: Hashable, txn: Hashable, current: _Group | None
-    ) -> _Group | None:
-        """Return `current`, the open transaction of the call's connection, if the call belongs to it; else None.
-
-        No open transaction has the call's ID `txn`, which may be None.
-        """
-        if call.f in CONTROLS and connection is None and txn is None:
-            raise self._error_at(
-                call, "has no connection or ID; give --field process=FIELD or --field txn=FIELD"
-            )
-        if current is None or connection is None:
-            return None
-        if current.txn is None:  # it was opened without an ID, so only the connection counts
-            return current
-        if txn is None:
-            # A commit or rollback need not repeat the ID. Any other call without one is outside the transaction.
-            return current if call.f in (COMMIT, ROLLBACK) else None
-        # The call has another ID. Between a begin and its end, that is a mistake in the log.
-        opening = current.calls[0]
-        if opening.f == BEGIN and call.f not in (BEGIN, ROLLBACK):
-            index = opening.invoke.index
-            raise self._error_at(
-                call, f"has another ID than the begin at index {index}; correct one, or end that transaction"
-            )
-        return None
-
     def _txn_events(
-        self, group: _Group, statements: Sequence[Statement], evidence: RowEvidence
+        self, group: Group, statements: Sequence[Statement], evidence: RowEvidence
     ) -> tuple[Op, Op]:
         """Return the invocation and the completion of the ``txn`` that replaces the calls of a transaction."""
         outcome, error = self._outcome(group)
@@ -473,13 +185,13 @@ class Grouping:
         for statement in statements:
             if statement.call.f not in CONTROLS:
                 steps += evidence.implied_steps(statement)
-                steps += map(list, self._steps(statement))
+                steps += map(list, self._steps(statement, evidence))
         first, last = group.calls[0], group.calls[-1]
         invocation = replace(first.invoke, f="txn", key=None, value=steps)
         completion = replace(last.complete, f="txn", key=None, value=steps, type=outcome, error=error)
         return invocation, completion
 
-    def _outcome(self, group: _Group) -> tuple[OpType, str | None]:
+    def _outcome(self, group: Group) -> tuple[OpType, str | None]:
         """Return whether a transaction committed (``ok``, ``fail`` or ``info``), and its error (rule 2)."""
         first, last = group.calls[0], group.calls[-1]
         errors = [call.complete.error for call in group.calls if call.complete.error]
@@ -491,15 +203,17 @@ class Grouping:
 
         if last.f == ROLLBACK:
             if last.key not in (None, ""):
-                raise self._error_at(
-                    last, "names a savepoint; leave it out, with the statements that it undoes"
+                raise error_at(
+                    self._history, last, "names a savepoint; leave it out, with the statements that it undoes"
                 )
             return "fail", first_error
         if last.f == COMMIT:
             outcome = outcome_of_commit(last)
             if outcome is None:
-                raise self._error_at(
-                    last, f"returned {last.result!r:.40}; record its outcome as ok, fail or info instead"
+                raise error_at(
+                    self._history,
+                    last,
+                    f"returned {last.result!r:.40}; record its outcome as ok, fail or info instead",
                 )
             return outcome, last.complete.error
 
@@ -527,7 +241,7 @@ class Grouping:
             self._unfinished = first
         return "fail", first_error
 
-    def _steps(self, statement: Statement) -> Sequence[Sequence[Any]]:
+    def _steps(self, statement: Statement, evidence: RowEvidence) -> Sequence[Sequence[Any]]:
         """Return the steps of one statement; none if it had no effect (rule 3)."""
         from splitbrain.checkers.transactions.rows import steps_of_statement  # noqa: PLC0415 - few files need it
 
@@ -536,10 +250,11 @@ class Grouping:
             has_steps = call.status == "ok" and call.key is None and is_transaction(call.result)
             if has_steps:  # its result is already a list of steps
                 return list(call.result)
-            raise self._error_at(
+            raise error_at(
+                self._history,
                 call,
-                f"is no read, write, delete or scan of a transaction; rename it with --field f=FIELD:{call.f}=NAME, "
-                "or name a model that takes it",
+                "is no read, write, delete or scan of a transaction; name a model that takes it, or rename it: "
+                f"if the field op holds the names and it is a write, give --field f=op:{call.f}=write",
             )
         kind = STATEMENTS[call.f]
         try:
@@ -547,6 +262,9 @@ class Grouping:
         except HistoryError as error:
             raise HistoryError(f"{self._history.where(call.invoke.index)}: {error}") from None
 
+        has_found_nothing = kind == "delete" and (changed is False or steps[0][2] is False)
+        if has_found_nothing and not evidence.takes_zero_as_exact(statement):
+            return ()
         if kind == "delete" and changed is not None:  # the step says whether the delete found its key
             return [(kind, call.key, changed)]
         if outcome == "fail":  # a failed transaction keeps all its writes, so that a read of one is explained
@@ -559,16 +277,14 @@ class Grouping:
             if kind in _QUERIES:  # it has no result to check
                 return ()
             if outcome == "ok":
-                raise self._error_at(
-                    call, "has an unknown outcome, but its transaction committed; record it as ok or fail"
+                raise error_at(
+                    self._history,
+                    call,
+                    "has an unknown outcome, but its transaction committed; record it as ok or fail",
                 )
         if kind == "w" and changed is False:
             return ()
         return steps
-
-    def _error_at(self, call: Call, problem: str) -> HistoryError:
-        """Return the error for a call that cannot be grouped. It names the call's line in the file."""
-        return HistoryError(f"{self._history.where(call.invoke.index)}: the {call.f} {problem}")
 
 
 def outcome_of_commit(commit: Call) -> OpType | None:

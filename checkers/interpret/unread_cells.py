@@ -15,7 +15,7 @@ from __future__ import annotations
 
 import re
 from collections import Counter
-from collections.abc import Callable, Hashable, Mapping, Sequence
+from collections.abc import Callable, Collection, Hashable, Mapping, Sequence
 from typing import Any, NamedTuple
 
 from splitbrain.checkers.history import SCAN, History
@@ -39,14 +39,16 @@ class UnreadField(NamedTuple):
         name: as ``--field`` takes it.
         cell_of: returns its value in an operation, or None.
         dismissal: the option which says that it does not matter.
+        is_converted: whether a converter or another program has made it, so that ``--field`` cannot give it a role.
     """
 
     name: str
     cell_of: Callable[[Call], Any]
     dismissal: str
+    is_converted: bool = False
 
 
-def results_of_controls(name: str) -> UnreadField:
+def results_of_controls(name: str, *, is_converted: bool) -> UnreadField:
     """Return what begins, commits and rollbacks return in the field `name`, apart from plain acknowledgments."""
 
     def cell_of(call: Call) -> Any:
@@ -57,7 +59,22 @@ def results_of_controls(name: str) -> UnreadField:
             return None
         return result
 
-    return UnreadField(name, cell_of, assume_option("results"))
+    return UnreadField(name, cell_of, assume_option("results"), is_converted)
+
+
+def calls_and_suspects(
+    members: Mapping[int, Sequence[Call]], indexes: Collection[int]
+) -> tuple[list[Call], list[Call]]:
+    """Return all statements, and those of the transactions that a counterexample cites by these `indexes`."""
+    cited = {id(members[index]) for index in indexes if index in members}
+    groups = {id(group): group for group in members.values()}  # each is there under two indexes
+    calls: list[Call] = []
+    suspects: list[Call] = []
+    for identity, group in groups.items():
+        calls += group
+        if identity in cited:
+            suspects += group
+    return calls, suspects
 
 
 def doubt_on_cells(
@@ -81,10 +98,15 @@ def doubt_on_cells(
         subject = f'the field "{field.name}" ({show(hashable(cell), 60)} in the {call.f} on {place})'
 
         remedies = ["a violation was found, and that operation is part of it"]
-        if isinstance(cell, str | int) and re.fullmatch(r"[\w.-]{1,24}", str(cell)):
-            option = field_options([f"outcome={field.name}:{cell}=fail,*=ok"])
-            remedies.append(f"If that value means that it failed, give {option}")
-        remedies.append("If the field changes what it does, translate that with --convert FILE.py:FUNCTION")
+        if field.is_converted:
+            remedies.append('If that value means that it failed, give that operation the type "fail"')
+        else:
+            if isinstance(cell, str | int) and re.fullmatch(r"[\w.-]{1,24}", str(cell)):
+                option = field_options([f"outcome={field.name}:{cell}=fail,*=ok"])
+                remedies.append(f"If that value means that it failed, give {option}")
+            remedies.append(
+                "If the field changes what it does, translate that with --convert FILE.py:FUNCTION"
+            )
         remedies.append(f"Otherwise give {field.dismissal}")
         return Assumption(subject, INVALID, remedy=". ".join(remedies))
     return None
@@ -128,24 +150,42 @@ def _is_apart(call: Call, calls: Sequence[Call], cells: Mapping[int, Hashable]) 
     if call.f == SCAN and call.key is None and not call.argument and _is_sentence(cell):
         return True
 
-    peers = [other for other in calls if other.f == call.f]
-    if len(peers) == 1:  # it is the only one of its name, so it is apart if most other operations agree
-        of_others = Counter(cells[id(other)] for other in calls if other is not call)
-        return any(value != cell and 2 * count > len(calls) - 1 for value, count in of_others.items())
-    counts = Counter(cells[id(peer)] for peer in peers)
-    if 2 * counts[cell] > len(peers):
+    peer_cells = [cells[id(other)] for other in calls if other.f == call.f]
+    if len(peer_cells) == 1:  # it is the only one of its name, so it is compared with the other operations
+        other_cells = [cells[id(other)] for other in calls if other is not call]
+        return any(usual != cell for usual in _majority(other_cells))
+    if cell in _majority(peer_cells):
         return False
 
-    filled_count = len(peers) - counts.pop(None, 0)
-    if len(counts) > _CATEGORIES_MAX:
+    values = set(peer_cells) - {None}
+    if len(values) > _CATEGORIES_MAX:
         return False
-    if filled_count >= 3:
-        differs_everywhere = 4 * len(counts) > 3 * filled_count
-    else:  # two values show little, unless other operations have none
-        differs_everywhere = len(counts) == len(peers)
-    if not differs_everywhere:
+    if _differs_everywhere(peer_cells):
+        # Among few operations, codes differ everywhere too. But they stand beside a code for success.
+        return _is_beside_success_code(cell, values)
+    return True
+
+
+def _majority(cells: Sequence[Hashable]) -> list[Hashable]:
+    """Return the value that more than half of the cells have, in a list; an empty list if there is none."""
+    return [value for value, count in Counter(cells).most_common(1) if 2 * count > len(cells)]
+
+
+def _differs_everywhere(cells: Sequence[Hashable]) -> bool:
+    """Whether the cells hardly repeat a value, as times and IDs do."""
+    filled = [cell for cell in cells if cell is not None]
+    distinct_count = len(set(filled))
+    if len(filled) < 3:  # two values show little, unless other operations have none
+        return distinct_count == len(cells)
+    return distinct_count > 0.75 * len(filled)
+
+
+def _is_beside_success_code(cell: Hashable, values: Collection[Hashable]) -> bool:
+    """Whether the cell looks like the code of an error, as 40001 does beside "00000", and -1 or 1213 beside 0."""
+    if any(isinstance(value, str) and re.fullmatch("00+", value) for value in values):
         return True
-    # Among few operations, codes differ everywhere too. But they stand beside a code for success, 0 or 00000.
-    has_zero_text = any(isinstance(value, str) and re.fullmatch("00+", value) for value in counts)
-    is_error_code = type(cell) is int and (cell < 0 or (cell >= 100 and len(counts) == 2))
-    return has_zero_text or (is_error_code and 0 in counts)
+    if type(cell) is not int or 0 not in values:
+        return False
+    if cell < 0:
+        return True
+    return cell >= 100 and len(values) == 2  # among more numbers, 0 may be the start of a counter

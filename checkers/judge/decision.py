@@ -31,6 +31,7 @@ from splitbrain.checkers.interpret.fields.errors import ErrorCounts
 from splitbrain.checkers.interpret.fields.unused_fields import EchoedResults, Expiry, Unexplained
 from splitbrain.checkers.interpret.in_memory import interpreted
 from splitbrain.checkers.interpret.keyed_values import KEYED, WHOLE_VALUES
+from splitbrain.checkers.interpret.row_evidence import TrustedZeros, ZeroCounts
 from splitbrain.checkers.interpret.statements import GROUPED_NOTE
 from splitbrain.checkers.judge.advice import advice_on, notes_on_shared_revision
 from splitbrain.checkers.judge.choice import (
@@ -222,8 +223,9 @@ def _under_every_reading(history: History, request: Request) -> Judgement:
             "this check needs the process of each operation, but no field identifies it; name that "
             "field with --field process=FIELD",
         )
+    guesses, judged = _with_zero_counts_tested(history, judged, request)
     assumptions = []
-    for assumption in (*history.assumptions, *_doubts_on_violation(history, judged)):
+    for assumption in (*guesses, *_doubts_on_violation(history, judged)):
         if isinstance(assumption, EchoedResults) and choices[0].target != REPORTING_KV:
             continue
         assumptions.append(_under_named_target(assumption) if choices[0].is_named else assumption)
@@ -233,7 +235,41 @@ def _under_every_reading(history: History, request: Request) -> Judgement:
     if unexplained and first.valid == "invalid":
         warning = f"{unexplained[0]}; if that changes what an operation does, this violation may not be real"
         judged = replace(judged, verdicts=[replace(first, evidence=(warning, *first.evidence)), *others])
-    return replace(judged, trials=(*trials, *judged.trials)).noting(notes_on(history.assumptions))
+    return replace(judged, trials=(*trials, *judged.trials)).noting(notes_on(guesses))
+
+
+def _with_zero_counts_tested(
+    history: History, judged: Judgement, request: Request
+) -> tuple[list[Assumption], Judgement]:
+    """Return the history's assumptions without those on counts of 0 rows that cannot matter to the verdict.
+
+    A pass is checked again with exact counts. If that fails, it gets a note, and ``--strict`` asks.
+    """
+    validity = _validity(judged, history)
+    guesses = []
+    for guess in history.assumptions:
+        if isinstance(guess, TrustedZeros) and validity != "invalid":
+            continue
+        if not isinstance(guess, ZeroCounts):
+            guesses.append(guess)
+            continue
+        if validity != "valid":
+            continue
+        (exact,) = guess.alternatives
+        try:
+            other = _reread(history, exact)
+            outcome = _validity(decide(other, select(request.brief(), other), request.brief()), other)
+        except HistoryError:
+            outcome = "ambiguous"
+        if outcome == "valid":
+            # That reading has checked the counts, apart from any for which it lacks the initial rows.
+            subjects = {known.subject for known in history.assumptions}
+            guesses += [new for new in other.assumptions if new.subject not in subjects]
+            continue
+        doubt = f"was not checked, and the history is {outcome} with {exact.option} ({exact.meaning})"
+        guesses.append(msgspec.structs.replace(guess, chosen=doubt))
+        judged = judged.noting([f"{guess.subject} {doubt}; to confirm the pass, give {guess.remedy}"])
+    return guesses, judged
 
 
 def _doubts_on_violation(history: History, judged: Judgement) -> list[Assumption]:

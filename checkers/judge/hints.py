@@ -71,7 +71,8 @@ def hints(
     # The operations whose results are examined. An excerpt may hold others only for the values that they write.
     readers = [call for call in calls if excerpt.readers is None or call.invoke.index in excerpt.readers]
     notes = [*_hints_on_failed_writes(calls, readers, bare=history.bare_mismatch)]
-    notes += _hints_on_results(calls, readers)
+    notes += _hints_on_missing_results(calls)
+    notes += _hints_on_numbers_as_text(calls, readers)
     if verdict is not None:
         notes += _hints_on_level(history, verdict)
     if history.initial is not None:
@@ -99,36 +100,56 @@ def _hints_on_level(history: History, verdict: Verdict) -> Iterator[str]:
             )
 
 
-def _hints_on_results(calls: Sequence[Call], readers: Sequence[Call]) -> Iterator[str]:
-    """Report reads that all lack a result, or a number that is written in one form and read in another."""
-    written = {item for call in calls for is_read, item in _items_of(call) if not is_read}
-    written |= {("", value) for call in calls if call.key is None for _, value in values_written(call)}
-    seen = []
-    for call in readers:
-        if call.status == "ok" and call.key is None and call.f in READS:  # of the only register
-            seen.append(("", hashable(call.result)))
-        elif call.status == "ok":
-            seen += [item for is_read, item in _items_of(call) if is_read]
-
-    results = [result for call in calls if call.status == "ok" for result in _results_of(call)]
+def _hints_on_missing_results(calls: Sequence[Call]) -> Iterator[str]:
+    """Report reads that all lack a result."""
+    results = []
+    for call in calls:
+        if call.status == "ok":
+            results += _results_of(call)
     if len(results) > 1 and all(result is None for result in results):
         yield (
-            "no read has a result, which is the likely cause; record what each read returned, or name the field that "
-            "holds it with --field result=FIELD"
+            "no read has a result, which is the likely cause; record what each read returned in the field result, or "
+            "name your own field for it, as in --field result=reply"
         )
 
-    numbers = {(key, _as_number(value)): value for key, value in sorted(written, key=repr)}
-    for key, value in seen:
-        number = _as_number(value)
-        if number is None or (key, value) in written or (key, number) not in numbers:
+
+def _hints_on_numbers_as_text(calls: Sequence[Call], readers: Sequence[Call]) -> Iterator[str]:
+    """Report a number that is written in one form and read in another, such as 1250 and "1,250"."""
+    written = _items_written(calls)
+    # By key and number, the form in which it was written. Sorting makes the choice among several repeatable.
+    forms = {(key, _as_number(value)): value for key, value in sorted(written, key=repr)}
+    for key, seen in _items_seen(readers):
+        number = _as_number(seen)
+        if number is None or (key, seen) in written:
             continue
-        other = numbers[key, number]
-        if isinstance(value, str) or isinstance(other, str):
+        form = forms.get((key, number))
+        if form is not None and (isinstance(seen, str) or isinstance(form, str)):
             yield (
-                f"{show(other, _CHARS)} was written and {show(value, _CHARS)} was read, which is the likely cause: a "
+                f"{show(form, _CHARS)} was written and {show(seen, _CHARS)} was read, which is the likely cause: a "
                 "number differs from its text, so record all values in one form"
             )
             return
+
+
+def _items_written(calls: Sequence[Call]) -> set[tuple[str, Hashable]]:
+    """Return each key with each value that was written to it. The only register of a history has the key ""."""
+    written = set()
+    for call in calls:
+        written.update([item for is_read, item in _items_of(call) if not is_read])
+        if call.key is None:
+            written.update([("", value) for _key, value in values_written(call)])
+    return written
+
+
+def _items_seen(readers: Sequence[Call]) -> Iterator[tuple[str, Hashable]]:
+    """Yield each key with each value that a successful call has read there, as `_items_written` spells them."""
+    for call in readers:
+        if call.status != "ok":
+            continue
+        if call.key is None and call.f in READS:
+            yield "", hashable(call.result)
+        else:
+            yield from (item for is_read, item in _items_of(call) if is_read)
 
 
 def _results_of(call: Call) -> list[Any]:

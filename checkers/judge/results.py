@@ -278,6 +278,8 @@ def with_plain_results(history: History, model: str, *, is_named: bool) -> Histo
     fs = {REPORTING_SET: ("add", "remove"), REPORTING_KV: (*WRITES, "delete", "cas")}.get(model, ())
     observed = _observing_updates(history, fs, is_named=is_named)
     for f in history.client_fs().intersection(fs):
+        if f in WRITES and "previous_values" in history.ignored:  # then no result is a mere acknowledgment
+            continue
         answers = list(answers_of(history, f))
         flags = (
             _truth_values(history, answers, written_values(history))

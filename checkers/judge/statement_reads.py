@@ -1,7 +1,8 @@
-"""Two rules for logs of statements, which the definitions of isolation levels in Elle do not have.
+"""Three rules for logs of statements, which the definitions of isolation levels in Elle do not have.
 
     begin, select x -> 11, rollback              11 must have been committed, or be the transaction's own write
     begin, update x=11, select x -> 10, commit   no level of SQL lets a transaction miss its own write
+    insert x=1, insert x=2, and no delete        with ``--assume unique-inserts``, no level lets both commit
 
 Nothing more is asked of a transaction that did not commit: it may have seen stale values, or a mixture of states.
 A *step* is a triple such as ``("r", key, value)``.
@@ -11,7 +12,7 @@ from __future__ import annotations
 
 from collections.abc import Hashable, Iterator, Mapping, Sequence
 from dataclasses import replace
-from typing import Any
+from typing import Any, NamedTuple
 
 from splitbrain.checkers.history import SCAN, CheckerCall, History, is_transaction, step_name
 from splitbrain.checkers.history.calls import Call, calls_of, hashable
@@ -23,6 +24,8 @@ from splitbrain.checkers.verdict import Verdict
 
 #: A key as text, with a value. The result of a scan may spell the key 1 as "1".
 _Item = tuple[str, Hashable]
+#: The anomalies that this module reports at every level, although Elle's weaker models permit them.
+_NEVER_IN_SQL = frozenset({"internal", "lost-update"})
 
 
 def with_statement_rules(verdict: Verdict, history: History, target: object) -> Verdict:
@@ -35,8 +38,9 @@ def with_statement_rules(verdict: Verdict, history: History, target: object) -> 
     _check_uncommitted_readers(calls, history.initial, findings)
     if "internal" not in forbidden:
         _check_own_writes(calls, history, findings)
+    _report_surplus_inserts(calls, history.origin.surplus_inserts, findings)
 
-    names = sorted(findings.examples.keys() & (forbidden | {"internal"}) - allowed)
+    names = sorted(findings.examples.keys() & (forbidden | _NEVER_IN_SQL) - allowed)
     if not names:
         return verdict
     examples = [findings.examples[name][0] for name in names]
@@ -45,7 +49,7 @@ def with_statement_rules(verdict: Verdict, history: History, target: object) -> 
         evidence.append(f"{example.name}: {example.lines[0]}")
         evidence += [f"  {line}" for line in example.lines[1:]]
     weakest, stronger = violated(names)
-    if "internal" in names:  # Elle's weaker models permit it
+    if not _NEVER_IN_SQL.isdisjoint(names):
         weakest, stronger = (verdict.model,), ()
     return replace(
         verdict,
@@ -91,45 +95,89 @@ def _item(key: Any, value: Any) -> _Item:
     return str(key).removeprefix(":"), hashable(value)
 
 
+class _Writes(NamedTuple):
+    """What the calls of a history have written. A key is given as text.
+
+    Attributes:
+        committed: the items that were committed, or may have been.
+        writers: a writer of each item, also of those that were rolled back or overwritten.
+        list_keys: the keys that were appended to.
+        first_commits: by key, when the first committed transaction that wrote it ended.
+    """
+
+    committed: set[_Item]
+    writers: dict[_Item, Call]
+    list_keys: set[str]
+    first_commits: dict[str, int]
+
+
+def _writes_of(calls: Sequence[Call]) -> _Writes:
+    writes = _Writes(set(), {}, set(), {})
+    for call in calls:
+        appended = []
+        last_written: dict[str, _Item] = {}  # by key; a commit publishes only these
+        for f, key, value in _steps_of(call):
+            item = _item(key, value)
+            name = item[0]
+            if f == "delete":
+                last_written.pop(name, None)
+            if f not in ("w", "append"):
+                continue
+
+            writes.writers[item] = call
+            if f == "w":
+                last_written[name] = item
+            else:
+                appended.append(item)
+                writes.list_keys.add(name)
+            if call.status == "ok" and call.ret is not None:
+                writes.first_commits[name] = min(call.ret, writes.first_commits.get(name, call.ret))
+        if call.status != "fail":
+            writes.committed.update(appended, last_written.values())
+    return writes
+
+
 def _check_uncommitted_readers(calls: Sequence[Call], initial: Any, findings: Anomalies) -> None:
     """Record each value that a transaction read without committing, and that was neither committed nor its own."""
     readers = [call for call in calls if call.status != "ok" and call.f == "txn"]
     if not readers:
         return
-
-    committed: set[_Item] = set()  # including what may have been committed
-    other_writers: dict[_Item, Call] = {}  # of the values that were rolled back or overwritten
-    list_keys = set()
-    first_commits: dict[str, int] = {}  # by key, when the first transaction that wrote it ended
-    for call in calls:
-        last_writes = {}
-        for f, key, value in _steps_of(call):
-            item = _item(key, value)
-            if f in ("w", "delete"):
-                last_writes[item[0]] = item if f == "w" else None
-            if f in ("w", "append"):
-                other_writers[item] = call
-                if call.ret is not None and call.status == "ok":
-                    first_commits[item[0]] = min(call.ret, first_commits.get(item[0], call.ret))
-            if f == "append":
-                list_keys.add(item[0])
-                if call.status != "fail":
-                    committed.add(item)
-        if call.status != "fail":
-            committed.update(filter(None, last_writes.values()))
-
+    writes = _writes_of(calls)
     for reader in readers:
         own: set[_Item] = set()
         for f, target, result in _steps_of(reader):
             if f in ("w", "append"):
                 own.add(_item(target, result))
-            for item in _items_read(f, target, result, list_keys):
-                if item in committed or item in own or _is_initial(item, initial, list_keys):
-                    continue
-                was_written = first_commits.get(item[0], reader.call) < reader.call
-                if initial is None and not was_written and item not in other_writers:
-                    continue  # the row may be older than the log
-                _report_read(reader, item, other_writers.get(item), findings)
+            for item in _items_read(f, target, result, writes.list_keys):
+                if item not in own and not _is_readable(item, reader, writes, initial):
+                    _report_read(reader, item, writes.writers.get(item), findings)
+
+
+def _is_readable(item: _Item, reader: Call, writes: _Writes, initial: Any) -> bool:
+    """Whether an item was committed, is an initial row, or may be older than the log."""
+    if item in writes.committed or _is_initial(item, initial, writes.list_keys):
+        return True
+    if initial is not None or item in writes.writers:
+        return False
+    # Nothing says what the row held before the log. That value may be read until a commit has replaced it.
+    first_commit = writes.first_commits.get(item[0])
+    return first_commit is None or first_commit >= reader.call
+
+
+def _report_surplus_inserts(
+    calls: Sequence[Call], inserts: Sequence[tuple[Any, int]], findings: Anomalies
+) -> None:
+    """Record the violation that `Origin.surplus_inserts` describes, with its last two transactions."""
+    if not inserts:
+        return
+    key, last_index = inserts[-1]
+    indexes = {index for _key, index in inserts[-2:]}
+    inserters = [call for call in calls if call.complete.index in indexes]
+    transactions = [Transaction(call, tuple(_steps_of(call))) for call in inserters]
+    message = (
+        f"an insert of key {key} committed although its row existed: the log has too few deletes of that key"
+    )
+    findings.add_among("lost-update", last_index, message, *transactions)
 
 
 def _items_read(f: str, target: Any, result: Any, list_keys: set[str]) -> Iterator[_Item]:

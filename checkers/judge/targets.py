@@ -433,10 +433,14 @@ def _expect_comparable_reads(samples: Sequence[Op], history: History) -> None:
         and written
         and not any(isinstance(value, list | tuple | dict) for value in (*written, history.initial))
     ):
+        # An option can select a member of a map, but not one of a list.
+        by_option = ""
+        if isinstance(reads[0].value, dict):
+            by_option = "name the part that holds the value, as in --field result=result.value, "
         raise refusal(
             history,
             f"the {reads[0].f} at index {reads[0].index} returned {show(freeze(reads[0].value), 40)}, but written "
-            f"values have another form, such as {show(freeze(written[0]), 40)}; record both in the same form, name the "
-            "part that holds the value with --field result=FIELD, unwrap it with --convert FILE.py:FUNCTION, or "
+            f"values have another form, such as {show(freeze(written[0]), 40)}; record both in the same form, "
+            f"{by_option}unwrap it with --convert FILE.py:FUNCTION, or "
             "write your own model",
         )

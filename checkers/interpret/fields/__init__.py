@@ -72,6 +72,11 @@ DECLARABLE = (
     NON_ATOMIC,
     "descending_bounds",
     "unlogged_commits",
+    "previous_values",
+    "exact_counts",
+    "hidden_conditions",
+    "unique_inserts",
+    "replacing_inserts",
 )
 
 _ANY_WORD = "*"

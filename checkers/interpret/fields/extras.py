@@ -19,7 +19,7 @@ Rules of this module
 
 from __future__ import annotations
 
-from collections.abc import Callable, Hashable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Hashable, Iterable, Iterator, Mapping, Sequence
 from functools import cached_property
 from typing import Any, NamedTuple
 
@@ -86,7 +86,7 @@ MAYBE = "maybe"
 _ECHOED_RESULTS = EchoedResults(
     "the result of each write, which is its own value and not the previous one,",
     VALID,
-    remedy="if a write must return the previous value, that is a violation; otherwise give --model kv",
+    remedy="give --assume previous-values if a write must return the previous value, or else --model kv",
     chosen="was taken for an acknowledgment",
 )
 
@@ -263,6 +263,8 @@ class _Fields(FieldTable):
             column = self.columns.get(source.path, [None] * len(self.events))
             if source.words or source.role in {"outcome", "error", "found"}:
                 self.need_all_values(source.path)
+            if source.role == "result" and source.path != "value" and self.terms is None:
+                self._doubt_echoed_writes(column, self._echoed_writes(column))
             if source.role == "outcome":
                 self.mapped[source.path] = self._mapped_outcomes(source, column)
                 self._keep_answers(source, column)
@@ -686,8 +688,7 @@ class _Fields(FieldTable):
             ]
             self._doubt_echoed_increments(name)
             echoes = self._echoed_writes(self.columns[name])
-            if "results" not in self.ignored and any(self.columns[name][at] is not None for at in echoes):
-                self.assumptions.append(_ECHOED_RESULTS)
+            self._doubt_echoed_writes(self.columns[name], echoes)
             for position in self.ok_positions():
                 rest[position] = (
                     None if position in echoes else self._apply_result(position, self.columns[name][position])
@@ -696,6 +697,12 @@ class _Fields(FieldTable):
             self.columns[name] = rest
             if all(value is None for value in rest):
                 del self.columns[name]
+
+    def _doubt_echoed_writes(self, column: Sequence[Any], echoes: Iterable[int]) -> None:
+        """Add an assumption if writes return their own values, unless the user has said what they must return."""
+        is_declared = "results" in self.ignored or "previous_values" in self.ignored
+        if not is_declared and any(column[position] is not None for position in echoes):
+            self.assumptions.append(_ECHOED_RESULTS)
 
     def _doubt_echoed_increments(self, name: str) -> None:
         """Add an assumption if increments each return their amount, since they may have lost updates."""

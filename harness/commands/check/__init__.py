@@ -247,7 +247,9 @@ def _check_task(args: argparse.Namespace, task: one.Task) -> int:
     try:
         checked = one.check(args, task)
     except HistoryError as error:
-        error.args = (one.with_converter(str(error), args, task),)
+        draft = one.converter_for(error, args, task)
+        if draft:
+            error.args = (f"{error}\n\n{draft}",)
         raise
     # Print the verdict. With --json, standard output is left to the JSON object.
     one.tell(checked, to_stderr=args.json)

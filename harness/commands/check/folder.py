@@ -15,7 +15,7 @@ from splitbrain.checkers.history import NoHistoryError
 from splitbrain.checkers.verdict import worst
 from splitbrain.checkers.verdict.text import one_line
 from splitbrain.checkers.verdict.words import counted
-from splitbrain.harness.commands.check.one import Checked, Task, check
+from splitbrain.harness.commands.check.one import Checked, Task, check, converter_for
 from splitbrain.harness.errors import EXIT_BAD_INPUT, EXIT_CODES, EXIT_INTERNAL, ConfigError
 
 _MAY_BE_PARTS = (
@@ -68,6 +68,7 @@ def _check_all(args: argparse.Namespace, tasks: Sequence[Task], folder: Path | N
     faulty: list[_Unchecked] = []  # histories that could not be checked
     surprises: list[str] = []  # verdicts that differ from those of --expect
     noted: set[str] = set()  # the notes that were already printed
+    draft = ""  # a converter for the first file that needs one
     for task in tasks:
         name = task.path if folder is None else task.path.relative_to(folder)
         has_expectation = task.expected is not None
@@ -77,6 +78,7 @@ def _check_all(args: argparse.Namespace, tasks: Sequence[Task], folder: Path | N
             if has_expectation:
                 raise
             unchecked = _Unchecked(name, reason=str(error).removeprefix(f"{task.path}: "))
+            draft = draft or converter_for(error, args, task)
             if isinstance(error, NoHistoryError) and _may_skip(task):
                 skipped.append(unchecked)
             else:
@@ -99,10 +101,11 @@ def _check_all(args: argparse.Namespace, tasks: Sequence[Task], folder: Path | N
             for note in _new_notes(checked, noted):
                 stream.write(f"    note: {one_line(note)}\n")
     if not done and not faulty:
-        raise ConfigError(
+        message = (
             f"{folder or 'what was given'} holds no history that could be read; give a file, or a directory with "
             f"{', '.join(stores.SUFFIXES)} files"
         )
+        raise ConfigError(f"{message}\n\n{draft}" if draft else message)
 
     verdicts = [checked.verdict.valid for checked in done]
     total = {valid: verdicts.count(valid) for valid in EXIT_CODES}
@@ -114,6 +117,8 @@ def _check_all(args: argparse.Namespace, tasks: Sequence[Task], folder: Path | N
     for label, files in (("skipped (not a history)", skipped), ("could not be checked", faulty)):
         for file in files:
             stream.write(f"{label}: {one_line(str(file.name))}\n  {one_line(file.reason)}\n")
+    if faulty and draft:
+        stream.write(f"\n{draft}\n")
     for surprise in surprises:
         stream.write(f"unexpected verdict: {one_line(surprise)}\n")
 

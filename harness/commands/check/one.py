@@ -21,7 +21,7 @@ from splitbrain.checkers.compiled import fast
 from splitbrain.checkers.history import CheckerCallError
 from splitbrain.checkers.history.values import show
 from splitbrain.checkers.interpret.fields import mapping_of
-from splitbrain.checkers.interpret.files import read_files
+from splitbrain.checkers.interpret.files import piped_text_of, read_files
 from splitbrain.checkers.interpret.joining import read_joined
 from splitbrain.checkers.judge.decision import judge, loaded
 from splitbrain.checkers.judge.judgement import Judgement, lacks_real_time
@@ -158,19 +158,31 @@ def check(args: argparse.Namespace, task: Task) -> Checked:
     )
 
 
-def with_converter(message: str, args: argparse.Namespace, task: Task) -> str:
-    """Return the message of an error, with the draft of a converter if that is the way out."""
+def converter_for(error: HistoryError, args: argparse.Namespace, task: Task) -> str:
+    """Return the draft of a converter, if that is the way out of this error; else ""."""
     from splitbrain.checkers.formats import unpack  # noqa: PLC0415 - only for an error
     from splitbrain.checkers.interpret import converter_draft  # noqa: PLC0415
 
-    # A pipe cannot be read a second time.
-    if args.convert is not None or not task.path.is_file() or not converter_draft.may_need_converter(message):
-        return message
+    message = str(error)
+    if args.convert is not None or not converter_draft.may_need_converter(message):
+        return ""
+    piped_text = piped_text_of(error)
+    if piped_text:
+        return converter_draft.draft_for(message, piped_text, "standard input")
+
+    files: list[Place] = list(task.files)
+    for path in task.joined:
+        files += sorted(path.iterdir()) if path.is_dir() else [path]
+    # Of several files, take the one that the message is about.
+    named = [file for file in files if str(file) in message]
+    file = (named or files or [task.path])[0]
+    if not file.is_file():  # a pipe cannot be read a second time
+        return ""
     try:
-        data = unpack.read_text(task.path, str(task.path)).data
+        data = unpack.read_text(file, str(file)).data
     except (OSError, HistoryError):
-        return message
-    return converter_draft.with_draft(message, data, str(task.path))
+        return ""
+    return converter_draft.draft_for(message, data, str(file))
 
 
 def _explain(args: argparse.Namespace, history: History, trials: Sequence[Trial]) -> tuple[str, ...]:

@@ -19,6 +19,17 @@ from typing import Any
 
 #: For each `paramstyle` but `qmark`, the placeholder of the value with a given number.
 _PLACEHOLDERS = {"format": "%s", "pyformat": "%s", "numeric": ":{}", "named": ":v{}"}
+#: Matches a `?`, or a part of a statement in which a `?` is only text. A doubled quote reads as two adjacent texts.
+_TEXT_OR_PLACEHOLDER = r"""(?sx)
+    (?<!\w)[eE]'(?:[^'\\]|\\.|'')*'             # PostgreSQL's text with escapes
+    | '(?:{character})*' | "[^"]*" | `[^`]*`    # a text, or a quoted name
+    | (?<![\w$])(\$(?:[^\W\d]\w*)?\$).*?\1      # PostgreSQL's $tag$text$tag$
+    | --[^\n]* | /\*.*?\*/                      # a comment
+    | \?
+"""
+_STANDARD_PARTS = re.compile(_TEXT_OR_PLACEHOLDER.format(character="[^']"))
+#: In MySQL, a backslash escapes a quote in every text.
+_MYSQL_PARTS = re.compile(_TEXT_OR_PLACEHOLDER.format(character=r"[^'\\]|\\."))
 #: Matches a statement that returns no rows.
 _WITHOUT_RESULT = re.compile(
     r"(?is)\s*(create|insert|replace|upsert|merge|update|delete|set|begin|start|commit|rollback)\b"
@@ -39,7 +50,7 @@ def execute(db: Any, statement: str, values: Sequence[Any] = (), *, is_embedded:
     `is_embedded` says that the database runs inside this process, as DuckDB does.
     """
     style = getattr(driver_of(type(db)), "paramstyle", "qmark")  # type: ignore[arg-type]
-    arguments = _in_style(style, statement, tuple(values))
+    arguments = _in_style(style, statement, tuple(values), is_mysql="mysql" in _driver_name(db).lower())
     if _needs_direct_execute(db, is_embedded=is_embedded):
         return db.execute(*arguments)
     cursor = db.cursor()
@@ -66,7 +77,9 @@ def rows_of(cursor: Any, statement: str) -> list[Any]:
     return list(cursor.fetchall()) if has_result else []
 
 
-def _in_style(style: str, statement: str, values: tuple[Any, ...]) -> tuple[Any, ...]:
+def _in_style(
+    style: str, statement: str, values: tuple[Any, ...], *, is_mysql: bool = False
+) -> tuple[Any, ...]:
     """Return the arguments of `execute` for a driver with this `paramstyle`.
 
     >>> _in_style("pyformat", "a % ?", (1,)), _in_style("named", "? + ?", (1, 2)), _in_style("format", "a % b", ())
@@ -79,7 +92,12 @@ def _in_style(style: str, statement: str, values: tuple[Any, ...]) -> tuple[Any,
     if style in ("format", "pyformat"):  # a literal % must not be taken for a placeholder
         statement = statement.replace("%", "%%")
     numbers = itertools.count(1)
-    statement = re.sub(r"\?", lambda _match: _PLACEHOLDERS[style].format(next(numbers)), statement)
+
+    def translate(part: re.Match[str]) -> str:
+        return _PLACEHOLDERS[style].format(next(numbers)) if part[0] == "?" else part[0]
+
+    parts = _MYSQL_PARTS if is_mysql else _STANDARD_PARTS
+    statement = parts.sub(translate, statement)
     if style == "named":
         return statement, {f"v{number}": value for number, value in enumerate(values, start=1)}
     return statement, values

@@ -104,7 +104,7 @@ def test_a_spoiled_column_changes_the_verdict_or_is_named(layout, name):
             try:  # a strict check may name it instead
                 verdict_of(changed, layout, strict=True)
             except HistoryError as error:
-                if column in str(error) or "count of rows" in str(error):
+                if column in str(error) or re.search("count of (0 )?rows", str(error)):
                     continue
             unnoticed.append((f, column))
     assert unnoticed == []
@@ -117,6 +117,7 @@ def test_a_spoiled_column_changes_the_verdict_or_is_named(layout, name):
     ("before", "statement", "column", "right"),
     [
         ([], op("update", 1, 11), "rows", 1),
+        ([], op("delete", 1), "rows", 1),
         (txn(op("delete", 1)), op("update", 1, 11), "rows", 0),
         (txn(op("delete", 1)), op("insert", 1, 11), "rows", 1),
         (txn(op("delete", 1, result=1)), op("delete", 1), "result", 0),
@@ -125,14 +126,75 @@ def test_a_spoiled_column_changes_the_verdict_or_is_named(layout, name):
 )
 def test_a_count_says_whether_the_row_was_there(layout, before, statement, column, right):
     logs = [[*SETUP, *before, *txn(statement | {column: count})] for count in (right, spoiled(right))]
-    assert [verdict_of(log, layout).valid for log in logs] == ["valid", "invalid"]
+    verdicts = [verdict_of(log, layout, fields=["assume=exact-counts"]).valid for log in logs]
+    assert verdicts == ["valid", "invalid"]
+
+
+def test_a_count_of_0_that_fits_the_table_needs_no_declaration(layout):
+    statements = txn(op("delete", 1, rows=1), op("delete", 1, rows=0), op("update", 1, 11, rows=0))
+    assert verdict_of([*SETUP, *statements, *txn(op("insert", 2, 21, rows=0))], layout, strict=True)
+
+
+def answers_to(log, layout, **options):
+    """Return the verdict under each assumption that the question about this log offers."""
+    with pytest.raises(HistoryError) as error:
+        verdict_of(log, layout, **options)
+    names = re.findall(r"--assume ([\w-]+)", str(error.value))
+    return {name: verdict_of(log, layout, fields=[f"assume={name}"], **options).valid for name in names}
+
+
+@pytest.mark.parametrize(
+    "statements",
+    [
+        txn(op("update", 1, 11, rows=0)),  # as in optimistic locking
+        [op("update", 1, 11, rows=0)],
+        txn(op("update", 1, 10, rows=0)),  # MySQL counts only the rows that change
+        txn(op("delete", 2), op("insert", 2, 21, rows=0)),
+    ],
+)
+def test_a_condition_that_the_log_omits_may_explain_a_count_of_0(layout, statements):
+    log = [*SETUP, *statements, *txn(select(1, 10))]
+    verdict = verdict_of(log, layout)
+    assert verdict.valid == "valid"
+    assert "invalid with --assume exact-counts" in str(verdict.notes)
+    assert answers_to(log, layout, strict=True) == {"exact-counts": "invalid", "hidden-conditions": "valid"}
+
+
+@pytest.mark.parametrize("cells", [{"rows": 0}, {"result": False}, {"result": 0}])
+def test_a_delete_that_misses_its_row_is_asked_about(layout, cells):
+    found = {name: spoiled(cell) for name, cell in cells.items()}
+    log = [*SETUP, *txn(op("delete", 2, **found), op("delete", 1, **cells)), *txn(select(1, 10))]
+    assert answers_to(log, layout, strict=True) == {"exact-counts": "invalid", "hidden-conditions": "valid"}
+
+
+def test_no_condition_explains_a_count_of_1(layout):
+    log = [*SETUP, *txn(op("delete", 1)), *txn(op("update", 1, 11, rows=1))]
+    assert verdict_of(log, layout, fields=["assume=hidden-conditions"]).valid == "invalid"
+    assert verdict_of(log, layout, fields=["f=f:update=upsert"]).valid == "valid"
+
+
+@pytest.mark.parametrize("model", [None, "read-committed"])
+@pytest.mark.parametrize("insert", [txn(op("insert", 1, 11)), [op("insert", 1, 11)]])
+def test_an_insert_of_an_existing_row_has_both_answers(layout, insert, model):
+    answers = answers_to([*SETUP, *insert], layout, model=model, strict=True)
+    assert answers == {"unique-inserts": "invalid", "replacing-inserts": "valid"}
+    after_delete = [*SETUP, *txn(op("delete", 1)), *insert]
+    assert verdict_of(after_delete, layout, model, fields=["assume=unique-inserts"], strict=True)
+
+
+@pytest.mark.parametrize("position", range(3))
+def test_the_counts_of_queries_must_agree_with_their_results(layout, position):
+    queries = [select(1, 10, rows=1), select(3, None, rows=0), op("scan", result=[[1, 10], [2, 20]], rows=2)]
+    assert verdict_of([*SETUP, *txn(*queries, rows=-1)], layout, strict=True)
+    queries[position]["rows"] = spoiled(queries[position]["rows"])
+    with pytest.raises(HistoryError, match='"rows"'):
+        verdict_of([*SETUP, *txn(*queries, rows=-1)], layout, strict=True)
 
 
 @pytest.mark.parametrize(
     "log",
     [
         txn(op("update", 1, 11, rows=1)),  # the row is older than the log
-        [*SETUP, *txn(op("update", 1, 10, rows=0))],  # MySQL counts only the rows that change
         [*SETUP, *txn(op("delete", 1, result=True), op("delete", 1, result=True))],
         [*SETUP, *txn(op("insert", 1, 11))],
         [*SETUP, op("begin", value="read committed"), op("commit")],

@@ -47,6 +47,12 @@ def test_writes_that_return_their_own_values_do_not_pass_as_returning_the_previo
     assert verdict_of(log, "records", "kv", strict=True)
     with pytest.raises(HistoryError, match="not the previous one"):
         verdict_of(log, "records", "kv-with-results")
+    with pytest.raises(HistoryError, match="--assume previous-values"):
+        verdict_of(log, "records", "kv-with-results", fields=["result=result"])
+    declared = ["assume=previous-values"]
+    assert verdict_of(log, "records", "kv-with-results", fields=declared).valid == "invalid"
+    log[0]["result"], log[1]["result"] = None, "p"
+    assert verdict_of(log, "records", "kv-with-results", fields=declared).valid == "valid"
 
 
 def draft_for(path, capsys):

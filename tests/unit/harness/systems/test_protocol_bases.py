@@ -316,6 +316,28 @@ def test_a_driver_without_a_timeout_is_cut_off():
         ours.recv(1)[0]
 
 
+@pytest.mark.parametrize(
+    "text",
+    [
+        "'?'",
+        "'it''s ?'",
+        r"'a\'",
+        r"'it\'s ?'",
+        r"E'it\'s ?'",
+        '"a?"',
+        "`a?`",
+        "$$?$$",
+        "$a$ ? $a$",
+        "/* ? */",
+        "-- it's ?\n",
+    ],
+)
+def test_a_question_mark_in_a_text_is_no_placeholder(text):
+    is_mysql = text == r"'it\'s ?'"
+    statement, _values = db_api._in_style("numeric", f"select ?, {text}, ?, 'end'", (1, 2), is_mysql=is_mysql)
+    assert statement == f"select :1, {text}, :2, 'end'"
+
+
 # -- what is derived
 
 

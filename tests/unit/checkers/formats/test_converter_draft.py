@@ -1,0 +1,78 @@
+"""A layout that cannot be read gets the draft of a converter, from wherever it comes."""
+
+import io
+import re
+import sys
+
+import pytest
+
+from splitbrain import HistoryError, check
+from splitbrain.harness.cli import main
+
+TEXT = "1 2 alice PUT key=x value=1\n3 4 alice PUT key=x value=2\n5 6 bob GET key=x result=1\n"
+TABLE = "a,b,terminal,statement,id,val\n1,2,1,INSERT,1,10\n3,4,1,SELECT,1,10\n"
+
+
+def output_of(capsys, *arguments):
+    assert main(["check", *map(str, arguments)]) == 254
+    captured = capsys.readouterr()
+    return captured.out + captured.err
+
+
+def test_the_completed_draft_of_a_text_log_finds_its_stale_read(tmp_path, capsys):
+    (path := tmp_path / "client.log").write_text(TEXT)
+    output = output_of(capsys, path)
+    assert "--format text" in output
+    source = "".join(re.findall(r"(?m)^  \| (.*\n)", output))
+    for question, column in (
+        ("the client", "word 3"),
+        ("the time of the call", "word 1"),
+        ("the time", "word 2"),
+    ):
+        source = re.sub(rf"decide\('{question}.*'\)", f'cell(record, "{column}")', source)
+    (tmp_path / "layout.py").write_text(re.sub(r"(?m)^ *decide\('what .*\n", "", source))
+    assert main(["check", str(path), "--convert", f"{tmp_path}/layout.py:convert"]) == 1
+
+
+def test_prose_gets_no_draft(tmp_path, capsys):
+    (path := tmp_path / "notes.log").write_text("these are some notes\non a test run\n")
+    assert "def convert" not in output_of(capsys, path)
+
+
+def test_standard_input_gets_a_draft(monkeypatch, capsys):
+    monkeypatch.setattr(sys, "stdin", io.TextIOWrapper(io.BytesIO(TABLE.encode())))
+    assert 'if name == "INSERT"' in output_of(capsys, "-")
+
+
+@pytest.mark.parametrize("options", [[], ["--join"]])
+def test_a_folder_gets_one_draft(tmp_path, capsys, options):
+    for name in ("a.csv", "b.csv"):
+        (tmp_path / name).write_text(TABLE)
+    assert output_of(capsys, tmp_path, *options).count("def convert") == 1
+
+
+def test_the_result_of_a_converted_commit_is_asked_about():
+    statements = [("begin", None, None), ("write", 1, 1), ("commit", None, 0)]
+    statements += [("begin", None, None), ("write", 2, 2), ("commit", None, -1), ("read", None, 1)]
+    operations = []
+    for time, (f, value, result) in enumerate(statements):
+        key = "x" if f in ("read", "write") else None
+        times = {"start": 2 * time, "end": 2 * time + 1}
+        operations.append({"process": 0, "f": f, "key": key, "value": value, "result": result} | times)
+    with pytest.raises(HistoryError, match='the type "fail"'):
+        check(operations, convert=dict)
+    assert check(operations, convert=dict, fields=["assume=irrelevant-results"]).valid == "invalid"
+
+
+def test_a_converted_transaction_survives_a_read_that_timed_out():
+    operations = [
+        {"f": "begin"},
+        {"f": "read", "key": "y", "type": "info"},
+        {"f": "write", "key": "x", "value": 1},
+        {"f": "rollback"},
+        {"f": "read", "key": "x", "result": None},
+    ]
+    timed = [
+        one | {"process": "a", "start": 2 * time, "end": 2 * time + 1} for time, one in enumerate(operations)
+    ]
+    assert check(timed, convert=dict).valid == "valid"
