@@ -18,6 +18,7 @@ A `Span` is one operation: the index of its invocation, its start and end in nan
 from __future__ import annotations
 
 from bisect import bisect_left, bisect_right
+from collections import defaultdict
 from collections.abc import Iterator, Sequence
 from itertools import pairwise
 from typing import TYPE_CHECKING
@@ -43,6 +44,7 @@ SHARE_OUT_IN_ALL_MAX = 0.8  # the share that all long outages together may take
 LONG_NS = 2_000_000_000  # an outage is long from here on; a shorter one may be just a slow operation
 OUTAGE_S_MIN = 5.0  # less outage than this is accepted, whatever its share
 ANSWERS_MIN = 5  # in a run that changes the leader throughout
+LASTING_SHARE, LASTING_PART_SHARE = 0.7, 0.2  # of the load, for a lasting fault and for each of its parts
 FAULTS_NAMED = 5  # in the message about an outage
 _LOOK_AT_LOGS = "look for its cause in the clients' errors and the nodes' logs"
 OTHER_READS = ("look", "watch", "poll", "assign")  # count as reads, beside those of `PlannedOp.is_read`
@@ -101,7 +103,7 @@ def check_availability(
         figures = msgspec.structs.replace(figures, by_kind=by_kind)
         notes = overload.advice(spans, config, record, load_ns)
     if record.follows_elections:  # each new leader is hit again, so outages are expected
-        problem = list(explain_too_few_answers(spans, ops, load_ns))
+        problem = list(explain_too_few_answers(spans, ops, load_ns, record.faults))
     details = msgspec.to_builtins(figures)
     return Check(CHECK, "unknown" if problem else "valid", (*problem, *notes), details, code="unavailable")
 
@@ -121,19 +123,37 @@ def last_successful_update(ops: Sequence[Op]) -> int | None:
     return max(updates, key=lambda span: span.completed_ns).invoke_index
 
 
-def explain_too_few_answers(spans: Sequence[Span], ops: Sequence[Op], end_ns: int) -> tuple[str, ...]:
+def explain_too_few_answers(
+    spans: Sequence[Span], ops: Sequence[Op], end_ns: int, faults: Sequence[FaultRecord] = ()
+) -> tuple[str, ...]:
     """Judge a run in which outages are expected, by its writes under load; the final reads observe those."""
     writes = reads_and_writes(spans, ops, end_ns).get("write")
     judged = writes or [span for span in spans if span.invoked_ns < end_ns]
     answered = sum(span.is_answered for span in judged)
     if answered >= min(ANSWERS_MIN, len(judged) / 2):
         return ()
-    return (
-        (
-            f"only {answered} of {len(judged)} {'writes' if writes else 'operations'} succeeded, so the run tested "
-            "too little; if a new leader needs more time before it serves, give that time as --failover"
-        ),
+    finding = f"only {answered} of {len(judged)} {'writes' if writes else 'operations'} succeeded"
+    # A longer failover time would only lengthen such a fault.
+    advice = lasting_fault_note(faults, end_ns) or (
+        "if a new leader needs more time before it serves, give that time as --failover"
     )
+    return (f"{finding}, so the run tested too little; {advice}",)
+
+
+def lasting_fault_note(faults: Sequence[FaultRecord], end_ns: int) -> str:
+    """Name a fault that was active for most of the load, perhaps in parts; "" if there is none."""
+    parts_by_type: dict[type, list[FaultRecord]] = defaultdict(list)
+    for fault in faults:
+        if _active_ns(fault, [(0, end_ns)]) > LASTING_PART_SHARE * end_ns:
+            parts_by_type[type(fault.event.fault)].append(fault)
+    for parts in parts_by_type.values():
+        share = sum(_active_ns(fault, [(0, end_ns)]) for fault in parts) / end_ns
+        if share > LASTING_SHARE:
+            return (
+                f"a fault lasted for {min(share, 1):.0%} of the load, and may be the cause: {parts[0].text}. If the "
+                "system cannot work under it, raise the system's own timeouts, or choose other faults with --fault"
+            )
+    return ""
 
 
 def reads_and_writes(spans: Sequence[Span], ops: Sequence[Op], end_ns: int) -> dict[str, list[Span]]:

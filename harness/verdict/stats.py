@@ -12,6 +12,7 @@ from splitbrain.checkers.history import History, Op
 from splitbrain.checkers.workloads.stats import client_errors, counts, explain_no_success, never_succeeded
 from splitbrain.harness.config.credentials.masking import mask
 from splitbrain.harness.record.refused_calls import possible_refusals, quoted_in
+from splitbrain.harness.verdict.availability import lasting_fault_note
 from splitbrain.harness.verdict.checks import Check
 from splitbrain.harness.verdict.findings import NoSuccess
 from splitbrain.harness.verdict.refusals import refusal_check
@@ -32,14 +33,18 @@ def stats_of(run: FinishedRun) -> Check:
 
     required = required_operations(run.ops, run.config)  # without the kinds that need not succeed
     # The nodes' errors, and the system calls that the harness refused, may explain why a kind never did.
-    return check_operations(required, run.record.node_errors, possible_refusals(run.record.facts))
+    load_ns = min(run.record.end_ns, round(1e9 * run.config.time_limit_s))
+    note = lasting_fault_note(run.record.faults, load_ns)
+    return check_operations(required, run.record.node_errors, possible_refusals(run.record.facts), note)
 
 
-def check_operations(ops: Sequence[Op], node_errors: str = "", refused_calls: Sequence[str] = ()) -> Check:
+def check_operations(
+    ops: Sequence[Op], node_errors: str = "", refused_calls: Sequence[str] = (), fault_note: str = ""
+) -> Check:
     """Return a valid check if each kind of operation, such as "write", has succeeded; else an unknown one.
 
-    Two things may explain why a kind never did: `node_errors`, the exceptions that the nodes logged, and
-    `refused_calls`, the system calls that the harness failed because it cannot simulate them.
+    Three things may explain why a kind never did: `node_errors`, the exceptions that the nodes logged;
+    `refused_calls`, the system calls that the harness failed because it cannot simulate them; and a lasting fault.
     """
     history = History.of(ops)
     outcomes_by_kind = counts(history)  # for each kind, how often it had each outcome
@@ -52,5 +57,7 @@ def check_operations(ops: Sequence[Op], node_errors: str = "", refused_calls: Se
     # If an error is that of a refused call, such as ENOSYS, the harness is to blame.
     if calls := quoted_in(errors, refused_calls):
         return refusal_check(CHECK, calls, [cause], never_succeeded=attempts)
+    if fault_note:
+        cause = f"{cause}; {fault_note}"
     total = sum(sum(outcomes.values()) for outcomes in outcomes_by_kind.values())
     return Check.of(CHECK, "unknown", [NoSuccess(total, cause)], never_succeeded=attempts)

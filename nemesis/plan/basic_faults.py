@@ -21,6 +21,7 @@ CLOCK_STEP = (3.0, 100.0)  # far enough to extend a lease beyond the next electi
 LONG_PARTITION_START = 0.1
 QUORUM_LOSS = 6.0  # long enough for a leader to step down
 SYNC_DELAY = (0.02, 0.15)  # longer than a round trip, and up to the usual time between heartbeats
+SYNC_FAILOVER_MS_MAX = 3_000.0  # a slower failover does not mean that calls may take longer
 SYNC_PHASES = 4
 TRANSFERS, TRANSFER_GAP = 4, 2.5
 
@@ -74,7 +75,8 @@ def restart(nodes: Nodes, _random: Random, span_ms: float, _failover_ms: float) 
 
 def slow_disks(nodes: Nodes, random: Random, span_ms: float, failover_ms: float) -> Iterator[Step]:
     """Slow down the syncs of the leader, and then those of all nodes: equally, and each by its own amounts."""
-    phase_ms, (least_ms, most_ms) = span_ms / SYNC_PHASES, (failover_ms * delay for delay in SYNC_DELAY)
+    phase_ms = span_ms / SYNC_PHASES
+    least_ms, most_ms = (min(failover_ms, SYNC_FAILOVER_MS_MAX) * delay for delay in SYNC_DELAY)
     yield Step(0, phase_ms, Disk(aim="leader", nodes=shuffled(random, nodes)[:1], sync_delay_ms=2 * least_ms))
     yield Step(phase_ms, 2 * phase_ms, Disk(aim="all", nodes=tuple(nodes), sync_delay_ms=most_ms))
     for phase in range(2, SYNC_PHASES):

@@ -39,6 +39,8 @@ WINDOW, WINDOW_GAP = 18.0, 0.3
 TURNS = 20  # more than fit into a window
 CUT_MAX = 3.0  # a partition ends after this time if no node is elected
 LINK_DELAY = (0.02, 0.05)
+#: A failover may wait for a lease of 30 s, while the system's calls time out within a second. They must still succeed.
+LINK_DELAY_MS_MAX = 120.0
 #: A leader is deposed when it has committed writes, after a few round trips, or before any follower has heard of it.
 COMMITS, ROUND_TRIPS, UNHEARD = "commits", "round trips", "unheard"
 COMMIT_TENURE = (0.6, 1.4)
@@ -220,6 +222,15 @@ def _tenure(moment: str, random: Random, link_delay: float) -> float:
     return uniform(random, *COMMIT_TENURE)
 
 
+def capped_link_delay(delay: float, failover_ms: float) -> float:
+    """Return a lasting delay of all links, in failovers, under which a system can still work.
+
+    >>> capped_link_delay(0.05, 1_000), capped_link_delay(0.05, 30_000)
+    (0.05, 0.004)
+    """
+    return min(delay, LINK_DELAY_MS_MAX / failover_ms)
+
+
 def windows(span_ms: float, failover_ms: float) -> Iterator[tuple[float, float]]:
     """Yield the start and the end of each window."""
     count = max(1, round(span_ms / (WINDOW * failover_ms)))
@@ -240,7 +251,7 @@ def _script(
     def draw(nodes: Nodes, random: Random, span_ms: float, failover_ms: float) -> Iterator[Step]:
         dealt = deck(random, actions)
         for start_ms, stop_ms in windows(span_ms, failover_ms):
-            link_delay = log_uniform(random, *LINK_DELAY)
+            link_delay = capped_link_delay(log_uniform(random, *LINK_DELAY), failover_ms)
             distance = Latency(aim="all", nodes=tuple(nodes), delay_ms=round(link_delay * failover_ms, 1))
             if has_slow_links:
                 yield Step(start_ms, stop_ms, distance)

@@ -15,7 +15,7 @@ from random import Random
 from typing import Literal
 
 from splitbrain.nemesis.draws import chance, deck, integer, log_uniform, pick, shuffled, uniform
-from splitbrain.nemesis.plan.failovers import DrawSteps, Step
+from splitbrain.nemesis.plan.failovers import DrawSteps, Step, capped_link_delay
 from splitbrain.nemesis.plan.fault_base import Aim
 from splitbrain.nemesis.plan.faults import Change, Fault, Hold, Kill, Latency, Membership, Partition, Pause
 from splitbrain.nemesis.plan.grudges import majority
@@ -70,6 +70,10 @@ class _Episode:
     random: Random
     failover_ms: float
 
+    @property
+    def link_delay(self) -> float:
+        return capped_link_delay(LINK_DELAY, self.failover_ms)
+
     def ms(self, failovers: float) -> float:
         return round(failovers * self.failover_ms, 1)
 
@@ -82,7 +86,7 @@ class _Episode:
     def interrupt(self, event: EventKind, party: Party, outage: Outage | None = None) -> Step:
         """Return a kill, pause or partition of one party, soon after the event."""
         outage, nodes = outage or pick(self.random, OUTAGES), self.order[:1]
-        delay = LINK_DELAY * uniform(self.random, *DEPTHS[event])
+        delay = self.link_delay * uniform(self.random, *DEPTHS[event])
         if outage == "kill":
             return self.on(event, RESTART, Kill(aim=party, nodes=nodes), delay)
         fault = Pause(aim=party, nodes=nodes) if outage == "pause" else Partition(topology=party, nodes=nodes)
@@ -92,7 +96,7 @@ class _Episode:
         """A receiver that is certain to be killed is killed again, deeper into the next attempt."""
         yield self.interrupt("snapshot-receiving", party, outage)
         if (party, outage) == ("trigger", "kill"):
-            delay_ms = self.ms(LINK_DELAY * uniform(self.random, *RETRY_DEPTH))
+            delay_ms = self.ms(self.link_delay * uniform(self.random, *RETRY_DEPTH))
             when = Trigger(on="snapshot-receiving", skip=1, delay_ms=delay_ms, hold_ms=self.ms(RESTART))
             yield self.at(0, MOMENT, Kill(aim=party, nodes=self.order[:1]), when)
 
@@ -275,7 +279,11 @@ def _join_and_interrupt_inside(fault: type[Kill | Hold], episode: _Episode) -> I
 
 
 def _slow_links(nodes: Nodes, failover_ms: float) -> Latency:
-    return Latency(aim="all", nodes=tuple(nodes), delay_ms=round(LINK_DELAY * failover_ms, 1))
+    return Latency(
+        aim="all",
+        nodes=tuple(nodes),
+        delay_ms=round(capped_link_delay(LINK_DELAY, failover_ms) * failover_ms, 1),
+    )
 
 
 def _script(

@@ -20,7 +20,7 @@ from collections.abc import Iterator
 from random import Random
 
 from splitbrain.nemesis.draws import chance, integer, log_uniform, pick, shuffled, uniform
-from splitbrain.nemesis.plan.failovers import CUT_MAX, Step, windows
+from splitbrain.nemesis.plan.failovers import CUT_MAX, Step, capped_link_delay, windows
 from splitbrain.nemesis.plan.faults import Hearing, Latency, Partition
 from splitbrain.nemesis.plan.grudges import majority
 from splitbrain.nemesis.plan.trigger import Trigger
@@ -57,7 +57,7 @@ def _window(
     Each cut has the whole window as its period, but waits for its event only after the cut before it, by `turn`.
     A seed must keep its plan, so the order of the random draws must not change.
     """
-    hop_ms = round(log_uniform(random, *LINK_DELAY) * failover_ms, 1)
+    hop_ms = round(capped_link_delay(log_uniform(random, *LINK_DELAY), failover_ms) * failover_ms, 1)
     resume_ms = round(pick(random, RESUME_DELAYS) * failover_ms)
     delay = Latency(aim="all", nodes=tuple(nodes), delay_ms=hop_ms, resume_ms=resume_ms)
     yield Step(start_ms, stop_ms, delay)

@@ -1,5 +1,7 @@
 """A situation counts only if clients and nodes were seen in it."""
 
+from random import Random
+
 import pytest
 
 from splitbrain.checkers import Op
@@ -17,7 +19,8 @@ from splitbrain.harness.verdict.exercise_figures import exercise_of, untested
 from splitbrain.harness.verdict.request_gaps import isolated_errors
 from splitbrain.harness.verdict.situations import count_situations
 from splitbrain.nemesis.live.proof import Evidence
-from splitbrain.nemesis.plan.faults import Kill, Membership, Partition
+from splitbrain.nemesis.plan import failovers, interruptions, moving_cuts
+from splitbrain.nemesis.plan.faults import Kill, Latency, Membership, Partition
 from splitbrain.nemesis.plan.schedule import FaultEvent
 
 NODES = ("n1", "n2", "n3")
@@ -88,6 +91,21 @@ def test_a_run_with_expected_outages_needs_successful_writes(successes, is_enoug
     writes = [(at_s, "n1", "write", "ok" if at_s < successes else "info") for at_s in range(40)]
     ops = history(*writes, *[(at_s + 0.5, "n1", "read", "ok") for at_s in range(40)])
     assert bool(availability.explain_too_few_answers(effect.spans_of(ops), ops, 10**11)) != is_enough
+
+
+def test_too_few_writes_under_a_lasting_fault_name_it():
+    ops = history(*[(at_s / 10, "n1", "write", "info") for at_s in range(40)])
+    delay = from_1_to_5_s(Latency(aim="all", nodes=NODES, delay_ms=100), text="all messages are delayed")
+    (line,) = availability.explain_too_few_answers(effect.spans_of(ops), ops, 5 * 10**9, [delay])
+    assert "all messages are delayed" in line
+    assert "--failover" not in line
+
+
+@pytest.mark.parametrize("script", [failovers.cuts, moving_cuts.draw, interruptions.snapshots])
+def test_a_slow_failover_does_not_make_all_links_slow(script):
+    faults = [step.fault for step in script(NODES, Random(1), 600_000, 30_000)]
+    delays_ms = [fault.delay_ms for fault in faults if isinstance(fault, Latency) and fault.aim == "all"]
+    assert max(delays_ms) == failovers.LINK_DELAY_MS_MAX
 
 
 @pytest.mark.parametrize(
