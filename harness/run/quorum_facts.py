@@ -53,7 +53,15 @@ def quorum_facts(run: RunContext, steps: Sequence[quorums.Step]) -> dict[str, An
     history = run.recorder.saved_ops()
     ops = itertools.takewhile(lambda op: op.time_ns < end_ns, history)
     judged = early_responses.judge(ops, steps, plan.nodes, needs_syncs=needs_syncs)
+    if len(plan.nodes) > 1 and not _has_peer_segments(steps, plan.nodes):
+        # The clients may write to a majority themselves, which no node can know. So a count would mean nothing. The
+        # suspects stay, since nodes that do not replicate at all look the same.
+        judged = quorums.Quorums(suspects=judged.suspects)
     return {"quorums": msgspec.to_builtins(judged)}
+
+
+def _has_peer_segments(steps: Sequence[quorums.Step], nodes: Sequence[str]) -> bool:
+    return any(step.src != step.dst and step.src in nodes and step.dst in nodes for step in steps)
 
 
 def _first_change_of_members_ns(run: RunContext) -> float:

@@ -55,6 +55,7 @@ def test_a_shard_without_a_key_in_use_passes_unless_it_looks_like_a_dead_replica
     done = run(adapter, "--keys", 1, "--time-limit", 1)
     assert done.returncode == code, done.stdout
     assert ("set `serves_with_majority = False`" in done.stdout) == (code == 2)
+    assert "waited for a majority" not in done.stdout  # these nodes never talk to each other
 
 
 def test_nodes_without_a_client_are_asked_too(run):
