@@ -146,6 +146,7 @@ class Recovery:
         stuck_majority: a bare majority that accepted none; `write_error` has its last error.
         slow_majorities: the bare majorities that accepted one only at the second attempt.
         late_majorities: those that needed even longer. They count as served until `blame_late_majority` is called.
+        awaited_until_ns: when the wait for the nodes, or for a write, was over; None if neither was needed.
         removed: the nodes that a fault has removed from the cluster, each with the name of that fault.
         maybe_removed: likewise, where the fault does not declare that, and the node was not seen to replicate since.
         voters: the leader's voters, if a fault may have changed them and the adapter lists them.
@@ -172,6 +173,7 @@ class Recovery:
     not_added: dict[str, str] = field(default_factory=dict)
     operator_error: str = ""
     late_majorities: list[LateMajority] = field(default_factory=list)
+    awaited_until_ns: int | None = None
 
     def blame_late_majority(self, give_up_s: float) -> None:
         """Count a majority as stuck if it was later than the system's wait for a silent follower explains."""

@@ -1,10 +1,12 @@
-"""`Stall`, a time in which healthy nodes did not serve. `harness.verdict.stalls` finds them.
+"""`Stall`, a time in which healthy nodes did not serve, and `Outage`, one in which any nodes did not.
+
+`harness.verdict.stalls` and `harness.verdict.outages` find them.
 
 >>> stall = Stall(kind="update", nodes=("n1", "n2"), from_s=3.0, to_s=15.0, bound_s=10.0, seed=7)
 >>> stall.is_violation
 True
 >>> stall.summary()
-'longest stall: no update succeeded for 12.0 s (limit 10 s), in seed 7, without a fault'
+'no update succeeded for 12.0 s (limit 10 s), in seed 7, without a fault'
 """
 
 from __future__ import annotations
@@ -13,7 +15,7 @@ import msgspec
 
 
 class Stall(msgspec.Struct, frozen=True, kw_only=True, tag_field="code", tag="stall"):
-    """One stall. Every run reports its longest; one that exceeds its bound fails the check `liveness`.
+    """One stall. One that exceeds its bound fails the check `liveness`.
 
     Attributes:
         kind: what was not served: any "update", any "read", or any request at one "node".
@@ -65,12 +67,31 @@ class Stall(msgspec.Struct, frozen=True, kw_only=True, tag_field="code", tag="st
         return f"{self.kind}s stall"
 
     def summary(self) -> str:
-        """Describe this stall as the longest one, for the summary of runs that passed."""
-        if self.kind == "node":
-            what = f"{self.nodes[0]} served no client"
-        else:
-            what = f"no {self.kind} succeeded"
+        """Describe it with its run, for the summary of runs that passed."""
         bound = "" if self.bound_s is None else f" (limit {self.bound_s:g} s{self._allowance()})"
         run = f"basic check {self.basic_check}" if self.basic_check else f"seed {self.seed}"
         cause = f"after: {self.fault}" if self.fault else "without a fault"
-        return f"longest stall: {what} for {self.seconds:.1f} s{bound}, in {run}, {cause}"
+        return f"{self.subject()} for {self.seconds:.1f} s{bound}, in {run}, {cause}"
+
+    def subject(self) -> str:
+        """Say what was not served."""
+        if self.kind == "node":
+            return f"{self.nodes[0]} served no client"
+        return f"no {self.kind} succeeded"
+
+
+class Outage(Stall, frozen=True, kw_only=True, tag="outage"):
+    """The time from a failed request to the next success, whatever the state of the nodes. It is only reported.
+
+    It has a `bound_s` only if that applied to all of it.
+
+    Attributes:
+        key: if it concerned only one key, that key.
+        no_bound: without `bound_s`, a clause that says why, and how to set one.
+    """
+
+    key: str = ""
+    no_bound: str = ""
+
+    def subject(self) -> str:
+        return f"no {self.kind} of key {self.key} succeeded" if self.key else super().subject()

@@ -40,6 +40,7 @@ FINAL_PAUSE_S = 0.1  # between attempts; it doubles up to the maximum
 FINAL_PAUSE_MAX_S = 2.0
 SILENT_PAUSE_S = 3.0  # such a pause would be over as soon as it was announced
 LOAD_POLL_S = 0.05  # the first pause of `wait_under_load`, and its growth
+PROMPT_S = 1.0  # a step of the recovery that takes longer has waited for the system
 FAILED_RUN_READS_S = 10.0  # for all final reads of a run that has already failed
 
 # Limits for repeating the final reads on one node.
@@ -210,8 +211,11 @@ class FinalPhase:
 
     async def _await_service(self, workers: Sequence[Worker], *, is_healed: bool) -> None:
         cluster, record = self._run.cluster, self._run.record
+        started_ns = cluster.now_ns()
         with waiting(self._announce, "every node to be ready again, and for a leader", self._timeout_s):
             record.recovery = await cluster.recover()
+        if record.recovery is not None:
+            self._note_wait(record.recovery, started_ns)
         if not self._settling.time_s or (not self._run.fatal_crash() and await self._settle()):
             with waiting(self._announce, "each final read to succeed", self._timeout_s):
                 await self._make_final_reads(workers)
@@ -379,5 +383,13 @@ class FinalPhase:
         healed_ns = max((fault.stopped_ns or 0 for fault in run.record.faults), default=0)
         writes = write_probe.writes_to_repeat(run.recorder.ops, healed_ns)
         connect = functools.partial(run.unrecorded_client, "probe")
+        started_ns = run.cluster.now_ns()
         with waiting(self._announce, "a write to succeed", recovery.timeout_s):
             recovery.write_error = await write_probe.probe(writes, connect, recovery.timeout_s)
+        self._note_wait(recovery, started_ns)
+
+    def _note_wait(self, recovery: Recovery, started_ns: int) -> None:
+        """If a step of the recovery had to wait, an outage at the end of the load has lasted until now."""
+        now_ns = self._run.cluster.now_ns()
+        if now_ns - started_ns > PROMPT_S * 1e9:
+            recovery.awaited_until_ns = now_ns

@@ -22,7 +22,7 @@ import msgspec
 
 from splitbrain.checkers.verdict.words import counted
 from splitbrain.harness.config.obstacles import Cause, Obstacle, setting
-from splitbrain.harness.record.stall import Stall
+from splitbrain.harness.record.stall import Outage, Stall
 from splitbrain.harness.verdict.checks import Check
 from splitbrain.nemesis.sites import KILL, POWER_LOSS, SITES_MAX, SiteFaults, added, can_inject
 
@@ -87,6 +87,8 @@ class Exercise(msgspec.Struct, frozen=True, omit_defaults=True):
         sweep_workloads: those of the `workloads` that a sweep draws.
         silent_nodes: the error of each node that never answered a client.
         disruptions: the count of each `Disruption`.
+        longest_outage: see `harness.verdict.outages`. `longest_outage_s` counts only complete outages under load.
+        searched_s: the part of `load_s` in runs whose `longest_outage` is known.
         judged_writes, backed_writes: see `harness.record.quorums.Quorums`.
         harmless_proofs, proofs_s: by kind of suspicion, the proofs that showed nothing; and the time of all proofs.
         gaps, causes, left_out, left_out_causes, narrowed_by: the released form of `obstacles`, `skipped` and
@@ -140,6 +142,8 @@ class Exercise(msgspec.Struct, frozen=True, omit_defaults=True):
     backed_writes: int = 0
     harmless_proofs: dict[str, int] = {}
     proofs_s: float = 0.0
+    longest_outage: Outage | None = None
+    searched_s: float = 0.0
 
     def __post_init__(self) -> None:
         fields = (
@@ -185,7 +189,10 @@ class Exercise(msgspec.Struct, frozen=True, omit_defaults=True):
         answers = _summed(self.answers, other.answers)
         silent = other.silent_nodes | self.silent_nodes
         stalls = filter(None, (self.longest_stall, other.longest_stall))
+        outages = filter(None, (self.longest_outage, other.longest_outage))
         return Exercise(
+            longest_outage=max(outages, key=lambda outage: (outage.seconds, outage.seed or 0), default=None),
+            searched_s=self.searched_s + other.searched_s,
             longest_stall=max(stalls, key=lambda stall: (stall.seconds, stall.seed or 0), default=None),
             disruptions=_summed(self.disruptions, other.disruptions),
             silent_nodes={node: silent[node] for node in sorted(silent) if not answers.get(node)},
@@ -306,7 +313,7 @@ class Exercise(msgspec.Struct, frozen=True, omit_defaults=True):
             else "no concurrent operations"
         )
         parts.append(
-            f"unavailable {self.outage_s / self.load_s:.0%} of the time, longest outage {self.longest_outage_s:.1f} s"
+            f"unavailable {self.outage_s / self.load_s:.0%} of the time, for up to {self.longest_outage_s:.1f} s"
             if self.outage_s
             else "no complete outage of 2 s or more"
         )

@@ -20,6 +20,7 @@ from splitbrain.harness.errors import Valid
 from splitbrain.harness.verdict import exercise
 from splitbrain.harness.verdict.availability import Availability, availability_of
 from splitbrain.harness.verdict.checks import Check
+from splitbrain.harness.verdict.effect import spans_in
 from splitbrain.harness.verdict.exercise_figures import exercise_of, untested
 from splitbrain.harness.verdict.hints import hints_for
 from splitbrain.harness.verdict.progress import progress_of
@@ -38,12 +39,13 @@ def evaluate(run: FinishedRun) -> Iterator[Check]:
     figures = exercise_of(run.ops, run.config, run.record, availability)
     figures = msgspec.structs.replace(figures, hints=hints)
     # Add the longest time without service, and the counts of needless changes of leader. They do not affect this check,
-    # so an exception in computing them is ignored here. The check `liveness` reports it.
+    # so an exception in computing them is ignored here. The outage is then reported as not known.
     with contextlib.suppress(Exception):
-        disruptions = dict(run.once(progress_of).disruptions.counts)
-        figures = msgspec.structs.replace(
-            figures, longest_stall=run.once(progress_of).longest, disruptions=disruptions
-        )
+        progress = run.once(progress_of)
+        disruptions = dict(progress.disruptions.counts)
+        figures = msgspec.structs.replace(figures, longest_stall=progress.longest, disruptions=disruptions)
+        outage = progress.longest_outage(run.once(spans_in))
+        figures = msgspec.structs.replace(figures, longest_outage=outage, searched_s=figures.load_s)
     valid: Valid = "valid"
     lacks_failover = bool(figures.failover_gap())
     if lacks_failover and Requirements.of_run(run.config).failover:  # a single run requires one

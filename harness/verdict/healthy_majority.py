@@ -33,6 +33,7 @@ Rules
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
+from enum import StrEnum
 from itertools import pairwise, permutations
 from typing import NamedTuple
 
@@ -81,6 +82,25 @@ class Period(NamedTuple):
     leaving: frozenset[str]
 
 
+class Doubt(StrEnum):
+    """Why a time is no period, in words that follow "because"."""
+
+    NO_MAJORITY = "no majority was up and connected"
+    PARTIAL_CUT = "the partition was partial or one-way"
+    POOR_LINKS = "messages were delayed or lost"
+    SLOW_NODE = "a node was slowed, suspended or about to crash"
+    NEEDS_ALL = "a node was away, and a majority is not known to be enough"
+    LASTING = "an earlier fault may have left the system unwell"
+
+
+class Doubtful(NamedTuple):
+    """A time that is no period."""
+
+    start_ns: int
+    end_ns: int
+    doubt: Doubt
+
+
 class Extent(NamedTuple):
     """The time in which a fault may have been active. `stop_ns` is `NEVER_NS` if the fault was never healed."""
 
@@ -119,8 +139,8 @@ def extent_of(fault: FaultRecord) -> Extent:
     return Extent(start_ns, fault.stopped_ns)
 
 
-def healthy_periods(record: RunRecord, promise: Promise, end_ns: int) -> Iterator[Period]:
-    """Yield, in order, the periods before `end_ns` in which a majority was healthy.
+def healthy_periods(record: RunRecord, promise: Promise, end_ns: int) -> Iterator[Period | Doubtful]:
+    """Yield, in order, the periods before `end_ns` in which a majority was healthy, and the times between them.
 
     The run is cut into slices at each time when a fault began or ended, or a node came or went. Nothing changes within
     a slice, so each slice is either one period or none.
@@ -128,20 +148,21 @@ def healthy_periods(record: RunRecord, promise: Promise, end_ns: int) -> Iterato
     faults = _injected_faults(record)
     downtimes = list(_downtimes(record))
     leaving_times = list(_leaving_times(record))
-    end_ns = min(end_ns, _first_lasting_doubt_ns(record, faults, promise))
+    lasting_doubt_ns = _first_lasting_doubt_ns(record, faults, promise)
     member_changes_ns = {fault.start_ns for fault in faults if fault.changes_members}
 
     waiting = sorted(faults, key=lambda fault: fault.start_ns, reverse=True)  # the next to begin is the last
     active: list[_InjectedFault] = []
     backoff_ns = dict.fromkeys(record.nodes, 0)
     previous_nodes: frozenset[str] = frozenset()  # those of the previous slice, if it was a period
-    for start_ns, stop_ns in _slices(faults, [*downtimes, *leaving_times], end_ns):
+    for start_ns, stop_ns in _slices(faults, [*downtimes, *leaving_times], min(end_ns, lasting_doubt_ns)):
         while waiting and waiting[-1].start_ns <= start_ns:
             active.append(waiting.pop())
         active = [fault for fault in active if start_ns < fault.stop_ns]
 
         running = set(record.nodes) - _absent_at(downtimes, start_ns)
-        healthy = _healthy_nodes([fault.impact for fault in active], running, promise.delay_ms)
+        group = _healthy_nodes([fault.impact for fault in active], running, promise.delay_ms)
+        healthy = frozenset[str]() if isinstance(group, Doubt) else group
         leaving = _absent_at(leaving_times, start_ns)
         unhealthy_count = len(record.nodes) - len(healthy)
         if unhealthy_count == 0:
@@ -151,15 +172,20 @@ def healthy_periods(record: RunRecord, promise: Promise, end_ns: int) -> Iterato
             # leaving is one. If n1 and n2 are healthy, n2 is leaving and n3 is down, that is 1 against 1: no majority.
             has_majority = len(healthy - leaving) > unhealthy_count
         if not has_majority and not promise.survives_outage:
-            return  # the system need not come back by itself
+            lasting_doubt_ns = start_ns  # the system need not come back by itself
+            break
 
-        must_serve = has_majority
-        if promise.needs_all and unhealthy_count > 0:
-            must_serve = False
-        if any(fault.is_hold for fault in active):
-            must_serve = False  # a node with a suspended thread is neither healthy nor down
+        doubt = None
+        if isinstance(group, Doubt):
+            doubt = group
+        elif not has_majority:
+            doubt = Doubt.NO_MAJORITY
+        elif promise.needs_all and unhealthy_count > 0:
+            doubt = Doubt.NEEDS_ALL
+        elif any(fault.is_hold for fault in active):
+            doubt = Doubt.SLOW_NODE  # a node with a suspended thread is neither healthy nor down
 
-        if must_serve:
+        if doubt is None:
             is_first_or_after_gap = not previous_nodes
             has_lost_node = bool(previous_nodes - healthy)
             is_disturbed = is_first_or_after_gap or has_lost_node or start_ns in member_changes_ns
@@ -167,16 +193,19 @@ def healthy_periods(record: RunRecord, promise: Promise, end_ns: int) -> Iterato
             yield Period(start_ns, stop_ns, healthy, is_disturbed, backoff_of_healthy_ns, leaving)
             previous_nodes = healthy
         else:
+            yield Doubtful(start_ns, stop_ns, doubt)
             previous_nodes = frozenset()
 
         # Rule 4: a node that was away for 10 s may wait 10 s more before it retries. So time in a period uses up its
         # allowance, and any other time adds to it.
         length_ns = stop_ns - start_ns
         for node, allowance_ns in backoff_ns.items():
-            if must_serve and node in healthy:
+            if doubt is None and node in healthy:
                 backoff_ns[node] = max(0, allowance_ns - length_ns)
             else:
                 backoff_ns[node] = min(allowance_ns + length_ns, BACKOFF_NS_MAX)
+    if lasting_doubt_ns < end_ns:
+        yield Doubtful(lasting_doubt_ns, end_ns, Doubt.LASTING)
 
 
 def _injected_faults(record: RunRecord) -> list[_InjectedFault]:
@@ -240,15 +269,17 @@ def _leaves_lasting_doubt(impact: Impact, promise: Promise) -> bool:
     return bool(impact.killed) and not promise.survives_kills
 
 
-def _healthy_nodes(impacts: Sequence[Impact], running: set[str], delay_ms: float) -> frozenset[str]:
+def _healthy_nodes(impacts: Sequence[Impact], running: set[str], delay_ms: float) -> frozenset[str] | Doubt:
     """Return the largest group of running nodes that reach each other, under the impacts of the active faults.
 
-    The result is empty unless that group has healthy links, and is wholly cut off from the other nodes (rule 1).
+    The result is a doubt unless that group has healthy links, and is wholly cut off from the other nodes (rule 1).
     """
     rules_by_link: dict[Link, list[LinkRule]] = {}  # the network faults, by (sender, receiver)
     for impact in impacts:
         if impact.slowed or impact.crash_points:
-            return frozenset()  # a node that is slow, or may crash at any moment, is neither healthy nor down
+            return (
+                Doubt.SLOW_NODE
+            )  # a node that is slow, or may crash at any moment, is neither healthy nor down
         running = running.difference(impact.killed, impact.paused)
         for link, rule in impact.rules.links.items():
             rules_by_link.setdefault(link, []).append(rule)
@@ -270,13 +301,15 @@ def _healthy_nodes(impacts: Sequence[Impact], running: set[str], delay_ms: float
         if len(neighbours) > len(group):
             group = neighbours
 
+    if not blocked.isdisjoint(permutations(group, 2)):
+        return Doubt.PARTIAL_CUT
     for link in permutations((*group, CLIENTS), 2):  # CLIENTS stands for all clients
         if not _is_healthy_link(rules_by_link.get(link, ()), delay_ms):
-            return frozenset()
+            return Doubt.POOR_LINKS
     for node in group:
         for outsider in running - group:
             if not are_cut_apart(node, outsider):
-                return frozenset()  # a partial cut
+                return Doubt.PARTIAL_CUT
     return frozenset(group)
 
 

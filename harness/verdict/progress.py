@@ -33,12 +33,14 @@ from splitbrain.harness.plan.liveness import LivenessRecord
 from splitbrain.harness.record.facts import RunRecord
 from splitbrain.harness.record.failure import LIVENESS, STALL, Failure
 from splitbrain.harness.record.node_events import leaderships
-from splitbrain.harness.record.stall import Stall
+from splitbrain.harness.record.stall import Outage, Stall
 from splitbrain.harness.verdict.availability import last_successful_update
 from splitbrain.harness.verdict.checks import Check, Finding, anomaly_details
 from splitbrain.harness.verdict.disruptions import Disruptions
+from splitbrain.harness.verdict.effect import Span
 from splitbrain.harness.verdict.exercise import Disruption, Exercise
 from splitbrain.harness.verdict.findings import IgnoredTransfers, NoProgress
+from splitbrain.harness.verdict.outages import OUTAGE_S_MIN, Outages
 from splitbrain.harness.verdict.stalls import Request, Stalls, requests_of
 
 if TYPE_CHECKING:
@@ -49,6 +51,7 @@ CHECK = LIVENESS
 POLL_GAP_S_MAX = 3.5  # each node answered polls of its status this often
 LATE_S_MAX = 0.5  # and no request ended this long after its timeout
 REMEDY = "if the system may need that long, raise --liveness-bound, or set stall_bound_s in its adapter"
+NEAR_MISS_SHARE = 0.5  # of its bound; a longer stall is named beside the longest outage
 #: The words for each kind of disruption, and what it counts.
 _DISRUPTIONS = {
     Disruption.FAILED_TRANSFER: ("{} of leadership failed in a healthy cluster", "transfer"),
@@ -75,13 +78,22 @@ class Progress:
     """The stalls and disruptions of a run. Each is computed when it is first needed."""
 
     def __init__(self, ops: Sequence[Op], config: Config, record: RunRecord) -> None:
+        self._ops = ops
         self._config = config
         self._record = record
         self._requests = requests_of(ops, config, record)
 
     @cached_property
+    def _search(self) -> Stalls:
+        return Stalls(self._requests, self._config, self._record)
+
+    @cached_property
     def _stalls(self) -> list[Stall]:
-        return Stalls(self._requests, self._config, self._record).all()
+        return self._search.all()
+
+    def longest_outage(self, spans: Sequence[Span]) -> Outage | None:
+        """Return the longest outage, judged or not, if there was any."""
+        return Outages(self._ops, spans, self._config, self._record, self._search).longest(self._stalls)
 
     @property
     def longest(self) -> Stall | None:
@@ -281,9 +293,28 @@ def locate(check: Check, default: Failure, ops: Sequence[Op], _record: RunRecord
         yield failure
 
 
+def _is_near_miss(stall: Stall) -> bool:
+    return stall.bound_s is not None and stall.seconds > NEAR_MISS_SHARE * stall.bound_s
+
+
+def _is_part_of(stall: Stall, outage: Outage) -> bool:
+    is_same_run = (stall.seed, stall.basic_check) == (outage.seed, outage.basic_check)
+    return is_same_run and _overlap(stall, outage)
+
+
 def pass_lines(figures: Exercise) -> Iterator[str]:
-    """Yield the lines for the summary of a pass: the longest stall, and a note on needless disruptions."""
-    yield figures.longest_stall.summary() if figures.longest_stall else "longest stall: none was seen"
+    """Yield the lines for the summary of a pass: the longest outage, and notes on near misses."""
+    outage, stall = figures.longest_outage, figures.longest_stall
+    is_known = figures.searched_s >= figures.load_s  # or else the search crashed, or an earlier release ran
+    if outage is None:
+        yield (
+            f"longest outage: none of {OUTAGE_S_MIN:g} s or more" if is_known else "longest outage: not known"
+        )
+    else:
+        parts = (outage.summary(), outage.no_bound, "" if is_known else "that of some runs is not known")
+        yield f"longest outage: {'; '.join(filter(None, parts))}"
+    if stall is not None and _is_near_miss(stall) and not (outage and _is_part_of(stall, outage)):
+        yield f"note: a healthy majority stalled: {stall.summary()}"
     disruptions = []
     for kind, (text, noun) in _DISRUPTIONS.items():
         if count := figures.disruptions.get(kind):

@@ -41,7 +41,7 @@ from splitbrain.checkers import Op
 from splitbrain.checkers.history.calls import hashable
 from splitbrain.harness.config import Config
 from splitbrain.harness.plan import replication
-from splitbrain.harness.plan.model import has_leader
+from splitbrain.harness.plan.model import has_leader, has_several_roles
 from splitbrain.harness.plan.operations import PlannedOp
 from splitbrain.harness.record.facts import BARE_MAJORITY, RunRecord
 from splitbrain.harness.record.node_events import Leadership, leaderships
@@ -50,7 +50,7 @@ from splitbrain.harness.systems import adapter_errors
 from splitbrain.harness.systems.capabilities import QUORUMS, capability
 from splitbrain.harness.systems.tuning import system_of
 from splitbrain.harness.verdict.effect import NEVER_NS
-from splitbrain.harness.verdict.healthy_majority import Period, Promise, extent_of, healthy_periods
+from splitbrain.harness.verdict.healthy_majority import Doubtful, Period, Promise, extent_of, healthy_periods
 from splitbrain.nemesis.plan.timing import REFERENCE_FAILOVER_MS
 
 DELAY_SHARE = 0.1  # of the failover time or a client's timeout; a link with a longer delay is not healthy
@@ -59,6 +59,7 @@ DELAY_SHARE = 0.1  # of the failover time or a client's timeout; a link with a l
 PAUSE_SHARE = 0.4
 TOGETHER_NS = 300_000_000  # two faults that begin within this time are named together
 FAILURES_MIN = 2  # a stall needs so many failed requests at each of its nodes
+BOUND_REMEDY = "to set one for a healthy cluster, add `stall_bound_s = SECONDS` to the adapter"
 _START = attrgetter("start_ns")
 
 _Stretch = Sequence[Period]
@@ -101,16 +102,16 @@ class Bound(NamedTuple):
     give_up_s: float | None = None
 
 
-class _Expectation(NamedTuple):
+class Expectation(NamedTuple):
     """What is expected of the system in a run.
 
     Attributes:
-        has_bound: a stall can be a violation. Otherwise it is only reported.
         is_majority_enough: any healthy majority must serve. Otherwise the system must only while all nodes are healthy.
+        why_no_bound: why a stall is only reported, in words that follow "because"; "" if it can be a violation.
     """
 
-    has_bound: bool
     is_majority_enough: bool
+    why_no_bound: str = ""
 
 
 def requests_of(ops: Sequence[Op], config: Config, record: RunRecord) -> list[Request]:
@@ -128,7 +129,7 @@ def requests_of(ops: Sequence[Op], config: Config, record: RunRecord) -> list[Re
             invocations[op.process] = op
             continue
         invocation = invocations.pop(op.process, op)
-        kind = _kind_of(invocation)
+        kind = kind_of(invocation)
         if kind is None:
             continue
         # Skip a compare-and-set that found another value: it is neither a failure nor an update.
@@ -157,7 +158,7 @@ def requests_of(ops: Sequence[Op], config: Config, record: RunRecord) -> list[Re
     return sorted(requests, key=_START)
 
 
-def _kind_of(invocation: Op) -> str | None:
+def kind_of(invocation: Op) -> str | None:
     """Return "read" or "update"; None for any other operation, which a healthy system may reject."""
     # This only classifies the operation, so its time and its worker are placeholders.
     op = PlannedOp(at_us=0, worker=0, f=invocation.f, key=invocation.key, value=invocation.value)
@@ -173,6 +174,7 @@ class Stalls:
 
     Attributes:
         periods: the times in which the system had to serve.
+        doubtful: the other times.
     """
 
     def __init__(self, requests: Sequence[Request], config: Config, record: RunRecord) -> None:
@@ -186,19 +188,20 @@ class Stalls:
         # A function from the nodes' backoff to the bound, both in seconds.
         self._bound_s = cache(partial(replication.stall_bound_s, config, startup_s=startup_s))
 
-        expectation = _expectation_of(config, record)
-        self._has_bound = expectation.has_bound
+        self.expectation = _expectation_of(config, record)
         failover_ms = 1000 * config.failover_s if config.failover_s else REFERENCE_FAILOVER_MS
         timeout_ms = config.op_timeout_ms if system.adapter else config.attempt_timeout_ms
         needs_operator = system.adapter is not None and system.adapter.total_outage_needs_operator
         promise = Promise(
             delay_ms=DELAY_SHARE * min(failover_ms, timeout_ms),
-            needs_all=not expectation.is_majority_enough,
+            needs_all=not self.expectation.is_majority_enough,
             survives_kills=system.persists_data,
             survives_outage=not needs_operator,
         )
         end_ns = max((request.end_ns for request in requests), default=0)
-        self.periods = list(healthy_periods(record, promise, end_ns))
+        times = list(healthy_periods(record, promise, end_ns))
+        self.periods = [time for time in times if isinstance(time, Period)]
+        self.doubtful = [time for time in times if isinstance(time, Doubtful)]
 
     def all(self) -> list[Stall]:
         """Return the stalls of updates, then those of reads, then those of single nodes."""
@@ -327,13 +330,13 @@ class Stalls:
             to_s=round(end_ns / 1e9, 3),
             bound_s=bound.seconds,
             give_up_s=bound.give_up_s,
-            fault=self._fault_before(start_ns),
+            fault=self.fault_before(start_ns),
             seed=self._config.seed,
         )
 
     def bound_at(self, period: Period, start_ns: int) -> Bound:
         """Return the bound of a stall that begins at this time of a period (rule 4)."""
-        if not self._has_bound:
+        if self.expectation.why_no_bound:
             return Bound(None)
         # The backoff that the period began with is partly used up by the time that the stall begins.
         elapsed_ns = max(0, start_ns - period.start_ns)
@@ -345,7 +348,7 @@ class Stalls:
             return Bound(round(bound_s + self._record.give_up_s, 1), self._record.give_up_s)
         return Bound(round(bound_s, 1))
 
-    def _fault_before(self, at_ns: int) -> str:
+    def fault_before(self, at_ns: int) -> str:
         """Describe the last fault that began by this time, or the last two if they began together; "" if none did."""
         earlier = []
         for fault in self._record.faults:
@@ -366,32 +369,54 @@ class Stalls:
         return last.text
 
 
-def _expectation_of(config: Config, record: RunRecord) -> _Expectation:
-    """Return whether the stalls of a run have a bound, and whether a majority is known to be enough."""
+def _expectation_of(config: Config, record: RunRecord) -> Expectation:
+    """Return whether a majority is known to be enough, and whether the stalls of a run have a bound."""
     system = system_of(config)
-    if config.cluster_kind.is_external or record.is_test_driven or record.problems:
-        # The harness did not control the nodes or the clients, or it failed at something itself.
-        return _Expectation(has_bound=False, is_majority_enough=False)
+    if config.cluster_kind.is_external:
+        return Expectation(is_majority_enough=False, why_no_bound="the cluster is external")
+    if record.is_test_driven:
+        return Expectation(is_majority_enough=False, why_no_bound="a test chose the operations")
+    if record.problems:
+        return Expectation(is_majority_enough=False, why_no_bound="the run did not go as planned")
 
     if system.adapter is None:  # a built-in system
-        has_elections = system.election_s is not None
+        if system.election_s is None:
+            return Expectation(is_majority_enough=False, why_no_bound="the system holds no elections")
         is_behind_balancer = config.via == "lb"  # clients connect through a load balancer
-        return _Expectation(
-            has_bound=has_elections, is_majority_enough=has_elections and not is_behind_balancer
-        )
+        return Expectation(is_majority_enough=not is_behind_balancer)
 
-    declares_bound = system.adapter.stall_bound_s is not None
+    def unless_declared(reason: str) -> str:
+        assert system.adapter is not None
+        return f"{reason}; {BOUND_REMEDY}" if system.adapter.stall_bound_s is None else ""
+
     if not replication.is_replicated(config) or not replication.serves_with_majority(config):
-        return _Expectation(has_bound=declares_bound, is_majority_enough=False)
+        return Expectation(
+            is_majority_enough=False, why_no_bound=unless_declared(_why_no_majority_serves(config))
+        )
 
     if not has_leader(config) or record.facts.is_leaderless:
         # Without a leader, only the adapter can say that a majority is enough, by declaring the capability QUORUMS.
-        return _Expectation(has_bound=True, is_majority_enough=capability(system.adapter, QUORUMS).is_on)
+        return Expectation(is_majority_enough=capability(system.adapter, QUORUMS).is_on)
 
-    # The bound follows from the failover time. A run without faults needs no failover.
-    is_failover_known = config.failover_s is not None or not record.faults
     has_one_leader = len(record.facts.first_leaders) == 1  # a system with shards has several
-    return _Expectation(has_bound=declares_bound or is_failover_known, is_majority_enough=has_one_leader)
+    # The bound follows from the failover time. A run without faults needs no failover.
+    if config.failover_s is None and record.faults:
+        why = unless_declared("the failover time is unknown")
+        return Expectation(is_majority_enough=has_one_leader, why_no_bound=why)
+    return Expectation(is_majority_enough=has_one_leader)
+
+
+def _why_no_majority_serves(config: Config) -> str:
+    """Name the trait of a system for which `replication.serves_with_majority` does not hold."""
+    if not replication.is_replicated(config):
+        return "the system is not replicated"
+    if has_leader(config) and config.failover_s == 0:
+        return "the primary is fixed"
+    if not system_of(config).serves_with_majority:
+        return "the adapter has serves_with_majority = False"
+    if has_several_roles(config):
+        return "the nodes have different roles"
+    return f"a majority of {config.nodes} nodes is not known to be enough"
 
 
 def _leaders_during(stall: Stall, all_leaderships: Sequence[Leadership]) -> set[str]:

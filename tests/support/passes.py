@@ -7,7 +7,7 @@ LINES_MAX = 15
 OPTIONAL = re.compile(r" *(note:|warning:) ")
 PROGRESS = re.compile(r".* of \d+ seeds in \d+ s|waiting for .*")
 BEFORE_VARYING_TEXT = (
-    "longest stall: ",
+    "longest outage: ",
     "latency with ",
     "confirmed by a probe: ",
     "next, to reach (?=.*`splitbrain sweep`)",

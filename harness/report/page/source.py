@@ -27,6 +27,7 @@ from splitbrain.harness.record.failure import Failure
 from splitbrain.harness.record.inevitability import Inevitability
 from splitbrain.harness.record.legacy import deaths_of, upgraded
 from splitbrain.harness.record.results import Results, StoredCheck, StoredFault, find_results
+from splitbrain.harness.record.stall import Outage
 from splitbrain.harness.report.axes import Band, bands_of
 from splitbrain.harness.report.page import history_digest, nodes, operations
 from splitbrain.harness.report.page.evidence import CAUSE_HINT, OperationDetails, mentioned
@@ -222,8 +223,15 @@ class Source:
             yield "operations answered", f"{availability['share_ok']:.1%}"
             for kind, of_kind in availability.get("by_kind", {}).items():
                 yield f"successful {kind}s", f"{of_kind['share_ok']:.1%}"
-            yield "longest outage", f"{availability['longest_outage_s']:.2f} s"
         exercised = results.details.get("exercised", {})
+        if stored_outage := exercised.get("longest_outage"):
+            outage = msgspec.convert(stored_outage, Outage)
+            yield "longest outage", f"{outage.subject()} for {outage.seconds:.2f} s"
+            yield "its limit", outage.no_bound or f"{outage.bound_s:g} s"
+        elif exercised.get("searched_s"):
+            yield "longest outage", "none"
+        elif availability:  # a run of an earlier release
+            yield "longest outage under load", f"{availability['longest_outage_s']:.2f} s"
         if "leader_changes" in exercised:
             yield "leader changes", f"{exercised['leader_changes']:,}"
         if pairs := exercised.get("concurrent_pairs"):

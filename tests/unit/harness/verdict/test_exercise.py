@@ -251,5 +251,5 @@ def test_answers_contention_and_outage_are_counted():
     outage = Availability(0.5, 3.0, 1.0, 0.3, None, share_out_in_all=0.6)
     assert exercise_of(ops, Config(), record, outage).summary() == (
         "run statistics: 2 leader changes, 0 restarts; responses by node: n1=2, n2=0; "
-        "5 pairs of concurrent operations, 40% on the same key; unavailable 60% of the time, longest outage 3.0 s"
+        "5 pairs of concurrent operations, 40% on the same key; unavailable 60% of the time, for up to 3.0 s"
     )

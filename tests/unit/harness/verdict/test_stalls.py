@@ -8,10 +8,11 @@ from splitbrain import Config, Op
 from splitbrain.harness.nightly.backlog import Backlog
 from splitbrain.harness.nightly.findings import SuiteCampaign
 from splitbrain.harness.nightly.settings import Suite
-from splitbrain.harness.record.facts import FaultRecord, RunRecord
+from splitbrain.harness.record.facts import FaultRecord, Recovery, RunRecord
 from splitbrain.harness.record.node_events import NodeEvent
+from splitbrain.harness.verdict.effect import spans_of
 from splitbrain.harness.verdict.exercise import Exercise
-from splitbrain.harness.verdict.progress import Progress
+from splitbrain.harness.verdict.progress import Progress, pass_lines
 from splitbrain.nemesis.plan import faults
 from splitbrain.nemesis.plan.impacts import resolve
 from splitbrain.nemesis.plan.schedule import FaultEvent
@@ -50,6 +51,7 @@ def progress(
     tries=lambda *_: True,
     lost_ns=None,
     give_up_s=0.0,
+    recovery=None,
     **settings,
 ):
     """Each node has one client, which reads and writes each second for 40 s. `fails` takes a time, an f and a node."""
@@ -76,6 +78,7 @@ def progress(
         end_ns=40 * 10**9,
         lost_ns=lost_ns,
         give_up_s=give_up_s,
+        recovery=recovery,
         events=sorted([NodeEvent(0, "n1", "leader"), *events], key=lambda event: event.at_s),
         stored_facts={"first_leaders": {"n1": 1}},
         answered_polls_s=dict.fromkeys(NODES, polls),
@@ -221,3 +224,48 @@ def test_a_night_compares_its_longest_stall_with_earlier_ones(tmp_path):
         Exercise(load_s=40),
     )
     assert list(campaign.stall_trend()) == ["longest stall by night: -, -, 12.0, and now 0.0 s"]
+
+
+def longest_outage(*arguments, **keywords):
+    found = progress(*arguments, **keywords)
+    return found.longest_outage(spans_of(found._ops))
+
+
+@pytest.mark.parametrize(
+    ("injected", "settings", "reason"),
+    [
+        ([(19, 35, faults.Partition(topology="bridge", nodes=NODES[:2]))], {}, "partition was partial"),
+        ([(19, 35, KILL), (19, 35, faults.Pause(aim="named", nodes=("n2",)))], {}, "no majority was up"),
+        ([(19, 35, faults.Loss(aim="all", nodes=NODES, probability=0.3))], {}, "delayed or lost"),
+        ([(5, 6, faults.ClockSkew(aim="all", nodes=NODES, offset_ms=60_000))], {}, "an earlier fault"),
+        ([(26, 27, KILL)], {}, "anew after each further fault"),
+        ([], {"failover_s": 0}, "the primary is fixed; to set one for a healthy cluster, add `stall_bound_s"),
+        ([], {"adapter": "NeedsAll"}, "serves_with_majority = False; to set one"),
+        ([], {"tries": lambda _, node: node != "n2"}, "did not keep trying every node"),
+    ],
+)
+def test_an_outage_without_a_limit_is_stated_with_the_reason(injected, settings, reason):
+    found = longest_outage(outage, *injected, **settings)
+    assert round(found.seconds) == 13
+    assert found.bound_s is None
+    assert reason in found.no_bound
+
+
+def test_an_outage_within_its_limit_names_it():
+    found = longest_outage(outage, adapter="Patient")
+    assert (found.bound_s, found.no_bound) == (20, "")
+
+
+@pytest.mark.parametrize(("awaited_until_s", "seconds"), [(None, 5), (80, 45)])
+def test_an_outage_lasts_until_the_recovery_has_a_write(awaited_until_s, seconds):
+    recovery = Recovery(60, {}, awaited_until_ns=awaited_until_s and awaited_until_s * 10**9)
+    found = longest_outage(lambda at_s, *_: at_s >= 35, recovery=recovery, time_limit_s=40)
+    assert round(found.seconds) == seconds
+    assert ("40.0 s of it, because the load was over" in found.no_bound) == bool(awaited_until_s)
+
+
+def test_no_outage_is_claimed_only_after_a_search():
+    assert longest_outage(lambda *_: False) is None
+    searched, unsearched = Exercise(load_s=40, searched_s=40), Exercise(load_s=40)
+    assert list(pass_lines(searched)) == ["longest outage: none of 0.1 s or more"]
+    assert list(pass_lines(searched + unsearched)) == ["longest outage: not known"]
