@@ -5,6 +5,7 @@
     delete x, which returned 1       was there            (its own step says so)
     update x=2, which changed 0      was absent           a read of null             --assume exact-counts
     delete x, which returned 0       was absent           (its own step says so)     --assume exact-counts
+    delete a range, which changed 0  was absent           a scan that lists nothing  --assume exact-counts
     insert x=2, which changed 0      was there            a scan that lists x        --assume exact-counts
     insert x=2, which succeeded      was absent           a read of null             --assume unique-inserts
 
@@ -168,11 +169,25 @@ class RowEvidence:
             return []  # any other write may create its row as well as replace it
         if statement.changed:
             return self._read_of_present_row(statement) if statement.verb == UPDATE else []
-        if not self.takes_zero_as_exact(statement):
+        if not self._takes_zero_as_exact(statement):
             return []
         if statement.verb == INSERT:
             return self._read_of_present_row(statement)
         return [["r", statement.call.key, None]]
+
+    def steps_of_counted_delete(self, delete: Statement, target: Any) -> list[list[Any]]:
+        """Return the steps of a delete that has a count of rows. `target` is its key or its range."""
+        if not delete.changed and not self._takes_zero_as_exact(delete):
+            return []
+        if STATEMENTS[delete.call.f] == "delete":  # the step says whether it found its key
+            return [["delete", target, delete.changed]]
+        if not delete.changed:
+            return [[SCAN, target, []]]
+        if (
+            delete.outcome == "ok" and "results" not in self._declared
+        ):  # no step can say how many rows it found
+            self._leave_unchecked(delete, assume_option("results"))
+        return [[DELETE_RANGE, target, None]]
 
     def is_unique_insert(self, statement: Statement) -> bool:
         """Whether this is an insert that has written its row, and the user declared that no row was there then."""
@@ -180,7 +195,7 @@ class RowEvidence:
             return False
         return statement.call.status == "ok" and statement.changed is not False
 
-    def takes_zero_as_exact(self, statement: Statement) -> bool:
+    def _takes_zero_as_exact(self, statement: Statement) -> bool:
         """Whether a statement that changed no row shows if its row was there. A guess is noted for `assumptions`."""
         if EXACT_COUNTS in self._declared or statement.outcome != "ok":
             return True
@@ -192,7 +207,8 @@ class RowEvidence:
             return True
         key = statement.call.key
         may_exist = self._initial_value(key) is not None or bool(self._writes[hashable(key)])
-        if may_exist or statement.verb == INSERT:  # else nothing can contradict it
+        is_range = STATEMENTS.get(statement.call.f) == DELETE_RANGE
+        if may_exist or is_range or statement.verb == INSERT:  # else nothing can contradict it
             self._doubted_zeros.append(statement)
         return False
 

@@ -20,7 +20,7 @@ from typing import Any, NamedTuple
 
 from msgspec.structs import replace
 
-from splitbrain.checkers.history import SCAN, Op
+from splitbrain.checkers.history import DELETE_RANGE, SCAN, Op
 from splitbrain.checkers.history.calls import hashable
 from splitbrain.checkers.history.synonyms import BEGIN, COMMIT, CONTROLS, ROLLBACK, STATEMENTS
 from splitbrain.checkers.interpret.fields import RESERVED, FieldMapping
@@ -38,8 +38,6 @@ from splitbrain.checkers.interpret.row_evidence import (
 CONNECTIONS = ("connection", "connection_id", "conn", "conn_id", "session", "session_id")
 _ID_NAME = r"(?:txn|tx|trx|transaction|xact)_?(?:id|no|num|number)?|xid"
 _COUNT_NAME = r"rows|row_?count|.*affected.*|deleted|updated"
-#: The kinds of statements (the values of `STATEMENTS`) that update one key.
-_UPDATES = ("w", "delete")
 _USUAL_NAMES = {
     **dict.fromkeys(("start", "start_transaction", "begin_transaction"), BEGIN),
     "abort": ROLLBACK,
@@ -131,16 +129,7 @@ def tagged(
 
     tags = []
     for op, named_connection, named_txn, changed in zip(lines, connections, ids, changes, strict=True):
-        connection: Hashable
-        if named_connection is not None:
-            connection = hashable(named_connection)
-        elif clients:  # a client's process may change within a transaction
-            connection = clients[op.index]
-        elif op.process != "":
-            connection = op.process
-        else:
-            connection = None
-
+        connection = _connection_of(op, named_connection, clients)
         if named_txn == "" or isinstance(named_txn, bool):  # neither identifies a transaction
             txn = None
         else:
@@ -158,6 +147,15 @@ def tagged(
         numbers: dict[Hashable, int] = defaultdict(count().__next__)
         events = [replace(op, process=numbers[tag.connection]) for op, tag in zip(events, tags, strict=True)]
     return events, columns, tags
+
+
+def _connection_of(op: Op, named: Any, clients: Sequence[Hashable]) -> Hashable:
+    """Return the connection that the file names for an event, or else its client; None if it has neither."""
+    if named is not None:
+        return hashable(named)
+    if clients:  # a client's process may change within a transaction
+        return clients[op.index]
+    return None if op.process == "" else op.process
 
 
 def _ids_form_groups(events: Sequence[Op], tags: Sequence[Tag]) -> bool:
@@ -196,27 +194,41 @@ def _scan_without_keys(events: list[Op]) -> None:
 def _take_counts(events: Sequence[Op], columns: dict[str, Sequence[Any]]) -> list[bool | None]:
     """Return for each event whether it changed a row, by a field such as ``rows_affected``; None if unknown.
 
-    Only successful writes and deletes of single keys have such a count. The counts are cleared in `columns`.
+    Only successful writes and deletes have such a count. The counts are cleared in `columns`.
     """
     changed: list[bool | None] = [None] * len(events)
-    updates = [
-        position for position, op in enumerate(events) if op.type == "ok" and STATEMENTS.get(op.f) in _UPDATES
-    ]
+    updates, range_deletes = [], []  # the positions of their events
+    for position, op in enumerate(events):
+        kind = STATEMENTS.get(op.f)
+        if kind == DELETE_RANGE:
+            range_deletes.append(position)
+        elif kind in ("w", "delete"):
+            updates.append(position)
+
     for name, column in list(columns.items()):
-        counts = {position: column[position] for position in updates if column[position] is not None}
+        counts = _answers_at(updates, column, events)
         if not _are_row_counts(name, counts, events):
             continue
-        for position, number in counts.items():
-            changed[position] = bool(number)
         # Other operations keep their values, since a field such as "result" also holds what reads return.
-        remaining = [
-            None if STATEMENTS.get(op.f) in _UPDATES else cell
-            for op, cell in zip(events, column, strict=True)
-        ]
+        remaining = list(column)
+        used = updates
         if re.fullmatch(_COUNT_NAME, leaf(name)):
             _clear_implied_counts(remaining, events, _results(events, columns, name))
+            of_ranges = _answers_at(range_deletes, column, events)
+            if all(type(number) is int and number >= 0 for number in of_ranges.values()):
+                counts |= of_ranges
+                used = updates + range_deletes
+        for position, number in counts.items():
+            changed[position] = bool(number)
+        for position in used:
+            remaining[position] = None
         columns[name] = remaining
     return changed
+
+
+def _answers_at(positions: Sequence[int], column: Sequence[Any], events: Sequence[Op]) -> dict[int, Any]:
+    """Return the filled cells of the successful completions among these positions."""
+    return {at: column[at] for at in positions if column[at] is not None and events[at].type == "ok"}
 
 
 def _results(events: Sequence[Op], columns: Mapping[str, Sequence[Any]], count_name: str) -> list[Any]:
@@ -249,10 +261,17 @@ def _clear_implied_counts(counts: list[Any], events: Sequence[Op], results: Sequ
 def _are_row_counts(name: str, values: Mapping[int, Any], events: Sequence[Op]) -> bool:
     """Whether a field holds the number of rows that updates changed. `values` are by the position of the update."""
     if re.fullmatch(_COUNT_NAME, leaf(name)):
-        return all(value in (0, 1) for value in values.values())  # one key is at most one row
+        return all(_is_possible_count(value, events[position]) for position, value in values.items())
     if not may_hold_answers(name):  # it is no field for results either
         return False
     # A name such as "result" proves nothing. So both 0 and 1 must occur, and not merely repeat the written values.
     if set(map(hashable, values.values())) != {0, 1}:
         return False
     return any(value != events[position].value for position, value in values.items())
+
+
+def _is_possible_count(number: Any, update: Op) -> bool:
+    """Whether an update can have changed so many rows. One key is at most one row."""
+    if update.key is None and STATEMENTS[update.f] == "delete":  # its bounds may still be in other fields
+        return type(number) is int and number >= 0
+    return number in (0, 1)

@@ -33,7 +33,7 @@ from typing import Any
 
 from msgspec.structs import replace
 
-from splitbrain.checkers.history import SCAN, History, HistoryError, Op, OpType, is_transaction
+from splitbrain.checkers.history import DELETE_RANGE, SCAN, History, HistoryError, Op, OpType, is_transaction
 from splitbrain.checkers.history.assumptions import INVALID, Alternative, Assumption, assume_field
 from splitbrain.checkers.history.calls import Call, calls_of
 from splitbrain.checkers.history.scans import as_scans
@@ -57,6 +57,31 @@ from splitbrain.checkers.verdict.unchecked import RECORDER_ERROR
 UNLOGGED_COMMITS = "unlogged_commits"
 GROUPED_NOTE = "statements were grouped into transactions, each cited by its first and its last index"
 _QUERIES = ("r", SCAN)  # the kinds of statements that only read
+
+
+class _Processes:
+    """Gives each transaction a process. A connection keeps one, which no other connection has."""
+
+    def __init__(self, first_unused: int) -> None:
+        self.of_connection: dict[Hashable, int] = {}
+        self._unused = count(first_unused)
+        self._busy_until: dict[
+            int, int
+        ] = {}  # for each process, the position at which its latest transaction ends
+
+    def assign(self, group: Group, start: int, end: int) -> int:
+        """Return the process for a transaction with these first and last positions."""
+        process = self.of_connection.get(group.connection)
+        recorded = group.calls[0].process
+        if process is None and recorded not in self._busy_until:  # that of its first call is still free
+            process = recorded
+        if process is None or group.connection is None:
+            process = next(self._unused)
+        elif self._busy_until.get(process, -1) > start:  # a process performs only one operation at a time
+            process = next(self._unused)
+        self.of_connection.setdefault(group.connection, process)
+        self._busy_until[process] = end
+        return process
 
 
 class Grouping:
@@ -92,9 +117,7 @@ class Grouping:
         positions = {id(op): position for position, op in enumerate(lines)}
         # The new events, by (position, whether it is a completion). Those of non-clients, such as the nemesis, stay.
         events = {(position, True): op for position, op in enumerate(lines) if type(op.process) is not int}
-        unused_processes = count(1 + max(call.process for call in self._calls))
-        process_of_connection: dict[Hashable, int] = {}
-        busy_until: dict[int, int] = {}  # for each process, the position at which its latest transaction ends
+        processes = _Processes(first_unused=1 + max(call.process for call in self._calls))
 
         groups = groups_of(self._history, self._calls, list(map(self._tag, self._calls)))
         statements_by_group = [self._statements(group, positions) for group in groups]
@@ -107,17 +130,7 @@ class Grouping:
             first, last = group.calls[0], group.calls[-1]
             start, end = statements[0].start, statements[0].end
             self.members[first.invoke.index] = self.members[last.complete.index] = group.calls
-
-            # A connection keeps one process, which no other connection has. It is that of its first call, if free.
-            process = process_of_connection.get(group.connection)
-            if process is None and first.process not in busy_until:
-                process = first.process
-            if process is None or group.connection is None:
-                process = next(unused_processes)
-            elif busy_until.get(process, -1) > start:  # a process performs only one operation at a time
-                process = next(unused_processes)
-            process_of_connection.setdefault(group.connection, process)
-            busy_until[process] = end
+            process = processes.assign(group, start, end)
 
             # A statement that stands alone stays as it is, unless it shows whether its row was there.
             shows_row = statements[0].changed is not None or evidence.is_unique_insert(statements[0])
@@ -132,7 +145,7 @@ class Grouping:
 
         grouped = self._history.with_lines([events[key] for key in sorted(events)])
         # Without any connection, the processes are made up, and do not say which client sent what.
-        grouped.names_processes = any(connection is not None for connection in process_of_connection)
+        grouped.names_processes = any(connection is not None for connection in processes.of_connection)
         for insert in evidence.surplus_inserts():
             self.surplus_inserts += ((insert.call.key, events[insert.end, True].index),)
         for assumption in evidence.assumptions():
@@ -140,14 +153,7 @@ class Grouping:
             if has_transactions or not assumption.is_about_results:
                 grouped.assumptions += (assumption,)
         if self._unfinished is not None:
-            # That it failed is a guess. If the verdict is "invalid", the log is checked again in the `other` way.
-            subject = f"the transaction without a commit or rollback at index {self._unfinished.invoke.index}"
-            other = Alternative((assume_field(UNLOGGED_COMMITS),), meaning="if the log may lack its commit")
-            grouped.assumptions += (
-                Assumption(
-                    subject, INVALID, (other,), remedy="add its rollback", chosen="was taken to have failed"
-                ),
-            )
+            grouped.assumptions += (_assumption_on_unfinished(self._unfinished),)
         return grouped
 
     def _tag(self, call: Call) -> Tag:
@@ -169,10 +175,13 @@ class Grouping:
             tag = self._tag(call)
             changed = tag.changed
             is_bare_number = False
-            if changed is None and self._deletes_return_counts and STATEMENTS.get(call.f) == "delete":
+            if changed is None and STATEMENTS.get(call.f) == "delete":
                 result = own_result(call)
-                changed = None if result is None else bool(result)
-                is_bare_number = type(result) is int
+                if call.status == "ok" and call.result is False:
+                    changed = False
+                elif self._deletes_return_counts and result is not None:
+                    changed = bool(result)
+                    is_bare_number = type(result) is int
             statements.append(Statement(call, tag.verb, changed, is_bare_number, outcome, start, end))
         return statements
 
@@ -262,11 +271,8 @@ class Grouping:
         except HistoryError as error:
             raise HistoryError(f"{self._history.where(call.invoke.index)}: {error}") from None
 
-        has_found_nothing = kind == "delete" and (changed is False or steps[0][2] is False)
-        if has_found_nothing and not evidence.takes_zero_as_exact(statement):
-            return ()
-        if kind == "delete" and changed is not None:  # the step says whether the delete found its key
-            return [(kind, call.key, changed)]
+        if kind in ("delete", DELETE_RANGE) and changed is not None:
+            return evidence.steps_of_counted_delete(statement, target=steps[0][1])
         if outcome == "fail":  # a failed transaction keeps all its writes, so that a read of one is explained
             if kind == "cas" and call.status != "ok":  # it has not read the value that it expects
                 return steps[1:]
@@ -285,6 +291,15 @@ class Grouping:
         if kind == "w" and changed is False:
             return ()
         return steps
+
+
+def _assumption_on_unfinished(first: Call) -> Assumption:
+    """Return the guess that a transaction without an end has failed. A violation is checked again without it."""
+    subject = f"the transaction without a commit or rollback at index {first.invoke.index}"
+    other = Alternative((assume_field(UNLOGGED_COMMITS),), meaning="if the log may lack its commit")
+    return Assumption(
+        subject, INVALID, (other,), remedy="add its rollback", chosen="was taken to have failed"
+    )
 
 
 def outcome_of_commit(commit: Call) -> OpType | None:

@@ -15,7 +15,7 @@ from __future__ import annotations
 
 import re
 from collections import Counter
-from collections.abc import Callable, Collection, Hashable, Mapping, Sequence
+from collections.abc import Callable, Collection, Hashable, Iterator, Mapping, Sequence
 from typing import Any, NamedTuple
 
 from splitbrain.checkers.history import SCAN, History
@@ -96,20 +96,21 @@ def doubt_on_cells(
         cell = field.cell_of(call)
         place = history.where(call.complete.index, call.complete.type).removeprefix(f"{history.source}: ")
         subject = f'the field "{field.name}" ({show(hashable(cell), 60)} in the {call.f} on {place})'
-
-        remedies = ["a violation was found, and that operation is part of it"]
-        if field.is_converted:
-            remedies.append('If that value means that it failed, give that operation the type "fail"')
-        else:
-            if isinstance(cell, str | int) and re.fullmatch(r"[\w.-]{1,24}", str(cell)):
-                option = field_options([f"outcome={field.name}:{cell}=fail,*=ok"])
-                remedies.append(f"If that value means that it failed, give {option}")
-            remedies.append(
-                "If the field changes what it does, translate that with --convert FILE.py:FUNCTION"
-            )
-        remedies.append(f"Otherwise give {field.dismissal}")
-        return Assumption(subject, INVALID, remedy=". ".join(remedies))
+        return Assumption(subject, INVALID, remedy=". ".join(_remedies(field, cell)))
     return None
+
+
+def _remedies(field: UnreadField, cell: Any) -> Iterator[str]:
+    """Yield a sentence for each meaning that the cell may have."""
+    yield "a violation was found, and that operation is part of it"
+    if field.is_converted:
+        yield 'If that value means that it failed, give that operation the type "fail"'
+    else:
+        if isinstance(cell, str | int) and re.fullmatch(r"[\w.-]{1,24}", str(cell)):
+            option = field_options([f"outcome={field.name}:{cell}=fail,*=ok"])
+            yield f"If that value means that it failed, give {option}"
+        yield "If the field changes what it does, translate that with --convert FILE.py:FUNCTION"
+    yield f"Otherwise give {field.dismissal}"
 
 
 def _comparable(cell: Any, call: Call) -> Hashable:

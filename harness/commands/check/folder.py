@@ -89,17 +89,8 @@ def _check_all(args: argparse.Namespace, tasks: Sequence[Task], folder: Path | N
         stream.write(f"{verdict.valid:8} {checked.wall_s:7.3f} s  {one_line(str(name))}\n")
         if has_expectation and task.expected != verdict.valid:
             surprises.append(f"{name}: expected {task.expected}, found {verdict.valid}")
-
-        # Show the details if two checkers disagreed, or if the history did not pass and no verdict was expected.
-        needs_explanation = verdict.valid != "valid" and not has_expectation
-        if verdict.has_disagreement or needs_explanation:
-            if checked.why:  # the reason for the chosen model
-                stream.write(f"    note: {one_line(checked.why)}\n")
-            for line in verdict.lines():
-                stream.write(f"    {line}\n")
-        elif not has_expectation:
-            for note in _new_notes(checked, noted):
-                stream.write(f"    note: {one_line(note)}\n")
+        for line in _details(checked, noted, has_expectation=has_expectation):
+            stream.write(f"    {line}\n")
     if not done and not faulty:
         message = (
             f"{folder or 'what was given'} holds no history that could be read; give a file, or a directory with "
@@ -131,6 +122,20 @@ def _check_all(args: argparse.Namespace, tasks: Sequence[Task], folder: Path | N
         }
         sys.stdout.write(json.dumps({**summary, **total}) + "\n")
     return _exit_code(done, expected=args.expect is not None, faulty=bool(faulty), surprised=bool(surprises))
+
+
+def _details(checked: Checked, noted: set[str], *, has_expectation: bool) -> Iterator[str]:
+    """Yield the lines below that of a history. `noted` has the notes that were already printed."""
+    verdict = checked.verdict
+    # Show the whole verdict if two checkers disagreed, or if the history did not pass and no verdict was expected.
+    needs_explanation = verdict.valid != "valid" and not has_expectation
+    if verdict.has_disagreement or needs_explanation:
+        if checked.why:  # the reason for the chosen model
+            yield f"note: {one_line(checked.why)}"
+        yield from verdict.lines()
+    elif not has_expectation:
+        for note in _new_notes(checked, noted):
+            yield f"note: {one_line(note)}"
 
 
 def _may_be_part(checked: Checked) -> bool:

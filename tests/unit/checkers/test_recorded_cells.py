@@ -148,6 +148,7 @@ def answers_to(log, layout, **options):
     [
         txn(op("update", 1, 11, rows=0)),  # as in optimistic locking
         [op("update", 1, 11, rows=0)],
+        txn(op("delete_range", gte=1, lt=5, rows=0)),
         txn(op("update", 1, 10, rows=0)),  # MySQL counts only the rows that change
         txn(op("delete", 2), op("insert", 2, 21, rows=0)),
     ],
@@ -165,6 +166,18 @@ def test_a_delete_that_misses_its_row_is_asked_about(layout, cells):
     found = {name: spoiled(cell) for name, cell in cells.items()}
     log = [*SETUP, *txn(op("delete", 2, **found), op("delete", 1, **cells)), *txn(select(1, 10))]
     assert answers_to(log, layout, strict=True) == {"exact-counts": "invalid", "hidden-conditions": "valid"}
+
+
+def test_a_delete_outside_a_transaction_that_misses_its_row_is_asked_about(layout):
+    log = [*SETUP, op("delete", 1, result=False), select(1, 10)]
+    assert answers_to(log, layout) == {"exact-counts": "invalid", "hidden-conditions": "valid"}
+
+
+@pytest.mark.parametrize("f", ["delete", "delete_range"])
+def test_the_count_of_a_range_is_named_and_leaves_the_other_counts_checked(layout, f):
+    log = [*SETUP, *txn(op(f, gte=1, lt=5, rows=2)), select(1, None)]
+    assert answers_to(log, layout, strict=True) == {"irrelevant-results": "valid"}
+    assert verdict_of([*log, op("update", 1, 11, rows=1)], layout).valid == "invalid"
 
 
 def test_no_condition_explains_a_count_of_1(layout):
