@@ -22,14 +22,20 @@ from splitbrain.checkers.verdict import Verdict
 
 #: Longer histories are not checked a second time for the sake of a note.
 RIVAL_LINES_MAX = 50_000
-_RIVAL_SECONDS = 5.0
+_RIVAL_SECONDS = 5.0  # for all rivals together
+#: Transactions have many weaker models. Together they get this share of the verdict's time, but at least the minimum.
+_ISOLATION_SHARE, _ISOLATION_SECONDS_MIN = 0.25, 1.0
 
 
 def advice_on(
     history: History, assumptions: Sequence[Assumption], verdict: Verdict, request: Request
 ) -> list[str]:
     """Return notes on the first rival that gives another verdict, and on the first undecided one before it."""
-    deadline_s = now_s() + min(request.budget.seconds_left(), _RIVAL_SECONDS)
+    seconds_max = _RIVAL_SECONDS
+    if verdict.checker in ("rw-register", "list-append"):
+        spent_s = 0.0 if request.budget.started_s is None else now_s() - request.budget.started_s
+        seconds_max = min(seconds_max, max(_ISOLATION_SECONDS_MIN, _ISOLATION_SHARE * spent_s))
+    deadline_s = now_s() + min(request.budget.seconds_left(), seconds_max)
     relevant = (
         assumption
         for assumption in assumptions
