@@ -54,6 +54,7 @@ class Shape:
     steps: int = 4
     timeouts: float = 0.0  # the share of transactions
     retires_keys: bool = True
+    values: int = 0  # if not 0, writes draw from so many values, which then repeat
 
 
 EASY = Shape()
@@ -120,7 +121,8 @@ def make(
                 ops.append(["r", key, None])
                 continue
             write_counts[key] += 1
-            ops.append(["append" if lists else "w", key, write_counts[key]])
+            value = rng.randint(1, shape.values) if shape.values else write_counts[key]
+            ops.append(["append" if lists else "w", key, value])
             if write_counts[key] == WRITES_MAX and (lists or shape.retires_keys):
                 active_keys[place] = len(write_counts)
                 write_counts[active_keys[place]] = 0

@@ -1,6 +1,6 @@
 """Random small histories of transactions: the checkers against brute force, over all consistency models.
 
-    python benchmarks/transactions_fuzz.py                                  10,000 histories of lists and of registers
+    python benchmarks/transactions_fuzz.py                                  10,000 histories of each kind
     python benchmarks/transactions_fuzz.py --histories 100000 --only lists
     python benchmarks/transactions_fuzz.py --histories 100000 --tally FILE  the whole, or what is left of it
     python benchmarks/transactions_fuzz.py --seed 7 --histories 1           one again
@@ -9,12 +9,17 @@ The histories come from stores that are serializable, that isolate snapshots, th
 behind, and that are broken. They have up to five transactions, of which some fail or have an unknown outcome. The exit
 code is 1 at the first answer that is wrong, which is printed with its seed; answers ``unknown`` are counted. With
 ``--tally`` a run goes on where the last one stopped, so count what was tried on the same code.
+
+``repeats`` are registers with only two values. Half of them have initial rows, and then some reads are scans. Brute
+force tries every write that each read may have seen.
 """
 
 from __future__ import annotations
 
 import argparse
 import collections
+import dataclasses
+import itertools
 import json
 import random
 import sys
@@ -24,6 +29,7 @@ from pathlib import Path
 sys.path.insert(0, str(Path(__file__).parents[1]))  # for tests.support
 
 from splitbrain.checkers import History, Op
+from splitbrain.checkers.judge.catalogue import CheckerCall, run_checker
 from splitbrain.checkers.transactions.check import check_models
 from splitbrain.checkers.transactions.isolation import MODELS
 from splitbrain.checkers.transactions.list_append import Lists
@@ -31,6 +37,8 @@ from splitbrain.checkers.transactions.rw_register import Registers
 from tests.support.transaction_oracle import Txn, allowed
 
 STORES = ("serializable", "snapshot", "committed", "lagging", "broken")
+KINDS = ("lists", "registers", "repeats")
+MATCHINGS_MAX = 24  # a history of repeats with more ways to match reads with writes is skipped
 
 
 def random_txns(rng, *, lists, store=None):
@@ -156,16 +164,90 @@ def disagreements(seed, *, lists):
     return wrong, told
 
 
+def allowed_with_repeats(txns, shown):
+    """Return the models that some matching of reads with writes satisfies; None if there are too many matchings.
+
+    The values of `txns` are unique, and the checker sees `shown(value)` in place of each.
+    """
+    written = collections.defaultdict(lambda: [None])  # by key, with the initial value
+    for one in txns:
+        for key, values in one.wrote.items():
+            written[key] += values
+    alternatives = []  # for each transaction, all that it may have been
+    for one in txns:
+        steps = []
+        for f, key, value in one.ops:
+            if f == "r" and one.status == "ok":
+                alike = [other for other in written[key] if shown(other) == shown(value)]
+                steps.append([(f, key, other) for other in alike or [value]])
+            else:
+                steps.append([(f, key, value)])
+        alternatives.append([dataclasses.replace(one, ops=ops) for ops in itertools.product(*steps)])
+    matchings = list(itertools.islice(itertools.product(*alternatives), MATCHINGS_MAX + 1))
+    if len(matchings) > MATCHINGS_MAX:
+        return None
+    fits = set()
+    for matching in matchings:
+        fits |= allowed(matching, lists=False)
+        if len(fits) == len(MODELS):
+            break
+    return fits
+
+
+def as_scan(step):
+    """Return a read of one key as a scan of its prefix."""
+    f, key, value = step
+    if f != "r":
+        return step
+    return ["scan", key, None if value is None else [[key, value]]]
+
+
+def disagreements_with_repeats(seed):
+    """Like `disagreements`, for a few models."""
+    rng = random.Random(seed)
+    txns = random_txns(rng, lists=False)
+    has_rows = rng.random() < 0.5
+    told = collections.Counter()
+
+    def shown(value):
+        if value is None:
+            return 0 if has_rows else None
+        return value % 2
+
+    fits = allowed_with_repeats(txns, shown)
+    if fits is None or not any(one.status == "ok" for one in txns):
+        return [], told
+    recorded = [
+        dataclasses.replace(one, ops=tuple((f, key, shown(value)) for f, key, value in one.ops))
+        for one in txns
+    ]
+    history = history_of(recorded, lists=False)
+    if has_rows:
+        history.initial = dict.fromkeys("xyz", 0)
+        for op in history.lines:
+            if op.process % 2 == 0:
+                op.value[:] = map(as_scan, op.value)
+
+    wrong = []
+    for model in rng.sample(sorted(MODELS), 8):
+        verdict = run_checker(CheckerCall("rw-register", {"model": model}), history)
+        told[verdict.valid] += 1
+        due = "valid" if model in fits else "invalid"
+        if verdict.valid not in (due, "unknown"):
+            wrong.append((model, due, verdict))
+    return wrong, told
+
+
 def main() -> int:
     parser = argparse.ArgumentParser(
         description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
     )
     parser.add_argument("--histories", type=int, default=10_000)
     parser.add_argument("--seed", type=int, default=0)
-    parser.add_argument("--only", choices=("lists", "registers"))
+    parser.add_argument("--only", choices=KINDS)
     parser.add_argument("--tally", type=Path, help="file to go on from, and to keep the counts in")
     options = parser.parse_args()
-    kinds = ("lists", "registers") if options.only is None else (options.only,)
+    kinds = KINDS if options.only is None else (options.only,)
     tally = json.loads(options.tally.read_text()) if options.tally and options.tally.exists() else {}
     for kind in kinds:
         tally.setdefault(kind, {"histories": 0, "seconds": 0.0, "answers": {}})
@@ -175,7 +257,10 @@ def main() -> int:
             began, told = time.process_time(), collections.Counter(so_far["answers"])
             first = options.seed + so_far["histories"]
             for seed in range(first, min(first + _AT_ONCE, options.seed + options.histories)):
-                wrong, answers = disagreements(seed, lists=kind == "lists")
+                if kind == "repeats":
+                    wrong, answers = disagreements_with_repeats(seed)
+                else:
+                    wrong, answers = disagreements(seed, lists=kind == "lists")
                 told += answers
                 for model, due, verdict in wrong:
                     print(f"seed {seed}, {kind}, {model}: brute force says {due}", *verdict.lines(), sep="\n")
@@ -192,7 +277,7 @@ def main() -> int:
     return 0
 
 
-_AT_ONCE = 500  # histories of one kind, then of the other
+_AT_ONCE = 500  # histories of one kind, then of the next
 
 
 if __name__ == "__main__":

@@ -23,7 +23,7 @@ from typing import Any
 
 from splitbrain.checkers.budget import Budget, OverBudget, guarded, now_s
 from splitbrain.checkers.etcd import schema as etcd
-from splitbrain.checkers.history import CheckerCall, CheckerCallError, History
+from splitbrain.checkers.history import DELETE_RANGE, SCAN, CheckerCall, CheckerCallError, History
 from splitbrain.checkers.history.calls import UnknownFormError, calls_of
 from splitbrain.checkers.history.initial_rows import are_lists
 from splitbrain.checkers.history.synonyms import in_terms_of
@@ -407,17 +407,7 @@ def _checked(entry: CheckerEntry, history: History, options: dict[str, Any], bud
 
     # In SQL and in Adya's definitions, only phantoms distinguish this level from serializability.
     allows_phantoms = all(canonical(name).endswith("repeatable-read") for name in models_in(options["model"]))
-    recorded = history
-    for may_narrow in (True, False):
-        history = rows.with_single_keys(recorded, sees_phantoms=not allows_phantoms, may_narrow=may_narrow)
-        if entry is CHECKERS.get("list-append"):
-            history = rows.without_initial_elements(history)
-        verdict = _of_transactions(check, history, options, budget)
-        # Only a pass of narrowed scans can differ from the verdict on the full ones.
-        if verdict.valid != "valid" or not rows.is_narrowed(history):
-            break
-        if _passes_in_real_time(entry, history, options, budget):
-            break
+    history, verdict = _on_single_keys(entry, history, options, budget, sees_phantoms=not allows_phantoms)
     if verdict.valid == "invalid" and (
         cause := unrecorded_writes.why_writes_are_unknown(history, verdict.anomalies)
     ):
@@ -434,19 +424,57 @@ def _checked(entry: CheckerEntry, history: History, options: dict[str, Any], bud
     return verdict
 
 
+def _on_single_keys(
+    entry: CheckerEntry, recorded: History, options: Mapping[str, Any], budget: Budget, *, sees_phantoms: bool
+) -> tuple[History, Verdict]:
+    """Rewrite and check transactions. Their ranges are as narrow as the verdict allows; see `lifetimes`."""
+    from splitbrain.checkers.transactions import lifetimes, rows  # noqa: PLC0415 - only for transactions
+
+    def rewritten(may_narrow: Collection[str], slack: int = 0) -> History:
+        history = rows.with_single_keys(
+            recorded, sees_phantoms=sees_phantoms, may_narrow=may_narrow, slack=slack
+        )
+        if entry is CHECKERS.get("list-append"):
+            return rows.without_initial_elements(history)
+        return history
+
+    def checked(history: History) -> Verdict:
+        return _of_transactions(partial(entry.check, **options), history, options, budget)
+
+    model = options["model"]
+    history = rewritten((SCAN, DELETE_RANGE))
+    verdict = checked(history)
+    narrowed = rows.narrowed_steps(history)
+    if not narrowed:
+        return history, verdict
+    if lifetimes.proving_model(model) == canonical(model) and not options["allow"]:
+        return history, verdict
+
+    if verdict.valid != "valid" and DELETE_RANGE in narrowed:  # a key that it left out may explain a read
+        narrowed -= {DELETE_RANGE}
+        history = rewritten(narrowed)
+        verdict = checked(history)
+    if verdict.valid != "valid" or not rows.narrowed_steps(history):
+        return history, verdict
+
+    for slack in (0, *lifetimes.slacks_of(model)):
+        wider = history if slack == 0 else rewritten(narrowed, slack)
+        if _passes_in_real_time(entry, lifetimes.with_slack(wider, slack, model), options, budget):
+            return history, verdict
+    history = rewritten(())
+    return history, checked(history)
+
+
 def _passes_in_real_time(
     entry: CheckerEntry, narrowed: History, options: Mapping[str, Any], budget: Budget
 ) -> bool:
-    """Whether a history that has passed with narrowed scans also passes the model which makes that a proof."""
+    """Whether a history with narrowed ranges passes the model which makes that a proof."""
     from splitbrain.checkers.transactions.lifetimes import proving_model  # noqa: PLC0415 - only for transactions
 
-    model = proving_model(options["model"])
-    if model == canonical(options["model"]) and not options["allow"]:
-        return True
     seconds = budget.seconds_left() / 2  # the rest is for the full history
     if seconds <= 0:
         return False
-    stricter = {**options, "model": model, "allow": "", "seconds": seconds}
+    stricter = {**options, "model": proving_model(options["model"]), "allow": "", "seconds": seconds}
     half = replace(budget, seconds=seconds, started_s=now_s())
     return _of_transactions(partial(entry.check, **stricter), narrowed, stricter, half).valid == "valid"
 

@@ -74,8 +74,8 @@ class Transaction(msgspec.Struct, frozen=True, gc=False):
 class TransactionHistory(History):
     """A history for whose events the checker takes these rewritten transactions."""
 
-    #: Whether its scans lack some reads of null; see `checkers.transactions.lifetimes`.
-    is_narrowed = False
+    #: Which of `SCAN` and `DELETE_RANGE` have left out keys; see `checkers.transactions.lifetimes`.
+    narrowed: frozenset[str] = frozenset()
 
     def __init__(self, history: History, transactions: list[Transaction]) -> None:
         vars(self).update(vars(history))

@@ -20,9 +20,9 @@ completed before another was called commits first). The map holds a *row* for ea
 3. If no transaction can commit, the search undoes the last commit and tries another.
 4. If that does not help, the search *forces* the transaction that holds it up: it may commit whatever it has read.
 
-Forcing is safe because the result is only a guess, which a later check verifies. If the search had to force a
-transaction, a second search lets each transaction keep an older view, as under snapshot isolation: it may commit
-although others have since overwritten what it read.
+Forcing is safe because the result is only a guess, which a later check verifies. If the search is stuck and
+the model permits it, a second search lets each transaction keep an older view, as under snapshot isolation: it may
+commit although others have since overwritten what it read.
 
 A transaction that timed out is *indeterminate*: it may or may not have committed. It is *required* if it is the only
 writer of a value that was read, and otherwise *optional*: the search commits it only when a read needs its value. All
@@ -38,7 +38,7 @@ from __future__ import annotations
 
 from bisect import bisect_left
 from collections import defaultdict
-from collections.abc import Callable, Hashable, Sequence
+from collections.abc import Callable, Hashable, Iterable, Sequence
 from typing import Any
 
 import msgspec
@@ -78,7 +78,7 @@ class _Point(msgspec.Struct):
         running: the required ones among them that have yet to commit, each with its view; None if it cannot commit now.
         last: the transaction that has just committed.
         overwritten: the rows that it replaced, with which its commit is undone.
-        rows_hash: a hash of all rows, to recognize a state that another order of commits has reached before.
+        rows_hash: a hash of all values, to recognize a state that another order of commits has reached before.
         untried: the transactions that have yet to be tried as the next commit, the best last.
     """
 
@@ -90,24 +90,30 @@ class _Point(msgspec.Struct):
     untried: list[int] = msgspec.field(default_factory=list)
 
 
-def likely_views(transactions: Sequence[Transaction], initial: Callable[[Any], Hashable]) -> dict[int, View]:
+def likely_views(
+    transactions: Sequence[Transaction], initial: Callable[[Any], Hashable], *, has_snapshots: bool
+) -> dict[int, View]:
     """Return the view of each transaction that the search has committed, by the number of the transaction.
 
     Args:
         transactions: in the order of their calls. A transaction's number is its position here.
         initial: returns the initial value of a key.
+        has_snapshots: whether the model lets a transaction keep an older view.
     """
-    serial = _Replay(transactions, initial, has_snapshots=False)
-    if not serial.forced:
+    serial = _Replay(
+        transactions, initial, has_snapshots=False, forced_max=0 if has_snapshots else FORCED_MAX
+    )
+    if not has_snapshots or not serial.forced:
         return serial.views
+    return _Replay(transactions, initial, has_snapshots=True, forced_max=FORCED_MAX).views
 
-    # The better search has forced fewer transactions; or as many, and has come further.
-    snapshot = _Replay(transactions, initial, has_snapshots=True)
-    if len(snapshot.forced) < len(serial.forced):
-        return snapshot.views
-    if len(snapshot.forced) == len(serial.forced) and len(snapshot.views) > len(serial.views):
-        return snapshot.views
-    return serial.views
+
+def exact_views(
+    transactions: Sequence[Transaction], initial: Callable[[Any], Hashable], *, has_snapshots: bool
+) -> dict[int, View] | None:
+    """Like `likely_views`, but return None as soon as the search would have to force a transaction."""
+    search = _Replay(transactions, initial, has_snapshots=has_snapshots, forced_max=0)
+    return None if search.forced else search.views
 
 
 class _Replay:
@@ -121,12 +127,20 @@ class _Replay:
     """
 
     def __init__(
-        self, transactions: Sequence[Transaction], initial: Callable[[Any], Hashable], *, has_snapshots: bool
+        self,
+        transactions: Sequence[Transaction],
+        initial: Callable[[Any], Hashable],
+        *,
+        has_snapshots: bool,
+        forced_max: int,
     ) -> None:
+        self._forced_max = forced_max
         self.views: dict[int, View] = {}
         self.forced: set[int] = set()
         self._has_snapshots = has_snapshots
         self._rows: dict[Any, Row] = {}  # the map on which the transactions are replayed
+
+        self._hashes: dict[tuple[Any, Hashable], int] = {}  # see `_hash_of`
 
         # For each transaction:
         self._call_times: list[int] = []
@@ -134,6 +148,7 @@ class _Replay:
         self._reads: list[dict[Any, Hashable]] = []  # the value that it found in each key
         self._writes: list[dict[Any, Row]] = []  # the row that it left in each key
         self._blind_deletes: list[list[Any]] = []  # the keys
+        self._previous: list[int | None] = []  # the last committed transaction of its process before it
 
         # Lists of transaction numbers, in ascending order:
         self._readers: dict[Any, list[int]] = defaultdict(list)  # those that read a key
@@ -141,9 +156,14 @@ class _Replay:
             list
         )  # those that leave (key, value)
 
+        last_of_process: dict[int, int] = {}
         for t, transaction in enumerate(transactions):
             self._add(t, transaction, initial)
+            self._previous.append(last_of_process.get(transaction.call.process))
+            if transaction.committed:
+                last_of_process[transaction.call.process] = t
         self._required = self._required_transactions()
+        self._has_optional = any(writes and t not in self._required for t, writes in enumerate(self._writes))
         self._search()
 
     def _add(self, t: int, transaction: Transaction, initial: Callable[[Any], Hashable]) -> None:
@@ -209,7 +229,7 @@ class _Replay:
         culprit_completion = -1
         moves_without_progress = 0
 
-        while len(self.forced) <= FORCED_MAX:
+        while len(self.forced) <= self._forced_max:
             point = path[-1]
             due = self._first_to_complete(point)
             if due is None:  # every transaction that completed has committed
@@ -292,13 +312,13 @@ class _Replay:
             old_row = self._rows[key]
             overwritten[key] = old_row
             self._rows[key] = row
-            # XOR takes the old write out, and puts the new one in. Integers hash alike in every process.
-            # An initial row has no write, and counts as 0.
-            rows_hash ^= hash(old_row.write or 0) ^ hash(row.write)
+            # XOR takes the old value out, and puts the new one in.
+            rows_hash ^= self._hash_of(key, old_row.value) ^ self._hash_of(key, row.value)
 
         # The commit may change what the other running transactions see.
         changed_keys = changes.keys()
         running: dict[int, View | None] = {}
+        is_dead_end = False
         for other, old_view in point.running.items():
             if other == t:
                 continue
@@ -311,13 +331,37 @@ class _Replay:
                 if changed_keys.isdisjoint(self._changes(other, old_view)):
                     new_view = old_view
             running[other] = new_view
+            if (
+                new_view is None
+                and other not in self.forced
+                and not self._may_still_read(other, changed_keys)
+            ):
+                is_dead_end = True
 
         after = _Point(
             begun=point.begun, running=running, last=t, overwritten=overwritten, rows_hash=rows_hash
         )
         self._begin_transactions(after)
-        after.untried = self._candidates(after)
+        if not is_dead_end or t in self.forced:
+            after.untried = self._candidates(after)
         return after
+
+    def _may_still_read(self, reader: int, keys: Iterable[Any]) -> bool:
+        """Whether each of these keys has the value that a transaction read, or may get it before that completes."""
+        for key in keys:
+            wanted = self._reads[reader].get(key, PRESENT)
+            if wanted is PRESENT or wanted == self._rows[key].value:
+                continue
+            # Numbers follow the order of calls, so the writers that were called in time are those below a number.
+            called_in_time = bisect_left(self._call_times, self._completion_times[reader])
+            writers = self._pending_writers(key, wanted, before=called_in_time)
+            if not writers or writers == [reader]:
+                return False
+        return True
+
+    def _hash_of(self, key: Any, value: Hashable) -> int:
+        """Return a hash of a key with a value. It is made from integers, which hash alike in every process."""
+        return self._hashes.setdefault((key, value), hash((len(self._hashes), 0)))
 
     def _begin_transactions(self, point: _Point) -> None:
         """Begin each transaction that was called before the first running one completed: it may be the next commit."""
@@ -340,6 +384,9 @@ class _Replay:
         for t, view in point.running.items():
             if view is None and t not in self.forced:
                 continue
+            previous = self._previous[t]
+            if previous is not None and previous not in self.views:  # its process is not that far yet
+                continue
             if not self._writes[t]:  # it changes nothing for the others, so no alternative needs a try
                 return [t]
             ready.append(t)
@@ -350,7 +397,9 @@ class _Replay:
 
     def _helpful_optional_writers(self, point: _Point) -> list[int]:
         """Return the optional transactions that write a value for which a running transaction waits."""
-        helpful = []
+        helpful: list[int] = []
+        if not self._has_optional:
+            return helpful
         for t, view in point.running.items():
             if view is not None:
                 continue

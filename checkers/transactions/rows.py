@@ -39,7 +39,7 @@ Calls, steps and statements
 from __future__ import annotations
 
 from bisect import bisect_left
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Collection, Iterator, Mapping, Sequence
 from itertools import count
 from typing import Any
 
@@ -83,22 +83,25 @@ from splitbrain.checkers.transactions.lifetimes import LiveKeys
 
 #: The most keys that all ranges may cover together. Long before that, a check needs more than its default memory.
 RANGE_KEYS_MAX = 10_000_000
-#: The *live* keys of a scan are those that may have existed while it ran. To *narrow* it is to read only those.
-#: That can cost a second check, so it is done only if the scan covers more than twice its live keys, plus this many.
+#: The *live* keys of a range are those that may have existed while it ran. To *narrow* it is to cover only those.
+#: That can cost a second check, so it is done only if the range covers more than twice its live keys, plus this many.
 _NARROWING_MARGIN = 100
 #: An element that nothing appends, so that a read of it is reported as wrong.
 _NO_INITIAL = "a list without its initial elements"
 _RANGES = (SCAN, DELETE_RANGE)
 
 
-def with_single_keys(history: History, *, sees_phantoms: bool = True, may_narrow: bool = False) -> History:
+def with_single_keys(
+    history: History, *, sees_phantoms: bool = True, may_narrow: Collection[str] = (), slack: int = 0
+) -> History:
     """Return the history with only reads and writes of single keys; the same history if it has nothing else.
 
     Args:
         history: as it was recorded.
         sees_phantoms: whether a scan reads null in each key that it omits (rule 1), which exposes a missed insert.
             If false, a scan reads only the keys that it lists.
-        may_narrow: whether a wide scan may read only its live keys.
+        may_narrow: which of `SCAN` and `DELETE_RANGE` may cover only their live keys, if they are wide.
+        slack: for how many events after its completion a transaction may still take effect, when keys are left out.
 
     Raises:
         HistoryError: an operation or a range is malformed.
@@ -111,12 +114,14 @@ def with_single_keys(history: History, *, sees_phantoms: bool = True, may_narrow
 
     with collector_paused():  # garbage collection would only slow down the creation of so many objects
         originals = [_transaction(call, history) for call in calls_of(as_scans(history))]
-        rewriter = _Rewriter(history, originals, sees_phantoms=sees_phantoms, may_narrow=may_narrow)
+        rewriter = _Rewriter(
+            history, originals, sees_phantoms=sees_phantoms, may_narrow=may_narrow, slack=slack
+        )
         transactions = []
         for transaction in originals:
             transactions += rewriter.rewrite(transaction)
         rewritten = TransactionHistory(history, transactions)
-    rewritten.is_narrowed = rewriter.has_narrowed
+    rewritten.narrowed = frozenset(rewriter.narrowed)
     if rewriter.rows is not None:
         rewritten.initial = rewriter.rows
     return rewritten
@@ -161,9 +166,9 @@ def _appended_elements(result: Any, *, initial: Any) -> Any:
     return [_NO_INITIAL]
 
 
-def is_narrowed(history: History) -> bool:
-    """Whether a scan in a result of `with_single_keys` reads only its live keys."""
-    return isinstance(history, TransactionHistory) and history.is_narrowed
+def narrowed_steps(history: History) -> frozenset[str]:
+    """Return which of `SCAN` and `DELETE_RANGE` cover only their live keys in a result of `with_single_keys`."""
+    return history.narrowed if isinstance(history, TransactionHistory) else frozenset()
 
 
 def has_ranges(history: History) -> bool:
@@ -270,13 +275,20 @@ class _Rewriter:
 
     Attributes:
         rows: the rows that exist before the history begins, if it gives any.
-        has_narrowed: whether a scan has left out keys that cannot have existed while it ran.
+        narrowed: the names of the steps that have left out keys which cannot have existed while they ran.
     """
 
     def __init__(
-        self, history: History, originals: Sequence[Transaction], *, sees_phantoms: bool, may_narrow: bool
+        self,
+        history: History,
+        originals: Sequence[Transaction],
+        *,
+        sees_phantoms: bool,
+        may_narrow: Collection[str],
+        slack: int,
     ) -> None:
-        self.has_narrowed = False
+        self.narrowed: set[str] = set()
+        self._may_narrow = may_narrow
         self._live_keys: LiveKeys | None = None
         self._history = history
         self._sees_phantoms = sees_phantoms
@@ -313,7 +325,7 @@ class _Rewriter:
         # All keys that ever exist. `position` gives the order of keys, in which a range is contiguous.
         self._sorted_keys = sorted(written_keys.union(initial_keys), key=position)
         if may_narrow:
-            self._live_keys = LiveKeys(originals, initial_keys)
+            self._live_keys = LiveKeys(originals, initial_keys, slack)
 
     def rewrite(self, original: Transaction) -> list[Transaction]:
         """Return the rewritten transaction; for a scan that is not atomic, one for each key (rule 4)."""
@@ -370,6 +382,12 @@ class _Rewriter:
                 deleted.discard(key)
                 steps.append((f, key, value))
             latest_values[key] = value
+        if self._live_keys is not None:
+            # With one initial value for all keys, a key can exist without a write.
+            are_keys_written = self.rows is not None or self._history.initial is None
+            for key in deleted:
+                has_seen_write = are_keys_written and key not in blind_positions
+                self._live_keys.note_delete(key, original.call, has_seen_write=has_seen_write)
         return Transaction(
             original.call,
             ops=tuple(steps),
@@ -381,7 +399,8 @@ class _Rewriter:
         """Yield the steps with ranges spelled out key by key, and with the result of a delete as a read (rule 2)."""
         for f, target, value in original.ops:
             if f == DELETE_RANGE:
-                for key in self._covered_keys(self._scan(f, target, None), self._sorted_keys):
+                scan = self._scan(f, target, None)
+                for key in self._covered_keys(scan, self._keys_to_cover(f, scan, original.call)):
                     yield "delete", key, None
             elif f == SCAN:
                 if original.committed:  # the reads of other transactions are not checked
@@ -416,7 +435,7 @@ class _Rewriter:
         """Yield a read of null for each key that a scan omits, and then a read of each that it lists (rule 1)."""
         names_its_keys = scan.keys is not None  # then it is no range, and has read each of them
         if self._sees_phantoms or names_its_keys:
-            for key in self._covered_keys(scan, self._keys_to_read(scan, call)):
+            for key in self._covered_keys(scan, self._keys_to_cover(SCAN, scan, call)):
                 if key not in scan.listed:
                     yield "r", key, None
         for key, value in scan.listed.items():
@@ -425,9 +444,9 @@ class _Rewriter:
             else:  # nothing writes this value, so the read is reported as wrong
                 yield "r", key, OUTSIDE_BOUNDS
 
-    def _keys_to_read(self, scan: Scan, call: Call) -> Sequence[Any]:
-        """Return all keys that ever exist; or the live keys in a scan's range, if it has far fewer of those."""
-        if self._live_keys is None or scan.keys is not None:
+    def _keys_to_cover(self, f: str, scan: Scan, call: Call) -> Sequence[Any]:
+        """Return all keys that ever exist; or the live keys in a range, if it has far fewer of those."""
+        if self._live_keys is None or f not in self._may_narrow or scan.keys is not None or call.ret is None:
             return self._sorted_keys
         live_keys = scan.among(self._live_keys.during(call))
         # To count all keys in the range would be slow, so test whether the range reaches a key that is far enough.
@@ -436,7 +455,7 @@ class _Rewriter:
         far = first + 2 * len(live_keys) + _NARROWING_MARGIN
         if far >= len(self._sorted_keys) or not scan.covers(self._sorted_keys[far]):
             return self._sorted_keys
-        self.has_narrowed = True
+        self.narrowed.add(f)
         return live_keys
 
     def _covered_keys(self, scan: Scan, sorted_keys: Sequence[Any]) -> list[Any]:

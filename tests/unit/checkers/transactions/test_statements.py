@@ -7,6 +7,7 @@ from types import SimpleNamespace
 
 import pytest
 
+from splitbrain.checkers.transactions import lifetimes
 from splitbrain.checkers.transactions import rows as rewriting
 from tests.support.layouts import LAYOUTS, verdict_of
 
@@ -37,13 +38,15 @@ def committed(rows, written):
     return {key: value for key, value in (rows | written).items() if value is not None}
 
 
-def draw(rng):
+def draw(rng, *, repeats=False):
     """Return the transactions of a store that takes any snapshot and notices no conflict, its log, and its rows."""
     keys = rng.choice([list("abcd"), [-1, 0, 9, 10]])
     states, values = (
         [{key: 100 + n for n, key in enumerate(keys[:3]) if rng.random() < 0.4}],
         itertools.count(2),
     )
+    if repeats:  # also those of the initial rows
+        values = (rng.choice((100, 101)) for _ in itertools.count())
     transactions, log, has_ids = [], [], rng.random() < 0.5
     for number in range(rng.randint(3, 5)):
         rows, written, steps = dict(states[-1] if rng.random() < 0.3 else rng.choice(states)), {}, []
@@ -91,11 +94,12 @@ def is_valid(left, commits, level):
     return not required
 
 
+@pytest.mark.parametrize("repeats", [False, pytest.param(True, marks=pytest.mark.integration)])
 @pytest.mark.parametrize("seeds", [range(60), pytest.param(range(60, 500), marks=pytest.mark.long)])
-def test_random_logs(seeds):
+def test_random_logs(seeds, repeats):
     counts = Counter()
     for seed in seeds:
-        transactions, log, rows = draw(random.Random(seed))
+        transactions, log, rows = draw(random.Random(seed), repeats=repeats)
         for level, layout in zip(LEVELS, random.Random(seed).sample(LAYOUTS, 3), strict=True):
             verdict = verdict_of(log, layout, level, initial={str(key): rows[key] for key in rows} or None)
             expected = "valid" if is_valid(transactions, [(rows, set())], level) else "invalid"
@@ -106,13 +110,14 @@ def test_random_logs(seeds):
 
 
 def narrow_every_scan(monkeypatch):
-    def live_keys(rewriter, scan, call):
-        if rewriter._live_keys is None:
+    def live_keys(rewriter, f, scan, call):
+        if f not in rewriter._may_narrow or call.ret is None:
             return rewriter._sorted_keys
-        rewriter.has_narrowed = True
+        rewriter.narrowed.add(f)
         return rewriter._live_keys.during(call)
 
-    monkeypatch.setattr(rewriting._Rewriter, "_keys_to_read", live_keys)
+    monkeypatch.setattr(rewriting._Rewriter, "_keys_to_cover", live_keys)
+    monkeypatch.setattr(lifetimes, "_SLACKS", (1, 3))
 
 
 @pytest.mark.integration
@@ -153,6 +158,40 @@ def jobs(count):
 def test_a_scan_costs_only_the_keys_that_live_near_it(monkeypatch, level):
     monkeypatch.setattr(rewriting, "RANGE_KEYS_MAX", 2 * 120)
     assert verdict_of(jobs(120), "records", level).valid == "valid"
+
+
+@pytest.mark.parametrize("level", [*LEVELS, "read-committed"])
+def test_a_delete_of_a_range_costs_only_the_keys_that_live_near_it(monkeypatch, level):
+    monkeypatch.setattr(rewriting, "RANGE_KEYS_MAX", 3 * 120)
+    log = []
+    for job in range(120):
+        log.append(transaction(0, ["w", job, 1]))
+        log.append(transaction(1, scan(job), ["delete_range", {"start": 0, "end": 1000}]))
+    assert verdict_of(log, "records", level).valid == "valid"
+
+
+def test_a_delete_of_a_range_may_explain_a_read_against_real_time(monkeypatch):
+    narrow_every_scan(monkeypatch)
+    log = [
+        transaction(0, ["delete_range", {"start": 0, "end": 5}]),
+        transaction(1, ["w", 1, 1], ["w", 9, 1]),
+        transaction(2, ["r", 9, 1], ["r", 1, None]),
+    ]
+    assert verdict_of(log, "records", "serializable").valid == "valid"
+    assert verdict_of(log, "records", "strict-serializable").valid == "invalid"
+
+
+@pytest.mark.integration
+@pytest.mark.parametrize("level", ["serializable", "strong-session-snapshot-isolation"])
+def test_the_scans_of_a_replica_that_lags_stay_narrow(monkeypatch, level):
+    monkeypatch.setattr(rewriting, "RANGE_KEYS_MAX", 30 * 200)  # in full, they cover 400 * 200
+    log = []
+    for job in range(200):
+        log.append(transaction(0, ["w", job, 1]))
+        log.append(transaction(1, scan(job), ["delete", job, None]))
+        log.append(transaction(2, scan(max(0, job - 2))))
+    assert verdict_of(log, "records", level).valid == "valid"
+    assert verdict_of(log, "records", "strict-serializable").valid == "invalid"
 
 
 def test_a_narrowed_scan_must_list_a_live_key():
